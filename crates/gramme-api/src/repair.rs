@@ -19,6 +19,22 @@ pub struct Repair {
     pub asked_ms: Option<u64>,
     pub verify: Option<Verification>,
     pub partitions: Vec<Partition>,
+    /// The recurring background tasks that have run since the node started.
+    pub tasks: Vec<RepairTask>,
+}
+
+/// How a recurring background task has fared.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RepairTask {
+    pub name: String,
+    /// The time since it last succeeded for any partition.
+    pub succeeded_ms: Option<u64>,
+    /// For how many partitions it has failed the last time.
+    pub failed_partitions: u64,
+    /// One of these errors.
+    pub error: Option<String>,
 }
 
 impl Repair {

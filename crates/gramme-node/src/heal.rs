@@ -11,6 +11,7 @@
 //! merge_siblings  merges the siblings of a large collection into one
 //! closing         closes the holes that crashes leave in seen clocks, which block reclaiming
 //! regions         exchanges records and reports with other regions
+//! runner          retries the steps of recurring tasks, and keeps their errors
 //! ```
 
 pub(crate) mod closing;
@@ -22,4 +23,5 @@ pub(crate) mod merge_siblings;
 pub(crate) mod reclaim;
 pub(crate) mod regions;
 pub(crate) mod repair_row;
+mod runner;
 pub(crate) mod trees;

@@ -129,6 +129,8 @@ pub enum Probe {
     RegionCheckPostponed,
     /// An audit has sent another region a record with a sibling that the region lacks.
     RegionRepairSent,
+    /// A step of a recurring background task has failed.
+    TaskFailed,
     /// An audit has found the same Merkle root in another region.
     RegionAuditEqual,
     /// A read has fetched a key from another region, because its client had seen more than this region had, or this region is still filling.

@@ -8,7 +8,7 @@ mod sizes;
 mod status;
 
 pub use regions::{Contact, Contacts, RegionStatus};
-pub use repair::{PartitionRepair, PeerRepair, RepairStatus, Verify};
+pub use repair::{PartitionRepair, PeerRepair, RepairStatus, TaskStatus, Verify};
 pub use ring::{
     ChangeRequest, Committed, HistoryItem, Incoming, NodeKnown, Outgoing, Planned, RegionChange, RingStatus,
     StagedItem, TransfersStatus,

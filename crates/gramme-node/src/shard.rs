@@ -125,6 +125,7 @@ pub(crate) struct Inner {
     pub(crate) directory: Cell<DataState>,
     pub(crate) hedges: Cell<u64>,
     pub(crate) exchange: Exchange,
+    pub(crate) outcomes: state::Outcomes,
     pub(crate) regions: RegionLinks,
     fetches: Fetches,
     pub(crate) repairs: RefCell<Repairs>,

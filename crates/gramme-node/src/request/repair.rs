@@ -17,6 +17,17 @@ pub struct RepairStatus {
     pub asked_ms: Option<u64>,
     /// The running verification, or else the most recent one.
     pub verify: Option<Verify>,
+    pub tasks: Vec<TaskStatus>,
+}
+
+/// How a recurring background task has fared.
+#[derive(Clone, Debug)]
+pub struct TaskStatus {
+    pub name: &'static str,
+    /// Milliseconds since it last succeeded for any partition.
+    pub succeeded_ms: Option<u64>,
+    /// The partitions for which it has failed the last time, each with the error.
+    pub errors: Vec<(PartitionId, String)>,
 }
 
 /// The state of one home partition.

@@ -149,6 +149,7 @@ impl Node {
             pulse,
             hedges: Cell::new(0),
             exchange: Exchange::default(),
+            outcomes: Default::default(),
             regions: Default::default(),
             fetches: Default::default(),
             repairs: RefCell::default(),

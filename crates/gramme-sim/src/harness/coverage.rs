@@ -27,6 +27,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::RegionCheckPostponed => "region check postponed",
         Probe::RegionDeleteApplied { .. } => "region delete applied",
         Probe::RegionAuditEqual => "region audit equal",
+        Probe::TaskFailed => "task failed",
         Probe::RegionRepairSent => "region repair sent",
         Probe::RegionOverwrittenSeen => "region overwritten seen",
         Probe::RegionRead => "region read",

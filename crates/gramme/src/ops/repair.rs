@@ -273,6 +273,15 @@ fn remark(name: &str, status: &repair::Repair) -> Vec<String> {
     let key_list = if keys.is_empty() { String::new() } else { format!(": {}", keys.join(", ")) };
     add(status.damaged_rows, "row", "rows", &format!("cannot be read until repaired or rewritten{key_list}"));
     add(status.audits_waiting, "replica differs and is", "replicas differ and are", "waiting for an audit");
+    for task in &status.tasks {
+        let error = task.error.as_deref().unwrap_or_default();
+        add(
+            task.failed_partitions,
+            "partition has",
+            "partitions have",
+            &format!("failed the last {} ({error})", task.name),
+        );
+    }
     remarks
 }
 

@@ -11,6 +11,7 @@
 
 use super::verify::{DoubtfulPages, lacking_at};
 use super::{complete_home, healthy_homes_ahead, push, requests};
+use crate::heal::runner;
 use crate::probe::Probe;
 use crate::shard::Node;
 use crate::shard::state::Remote;
@@ -29,20 +30,42 @@ pub(crate) async fn run_loop(node: Node) {
         return;
     };
     for &partition in partitions.iter().cycle().skip(node.0.env.random() as usize % partitions.len()) {
-        node.0.env.sleep_until(node.0.env.now() + Duration::from_millis(pause_ms.max(1))).await;
-        for region in node.connected_regions() {
-            // An audit that fails is repeated in the next cycle.
-            let _ = audit(&node, region, partition).await;
-        }
+        let pause = Duration::from_millis(pause_ms.max(1));
+        node.0.env.sleep_until(node.0.env.now() + pause).await;
+        runner::run(&node, "region audit", partition, pause, async || audit_all(&node, partition).await)
+            .await;
     }
 }
 
+/// Audits a partition against all connected regions, and returns the first error.
+async fn audit_all(node: &Node, partition: PartitionId) -> Result<(), String> {
+    let mut result = Ok(());
+    for region in node.connected_regions() {
+        let audited = audit(node, region, partition).await;
+        result = result.and(
+            audited.map_err(|reason| format!("region {}: {}", node.region_name(region), describe(&reason))),
+        );
+    }
+    result
+}
+
+fn describe(reason: &Reason) -> &str {
+    match reason {
+        Reason::Damaged => "a row cannot be read",
+        Reason::Disk(cause) | Reason::OutOfMemory(cause) | Reason::Invalid(cause) => cause,
+        Reason::Stale => "its home is still catching up",
+        Reason::Overloaded => "its home is overloaded",
+        _ => "its home does not answer",
+    }
+}
+
+/// Does nothing if the audit is up to another home, or if the region has no frontier yet.
 async fn audit(node: &Node, region: RegionId, partition: PartitionId) -> Result<(), Reason> {
     let is_first = |_: &_| healthy_homes_ahead(node, partition).is_empty();
-    let replica = complete_home(node, partition).filter(is_first).ok_or(Reason::Unsuitable)?;
-    let remote = node.remote_home(region, partition).ok_or(Reason::Unavailable)?;
+    let Some(replica) = complete_home(node, partition).filter(is_first) else { return Ok(()) };
     let reported = node.0.regions.links().get(&(region, partition)).map(|link| link.frontier.clone());
-    let frontier = reported.filter(|frontier| !frontier.is_none()).ok_or(Reason::Stale)?;
+    let Some(frontier) = reported.filter(|frontier| !frontier.is_none()) else { return Ok(()) };
+    let remote = node.remote_home(region, partition).ok_or(Reason::Unavailable)?;
     let trees = match compare_trees(node, &remote, partition, &frontier).await? {
         Trees::Equal => return Ok(()),
         Trees::Different(own, theirs) => Some((own, theirs)),

@@ -4,8 +4,8 @@
 //! A command only starts the work. The work runs at the pace of all background work, and the status shows its progress.
 
 use crate::env::Mono;
-use crate::heal::exchange;
 use crate::heal::trees::scan;
+use crate::heal::{exchange, runner};
 use crate::probe::Work;
 use crate::replica::AuditState;
 use crate::request::{AuditsStatus, PartitionRepair, PeerRepair, RepairStatus, Verify};
@@ -58,6 +58,7 @@ pub(crate) fn status(node: &Node) -> RepairStatus {
             .collect(),
         asked_ms: node.0.audits.asked_at.get().map(ms),
         verify: node.0.verify.borrow().clone(),
+        tasks: runner::status(node),
     }
 }
 

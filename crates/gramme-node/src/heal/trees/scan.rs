@@ -5,6 +5,7 @@
 //! it blocks neither the tree nor the other rows.
 
 use crate::env::Mono;
+use crate::heal::runner;
 use crate::probe::{Probe, Work};
 use crate::replica::Footprint;
 use crate::shard::Node;
@@ -25,8 +26,9 @@ pub(crate) async fn run_loop(node: Node) {
             node.wait_until(env.now() + POLL_INTERVAL, &node.0.trees.added, || next(&node)).await;
             continue;
         };
-        if scan(&node, partition, work).await.is_err() {
-            // The store has already reported the error. The partition is scanned again later.
+        let step = async || scan(&node, partition, work).await.map_err(|error| error.to_string());
+        if !runner::run(&node, "scan", partition, Duration::ZERO, step).await {
+            // The partition is scanned again later, if it is still the most urgent.
             node.0.trees.with(partition, |watched| watched.scan_failed());
             env.sleep_until(env.now() + RETRY).await;
         }

@@ -43,6 +43,7 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::RegionDeleteApplied { .. } => "region_delete_applied",
         Probe::RegionCheckPostponed => "region_check_postponed",
         Probe::RegionAuditEqual => "region_audit_equal",
+        Probe::TaskFailed => "task_failed",
         Probe::RegionRepairSent => "region_repair_sent",
         Probe::RegionRead => "region_read",
         Probe::RegionRan => "region_ran",

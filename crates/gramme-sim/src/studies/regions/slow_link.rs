@@ -3,6 +3,7 @@
 use super::{SECOND_NS, SETTLE_S, call, region_options};
 use crate::harness::cluster::Cluster;
 use crate::workload::nemesis::Fault;
+use crate::workload::options::RegionOptions;
 use crate::world::log::Trace;
 use crate::world::{World, WorldOptions};
 use gramme_core::bucket::{BucketSettings, Mode};
@@ -17,7 +18,12 @@ use gramme_wire::{Op, Put};
 const BYTES_PER_S: u64 = 1_250_000;
 
 fn start() -> Cluster {
+    start_with(|_| {})
+}
+
+fn start_with(adjust: fn(&mut RegionOptions)) -> Cluster {
     let mut options = region_options(2);
+    options.regions.iter_mut().for_each(adjust);
     (options.shards, options.partitions) = (4, 32);
     options.regions.iter_mut().for_each(|regions| regions.link_bytes_per_s = BYTES_PER_S);
     let (hosts, net, disk) = (options.hosts, options.net.clone(), options.disk.clone());
@@ -95,6 +101,35 @@ fn a_burst_of_writes_is_not_sent_by_both_pushes_and_pulls() {
     let began = cluster.world().now();
     let (_, bytes) = deliver(&cluster, write(&cluster, 600, 50_000), 50_000, began);
     assert!(bytes <= 120, "{bytes} % of the bytes");
+}
+
+/// A failed audit used to leave no trace, and was repeated a day later.
+#[test]
+fn a_failed_audit_shows_its_error_until_a_retry_succeeds() {
+    let cluster = start_with(|regions| regions.is_audit_daily = false);
+    let world = cluster.world();
+    write(&cluster, 200, 10);
+    let errors_after = |is_awaited: fn(&[String]) -> bool| {
+        for _ in 0..600 {
+            world.run_until(world.now() + SECOND_NS / 2);
+            let client = cluster.clone();
+            let status = world.run_for(SECOND_NS, async move { call(&client, 0, Request::Repair).await });
+            let Some(Some(Response::Repair(status))) = status else { panic!("{status:?}") };
+            let errors: Vec<String> =
+                status.tasks.into_iter().flat_map(|task| task.errors).map(|(_, error)| error).collect();
+            if is_awaited(&errors) {
+                return errors;
+            }
+        }
+        panic!("the audit's errors have not changed");
+    };
+    // Greetings go on with the other nodes, so the region stays connected.
+    let silent_links = || [(1, 0), (3, 0)];
+    silent_links().into_iter().for_each(|(from, to)| cluster.inject(Fault::Cut { from, to }));
+    assert!(errors_after(|errors| !errors.is_empty())[0].ends_with("its home does not answer"));
+    silent_links().into_iter().for_each(|(from, to)| cluster.inject(Fault::Mend { from, to }));
+    errors_after(<[String]>::is_empty);
+    world.end();
 }
 
 /// The receiver used to fetch each state in several round trips, one state after another, and fell behind by seconds.

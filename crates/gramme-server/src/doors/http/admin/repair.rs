@@ -9,11 +9,12 @@ use crate::service::Service;
 use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;
-use gramme_api::repair::{Comparison, Partition, Repair, Verification};
+use gramme_api::repair::{Comparison, Partition, Repair, RepairTask, Verification};
 use gramme_api::status::Standing;
 use gramme_core::NodeId;
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::request::{Call, PartitionRepair, PeerRepair, RepairStatus, Request, Response, Verify};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// `GET /v1/cluster/repair`.
@@ -76,7 +77,22 @@ fn combine(service: &Service, shards: &[RepairStatus]) -> Repair {
         asked_ms: shards.iter().filter_map(|shard| shard.asked_ms).max(),
         verify: verification(shards),
         partitions: partitions.into_iter().map(|p| describe(service, p)).collect(),
+        tasks: tasks(shards),
     }
+}
+
+fn tasks(shards: &[RepairStatus]) -> Vec<RepairTask> {
+    let mut tasks: BTreeMap<&str, RepairTask> = BTreeMap::new();
+    for status in shards.iter().flat_map(|shard| &shard.tasks) {
+        let task = tasks.entry(status.name).or_default();
+        status.name.clone_into(&mut task.name);
+        task.succeeded_ms = task.succeeded_ms.into_iter().chain(status.succeeded_ms).min();
+        task.failed_partitions += status.errors.len() as u64;
+        if let Some((partition, error)) = status.errors.first() {
+            task.error = Some(format!("partition {partition}: {error}"));
+        }
+    }
+    tasks.into_values().collect()
 }
 
 fn describe(service: &Service, partition: &PartitionRepair) -> Partition {
