@@ -322,6 +322,10 @@ impl RunOptions {
             older_level: Rng::stream(seed, "older level", 0).below(LEVEL.into()) as u32,
             regions: None,
         };
+        // A home that detects a lost row needs a refill, which `Healer::Reads` would switch off.
+        if options.classes.contains(&FaultClass::SilentLoss) {
+            options.healer = Healer::Exchange;
+        }
         options.draw_ring(seed, loses);
         options.draw_fields(seed);
         if Rng::stream(seed, "counter knobs", 0).chance(COUNTER_PERMILLE) {
