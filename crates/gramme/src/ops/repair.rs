@@ -228,7 +228,11 @@ impl RepairReports {
     }
 
     fn with_silent(&self, text: String) -> String {
-        let silent = self.silent.iter().map(|(node, reason)| format!("\nwarning  {node}: {reason}"));
+        // Connection errors already start with the address.
+        let silent = self.silent.iter().map(|(node, reason)| match reason.starts_with(node.as_str()) {
+            true => format!("\nwarning  {reason}"),
+            false => format!("\nwarning  {node}: {reason}"),
+        });
         silent.fold(text, |text, line| text + &line)
     }
 }
