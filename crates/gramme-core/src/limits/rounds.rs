@@ -36,7 +36,7 @@ pub const KEPT_COMMIT_MS: u64 = 1000;
 /// Copies of commits that one shard keeps.
 pub const KEPT_COMMITS_MAX: usize = 1024;
 /// The largest run, in bytes, that a door resends in case a message was lost.
-pub const RUN_RESENT_BYTES_MAX: usize = 64 << 10;
+pub const RUN_RESENT_BYTES_MAX: usize = 128 << 10;
 /// The largest script, in bytes, that is always sent as text. A longer one is referred to by its hash.
 pub const SCRIPT_SENT_BYTES_MAX: usize = 256;
 /// Threads of one shard for slow scripts and commands.

@@ -16,8 +16,9 @@ use crate::net::Phase;
 use crate::net::memory_limit::{ClientStalled, MemoryPermit};
 use bytes::BytesMut;
 use conn::connection::{Connection, Progress};
-use conn::pipeline::{Batch, Taken, take_commands};
+use conn::pipeline::{Batch, FLUSH_AFTER_BYTES, Taken, take_commands};
 use conn::unread;
+use futures_util::FutureExt;
 use gramme_commands::{glob, table, word};
 use gramme_core::limits::{ARRIVING_SMALL_BYTES, PIPELINE_BYTES_MAX, UNREAD_PAUSE_BYTES};
 use gramme_wire::resp::Parser;
@@ -138,7 +139,16 @@ pub(crate) async fn serve(
             Ok(Ok(Progress::Read(0))) => has_ended = true,
             // The client wants TLS, but this door accepts only plaintext.
             Ok(Ok(Progress::Read(_))) if is_idle && buf.first() == Some(&HANDSHAKE) => break,
-            Ok(Ok(Progress::Read(_))) => taken = Taken::Some,
+            Ok(Ok(Progress::Read(bytes))) => {
+                // A full read suggests a long pipeline. Its rounds are cheaper if they are large, but not worth waiting for memory.
+                let is_long =
+                    bytes == READ_BYTES && missing < READ_BYTES && !is_paused && !waits && !memory.is_taken();
+                if is_long && memory.grow(session.queued_bytes() + FLUSH_AFTER_BYTES).now_or_never().is_some()
+                {
+                    connection.read_ahead(&mut buf, FLUSH_AFTER_BYTES);
+                }
+                taken = Taken::Some;
+            }
             Ok(Err(_)) => break,
             Err(ClientStalled) => {
                 connection.replies.put_slice(if is_paused { UNREAD } else { SILENT });

@@ -129,6 +129,15 @@ impl Connection {
         .await
     }
 
+    /// Reads what has already arrived, until `buf` has `bytes` bytes. Leaves the end of the input and errors to the next exchange.
+    pub(crate) fn read_ahead(&mut self, buf: &mut BytesMut, bytes: usize) {
+        buf.reserve(bytes.saturating_sub(buf.len()));
+        while let Some(missing @ 1..) = bytes.checked_sub(buf.len())
+            && let Some(Ok(1..)) = self.socket.read_buf(&mut (&mut *buf).limit(missing)).now_or_never()
+        {
+        }
+    }
+
     /// Closes the connection immediately.
     pub(crate) async fn end(self) {
         self.socket.end().await;

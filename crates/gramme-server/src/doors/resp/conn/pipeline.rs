@@ -149,11 +149,13 @@ pub(crate) struct Batch {
     reads: usize,
     /// How many keys may be read concurrently. It adapts to the size of recent values, since all their replies are in memory at once.
     reads_max: usize,
+    /// Whether all its commands are [bulk writes](is_bulk).
+    is_bulk: bool,
 }
 
 impl Default for Batch {
     fn default() -> Batch {
-        Batch { commands: Vec::new(), reads: 0, reads_max: READS_FIRST }
+        Batch { commands: Vec::new(), reads: 0, reads_max: READS_FIRST, is_bulk: false }
     }
 }
 
@@ -161,8 +163,9 @@ impl Batch {
     /// Returns whether a command may run together with those in this batch.
     fn accepts(&self, command: &Command) -> bool {
         let Some((first, _)) = self.commands.first() else { return true };
+        let commands_max = if self.is_bulk && is_bulk(command) { BULK_BATCH_MAX } else { BATCH_MAX };
         let has_capacity =
-            self.commands.len() < BATCH_MAX && self.reads + reads_of(command) <= self.reads_max;
+            self.commands.len() < commands_max && self.reads + reads_of(command) <= self.reads_max;
         has_capacity
             && match (first.for_round(), command.for_round()) {
                 (Some(_), Some(_)) => true,
@@ -173,6 +176,7 @@ impl Batch {
 
     fn add(&mut self, command: Command, running: RunningCommand) {
         self.reads += reads_of(&command);
+        self.is_bulk = (self.is_bulk || self.commands.is_empty()) && is_bulk(&command);
         self.commands.push((command, running));
     }
 
@@ -264,6 +268,11 @@ fn too_many_replies() -> Reply {
     ))
 }
 
+/// Whether a command is of the kind that loads data: a write, but not a script, which may hold its round's locks for long.
+fn is_bulk(command: &Command) -> bool {
+    command.writes() && command.for_round().is_some_and(|sent| sent.script.is_none())
+}
+
 fn reads_of(command: &Command) -> usize {
     if command.writes() { 0 } else { command.keys().count() }
 }
@@ -300,7 +309,9 @@ fn is_http(args: &[Bytes]) -> bool {
 
 /// How many commands of one client run together.
 const BATCH_MAX: usize = 128;
+/// The same if all are bulk writes. Each round costs several round trips and syncs, whatever its size.
+const BULK_BATCH_MAX: usize = 1024;
 /// How many keys are read concurrently before any value size is known.
 const READS_FIRST: usize = 8;
 /// After this many bytes of commands, the replies so far are sent.
-const FLUSH_AFTER_BYTES: usize = 64 << 10;
+pub(crate) const FLUSH_AFTER_BYTES: usize = 128 << 10;
