@@ -27,6 +27,7 @@ mod restore;
 mod s3;
 mod save;
 mod storage;
+mod upload;
 mod users;
 mod verify;
 mod write;

@@ -12,6 +12,7 @@
 use super::BackupSelector;
 use super::manifest::Manifest;
 use super::read::PartitionRows;
+use super::upload::Upload;
 use super::users::{self, RestoredUsers};
 use clap::Args;
 use gramme_api::regions::{Link, Region};
@@ -24,7 +25,7 @@ use gramme_cli::keys::{Notation, key_name, readable};
 use gramme_cli::nodes::Nodes;
 use gramme_cli::output::{counted, grouped, print_json, print_text, remark};
 use gramme_cli::progress::Progress;
-use gramme_client::{Back, Client, Kind, Restoring};
+use gramme_client::{Back, Client, Restoring};
 use gramme_core::Key;
 use gramme_core::backup::write_row;
 use gramme_core::codec::Writer;
@@ -93,7 +94,7 @@ impl Restore {
             restored = users::restore(client, &self.nodes, &backup, self.bucket.is_empty()).await?;
             self.settings(client, manifest).await?;
         }
-        let restoring = Restoring::begin(mode)?;
+        let mut upload = Upload::new(client, Restoring::begin(mode)?, self.json);
         let mut progress = Progress::begin(Some(manifest.bytes()), self.json);
         let mut count = Count::default();
         let mut bytes = 0;
@@ -115,14 +116,15 @@ impl Restore {
                 write_row(&mut chunk, &key, &record);
                 count.read += 1;
                 if chunk.len() >= CHUNK_BYTES {
-                    self.send(client, &restoring, std::mem::take(&mut chunk), &mut count).await?;
+                    upload.send(std::mem::take(&mut chunk).into_bytes(), |report| count.add(report)).await?;
                     progress.at(count.read, bytes);
                 }
             }
             bytes += part.result().bytes;
             progress.at(count.read, bytes);
         }
-        self.send(client, &restoring, chunk, &mut count).await?;
+        upload.send(chunk.into_bytes(), |report| count.add(report)).await?;
+        upload.finish(|report| count.add(report)).await?;
         let seconds = progress.end().as_secs_f64();
         self.print_result(manifest, &count, &restored, seconds)
     }
@@ -187,41 +189,6 @@ impl Restore {
                 }
                 client.set_bucket(name, &settings).await?;
             }
-        }
-        Ok(())
-    }
-
-    /// Sends a chunk of rows. If a node temporarily cannot store some of them, the whole chunk is resent, which is idempotent.
-    async fn send(
-        &self,
-        client: &Client,
-        restoring: &Restoring,
-        chunk: Writer,
-        count: &mut Count,
-    ) -> Result<(), Failure> {
-        if chunk.is_empty() {
-            return Ok(());
-        }
-        let rows = chunk.into_bytes();
-        for attempt in 1.. {
-            let problem = match client.give_back(rows.clone(), restoring).await {
-                Ok(response) => {
-                    let report: RestoreReport = parse(&response)?;
-                    match report.retryable() {
-                        Some(problem) if attempt < ATTEMPTS_MAX => problem.detail.clone(),
-                        _ => {
-                            count.add(&report);
-                            return Ok(());
-                        }
-                    }
-                }
-                Err(error) if attempt < ATTEMPTS_MAX && error.kind() != Kind::Refused => error.to_string(),
-                Err(error) => return Err(error.into()),
-            };
-            if !self.json && attempt > 1 {
-                remark(&format!("some rows could not be stored ({problem}): retrying"));
-            }
-            tokio::time::sleep(PAUSE * attempt).await;
         }
         Ok(())
     }
@@ -310,8 +277,6 @@ impl Count {
 
 const CHUNK_BYTES: usize = 512 << 10;
 const IN_MEMORY_BYTES_MAX: u64 = 32 << 20;
-const ATTEMPTS_MAX: u32 = 6;
-const PAUSE: std::time::Duration = std::time::Duration::from_millis(400);
 const REASONS_MAX: usize = 10;
 
 /// Whether a backup is from this cluster, or from a region that it has been linked with.
