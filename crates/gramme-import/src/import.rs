@@ -4,7 +4,9 @@
 //! replaces it. Importing a file twice therefore leaves one sibling. Rows with the same key are stored sequentially, in file order.
 
 mod input;
+mod new_keys;
 mod reasons;
+mod record;
 mod redis;
 mod store;
 mod target;
@@ -12,7 +14,7 @@ mod totals;
 mod window;
 
 use crate::rows;
-use crate::rows::{Format, Options, Reader, RowValue};
+use crate::rows::{Format, Options, Reader, Row, RowValue};
 use clap::Args;
 use encoding_rs::Encoding;
 use gramme_cli::failure::Failure;
@@ -22,6 +24,7 @@ use gramme_cli::progress::Progress;
 use gramme_client::Client;
 use gramme_core::limits::IMPORT_BYTES_MAX;
 use input::Input;
+use new_keys::NewKeys;
 use redis::Address;
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashSet};
@@ -73,8 +76,8 @@ pub struct Import {
     /// Run as the child process that parses a dump
     #[arg(long, hide = true)]
     parse_dump: bool,
-    /// How many rows to store concurrently, at most
-    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1024))]
+    /// How many rows to store concurrently, at most; below the default, new keys are not sent in batches either
+    #[arg(long, default_value_t = CONCURRENCY, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
     /// Print the totals as JSON, and no progress
     #[arg(long)]
@@ -125,7 +128,10 @@ impl Import {
             target::prepare(&client, &self.bucket, has_collections).await?;
             let mut progress = Progress::begin(bytes, self.json);
             let mut totals = Totals::default();
-            let result = self.store(&client, reader, &bytes_read, &mut totals, &mut progress).await;
+            // The rows of a pipe would wait for their batch to fill.
+            let allows_batches = bytes.is_some() && self.concurrency >= CONCURRENCY;
+            let batch = NewKeys::new(&client, &self.bucket, allows_batches).await;
+            let result = self.store(&client, reader, batch, &bytes_read, &mut totals, &mut progress).await;
             totals.report(&self.bucket, progress.end(), self.json)?;
             match result {
                 Err(reason) => Err(Failure::failed(self.with_file_name(&reason))),
@@ -213,52 +219,38 @@ impl Import {
         &self,
         client: &Client,
         mut reader: Reader<R>,
+        mut batch: NewKeys<'_>,
         bytes_read: &Cell<u64>,
         totals: &mut Totals,
         progress: &mut Progress,
     ) -> Result<(), String> {
         let mut in_flight = InFlight::new(self.concurrency.into());
-        let mut seen = KeySet::default();
-        let mut result = Ok(());
-        loop {
-            let row = match reader.next() {
-                Ok(Some(row)) => row,
-                Ok(None) => break,
+        let (mut seen, mut result, mut has_ended) = (KeySet::default(), Ok(()), false);
+        while !has_ended {
+            match reader.next() {
+                Ok(Some(row)) => {
+                    totals.rows += 1;
+                    progress.at(totals.rows, bytes_read.get());
+                    match row {
+                        Ok(row) => {
+                            let is_first = seen.insert(&row.key);
+                            totals.repeated += u64::from(!is_first);
+                            batch.add(row, is_first);
+                        }
+                        Err(bad) => totals.add_invalid(&bad),
+                    }
+                }
+                Ok(None) => has_ended = true,
                 Err(reason) => {
-                    result = Err(format!("{reason}; the rows above are stored"));
-                    break;
-                }
-            };
-            totals.rows += 1;
-            progress.at(totals.rows, bytes_read.get());
-            let row = match row {
-                Ok(row) => row,
-                Err(bad) => {
-                    totals.add_invalid(&bad);
-                    continue;
-                }
-            };
-            totals.repeated += u64::from(!seen.insert(&row.key));
-            // A row must wait for an earlier row with the same key, or it would not see that row's write.
-            while in_flight.tasks.len() >= in_flight.window.rows(totals.failed_in_a_row)
-                || in_flight.bytes > IMPORT_BYTES_MAX
-                || in_flight.keys.contains(&row.key)
-            {
-                if !in_flight.join_next(totals).await {
-                    break;
+                    (has_ended, result) = (true, Err(format!("{reason}; the rows above are stored")))
                 }
             }
-            if totals.failed_in_a_row >= FAILURES_IN_A_ROW_MAX {
-                result = Err(format!(
-                    "stopped after {FAILURES_IN_A_ROW_MAX} failures in a row; the rows from line {} on were not tried",
-                    row.line
-                ));
-                totals.rows -= 1;
-                break;
+            if has_ended || batch.is_due() {
+                let rows = batch.send(totals).await;
+                if let Err(reason) = in_flight.start_all(client, &self.bucket, rows, totals).await {
+                    (has_ended, result) = (true, Err(reason));
+                }
             }
-            in_flight.keys.insert(row.key.clone());
-            in_flight.bytes += row.bytes();
-            in_flight.tasks.spawn(store(client.clone(), self.bucket.clone(), row));
         }
         while in_flight.join_next(totals).await {}
         totals.remarks = reader.remarks();
@@ -285,6 +277,36 @@ struct InFlight {
 impl InFlight {
     fn new(rows_max: usize) -> InFlight {
         InFlight { tasks: JoinSet::new(), keys: BTreeSet::new(), bytes: 0, window: Window::new(rows_max) }
+    }
+
+    /// Starts storing these rows one by one. Fails if the import should stop.
+    async fn start_all(
+        &mut self,
+        client: &Client,
+        bucket: &str,
+        rows: Vec<Row>,
+        totals: &mut Totals,
+    ) -> Result<(), String> {
+        let mut rows = rows.into_iter();
+        while let Some(row) = rows.next() {
+            // A row must wait for an earlier row with the same key, or it would not see that row's write.
+            while (self.tasks.len() >= self.window.rows(totals.failed_in_a_row)
+                || self.bytes > IMPORT_BYTES_MAX
+                || self.keys.contains(&row.key))
+                && self.join_next(totals).await
+            {}
+            if totals.failed_in_a_row >= FAILURES_IN_A_ROW_MAX {
+                totals.rows -= 1 + rows.len() as u64;
+                return Err(format!(
+                    "stopped after {FAILURES_IN_A_ROW_MAX} failures in a row; the rows from line {} on were not tried",
+                    row.line
+                ));
+            }
+            self.keys.insert(row.key.clone());
+            self.bytes += row.bytes();
+            self.tasks.spawn(store(client.clone(), bucket.to_owned(), row));
+        }
+        Ok(())
     }
 
     /// Waits for one row to succeed or fail. Returns false if none is in flight.
@@ -344,6 +366,7 @@ fn separator(text: &str) -> Result<u8, String> {
     }
 }
 
+const CONCURRENCY: u16 = 64;
 /// For files larger than this, the user is told that the file is read twice.
 const LARGE_FILE_BYTES: u64 = 16 << 20;
 /// The import stops after this many consecutive failures, because the cluster is probably unreachable.

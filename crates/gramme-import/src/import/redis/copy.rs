@@ -2,15 +2,14 @@
 
 use super::report::Difference;
 use super::source::RespReply;
+use crate::import::record::NewValue;
 use bytes::Bytes;
 use gramme_cli::clock::now_ms;
 use gramme_cli::keys::readable;
-use gramme_core::backup::write_row;
-use gramme_core::codec::{Writer, encode_record};
 use gramme_core::collection::{Edit, EditOp, Elements, Kind, items};
 use gramme_core::limits::VALUE_BYTES_MAX;
-use gramme_core::record::{Content, Sibling, checksum};
-use gramme_core::{Clock, Dot, Incarnation, Key, NodeId, Record, RequestId, Stamp};
+use gramme_core::record::Content;
+use gramme_core::{Dot, Key, Stamp};
 use std::sync::Arc;
 
 /// A key's value, as read from the source.
@@ -104,22 +103,5 @@ pub(super) fn encode_row(key: &Key, value: Option<Value>, number: u64) -> Bytes 
         Some(value) => (value.content, value.read_ms, value.ttl_ms.unwrap_or(0)),
         None => (Content::Tombstone, now_ms(), 0),
     };
-    let dot = Dot { incarnation: Incarnation(1), n: number };
-    let sibling = Sibling {
-        dot,
-        checksum: checksum(&content),
-        content,
-        stamp: Stamp::from_ms(written_ms),
-        request: RequestId::default(),
-        author: NodeId::default(),
-        ttl_ms,
-        content_type: Bytes::new(),
-        meta: Vec::new(),
-    };
-    let mut clock = Clock::new();
-    clock.add_dot(dot);
-    let record = Record::from_parts(clock, vec![sibling], Vec::new()).expect("the clock covers the only dot");
-    let mut row = Writer::new();
-    write_row(&mut row, key, &encode_record(&record));
-    row.into_bytes()
+    NewValue { content, content_type: Bytes::new(), written_ms, ttl_ms }.encode_row(key, number)
 }

@@ -125,27 +125,35 @@ impl Outcome {
     }
 }
 
+/// Sends a batch. If more of its rows are kept or fail than a response can list, sends them again in smaller parts.
 async fn send_batch(
     client: Client,
     owners: Arc<[Restoring]>,
-    mut rows: Vec<(KeyName, Bytes)>,
+    rows: Vec<(KeyName, Bytes)>,
     is_delete: bool,
 ) -> Result<Outcome, Failure> {
     let mut outcome = Outcome { is_delete, rows: rows.len() as u64, ..Outcome::default() };
-    for owner in owners.iter() {
-        let body = rows.iter().map(|(_, row)| &row[..]).collect::<Vec<_>>().concat();
-        let response = send_with_retries(&client, owner, body.into(), &mut outcome.changed).await?;
-        let kept = listed_keys(response.kept_keys.iter().flatten(), response.kept)?;
-        let failed = listed_keys(response.failed.iter().map(|row| &row.key), response.failures)?;
-        for (name, row) in failed.iter().zip(&response.failed) {
-            outcome.failed.push(format!("{name}: {}", row.problem.detail));
+    let mut parts = vec![rows];
+    'parts: while let Some(mut rows) = parts.pop() {
+        for owner in owners.iter() {
+            let body = rows.iter().map(|(_, row)| &row[..]).collect::<Vec<_>>().concat();
+            let response = send_with_retries(&client, owner, body.into(), &mut outcome.changed).await?;
+            if response.kept.max(response.failures) > LISTED_KEYS_MAX as u64 && rows.len() > LISTED_KEYS_MAX {
+                parts.extend(rows.chunks(LISTED_KEYS_MAX).rev().map(<[_]>::to_vec));
+                continue 'parts;
+            }
+            let kept = listed_keys(response.kept_keys.iter().flatten(), response.kept)?;
+            let failed = listed_keys(response.failed.iter().map(|row| &row.key), response.failures)?;
+            for (name, row) in failed.iter().zip(&response.failed) {
+                outcome.failed.push(format!("{name}: {}", row.problem.detail));
+            }
+            rows.retain(|(name, _)| kept.contains(name));
+            if rows.is_empty() {
+                break;
+            }
         }
-        rows.retain(|(name, _)| kept.contains(name));
-        if rows.is_empty() {
-            break;
-        }
+        outcome.kept.extend(rows.into_iter().map(|(name, _)| name));
     }
-    outcome.kept = rows.into_iter().map(|(name, _)| name).collect();
     Ok(outcome)
 }
 
@@ -196,8 +204,9 @@ fn interrupted(reason: impl std::fmt::Display) -> Failure {
     Failure::failed(format!("{reason}; import again to continue"))
 }
 
-/// The batch size. It is the most skipped keys that a node lists in one response.
-const BATCH_ROWS: usize = 100;
+/// The most kept or failed keys that a node lists in one response.
+const LISTED_KEYS_MAX: usize = 100;
+const BATCH_ROWS: usize = 1000;
 const BATCH_BYTES: usize = 1 << 20;
 const IN_FLIGHT_MAX: usize = 4;
 
