@@ -9,6 +9,8 @@
 //! A tombstone also hides, or subtracts from, concurrent values that only the absent home has. No frontier covers those, so a cache frontier
 //! has a *cutoff* too: a home evicts any value that it [cannot tell](cut_off) from one whose tombstone it has removed. That may cause a miss,
 //! but never an old value. Such an eviction is a write, so all homes agree on it.
+//!
+//! A flush uses a cache frontier too, in any bucket (`docs/protocol.md#flushes`). That one has no cutoff, so it evicts nothing.
 
 mod absence;
 
@@ -31,7 +33,7 @@ use alloc::vec::Vec;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CacheFrontier {
     pub frontier: Frontier,
-    /// All removed keys were created before this time, in milliseconds since 1970.
+    /// All evicted keys were created before this time, in milliseconds since 1970; 0 if there is no cutoff.
     pub cutoff_ms: u64,
 }
 
@@ -44,14 +46,15 @@ impl CacheFrontier {
             Evict::Lru => Some((CUTOFF_OF_ALL, self.cutoff_ms)),
             Evict::VolatileLru => Some((CUTOFF_OF_VOLATILE, self.cutoff_ms)),
         };
-        reclaim.join(&Frontier::from_bases(self.frontier.bases().iter().copied().chain(cutoff)))
+        let cutoff = cutoff.filter(|_| self.cutoff_ms > 0).unwrap_or((NO_CUTOFF, 1));
+        reclaim.join(&Frontier::from_bases(self.frontier.bases().iter().copied().chain([cutoff])))
     }
 
-    /// Returns the cache frontier that a result of [`CacheFrontier::joined_with`] amounts to, or `None` if it has no cutoff.
+    /// Returns the cache frontier that a result of [`CacheFrontier::joined_with`] amounts to, or `None` for a plain reclaim frontier.
     pub fn from_joined(joined: &Frontier) -> Option<CacheFrontier> {
         let cutoff_ms = joined.base(CUTOFF_OF_ALL).max(joined.base(CUTOFF_OF_VOLATILE));
-        let bases = joined.bases().iter().copied().filter(|base| base.0 < CUTOFF_OF_VOLATILE);
-        (cutoff_ms > 0).then(|| CacheFrontier { frontier: Frontier::from_bases(bases), cutoff_ms })
+        let bases = joined.bases().iter().copied().filter(|base| base.0 < NO_CUTOFF);
+        is_joined(joined).then(|| CacheFrontier { frontier: Frontier::from_bases(bases), cutoff_ms })
     }
 
     /// Whether merging `incoming` into `local` may bring back what a purge up to this frontier has removed, or would have removed.
@@ -151,6 +154,11 @@ pub fn evicted_on_arrival(
     cut_off.into_iter().filter(|&dot| !local.clock.covers(dot)).collect()
 }
 
+/// Whether a frontier is a result of [`CacheFrontier::joined_with`].
+pub fn is_joined(frontier: &Frontier) -> bool {
+    frontier.bases().last().is_some_and(|base| base.0 >= NO_CUTOFF)
+}
+
 /// Whether a frontier has a cutoff. If not, [`cut_off`] finds nothing.
 pub fn has_cutoff(frontier: &Frontier) -> bool {
     frontier.bases().last().is_some_and(|base| base.0 >= CUTOFF_OF_VOLATILE)
@@ -220,4 +228,6 @@ pub fn read_cache_frontiers(r: &mut Reader<'_>) -> Result<CacheFrontiers, BadByt
 /// The reserved incarnations whose base is a cutoff: for all values, and for those with a TTL.
 const CUTOFF_OF_ALL: Incarnation = Incarnation(u64::MAX);
 const CUTOFF_OF_VOLATILE: Incarnation = Incarnation(u64::MAX - 1);
+/// The reserved incarnation that marks a cache frontier without a cutoff.
+const NO_CUTOFF: Incarnation = Incarnation(u64::MAX - 2);
 const ENTRY_BYTES_MIN: usize = 4;

@@ -151,6 +151,14 @@ pub const IMPORT_BYTES_MAX: usize = 64 << 20;
 pub const LIST_PAGE_KEYS_MAX: usize = 512;
 /// Keys deleted by one call to remove a bucket, which takes a few seconds. The caller repeats the call until the bucket is empty.
 pub const REMOVED_KEYS_MAX: usize = 4096;
+/// A flush deletes a partition's keys one by one if it has at most this many.
+pub const FLUSH_ONE_BY_ONE_KEYS_MAX: usize = 64;
+/// Records that a home removes in one step of a flush.
+pub const FLUSH_PAGE_KEYS_MAX: usize = 1024;
+/// Puts in one batch of new keys.
+pub const CREATE_PUTS_MAX: usize = 512;
+/// Bytes of keys and values after which such a batch ends.
+pub const CREATE_BYTES_MAX: usize = 256 << 10;
 /// Bytes after which a page of a listing ends. The page includes the row that reaches the limit.
 pub const LIST_PAGE_BYTES_MAX: usize = 1 << 20;
 /// How many times a home tries to read its data for one request. It reads again if its reclaim frontier advanced during

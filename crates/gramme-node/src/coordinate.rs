@@ -8,8 +8,10 @@ mod choose;
 mod condition;
 mod confirm;
 mod copy;
+mod create;
 mod explain;
 mod fast_path;
+mod flush;
 mod forward;
 mod get;
 mod list;
@@ -26,9 +28,11 @@ mod watch;
 
 pub(crate) use confirm::{confirm, confirm_here};
 pub(crate) use copy::copy;
+pub(crate) use create::{create, create_here};
 pub(crate) use fast_path::{
     BatchBuilder, WriteBatch, get, get_string, on_peer_lost, on_reply, restore_batch, timeout_loop,
 };
+pub(crate) use flush::{flush, flush_here};
 pub(crate) use list::list;
 pub(crate) use locate::locate;
 pub(crate) use primary::{

@@ -181,6 +181,16 @@ impl Node {
                     self.task("copy", async move |node| coordinate::copy(node, page, deadline).await);
                 Response::Copied(copied.await?)
             }
+            Request::Flush(partition, bucket) => {
+                let flush =
+                    async move |node: &Node| coordinate::flush(node, partition, &bucket, arrival).await;
+                Response::Flushed(self.task("flush", flush).await?)
+            }
+            Request::Create(puts) => {
+                let create =
+                    async move |node: &Node| Ok(coordinate::create(node, puts, arrival, deadline).await);
+                Response::Created(self.task("create", create).await?)
+            }
             Request::Watch(key, tag) => {
                 let partition = self.partition_of(&key);
                 Response::Watched(coordinate::watch(self, partition, &key, tag, deadline).await)
@@ -258,6 +268,7 @@ impl Node {
             }
             Request::Status => Response::Status(Box::new(self.status())),
             Request::Sizes(partition) => Response::Sizes(self.partition_sizes(partition)),
+            Request::RandomKey(partition, bucket) => Response::RandomKey(self.random_key(partition, &bucket)),
             Request::Repair => Response::Repair(Box::new(repair::status(self))),
             Request::RepairNow => Response::Repair(Box::new(repair::now(self))),
             Request::Verify(bucket) => Response::Repair(Box::new(repair::verify(self, bucket)?)),

@@ -143,7 +143,7 @@ impl LiveLayouts {
     }
 
     /// Whether there is one layout, and no member of it is lost.
-    fn is_stable(&self) -> bool {
+    pub(crate) fn is_stable(&self) -> bool {
         self.layouts.len() == 1 && self.lost.is_empty()
     }
 

@@ -162,6 +162,8 @@ pub enum Probe {
     CachePurged,
     /// A value of a cache was evicted, because a tombstone that has been removed may have hidden it.
     CacheCutOff,
+    /// A flush has removed a page of a bucket's records here, without tombstones.
+    PageFlushed,
     /// This shard has read a home partition from beginning to end.
     PartitionScanned,
     /// A scan has built a Merkle tree that differs from the incrementally updated one, so one of them is wrong.

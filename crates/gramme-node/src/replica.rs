@@ -11,6 +11,7 @@
 //! members        what the other homes have reported as durably seen
 //! reclaim        the frontier, and the removal of dead records below it
 //! absent         the frontiers of caches while a home is absent, and the purge once it returns
+//! flush          removes a bucket's records without tombstones
 //! due            the reclaim queue (`timers`: the values that expire soon)
 //! evictable      keeps the LRU index of the keys of caches up to date (`lru`: that index)
 //! ended          the final write sets of dead incarnations
@@ -34,6 +35,7 @@ mod deleted;
 mod due;
 mod ended;
 mod evictable;
+mod flush;
 mod hint_store;
 mod hints;
 mod load;
@@ -63,7 +65,7 @@ pub(crate) use reclaim::EntryOutcome;
 pub(crate) use sent::Sent;
 pub(crate) use snapshots::SnapshotGuard;
 pub(crate) use trees::Trees;
-pub(crate) use watched::{AuditState, Footprint};
+pub(crate) use watched::{AuditState, Footprint, TreeState};
 
 use crate::data_state::{DataState, HomeCopy, Verification};
 use crate::env::Env;

@@ -26,7 +26,7 @@ use gramme_core::gossip::level::LIFETIMES_FROM;
 use gramme_core::gossip::user::User;
 use gramme_core::notifications::Flags;
 use gramme_core::record::tag_of;
-use gramme_core::{Context, Key, LayoutHash, NodeId, PartitionId, Record, RequestId, View};
+use gramme_core::{Context, Key, LayoutHash, NodeId, Outcome, PartitionId, Record, RequestId, View};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Ran, Receipt, Run};
 use gramme_wire::{Acks, Done, Failure, Put};
@@ -75,6 +75,10 @@ pub enum Request {
     List(ListPage),
     /// Read one page of everything in one partition, for a backup.
     Copy(CopyPage),
+    /// Have the homes of a partition remove the keys of a bucket that they all have. The caller deletes the others one by one.
+    Flush(PartitionId, String),
+    /// Store puts whose keys have no record at any home. Their partitions must belong to one shard.
+    Create(Vec<Put>),
     /// Wait until the key's record changes, so that its tag differs from the given one, or until the call times out.
     Watch(Key, u64),
     /// Merge a record from a backup into the cluster.
@@ -91,6 +95,8 @@ pub enum Request {
     SetBucketDefault(String, BucketSettings),
     /// Report the sizes of the buckets in this node's replica of a partition.
     Sizes(PartitionId),
+    /// Pick a key of a bucket at random from this node's replica of a partition, without checking whether it has a value.
+    RandomKey(PartitionId, String),
     /// Report the status of this node and its peers.
     Status,
     /// Report what each node has published about itself, as far as this node knows; shard 0 only.
@@ -138,6 +144,7 @@ impl Request {
                 List(_) | Copy(_) | Restore(_) | Locate(_) | SetBucket(..) | Request::SetBucketDefault(..)
             )
             || matches!(self, Request::Confirm(..) | Request::Replicate(..) | Request::SetNotifications(_))
+            || matches!(self, Request::Flush(..) | Request::Create(_))
     }
 
     /// Returns the partition that the request is about, on a ring with `partitions` partitions.
@@ -151,7 +158,10 @@ impl Request {
             Request::Confirm(receipt, _) => Some(receipt.partition),
             Request::List(page) => Some(page.partition),
             Request::Copy(page) => Some(page.partition),
-            Request::Sizes(partition) => Some(*partition),
+            Request::Sizes(partition) | Request::Flush(partition, _) | Request::RandomKey(partition, _) => {
+                Some(*partition)
+            }
+            Request::Create(puts) => for_key(&puts.first()?.key),
             _ => None,
         }
     }
@@ -185,6 +195,10 @@ pub enum Response {
     Listed(Listed),
     /// For `Copy`.
     Copied(Copied),
+    /// For `Flush`; `None` if nothing was removed, because not all homes could take part.
+    Flushed(Option<Flushed>),
+    /// For `Create`, with one item per put. The caller sends the puts that were not applied one by one.
+    Created(Vec<Outcome>),
     /// For `Watch`: the current tag, or 0 if it is unknown.
     Watched(u64),
     /// For `Restore`: the number of nodes that have the record.
@@ -197,6 +211,8 @@ pub enum Response {
     Bucket(BucketSettings),
     /// For `Sizes`.
     Sizes(PartitionSizes),
+    /// For `RandomKey`; `None` if the replica has no such key, or cannot pick one without reading them all.
+    RandomKey(Option<Key>),
     /// For `Status`.
     Status(Box<Status>),
     /// For `Nodes`: members and other nodes, sorted by id.
@@ -327,6 +343,14 @@ pub struct Copied {
     /// A hash of the seen clock that the replying homes had before they read the page, or `None` if their clocks differed. If a later page
     /// has the same hash, nothing was written to the partition in between.
     pub seen: Option<u64>,
+}
+
+/// The result of flushing a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Flushed {
+    pub keys: u64,
+    /// How many homes have durably removed them.
+    pub homes: u8,
 }
 
 /// A record from a backup. It is not treated as a new write, so values that were overwritten or deleted since the backup do not come back

@@ -301,7 +301,7 @@ impl Store {
         others: impl IntoIterator<Item = (Bytes, Option<Bytes>)>,
     ) -> Result<BatchId, EngineError> {
         let batch = self.change_raw(others.into_iter().chain([(row.clone(), value)]))?;
-        self.watched.borrow().changed(&row);
+        self.watched.borrow_mut().changed(&row);
         let mut state = self.state.borrow_mut();
         state.large.note_change(&row, &stored, || self.env.now());
         state.cache.remove(&row);

@@ -11,6 +11,7 @@ pub mod coverage;
 pub mod evidence;
 pub mod expiry;
 pub mod fields;
+pub mod flush;
 pub mod frozen;
 pub mod history;
 pub mod jobs;
@@ -34,7 +35,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns all violations of all rules. With regions, it is called once for each.
 pub fn all(evidence: &Evidence) -> Vec<Violation> {
-    let checks: [fn(&Evidence) -> Vec<Violation>; 22] = [
+    let checks: [fn(&Evidence) -> Vec<Violation>; 23] = [
         ring::check,
         no_loss::check,
         coverage::check,
@@ -55,6 +56,7 @@ pub fn all(evidence: &Evidence) -> Vec<Violation> {
         watches::check,
         redis::check,
         cache::check,
+        flush::check,
         jobs::check,
         active_active::check,
     ];

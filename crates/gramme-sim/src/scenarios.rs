@@ -8,6 +8,7 @@ mod cache;
 mod copies;
 pub mod expectations;
 pub mod faults;
+mod flush;
 mod huge;
 mod jobs;
 mod large;
@@ -124,7 +125,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 103] = [
+pub const ALL: [Scenario; 105] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -460,6 +461,8 @@ pub const ALL: [Scenario; 103] = [
     cache::RING,
     cache::FAULTS,
     cache::ABSENT,
+    flush::FAULTS,
+    flush::RING,
     jobs::CAPS,
     jobs::DEATH,
     jobs::KEEPER,

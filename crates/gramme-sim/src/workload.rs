@@ -10,6 +10,7 @@ pub mod cache;
 pub mod client;
 pub mod counter;
 pub mod fields;
+pub mod flush;
 pub mod jobs;
 pub mod last_reads;
 pub mod nemesis;

@@ -42,11 +42,11 @@ use crate::world::timer::Timers;
 use crate::world::traffic::Traffic;
 use crate::world::truth::GroundTruth;
 use bytes::BytesMut;
-use gramme_core::{Dot, NodeId};
+use gramme_core::{Dot, NodeId, RequestId};
 use gramme_node::{Event, Fact, Ring};
 use gramme_wire::{Message, peer};
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::Future;
 use std::rc::{Rc, Weak};
 use std::task::Waker;
@@ -88,6 +88,8 @@ pub struct World {
     pub(crate) published: RefCell<Vec<String>>,
     /// The dots of the writes with which regions have applied forgotten deletes.
     pub(crate) region_deletes: RefCell<Vec<Dot>>,
+    /// For each forwarded put, the nodes that were asked to coordinate it.
+    forwards: RefCell<BTreeMap<RequestId, BTreeSet<NodeId>>>,
     /// The setting for keyspace notifications at all nodes.
     pub(crate) notifications: std::cell::Cell<gramme_core::notifications::Notifications>,
     fatal_error: RefCell<Option<FatalError>>,
@@ -170,6 +172,7 @@ impl World {
             truth: RefCell::default(),
             published: RefCell::default(),
             region_deletes: RefCell::default(),
+            forwards: RefCell::default(),
             notifications: Default::default(),
             fatal_error: RefCell::new(None),
             events: Cell::new(0),
@@ -327,6 +330,7 @@ impl World {
 
     /// Sends a frame; returns `false` if it did not leave the sender.
     pub(crate) fn send(&self, from: usize, to: NodeId, message: &Message) -> bool {
+        self.record_forward(to, message);
         let Some(to) = host_of(to).filter(|&to| to < self.host_count()) else { return false };
         self.record_truth(|truth, _| truth.record_replication(from, message));
         let sent = self.net.borrow_mut().send(from, to);

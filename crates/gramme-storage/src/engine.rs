@@ -199,6 +199,11 @@ pub trait Engine: Clone + 'static {
     /// Returns one page of rows in key order; see [`Scan`].
     fn scan(&self, scan: Scan) -> impl Future<Output = Result<Page, EngineError>>;
 
+    /// Returns the key at this position among those with a prefix, if the engine can tell without reading rows.
+    fn key_at(&self, _prefix: &[u8], _position: usize) -> Option<Bytes> {
+        None
+    }
+
     /// Whether the disk is nearly full. The engine then writes into a reserve, which callers should use only for writes that free space.
     /// Never blocks, and may be a second out of date.
     fn is_low_on_space(&self) -> bool;
@@ -232,6 +237,9 @@ pub trait AnyEngine {
     /// See [`Engine::scan`].
     fn scan(&self, scan: Scan) -> Pending<'_, Page>;
 
+    /// See [`Engine::key_at`].
+    fn key_at(&self, prefix: &[u8], position: usize) -> Option<Bytes>;
+
     /// See [`Engine::is_low_on_space`].
     fn is_low_on_space(&self) -> bool;
 
@@ -261,6 +269,10 @@ impl<E: Engine> AnyEngine for E {
 
     fn scan(&self, scan: Scan) -> Pending<'_, Page> {
         Box::pin(Engine::scan(self, scan))
+    }
+
+    fn key_at(&self, prefix: &[u8], position: usize) -> Option<Bytes> {
+        Engine::key_at(self, prefix, position)
     }
 
     fn is_low_on_space(&self) -> bool {

@@ -55,7 +55,6 @@ use moves::Moves;
 use recover::Refusal;
 use segments::{Segments, Sizes};
 use std::future::Future;
-#[cfg(feature = "fjall")]
 use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
@@ -296,6 +295,12 @@ impl Engine for LogEngine {
     fn scan(&self, scan: Scan) -> impl Future<Output = Result<Page, EngineError>> {
         let request = self.store.reads.scan(scan);
         async move { request?.await.unwrap_or(Err(EngineError::Closed)) }
+    }
+
+    fn key_at(&self, prefix: &[u8], position: usize) -> Option<Bytes> {
+        let keys = self.store.shared.index.lock(prefix);
+        let (key, _) = keys.range(Bound::Included(prefix), Bound::Unbounded).nth(position)?;
+        key.starts_with(prefix).then(|| Bytes::copy_from_slice(key))
     }
 
     fn is_low_on_space(&self) -> bool {

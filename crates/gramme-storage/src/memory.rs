@@ -178,6 +178,12 @@ impl Engine for MemoryEngine {
         ready(Ok(self.page(&scan)))
     }
 
+    fn key_at(&self, prefix: &[u8], position: usize) -> Option<Bytes> {
+        let rows = self.rows(slot_of(prefix));
+        let key = rows.in_order.range(Key::new(prefix)..).nth(position)?.as_slice();
+        key.starts_with(prefix).then(|| Bytes::copy_from_slice(key))
+    }
+
     fn is_low_on_space(&self) -> bool {
         self.store.stored_bytes.load(Relaxed) >= self.store.stored_bytes_max
     }

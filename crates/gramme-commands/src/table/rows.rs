@@ -365,7 +365,7 @@ const PUBLISHES: &str = "Returns the number of receivers on all nodes that reply
 const AT_MOST_ONCE: &str = "At most once, as in Redis; see Messages.";
 const NO_EFFECT: &str = "Has no effect: every node serves every key.";
 const TRANSACTIONS: &str = "A few commands, such as KEYS and FLUSHDB, split a transaction; see Transactions.";
-const FLUSHES: &str = "Deletes key by key, which may outlast a client's timeout on a large database, and continues if the client disconnects. Keys written meanwhile may survive. If some keys cannot be deleted, the error says how many were.";
+const FLUSHES: &str = "Takes time in proportion to the keys, several times as much while a node is down or a region is linked. That may outlast a client's timeout, and continues if the client disconnects. Keys written meanwhile may survive. If some keys cannot be deleted, the error says how many were.";
 
 /// The value of `since` for the commands that Redis does not have.
 const OWN: &str = env!("CARGO_PKG_VERSION");

@@ -215,7 +215,7 @@ impl Reading {
         for _ in 0..READ_ATTEMPTS_MAX {
             let fastest = self.until_current().await?;
             if self.fetch_elements().await {
-                if self.replies.iter().any(|reply| cache::has_cutoff(&reply.frontier)) {
+                if self.replies.iter().any(|reply| cache::is_joined(&reply.frontier)) {
                     Box::pin(self.purge_own_copy()).await?;
                 }
                 return Ok(fastest);

@@ -53,6 +53,8 @@ pub(crate) async fn put_here(
 #[derive(Clone, Copy)]
 pub(crate) enum Origin {
     Client(Arrival),
+    /// A client, and the key's first home has just found that no home has a record of the key.
+    NewKey(Arrival),
     /// A round that holds the key's lock, and has read the key.
     Round(Decided),
 }
@@ -69,7 +71,10 @@ impl Origin {
 
     /// See [`in_time`]. A round's change already has its stamp, so it cannot hide a newer write however late it is.
     pub(super) fn in_time(self, node: &Node, deadline: Mono) -> Result<(), Reason> {
-        if let Origin::Client(arrival) = self { in_time(node, arrival, deadline) } else { Ok(()) }
+        match self {
+            Origin::Client(arrival) | Origin::NewKey(arrival) => in_time(node, arrival, deadline),
+            Origin::Round(_) => Ok(()),
+        }
     }
 }
 

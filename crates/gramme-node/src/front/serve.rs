@@ -3,7 +3,7 @@
 //!
 //! A read, listing or forwarded put is refused after its deadline, but a merge is accepted however late it arrives.
 
-use crate::coordinate::{confirm_here, watch_here};
+use crate::coordinate::{confirm_here, create_here, flush_here, watch_here};
 use crate::env::{Fact, Mono};
 use crate::heal::regions::{fill, overwritten};
 use crate::heal::trees::roots;
@@ -77,6 +77,8 @@ pub(crate) fn serve(
         | PeerRequest::List { .. }
         | PeerRequest::Copy { .. }
         | PeerRequest::Evict { .. }
+        | PeerRequest::Flush { .. }
+        | PeerRequest::Create { .. }
             if late =>
         {
             respond(refused(Reason::TooLate))
@@ -120,13 +122,11 @@ pub(crate) fn serve(
             merge_here(node, from, partition, request, respond);
         }
         PeerRequest::Forward { put } => {
-            let arrival =
-                Arrival { at: node.0.env.now(), sent_after: node.0.transit.borrow().sent_after(from) };
+            let arrival = arrival_from(node, from);
             forward(node, partition, *put, arrival, deadline, respond);
         }
         PeerRequest::Set { put } => {
-            let arrival =
-                Arrival { at: node.0.env.now(), sent_after: node.0.transit.borrow().sent_after(from) };
+            let arrival = arrival_from(node, from);
             now_or_later(node, "set", async move |node| match node.admit() {
                 Ok(()) => transact::set_for_peer(&node, from, partition, *put, arrival, respond).await,
                 Err(reason) => respond(refused(reason)),
@@ -146,6 +146,16 @@ pub(crate) fn serve(
         PeerRequest::Evict { keys, cutoff_ms } => serve_async(node, "evict", respond, async move |node| {
             transact::evict(node, partition, &keys, cutoff_ms).await.map(|()| PeerReply::Evicted)
         }),
+        PeerRequest::Seen | PeerRequest::Flush { .. } => {
+            serve_async(node, "flush", respond, async move |node| flush_here(node, partition, request).await)
+        }
+        PeerRequest::Create { puts } => {
+            let arrival = arrival_from(node, from);
+            serve_async(node, "create", respond, async move |node| {
+                node.admit()?;
+                Ok(PeerReply::Created { outcomes: create_here(node, &puts, arrival, deadline).await })
+            })
+        }
         PeerRequest::Watch { key, tag } => node.spawn("watch", async move |node| {
             let tag = watch_here(&node, partition, &key, tag, deadline).await;
             respond(tag.map_or_else(|| refused(Reason::Unsuitable), |tag| PeerReply::Watched { tag }));
@@ -230,6 +240,10 @@ pub(crate) fn serve(
     }
 }
 
+fn arrival_from(node: &Node, from: NodeId) -> Arrival {
+    Arrival { at: node.0.env.now(), sent_after: node.0.transit.borrow().sent_after(from) }
+}
+
 /// Whether a client waits for this request, and this shard does not coordinate it.
 fn is_for_client(request: &PeerRequest) -> bool {
     use PeerRequest::{Check, Merge, MergeBatch, MergeCommitted, Read, ReadPrimary};
@@ -260,7 +274,10 @@ fn needs_dedup(request: &PeerRequest) -> bool {
         PeerRequest::Transact { message, .. } => {
             matches!(**message, Transact::Commit(_) | Transact::Run { .. })
         }
-        _ => matches!(request, PeerRequest::Forward { .. } | PeerRequest::Set { .. }),
+        _ => matches!(
+            request,
+            PeerRequest::Forward { .. } | PeerRequest::Set { .. } | PeerRequest::Create { .. }
+        ),
     }
 }
 

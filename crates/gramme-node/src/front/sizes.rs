@@ -1,10 +1,12 @@
-//! Reports the sizes of a partition's buckets, which the home keeps up to date together with its Merkle tree.
+//! Reports the sizes of a partition's buckets, which the home keeps up to date together with its Merkle tree, and picks random
+//! keys with their help.
 
-use crate::replica::Replica;
+use crate::replica::{Replica, TreeState};
 use crate::request::{BucketSize, Health, PartitionSizes};
 use crate::shard::Node;
+use crate::store::rows;
 use gramme_core::size::{BucketSizes, Size};
-use gramme_core::{NodeId, PartitionId};
+use gramme_core::{Key, NodeId, PartitionId};
 
 impl Node {
     /// The sizes of the buckets in this node's own rows of a partition, including writes that are not yet durable. `None` if this shard is
@@ -31,6 +33,16 @@ impl Node {
             buckets,
             is_first_home: self.first_usable_home(partition) == Some(self.id()),
         }
+    }
+
+    /// Picks one of a bucket's rows in a partition, by its position in the engine's index.
+    pub(super) fn random_key(&self, partition: PartitionId, bucket: &str) -> Option<Key> {
+        let size = |state: &mut TreeState| {
+            state.sizes()?.iter().find(|(name, _)| *name == bucket).map(|(_, size)| size.keys)
+        };
+        let position = self.0.env.random().checked_rem(self.0.trees.with(partition, size)??)?;
+        let row = self.0.env.engine().key_at(&rows::bucket_row(partition, bucket), position as usize)?;
+        Key::from_joined(rows::rest(&row)).ok()
     }
 
     /// Whether a replica lacks writes that a reachable home had at their last comparison.

@@ -7,6 +7,7 @@ use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::store::rows::{self, KIND_CACHE_FRONTIERS};
 use crate::store::{StoredRecord, disk};
+use bytes::Bytes;
 use gramme_core::bucket::Evict;
 use gramme_core::cache::{self, Absence, CacheFrontier, CacheFrontiers, Outline, Stale};
 use gramme_core::reclaim::reclaimable;
@@ -119,7 +120,7 @@ impl Replica {
         Ok(())
     }
 
-    fn store_cache_frontiers(&self, frontiers: CacheFrontiers) -> Result<(), EngineError> {
+    pub(super) fn store_cache_frontiers(&self, frontiers: CacheFrontiers) -> Result<(), EngineError> {
         let value = (!frontiers.is_empty()).then(|| rows::encode_cache_frontiers(&frontiers));
         self.store.change_raw([(rows::row(self.partition.0, KIND_CACHE_FRONTIERS, &[]), value)])?;
         self.caches.borrow_mut().frontiers = frontiers;
@@ -183,18 +184,27 @@ impl Replica {
         let frontier = cache.joined_with(&Frontier::none(), self.policy(key.bucket()));
         match cache::stale(local.record(), theirs, &frontier, self.env.time_ms()) {
             Stale::Nothing => return Ok(()),
-            Stale::Forgotten(rest) if rest.is_empty() => _ = self.remove(row, &local, []).map_err(disk)?,
-            Stale::Forgotten(rest) => {
-                self.append(row, &local, Rc::new(StoredRecord::new(&rest)), &rest, []).map_err(disk)?;
-            }
-            Stale::CutOff(dots) => {
-                let rest = self.without_cut_off(local.record(), &dots).expect("there are values to evict");
-                self.mint(row, &local, rest, Vec::new(), self.next_dot(), Context::blind())?;
-            }
+            stale => self.remove_stale(row, &local, stale)?,
         }
         let purged = &mut self.caches.borrow_mut().purged;
         *purged = purged.join(&cache.frontier);
         self.env.probe(Probe::CachePurged);
+        Ok(())
+    }
+
+    /// Removes the stale values from a row. `local` must be its latest state.
+    pub(super) fn remove_stale(&self, row: Bytes, local: &StoredRecord, stale: Stale) -> Result<(), Reason> {
+        match stale {
+            Stale::Nothing => {}
+            Stale::Forgotten(rest) if rest.is_empty() => _ = self.remove(row, local, []).map_err(disk)?,
+            Stale::Forgotten(rest) => {
+                self.append(row, local, Rc::new(StoredRecord::new(&rest)), &rest, []).map_err(disk)?;
+            }
+            Stale::CutOff(dots) => {
+                let rest = self.without_cut_off(local.record(), &dots).expect("there are values to evict");
+                self.mint(row, local, rest, Vec::new(), self.next_dot(), Context::blind())?;
+            }
+        }
         Ok(())
     }
 }

@@ -57,6 +57,8 @@ pub struct Upkeep {
     pub region_audit_ms: u64,
     /// How fast the node may pull from other regions, in bytes per second; 0 for no limit.
     pub region_bytes_per_s: u64,
+    /// A further limit on the records in a page of a pull or a flush. With it, the simulator's small partitions have many pages.
+    pub page_records_max: usize,
 }
 
 impl Default for Upkeep {
@@ -68,6 +70,7 @@ impl Default for Upkeep {
             expiry_early_ms: EXPIRY_EARLY_MS,
             region_audit_ms: REGION_AUDIT_MS,
             region_bytes_per_s: 0,
+            page_records_max: usize::MAX,
         }
     }
 }

@@ -23,10 +23,15 @@ impl Store {
         }
     }
 
+    /// Whether a task holds the lock of a row.
+    pub(crate) fn is_locked(&self, row: &Bytes) -> bool {
+        self.state.borrow().locks.contains_key(row)
+    }
+
     /// Returns the latest encoded record of a row, for a caller that will change it without awaiting; empty if there is none. `None` if the
     /// row is locked, or the record is not in memory.
     pub(crate) fn cached_for_write(&self, row: &Bytes) -> Option<Bytes> {
-        if self.state.borrow().locks.contains_key(row) {
+        if self.is_locked(row) {
             return None;
         }
         match self.cached(row) {

@@ -95,6 +95,11 @@ pub fn key_row(partition: PartitionId, kind: u8, key: &Key) -> Bytes {
     row(partition.0, kind, key.as_bytes())
 }
 
+/// The prefix of the rows of a bucket's records at a home.
+pub fn bucket_row(partition: PartitionId, bucket: &str) -> Bytes {
+    row(partition.0, KIND_DATA, &[&[bucket.len() as u8], bucket.as_bytes()].concat())
+}
+
 /// The row key of one incarnation's part of a seen clock.
 pub fn seen_row(partition: PartitionId, kind: u8, incarnation: Incarnation) -> Bytes {
     row(partition.0, kind, &incarnation.0.to_be_bytes())

@@ -1,12 +1,12 @@
-//! Lets tasks wait for a row to change.
+//! Lets tasks wait for a row to change, and tells a scan which of its rows have changed meanwhile.
 
 use super::Store;
 use crate::env::Mono;
 use crate::signal::Signal;
 use bytes::Bytes;
-use std::cell::Cell;
-use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::{Rc, Weak};
 
 /// Each watcher has its own entry, keyed by row and a serial number. A shared signal would keep the tasks of all former watchers in memory
 /// until the row changes.
@@ -14,6 +14,20 @@ use std::rc::Rc;
 pub(super) struct Watched {
     watchers: BTreeMap<(Bytes, u64), Rc<Changes>>,
     count: u64,
+    prefixes: Vec<Weak<ChangedRows>>,
+}
+
+/// The rows with a prefix that have changed since [`Store::watch_prefix`].
+pub(crate) struct ChangedRows {
+    prefix: Bytes,
+    rows: RefCell<BTreeSet<Bytes>>,
+}
+
+impl ChangedRows {
+    /// Stops watching, and returns the rows.
+    pub(crate) fn finish(self: Rc<Self>) -> BTreeSet<Bytes> {
+        self.rows.take()
+    }
 }
 
 #[derive(Default)]
@@ -23,7 +37,14 @@ struct Changes {
 }
 
 impl Watched {
-    pub(super) fn changed(&self, row: &Bytes) {
+    pub(super) fn changed(&mut self, row: &Bytes) {
+        self.prefixes.retain(|changed| {
+            let Some(changed) = changed.upgrade() else { return false };
+            if row.starts_with(&changed.prefix) {
+                changed.rows.borrow_mut().insert(row.clone());
+            }
+            true
+        });
         if self.watchers.is_empty() {
             return;
         }
@@ -49,6 +70,13 @@ impl Store {
         let entry = (row.clone(), watched.count);
         let changes = watched.watchers.entry(entry.clone()).or_default().clone();
         Watcher { store: self.clone(), entry, changes }
+    }
+
+    /// Starts collecting the records with this prefix that change.
+    pub(crate) fn watch_prefix(&self, prefix: Bytes) -> Rc<ChangedRows> {
+        let changed = Rc::new(ChangedRows { prefix, rows: RefCell::default() });
+        self.watched.borrow_mut().prefixes.push(Rc::downgrade(&changed));
+        changed
     }
 }
 

@@ -94,7 +94,7 @@ fn store_batches<'c>(
     };
     singles.retain(|&(partition, change)| {
         let (_, is_trusted) = lock_state(node, partition, change, commit);
-        !(is_trusted && builder.add(partition, &change.put, decided(commit, change)))
+        !(is_trusted && builder.add(partition, &change.put, Origin::Round(decided(commit, change))))
     });
     (builder.send(), singles)
 }

@@ -97,7 +97,7 @@ async fn write(
     let decided = Decided::new(node.next_stamp(), node.0.env.time_ms());
     let mut batches = Vec::new();
     if let Some(mut builder) = BatchBuilder::new(node, puts.len(), node.timeouts().request()) {
-        puts.retain(|put| !builder.add(partition, put, decided));
+        puts.retain(|put| !builder.add(partition, put, Origin::Round(decided)));
         batches = builder.send();
     }
     let (deadline, mut singles) = (node.0.env.now() + quorum_timeout(node, work_ms), Vec::new());

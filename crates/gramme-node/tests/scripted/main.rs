@@ -16,6 +16,7 @@ mod exchange;
 mod expiry;
 mod failover;
 mod fences;
+mod flushes;
 mod gets;
 mod grants;
 mod handoff;
@@ -23,6 +24,7 @@ mod hints;
 mod lists;
 mod losses;
 mod memory;
+mod new_keys;
 mod peers;
 #[cfg(planted)]
 mod planted;

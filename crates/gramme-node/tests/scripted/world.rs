@@ -210,6 +210,12 @@ impl Harness {
         }
     }
 
+    /// Raises the node to the newest format level.
+    pub fn upgraded(self) -> Harness {
+        self.post(Event::Fact(gramme_node::Fact::Level(gramme_core::gossip::level::LEVEL)));
+        self
+    }
+
     /// Every other member.
     pub fn others(&self) -> Vec<NodeId> {
         let me = self.node.status().node;

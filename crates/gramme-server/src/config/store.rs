@@ -146,6 +146,14 @@ impl Engine for Store {
         }
     }
 
+    fn key_at(&self, prefix: &[u8], position: usize) -> Option<Bytes> {
+        match self {
+            Store::Fjall(engine) => engine.key_at(prefix, position),
+            Store::Log(engine) => engine.key_at(prefix, position),
+            Store::Memory(engine) => engine.key_at(prefix, position),
+        }
+    }
+
     fn is_low_on_space(&self) -> bool {
         match self {
             Store::Fjall(engine) => engine.is_low_on_space(),

@@ -6,12 +6,12 @@ use super::databases;
 use crate::service::{Service, failure_of, multi_write_failure};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use gramme_core::limits::{KEY_BYTES_MAX, REMOVED_KEYS_MAX, REQUEST_MS};
+use gramme_core::limits::{FLUSH_ONE_BY_ONE_KEYS_MAX, KEY_BYTES_MAX, REMOVED_KEYS_MAX, REQUEST_MS};
 use gramme_core::record::Content;
-use gramme_core::{Context, Key, PartitionId, Record};
-use gramme_node::request::{Call, CopyPage, Request, Response};
+use gramme_core::{Context, Incarnation, Key, Outcome, PartitionId, Record};
+use gramme_node::request::{Call, CopyPage, Flushed, Listed, Request, Response};
 use gramme_wire::transact::Receipt;
-use gramme_wire::{Done, Failure, Put};
+use gramme_wire::{Done, Failure, Put, Reason};
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -104,11 +104,10 @@ pub(crate) struct Removed {
 pub(crate) async fn remove(service: &Service, bucket: &str, from: Cursor) -> Result<Removed, Box<Failure>> {
     let mut removed = Removed { keys: 0, next: Some(from) };
     while let Some(at) = removed.next.take() {
-        let cleared = clear_page(service, bucket, at.partition, at.after.clone()).await;
-        let (receipts, next_after) =
-            cleared.map_err(|failure| multi_write_failure(failure, removed.keys > 0))?;
-        removed.keys += receipts.len();
-        removed.next = at.advance(next_after, service.partitions());
+        let cleared = clear_step(service, bucket, at.partition, at.after.clone()).await;
+        let cleared = cleared.map_err(|failure| multi_write_failure(failure, removed.keys > 0))?;
+        removed.keys += cleared.keys;
+        removed.next = at.advance(cleared.next_after, service.partitions());
         if removed.keys >= REMOVED_KEYS_MAX {
             break;
         }
@@ -123,40 +122,91 @@ pub(crate) async fn remove(service: &Service, bucket: &str, from: Cursor) -> Res
     Ok(removed)
 }
 
-/// Deletes the keys of a bucket, and calls `deleted` with the receipts of each page. Keys that are written concurrently survive.
+/// Deletes the keys of a bucket, and calls `deleted` after each step. Keys that are written concurrently survive.
 pub(crate) async fn clear(
     service: &Service,
     bucket: &str,
-    deleted: &impl Fn(Vec<Receipt>),
+    deleted: &impl Fn(&Cleared),
 ) -> Result<(), Box<Failure>> {
     let partitions = (0..service.partitions()).map(|number| Ok(PartitionId(number as u16)));
     stream::iter(partitions)
         .try_for_each_concurrent(CONCURRENT_PARTITIONS, async |partition| {
             let mut after = None;
             loop {
-                let (receipts, next) = clear_page(service, bucket, partition, after).await?;
-                deleted(receipts);
-                match next {
-                    Some(_) => after = next,
+                let cleared = clear_step(service, bucket, partition, after).await?;
+                deleted(&cleared);
+                match cleared.next_after {
                     None => return Ok(()),
+                    next => after = next,
                 }
             }
         })
         .await
 }
 
-/// Deletes the keys of one page. Returns a receipt for each, and where the next page starts.
-async fn clear_page(
+/// The result of one step of emptying a partition.
+pub(crate) struct Cleared {
+    pub(crate) keys: usize,
+    pub(crate) receipts: Vec<Receipt>,
+    /// Where the next step starts, unless the partition is done.
+    next_after: Option<Bytes>,
+}
+
+/// Deletes the next page of a partition's keys. Before the first page, has the homes flush the partition if it has many keys, or if there
+/// is no room for tombstones.
+async fn clear_step(
     service: &Service,
     bucket: &str,
     partition: PartitionId,
     after: Option<Bytes>,
-) -> Result<(Vec<Receipt>, Option<Bytes>), Box<Failure>> {
-    let listed = Listing::new(bucket).page(service, partition, after).await?;
+) -> Result<Cleared, Box<Failure>> {
+    let (all, mut has_written) = (Listing::new(bucket), false);
+    if after.is_some() {
+        return delete_page(service, bucket, partition, all.page(service, partition, after).await?).await;
+    }
+    let first = Listing { keys_max: FLUSH_ONE_BY_ONE_KEYS_MAX, ..all }.page(service, partition, None).await?;
+    if first.next_after.is_none() {
+        match delete_page(service, bucket, partition, first).await {
+            Err(failure) if matches!(failure.reason, Reason::OutOfMemory(_)) => {
+                has_written = failure.outcome != Outcome::NotApplied
+            }
+            result => return result,
+        }
+    }
+    let flushed = match service.call(REQUEST_MS, Request::Flush(partition, bucket.to_owned())).await {
+        Response::Flushed(flushed) => flushed,
+        other => return Err(multi_write_failure(failure_of(other), has_written)),
+    };
+    let rest =
+        async { delete_page(service, bucket, partition, all.page(service, partition, None).await?).await };
+    let mut cleared =
+        rest.await.map_err(|failure| multi_write_failure(failure, has_written || flushed.is_some()))?;
+    if let Some(Flushed { keys, homes }) = flushed {
+        cleared.keys += keys as usize;
+        let incarnation = Incarnation::default();
+        cleared.receipts.push(Receipt {
+            partition,
+            incarnation,
+            first: 0,
+            last: 0,
+            copies: homes,
+            durable: homes,
+        });
+    }
+    Ok(cleared)
+}
+
+/// Replaces the keys of one page with tombstones.
+async fn delete_page(
+    service: &Service,
+    bucket: &str,
+    partition: PartitionId,
+    listed: Listed,
+) -> Result<Cleared, Box<Failure>> {
     let deletions = listed.entries.iter().map(|(key, record)| delete(service, bucket, key, record));
     let deleted = stream::iter(deletions.collect::<Vec<_>>()).buffer_unordered(CONCURRENT_KEYS);
     match deleted.map_ok(|done| Receipt::new(partition, &done)).try_collect().await {
-        Ok(receipts) => Ok((receipts, listed.next_after)),
+        Ok(receipts) => Ok(Cleared { keys: listed.entries.len(), receipts, next_after: listed.next_after }),
         Err(failure) => Err(multi_write_failure(failure, listed.entries.len() > 1)),
     }
 }
@@ -187,9 +237,8 @@ pub(crate) async fn is_used(service: &Service, bucket: &str) -> Result<bool, Box
 }
 
 async fn delete(service: &Service, bucket: &str, key: &[u8], record: &Record) -> Result<Done, Box<Failure>> {
-    let key = Key::new(bucket, key).map_err(|bad| {
-        Failure::not_applied(gramme_wire::Reason::Invalid(format!("a home sent an invalid key: {bad}")))
-    })?;
+    let key = Key::new(bucket, key)
+        .map_err(|bad| Failure::not_applied(Reason::Invalid(format!("a home sent an invalid key: {bad}"))))?;
     let put = Put {
         context: Some(Context::from_record(record, None)),
         // An empty list of events suppresses keyspace notifications, because Redis sends none for FLUSHDB.

@@ -54,13 +54,13 @@ impl<'b> Listing<'b> {
         }
     }
 
-    /// Calls `take` for each key of a partition. Returns [`Listed::stored_keys`].
+    /// Calls `take` for each key of a partition.
     pub(crate) async fn each(
         &self,
         service: &Service,
         partition: PartitionId,
         mut take: impl FnMut(Bytes, &Record),
-    ) -> Result<Option<u64>, Box<Failure>> {
+    ) -> Result<(), Box<Failure>> {
         let (mut after, mut time_slice) = (None, TimeSlice::begin());
         loop {
             let listed = self.page(service, partition, after).await?;
@@ -70,7 +70,7 @@ impl<'b> Listing<'b> {
             }
             match listed.next_after {
                 Some(next) => after = Some(next),
-                None => return Ok(listed.stored_keys),
+                None => return Ok(()),
             }
         }
     }

@@ -3,6 +3,7 @@
 //! Invariant: a request is counted exactly once, on the node that the client contacted, by the shard that owns the partition. So the counts
 //! of several nodes can be summed. Memory use is two counters per partition regardless of the load, since no keys are recorded.
 
+use gramme_core::ring::partition_of;
 use gramme_core::{Layout, PartitionId};
 use gramme_node::request::{Call, Request};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -50,6 +51,11 @@ impl Load {
         let is_write = match call.request {
             Request::Get(_) | Request::GetString(_) => false,
             Request::Put(_) | Request::SetString(_) => true,
+            Request::Create(ref puts) => {
+                return puts
+                    .iter()
+                    .for_each(|put| self.count_in(partition_of(&put.key, self.partitions), true));
+            }
             _ => return,
         };
         call.partition.into_iter().for_each(|partition| self.count_in(partition, is_write));

@@ -2,6 +2,7 @@
 
 use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use gramme_testing::{Redis, until};
+use std::collections::BTreeSet;
 
 /// Sends each `(command, expected reply)` in order on one connection, and checks the replies.
 pub(crate) fn transcript(redis: &mut Redis, lines: &[(&str, &str)]) {
@@ -178,6 +179,17 @@ fn keys_are_found_by_going_from_node_to_node() {
         ],
     );
     assert!(redis.call("TIME").starts_with('['));
+}
+
+#[test]
+fn randomkey_reaches_the_last_keys_of_a_large_database_and_dbsize_is_exact_beyond_its_sample() {
+    let cluster = Cluster::start(&ClusterConfig { partitions: 1, shards: &[1], ..ONE });
+    let mut redis = Redis::connect(cluster.resp(0));
+    let pairs = |prefix: &str| (0..6000).map(|n| format!(" {prefix}{n} x")).collect::<String>();
+    assert_eq!(["a", "z"].map(|prefix| redis.call(&format!("MSET{}", pairs(prefix)))), ["+OK", "+OK"]);
+    assert_eq!(redis.call("DBSIZE"), ":12000");
+    let first_letters: BTreeSet<String> = (0..64).map(|_| redis.call("RANDOMKEY")[..1].to_owned()).collect();
+    assert_eq!(Vec::from_iter(first_letters), ["a", "z"]);
 }
 
 #[test]

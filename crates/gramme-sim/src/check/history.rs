@@ -5,6 +5,7 @@
 use crate::check::evidence::describe;
 use crate::workload::active_active::ActiveActiveHistory;
 use crate::workload::cache::CacheHistory;
+use crate::workload::flush::FlushHistory;
 use crate::workload::jobs::JobHistory;
 use crate::workload::queue::QueueOp;
 use crate::workload::redis::RedisHistory;
@@ -36,6 +37,7 @@ pub struct History {
     pub redis: Option<RedisHistory>,
     /// What the clients of caches did, if the run had any.
     pub cache: CacheHistory,
+    pub flush: FlushHistory,
     pub jobs: JobHistory,
     /// What the Redis clients of regions without `commands_in` did, if the run had any.
     pub active_active: ActiveActiveHistory,
@@ -56,6 +58,7 @@ impl Default for History {
             idle_watches,
             redis: None,
             cache: CacheHistory::default(),
+            flush: FlushHistory::default(),
             jobs: JobHistory::default(),
             active_active: ActiveActiveHistory::default(),
             converged_at: u64::MAX,

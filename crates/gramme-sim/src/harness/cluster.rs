@@ -197,6 +197,7 @@ impl Cluster {
                         _ => REGION_AUDIT_MS,
                     },
                     region_bytes_per_s: 0,
+                    page_records_max: self.0.options.flush.map_or(usize::MAX, |flush| flush.page_records_max),
                 },
                 exchange: self.0.options.healer == Healer::Exchange,
                 mixes_paths: true,

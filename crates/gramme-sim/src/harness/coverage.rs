@@ -134,6 +134,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::Purged => "purged",
         Probe::CacheForgot => "cache forgot",
         Probe::CachePurged => "cache purged",
+        Probe::PageFlushed => "page flushed",
         Probe::CacheCutOff => "cache cut off",
     }
 }

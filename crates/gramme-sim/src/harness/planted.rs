@@ -133,6 +133,8 @@ pub const ALL: &[Planted] = &[
     within(Bug::EvictsWithoutTtl, "cache-healthy", 50),
     within(Bug::EvictsUnlocked, "cache-healthy", 500),
     within(Bug::CacheNotPurged, "cache-absent", 20),
+    within(Bug::FlushNotRecorded, "flush-faults", 200),
+    within(Bug::CreatedUnchecked, "flush-faults", 200),
 ];
 
 const fn of(bug: Bug, budget: u64) -> Planted {

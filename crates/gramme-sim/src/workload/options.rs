@@ -4,6 +4,7 @@
 
 use crate::workload::Mix;
 use crate::workload::cache::CacheOptions;
+use crate::workload::flush::FlushOptions;
 use crate::workload::jobs::JobOptions;
 use crate::workload::redis::RedisOptions;
 use crate::world::disk::DiskProfile;
@@ -132,6 +133,9 @@ pub struct RunOptions {
     /// The clients of caches, which only scenarios have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<CacheOptions>,
+    /// The clients that fill and flush buckets, which only scenarios have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flush: Option<FlushOptions>,
     /// Whether the cluster uses the newest format level, as a new one does. Runs with caches always do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub newest_formats: bool,
@@ -318,6 +322,7 @@ impl RunOptions {
             catch_up_ms: Vec::new(),
             jobs: None,
             cache: None,
+            flush: None,
             newest_formats: Rng::stream(seed, "formats", 0).chance(NEWEST_FORMATS_PERMILLE),
             older_level: Rng::stream(seed, "older level", 0).below(LEVEL.into()) as u32,
             regions: None,

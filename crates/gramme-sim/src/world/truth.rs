@@ -3,6 +3,7 @@
 
 use super::World;
 use bytes::Bytes;
+use gramme_core::{NodeId, RequestId};
 use gramme_node::rows::{KIND_DATA, KIND_ELEMENT, KIND_HINT, KIND_HINT_ELEMENT};
 use gramme_storage::{Batch, Change};
 use gramme_wire::{Body, Message, PeerRequest, Relayed};
@@ -167,6 +168,25 @@ impl World {
         if let Some(truth) = self.truth.borrow_mut().as_mut() {
             record(truth, self.now() / 1000);
         }
+    }
+
+    /// Notes which node is asked to coordinate a put, if a message to it forwards one.
+    pub(super) fn record_forward(&self, to: NodeId, message: &Message) {
+        if let Body::Request(PeerRequest::Forward { put }) = &message.body {
+            self.forwards.borrow_mut().entry(put.request).or_default().insert(to);
+        } else if let Body::Request(PeerRequest::Relay(relay)) = &message.body
+            && let Relayed::Message(message) = &relay.content
+        {
+            self.record_forward(relay.to, message);
+        }
+    }
+
+    /// Whether a put was forwarded to another node than the one that has acknowledged it. Both may then have given it a dot.
+    pub(crate) fn has_other_coordinator(&self, request: RequestId, coordinator: NodeId) -> bool {
+        self.forwards
+            .borrow()
+            .get(&request)
+            .is_some_and(|asked| asked.iter().any(|&node| node != coordinator))
     }
 
     /// Records the traced rows that have just become durable on a host.

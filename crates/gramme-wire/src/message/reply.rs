@@ -8,7 +8,7 @@ use gramme_core::closed::Closed;
 use gramme_core::paxos::Reply;
 use gramme_core::seen::SeenRow;
 use gramme_core::terms::Term;
-use gramme_core::{Dot, Frontier, Incarnation, Key, PartitionId, Seen};
+use gramme_core::{Dot, Frontier, Incarnation, Key, Outcome, PartitionId, Seen};
 
 /// A reply to a peer. Most variants belong to the request of the same name in [`super::PeerRequest`].
 #[derive(Clone, Debug, PartialEq)]
@@ -49,6 +49,17 @@ pub enum PeerReply {
     LastUsed { times_ms: Vec<u64> },
     /// Reply to `Evict`: W nodes have the tombstones of all keys that the primary did not skip.
     Evicted,
+    /// Reply to `Seen`, from a home whose replica is complete.
+    Seen { writes: Frontier },
+    /// Reply to `Flush`, once the removals are durable.
+    Flushed {
+        /// How many of the removed records had a value.
+        keys: u32,
+        /// The key after which the next page begins; `None` if this page is the last.
+        next: Option<Key>,
+    },
+    /// Reply to `Create`, with one item per put.
+    Created { outcomes: Vec<Outcome> },
     /// Reply to `Forward` and `Set`.
     Forward { result: Result<Box<Done>, Box<Failure>> },
     /// Reply to `Set` from a node that is a home: the primary has the write on disk, and the requester's own copy will complete W.

@@ -92,6 +92,18 @@ pub enum PeerRequest {
     /// A home that is short of memory or disk space asks the partition's primary to evict these keys. The primary skips those that are
     /// locked, or that it has seen used after `cutoff_ms`.
     Evict { keys: Vec<Key>, cutoff_ms: u64 },
+    /// Before a flush, its coordinator asks each home which writes it has seen.
+    Seen,
+    /// A coordinator has a home remove one page of a bucket's records, without tombstones (`docs/protocol.md#flushes`).
+    Flush {
+        bucket: String,
+        /// The writes that all homes have seen. Only values below this are removed.
+        below: Frontier,
+        /// Only keys greater than this: the `next` of the previous page.
+        after: Option<Key>,
+    },
+    /// A node asks the first home of several keys to store these puts, each only if no home has a record of its key.
+    Create { puts: Vec<Put> },
     /// For a key listing, a coordinator asks a replica for a page of a partition's keys, in order.
     List {
         bucket: String,

@@ -1,5 +1,6 @@
 //! Encodes and decodes a client's write and its result.
 
+use super::field::Field;
 use super::source::Source;
 use super::write::flags;
 use crate::frame::WireError;
@@ -270,11 +271,7 @@ pub(super) fn read_done(r: &mut Source<'_>) -> Result<Done, WireError> {
 }
 
 pub(super) fn write_failure(w: &mut FrameWriter<'_>, failure: &Failure) {
-    w.u8(match failure.outcome {
-        Outcome::NotApplied => 0,
-        Outcome::MaybeApplied => 1,
-        Outcome::Applied => 2,
-    });
+    failure.outcome.write(w);
     w.u8(failure.acks.homes);
     w.u8(failure.acks.fallbacks);
     w.u8(failure.needed);
@@ -283,12 +280,7 @@ pub(super) fn write_failure(w: &mut FrameWriter<'_>, failure: &Failure) {
 }
 
 pub(super) fn read_failure(r: &mut Source<'_>) -> Result<Failure, WireError> {
-    let outcome = match r.r.u8()? {
-        0 => Outcome::NotApplied,
-        1 => Outcome::MaybeApplied,
-        2 => Outcome::Applied,
-        _ => return Err(WireError::Malformed),
-    };
+    let outcome = Outcome::read(r)?;
     let acks = r.acks()?;
     let needed = r.r.u8()?;
     let explain = read_lines(r)?;

@@ -17,7 +17,8 @@ use gramme_core::collection::{Kind, elements_of};
 use gramme_core::gossip::Entry;
 use gramme_core::seen::{SeenRow, read_row, write_row, write_seen};
 use gramme_core::{
-    Clock, Content, Dot, Frontier, Incarnation, Key, NodeId, PartitionId, RegionId, Seen, Sibling, Stamp,
+    Clock, Content, Dot, Frontier, Incarnation, Key, NodeId, Outcome, PartitionId, RegionId, Seen, Sibling,
+    Stamp,
 };
 use std::sync::Arc;
 
@@ -123,6 +124,14 @@ structs! {
     Receipt { partition, incarnation, first, last, copies, durable }
     Entry { stamp, tie, bytes }
     Replicated { partition, key, record, sender_frontier, buffered, after }
+}
+
+enums! {
+    Outcome {
+        0 => NotApplied,
+        1 => MaybeApplied,
+        2 => Applied,
+    }
 }
 
 /// Writes a sibling, with a summary in place of a large collection.

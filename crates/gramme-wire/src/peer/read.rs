@@ -53,6 +53,11 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
         CHECK => PeerRequest::Check { keys: Field::read(r)? },
         LAST_USED => PeerRequest::LastUsed { keys: Field::read(r)? },
         EVICT => PeerRequest::Evict { keys: Field::read(r)?, cutoff_ms: Field::read(r)? },
+        SEEN => PeerRequest::Seen,
+        FLUSH => {
+            PeerRequest::Flush { bucket: Field::read(r)?, below: Field::read(r)?, after: Field::read(r)? }
+        }
+        CREATE => PeerRequest::Create { puts: Field::read(r)? },
         FETCH => {
             let (key, state, count) = (r.key()?, r.r.u64()?, r.r.count(FETCH_RANGES_MAX)?);
             let range = |_| Ok(Wanted { first: r.r.u32()?, count: r.r.u32()?, is_missing: r.flag()? });
@@ -160,6 +165,9 @@ fn read_reply_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerReply>, W
         CHECKED => PeerReply::Checked { latest: Field::read(r)? },
         LAST_USED_REPLY => PeerReply::LastUsed { times_ms: Field::read(r)? },
         EVICTED => PeerReply::Evicted,
+        SEEN_REPLY => PeerReply::Seen { writes: Field::read(r)? },
+        FLUSHED => PeerReply::Flushed { keys: Field::read(r)?, next: Field::read(r)? },
+        CREATED => PeerReply::Created { outcomes: Field::read(r)? },
         CHANGED => PeerReply::Changed { record: r.bytes()?, changes: r.bytes()?, frontier: r.frontier()? },
         FETCH_REPLY => PeerReply::Fetch { page: r.bytes()? },
         UNKNOWN => PeerReply::Unknown,

@@ -41,6 +41,9 @@ fn tag_of_request(request: &PeerRequest) -> u8 {
         PeerRequest::LastUsed { .. } => LAST_USED,
         PeerRequest::MergeCommitted { .. } => MERGE_COMMITTED,
         PeerRequest::Evict { .. } => EVICT,
+        PeerRequest::Seen => SEEN,
+        PeerRequest::Flush { .. } => FLUSH,
+        PeerRequest::Create { .. } => CREATE,
         PeerRequest::List { .. } => LIST,
         PeerRequest::Copy { .. } => COPY,
         PeerRequest::Ping => PING,
@@ -74,6 +77,9 @@ fn tag_of_reply(reply: &PeerReply) -> u8 {
         PeerReply::Confirmed { .. } => CONFIRMED,
         PeerReply::LastUsed { .. } => LAST_USED_REPLY,
         PeerReply::Evicted => EVICTED,
+        PeerReply::Seen { .. } => SEEN_REPLY,
+        PeerReply::Flushed { .. } => FLUSHED,
+        PeerReply::Created { .. } => CREATED,
         PeerReply::Changed { .. } => CHANGED,
         PeerReply::Fetch { .. } => FETCH_REPLY,
         PeerReply::Unknown => UNKNOWN,
@@ -172,6 +178,13 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             keys.write(w);
             cutoff_ms.write(w);
         }
+        PeerRequest::Seen => {}
+        PeerRequest::Flush { bucket, below, after } => {
+            bucket.write(w);
+            below.write(w);
+            after.write(w);
+        }
+        PeerRequest::Create { puts } => puts.write(w),
         PeerRequest::List { bucket, prefix, after, keys_max, values } => {
             w.slice(bucket.as_bytes());
             w.bytes(prefix);
@@ -278,6 +291,12 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
         }
         PeerReply::Checked { latest } => latest.write(w),
         PeerReply::LastUsed { times_ms } => times_ms.write(w),
+        PeerReply::Seen { writes } => writes.write(w),
+        PeerReply::Flushed { keys, next } => {
+            keys.write(w);
+            next.write(w);
+        }
+        PeerReply::Created { outcomes } => outcomes.write(w),
         PeerReply::Watched { tag } => w.u64(*tag),
         PeerReply::Same | PeerReply::Unknown | PeerReply::Merge | PeerReply::Evicted => {}
         PeerReply::Ping { time: told } => {

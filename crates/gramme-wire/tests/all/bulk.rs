@@ -1,11 +1,11 @@
-//! Tests the optional parts that release 0.3.0 has appended to pulls, pushes, listings and audits.
+//! Tests what release 0.3.0 has added for bulk work: flushes, batches of new keys, and optional parts of pulls, pushes, listings and audits.
 
 use crate::common::{framed, golden};
-use gramme_core::{Frontier, Key, PartitionId, RegionId, Seen};
+use gramme_core::{Content, Frontier, Incarnation, Key, Outcome, PartitionId, RegionId, RequestId, Seen};
 use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::{
-    Appended, Body, Deltas, Generation, Message, PeerReply, PeerRequest, PullOptions, PullPage, PullSource,
-    Pulled, RegionCall, RegionReply, RegionRequest, peer,
+    Appended, Body, Deltas, Expect, Generation, Message, PeerReply, PeerRequest, PullOptions, PullPage,
+    PullSource, Pulled, Put, RegionCall, RegionReply, RegionRequest, peer,
 };
 
 fn messages() -> Vec<(&'static str, Body)> {
@@ -37,7 +37,7 @@ fn messages() -> Vec<(&'static str, Body)> {
         records: vec![Pulled { key: key.clone(), record: "record".into() }],
         sender_frontier: Frontier::none(),
         overwritten: Vec::new(),
-        deltas: Deltas(vec![(key, "changes".into())]),
+        deltas: Deltas(vec![(key.clone(), "changes".into())]),
     };
     let call = |request| {
         PeerRequest::Region(Box::new(RegionCall {
@@ -53,6 +53,12 @@ fn messages() -> Vec<(&'static str, Body)> {
         root: Appended(Some((2, 0x0102))),
     };
     let verified = RegionReply::Verified { lacking: Vec::new(), tree: Appended(Some("tree".into())) };
+    let writes = Frontier::from_bases([(Incarnation(9), 300)]);
+    let put = Put {
+        expect: Some(Expect::Absent),
+        ..Put::new(key.clone(), Content::Value("v".into()), RequestId(4))
+    };
+    let outcomes = vec![Outcome::NotApplied, Outcome::MaybeApplied, Outcome::Applied];
     vec![
         ("push_with_deltas", call(request).into()),
         ("pull_with_root", pull.into()),
@@ -60,11 +66,20 @@ fn messages() -> Vec<(&'static str, Body)> {
         ("list_reply_with_count", list.into()),
         ("verify_with_root", call(verify).into()),
         ("verified_with_tree", PeerReply::Region(Box::new(verified)).into()),
+        ("seen", PeerRequest::Seen.into()),
+        ("seen_reply", PeerReply::Seen { writes: writes.clone() }.into()),
+        (
+            "flush",
+            PeerRequest::Flush { bucket: "pages".into(), below: writes, after: Some(key.clone()) }.into(),
+        ),
+        ("flushed", PeerReply::Flushed { keys: 300, next: Some(key) }.into()),
+        ("create", PeerRequest::Create { puts: vec![put] }.into()),
+        ("created", PeerReply::Created { outcomes }.into()),
     ]
 }
 
 #[test]
-fn the_optional_parts_keep_their_bytes() {
+fn the_messages_keep_their_bytes() {
     let message =
         |body| Message { correlation: 7, partition: PartitionId(3), remaining_us: 1000, sent_ns: 9, body };
     let messages: Vec<_> = messages().into_iter().map(|(name, body)| (name, message(body))).collect();

@@ -1,4 +1,4 @@
-//! Replicates the changes of one commit as a batch: one message to each other home, one reply from it, and one timer.
+//! Replicates the changes of one commit, or the puts of several new keys, as a batch: one message to each other home, one reply from it, and one timer.
 //!
 //! A batch handles only the case where every home acknowledges everything in time. Otherwise its writes leave it, and each is resent as an
 //! ordinary put, which knows about fallbacks and hints. Resending is safe because merging a record twice changes nothing.
@@ -10,7 +10,7 @@ use crate::coordinate::put::Origin;
 use crate::env::Mono;
 use crate::peers::{Gather, PeerOutcome, Step, merge_reply};
 use crate::probe::{Operation, Probe};
-use crate::replica::{Decided, Replica};
+use crate::replica::Replica;
 use crate::shard::Node;
 use crate::shard::state::{PEERS_MAX, Unconfirmed};
 use futures_util::future::join_all;
@@ -56,21 +56,21 @@ impl<'n> BatchBuilder<'n> {
         })
     }
 
-    /// Stores a change whose key the round has locked. Returns `false`, without writing anything, if the change needs a put of its own.
-    pub(crate) fn add(&mut self, partition: PartitionId, put: &Put, decided: Decided) -> bool {
+    /// Stores a write whose key is not locked, except by its own round. Returns `false`, without writing anything, if the write needs a put
+    /// of its own.
+    pub(crate) fn add(&mut self, partition: PartitionId, put: &Put, origin: Origin) -> bool {
         let node = self.node;
         // A large collection is replicated as a delta, and needs a longer timeout.
         let is_small = |home: &Replica| {
             let stored = node.0.store.cached(&home.row(&put.key));
             put.work_ms() == 0 && stored.is_none_or(|stored| stored.large_collections().next().is_none())
         };
-        let Some(put) =
-            LocalPut::store(node, partition, put, Origin::Round(decided), self.deadline, is_small)
-        else {
+        let Some(put) = LocalPut::store(node, partition, put, origin, self.deadline, is_small) else {
             return false;
         };
         self.bytes += put.written.minted.sent.record.len();
-        self.writes.push(Write { put, unconfirmed: Some(node.0.locks.count_write(partition)) });
+        self.writes
+            .push(Write { put, unconfirmed: origin.decided().map(|_| node.0.locks.count_write(partition)) });
         if self.bytes >= MERGE_BATCH_BYTES_MAX || forces_slow_path(node) {
             self.cut();
         }

@@ -99,7 +99,7 @@ impl LocalPut {
     ) -> Option<LocalPut> {
         let (now, is_from_client) = (node.0.env.now(), origin.decided().is_none());
         let needs_a_read = put.retry || put.reads_first() || (put.context.is_none() && put.op.is_delete());
-        if is_from_client && (needs_a_read || put.needs_first_home())
+        if matches!(origin, Origin::Client(_)) && (needs_a_read || put.needs_first_home())
             || put.explain
             || node.0.fast_path.len() >= IN_FLIGHT_MAX
             || forces_slow_path(node)

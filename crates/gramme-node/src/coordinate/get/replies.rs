@@ -85,7 +85,7 @@ impl Reading {
         }
     }
 
-    /// If this home was absent while the others removed tombstones of the key's cache, removes its stale values. The next write would
+    /// If this home was absent while the others flushed the key's bucket or removed tombstones of its cache, removes its stale values. The next write would
     /// otherwise build on them.
     pub(super) async fn purge_own_copy(&self) -> Result<(), Failure> {
         let Some(home) = self.node.home(self.partition) else { return Ok(()) };

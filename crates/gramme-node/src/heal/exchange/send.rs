@@ -17,6 +17,7 @@ use crate::store::rows::{self, KIND_DATA, KIND_HINT};
 use bytes::Bytes;
 use gramme_core::cache::Outline;
 use gramme_core::codec::decode_record;
+use gramme_core::gossip::level::BULK_WRITES_FROM;
 use gramme_core::limits::{
     PULL_KEYS_MAX, PULL_LARGE_PAGE_RECORDS_MAX, PULL_LEASE_MS, PULL_PAGE_BYTES_MAX, PULL_SCAN_BYTES_MAX,
     RECLAIM_AGAIN_MS, transfer_ms,
@@ -133,7 +134,7 @@ pub(crate) async fn begin_for_region(
         receiver: NodeId(region.0),
         is_remote: true,
         has_same_root: false,
-        accepts_large_pages: false,
+        accepts_large_pages: node.0.env.level() >= BULK_WRITES_FROM,
         replica,
         _reading: None,
         partition,
@@ -226,10 +227,11 @@ async fn page(
 }
 
 fn records_max(node: &Node, session: &Session) -> usize {
-    match session.accepts_large_pages && node.admission().is_idle() {
+    let records = match session.accepts_large_pages && node.admission().is_idle() {
         true => PULL_LARGE_PAGE_RECORDS_MAX,
         false => pace::page_records_max(node, session.receiver),
-    }
+    };
+    records.min(node.0.options.upkeep.page_records_max)
 }
 
 #[derive(Default)]

@@ -61,6 +61,7 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::CacheForgot => "cache_forgot",
         Probe::CachePurged => "cache_purged",
         Probe::CacheCutOff => "cache_cut_off",
+        Probe::PageFlushed => "page_flushed",
         Probe::ReserveAsked => "reserve_asked",
         Probe::PutBack => "put_back",
         Probe::PutBackDropped => "put_back_dropped",

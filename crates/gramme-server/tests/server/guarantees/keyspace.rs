@@ -1,7 +1,7 @@
 //! Guarantees that are not about a single Redis key: HTTP's siblings, and commands over the whole keyspace.
 
-use super::{call, healthy_and_with_a_node_down, race, stop_and_wait};
-use crate::cluster::{Cluster, THREE};
+use super::{call, eventually, healthy_and_with_a_node_down, race, stop_and_wait};
+use crate::cluster::{Cluster, ClusterConfig, THREE};
 use gramme_testing::Redis;
 
 /// Returns all keys that a full SCAN finds, sorted.
@@ -28,6 +28,65 @@ fn commands_over_all_keys_see_every_acknowledged_key() {
         assert_eq!(race(clients, ["KEYS c*", "DBSIZE"]), ["[c]", ":4"]);
         assert_eq!(call(&mut clients[2], "FLUSHDB"), "+OK");
         assert_eq!(race(clients, ["EXISTS a b c d", "DBSIZE"]), [":0", ":0"]);
+    });
+}
+
+/// Writes so many keys of several types that the homes flush them by partition, and a large set.
+fn fill(client: &mut Redis) {
+    let writes =
+        (0..600).map(|n| format!("SET s{n} x EX 1000; HSET h{n} old x; INCRBY c{n} 100; RPUSH l{n} old"));
+    let members: String = (0..2000).map(|n| format!(" {n}")).collect();
+    call(client, &writes.chain([format!("SADD large{members}")]).collect::<Vec<_>>().join("; "));
+    assert_eq!(call(client, "DBSIZE"), ":2401");
+}
+
+#[test]
+fn flushed_keys_of_all_types_stay_away_and_later_writes_begin_from_nothing() {
+    healthy_and_with_a_node_down(|clients| {
+        fill(&mut clients[0]);
+        assert_eq!(call(&mut clients[1], "SELECT 1; SET other 1; SELECT 0; WATCH s1"), "+OK");
+        assert_eq!(call(&mut clients[2], "FLUSHDB"), "+OK");
+        assert_eq!(call(&mut clients[1], "MULTI; SET s1 y; EXEC"), "(nil)");
+        assert_eq!(race(clients, ["DBSIZE", "EXISTS s1 h1 c1 l1 large"]), [":0", ":0"]);
+        assert_eq!(
+            race(clients, ["HSET h1 new x; HKEYS h1", "INCR c1", "RPUSH l1 new"]),
+            ["[new]", ":1", ":1"]
+        );
+        assert_eq!(scan(&mut clients[0]), ["c1", "h1", "l1"]);
+        assert_eq!(call(&mut clients[1], "SELECT 1; GET other"), "1");
+    });
+}
+
+#[test]
+fn a_flush_leaves_no_tombstones_unless_a_node_is_away_and_that_node_brings_nothing_back() {
+    let mut cluster = Cluster::start(&ClusterConfig { engine: "log", ..THREE });
+    let has_flushed_pages = |cluster: &Cluster| cluster.get(1, "/metrics").text().contains("page_flushed");
+    let mut client = Redis::connect(cluster.resp(1));
+    fill(&mut client);
+    stop_and_wait(&mut cluster, 0);
+    assert_eq!(call(&mut client, "FLUSHDB; SET s1 later"), "+OK");
+    assert!(!has_flushed_pages(&cluster));
+    cluster.restart(0);
+    cluster.wait_connected(&[0, 1, 2]);
+    eventually(&mut Redis::connect(cluster.resp(0)), "KEYS *", "[s1]");
+
+    fill(&mut client);
+    assert_eq!(call(&mut client, "FLUSHDB; SET s1 later; WAIT 2 0"), ":2");
+    assert!(has_flushed_pages(&cluster));
+    stop_and_wait(&mut cluster, 1);
+    eventually(&mut Redis::connect(cluster.resp(2)), "KEYS *", "[s1]");
+}
+
+#[test]
+fn a_long_pipeline_keeps_its_order_and_all_its_replies() {
+    healthy_and_with_a_node_down(|clients| {
+        let padding = "x".repeat(100);
+        let commands: Vec<String> = (0..2500).map(|n| format!("SET key{n} {padding}; INCR total")).collect();
+        super::send(&mut clients[0], &commands.join("; "));
+        for total in 1..=2500 {
+            assert_eq!([(); 2].map(|()| clients[0].read_reply()), ["+OK".to_owned(), format!(":{total}")]);
+        }
+        assert_eq!(call(&mut clients[1], "DBSIZE"), ":2501");
     });
 }
 

@@ -71,6 +71,9 @@ impl Simulation<'_> {
         workload::jobs::clients(self.plan.seed, &self.cluster, &self.history)
             .into_iter()
             .for_each(|clients| self.spawn_client(clients));
+        workload::flush::clients(self.plan.seed, &self.cluster, &self.history)
+            .into_iter()
+            .for_each(|client| self.spawn_client(client));
         let cache_clients = cache::clients(self.plan.seed, &self.plan.knobs, &self.cluster, &self.cache);
         cache_clients.into_iter().for_each(|client| self.spawn_client(client));
     }

@@ -11,6 +11,8 @@
 //! The client chooses a *run id* for each restore. Each write's request id is derived from the run id and the dot in the backup. So rows
 //! that are resent within one restore are written once, while another restore writes them again.
 
+mod new_keys;
+
 use super::names::key_name;
 use crate::doors::http::data::output::visible_values;
 use crate::doors::http::problem::Problem;
@@ -76,6 +78,7 @@ pub(crate) async fn post(
         .collect::<Result<_, _>>()
         .map_err(|bad| Problem::bad_request(format!("the row at byte {}: {}", bad.at, bad.error)))?;
     let service = &service;
+    let (created, rows) = new_keys::create(service, rows, mode, run).await;
     let restore_row = |row: Row| async move {
         let key = row.key.clone();
         let result = match mode {
@@ -92,7 +95,7 @@ pub(crate) async fn post(
     let (large, small): (Vec<Row>, Vec<Row>) = rows.into_iter().partition(is_large);
     let small = stream::iter(small).map(restore_row).buffer_unordered(CONCURRENCY);
     let all: Vec<(Key, Result<RowResult, Problem>)> =
-        small.chain(stream::iter(large).then(restore_row)).collect().await;
+        stream::iter(created).chain(small).chain(stream::iter(large).then(restore_row)).collect().await;
     let count = |wanted| all.iter().filter(|(_, result)| result.as_ref().ok() == Some(&wanted)).count();
     let (changed, kept) = (count(RowResult::Changed), count(RowResult::Kept));
     let failures = all.iter().filter(|(_, result)| result.is_err()).count();
@@ -241,8 +244,7 @@ async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<RowResul
     if !now.iter().all(is_own) {
         return Ok(RowResult::Kept);
     }
-    let dot = record.siblings().last().map_or(Dot::default(), |last| last.dot);
-    let request = RequestId(run.0 ^ u128::from(dot.n));
+    let request = follower_request(&record, run);
     let put = match then.last() {
         Some(sibling) => Put { request, ..build_put(service, key, sibling, run) },
         None => Put::new(key.clone(), Content::Tombstone, request),
@@ -347,6 +349,11 @@ fn decode_and_verify(row: &Row) -> Result<Record, Problem> {
 
 fn request_of(dot: Dot, run: RequestId) -> RequestId {
     RequestId(run.0 ^ (u128::from(dot.incarnation.0) << 64 | u128::from(dot.n)))
+}
+
+/// Returns the request id of a write in follow mode. It keeps the first 64 bits of the run id.
+fn follower_request(record: &Record, run: RequestId) -> RequestId {
+    RequestId(run.0 ^ u128::from(record.siblings().last().map_or(0, |last| last.dot.n)))
 }
 
 /// How many rows of one request are written concurrently.

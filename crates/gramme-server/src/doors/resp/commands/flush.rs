@@ -1,4 +1,4 @@
-//! FLUSHDB and FLUSHALL. They delete key by key, so a large database takes a while.
+//! FLUSHDB and FLUSHALL. They work partition by partition (`docs/protocol.md#flushes`).
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
@@ -9,7 +9,6 @@ use gramme_commands::are_flush_options;
 use gramme_core::limits::DATABASES;
 use gramme_wire::Failure;
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::Receipt;
 use std::cell::Cell;
 
 /// `FLUSHDB [ASYNC | SYNC]`.
@@ -43,9 +42,9 @@ async fn flush(shard: &RespShard, databases: std::ops::Range<usize>, args: &[Byt
 
 async fn clear(shard: &RespShard, number: usize, deleted: &Cell<usize>) -> Result<(), Box<Failure>> {
     let service = &*shard.service;
-    let note = |receipts: Vec<Receipt>| {
-        deleted.set(deleted.get() + receipts.len());
-        shard.note_receipts(receipts);
+    let note = |cleared: &buckets::Cleared| {
+        deleted.set(deleted.get() + cleared.keys);
+        shard.note_receipts(cleared.receipts.iter().copied());
     };
     if number == 0 || databases::is_open(service, number).await? {
         buckets::clear(service, databases::BUCKETS[number], &note).await?;

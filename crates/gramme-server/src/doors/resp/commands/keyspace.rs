@@ -8,8 +8,9 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use gramme_commands::glob::{self, Pattern};
-use gramme_core::limits::DBSIZE_COUNTED_MAX;
+use gramme_core::limits::{DBSIZE_COUNTED_MAX, REQUEST_MS};
 use gramme_core::{PartitionId, Record};
+use gramme_node::request::{Request, Response};
 use gramme_wire::Failure;
 use gramme_wire::resp::Reply;
 use gramme_wire::resp::hash_slot;
@@ -32,7 +33,7 @@ pub(crate) async fn keys(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Rep
                 keys.push(Reply::Value(key));
             }
         };
-        each_key(service, scope, partition, prefix, take).await.map(|_| keys)
+        each_key(service, scope, partition, prefix, take).await.map(|()| keys)
     });
     let mut partitions = std::pin::pin!(partitions.buffered(PARTITIONS_AHEAD));
     let mut found = Vec::new();
@@ -48,11 +49,15 @@ pub(crate) async fn keys(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Rep
     Reply::Array(found)
 }
 
-/// `RANDOMKEY`: starts at a random partition, and returns a random key from the first one that is not empty.
+/// `RANDOMKEY`: starts at a random partition, and returns a random key from the first one that is not empty. If one of this node's own
+/// replicas can name a key that has a value, it lists no others.
 pub(crate) async fn randomkey(shard: &RespShard, scope: Scope) -> Reply {
     let service = &shard.service;
     let count = service.partitions();
     let first = shard.random.word() as usize % count;
+    if let Some(key) = own_random_key(service, scope, first).await {
+        return Reply::Value(key);
+    }
     let choose = async |at: usize| {
         let (mut chosen, mut seen) = (None, 0);
         let take = |key, _: &Record| {
@@ -61,7 +66,7 @@ pub(crate) async fn randomkey(shard: &RespShard, scope: Scope) -> Reply {
                 chosen = Some(key);
             }
         };
-        each_key(service, scope, at % count, b"", take).await.map(|_| chosen)
+        each_key(service, scope, at % count, b"", take).await.map(|()| chosen)
     };
     let others = stream::iter(first + 1..first + count).map(&choose).buffered(PARTITIONS_AHEAD);
     let mut partitions = std::pin::pin!(stream::once(choose(first)).chain(others));
@@ -73,6 +78,20 @@ pub(crate) async fn randomkey(shard: &RespShard, scope: Scope) -> Reply {
         }
     }
     Reply::Null
+}
+
+/// Has this node's first replica from this partition on pick a key, and checks with a quorum that it has a value.
+async fn own_random_key(service: &Service, scope: Scope, first: usize) -> Option<Bytes> {
+    let (layout, count) = (service.layout(), service.partitions());
+    let mut partitions = (first..first + count).map(|at| PartitionId((at % count) as u16));
+    let partition = partitions.find(|&partition| layout.is_home(partition, service.node()))?;
+    let request = Request::RandomKey(partition, scope.bucket().to_owned());
+    let Response::RandomKey(Some(key)) = service.call(REQUEST_MS, request).await else { return None };
+    let listing = Listing { prefix: key.key(), keys_max: 1, r: scope.r, ..Listing::new(scope.bucket()) };
+    let listed = listing.page(service, partition, None).await.ok()?;
+    // In a small database, this node's replicas have too few of the keys.
+    let is_large = listed.stored_keys? >= SMALL_PARTITION_KEYS as u64;
+    listed.entries.into_iter().next().map(|(key, _)| key).filter(|_| is_large)
 }
 
 /// `DBSIZE`.
@@ -89,7 +108,7 @@ pub(crate) async fn count_in_slot(shard: &RespShard, scope: Scope, slot: u16) ->
     let counts = stream::iter(0..service.partitions()).map(async |partition| {
         let mut count = 0;
         let take = |key: Bytes, _: &Record| count += i64::from(hash_slot(&key) == slot);
-        each_key(service, scope, partition, b"", take).await.map(|_| count)
+        each_key(service, scope, partition, b"", take).await.map(|()| count)
     });
     let mut counts = std::pin::pin!(counts.buffered(PARTITIONS_AHEAD));
     let mut all = 0;
@@ -140,22 +159,37 @@ pub(crate) async fn size(service: &Service, scope: Scope) -> Result<Size, Box<Fa
     })
 }
 
-/// Counts the keys of a partition, with the sum of their TTLs. Also returns the homes' running count.
+/// Counts the keys of a partition, with the sum of their TTLs. Also returns the homes' running count. After [`DBSIZE_COUNTED_MAX`] keys, it
+/// scales its figures up to that count.
 async fn count(
     service: &Service,
     scope: Scope,
     partition: usize,
 ) -> Result<(Size, Option<u64>), Box<Failure>> {
     let (mut size, now_ms) = (Size::default(), service.cluster.time_ms());
-    let take = |_, record: &Record| {
-        size.keys += 1;
-        if let Some(at) = record.expires_ms() {
+    let (listing, mut after) = (Listing { r: scope.r, ..Listing::new(scope.bucket()) }, None);
+    loop {
+        let listed = listing.page(service, PartitionId(partition as u16), after).await?;
+        size.keys += listed.entries.len() as u64;
+        for at in listed.entries.iter().filter_map(|(_, record)| record.expires_ms()) {
             size.expires += 1;
             size.ttl_ms = size.ttl_ms.saturating_add(at.saturating_sub(now_ms));
         }
-    };
-    let stored = each_key(service, scope, partition, b"", take).await?;
-    Ok((size, stored))
+        match (listed.next_after, listed.stored_keys) {
+            (None, stored) => return Ok((size, stored)),
+            (_, Some(keys)) if size.keys >= DBSIZE_COUNTED_MAX => {
+                let scale = |sum: u64| {
+                    u64::try_from(u128::from(sum) * u128::from(keys) / u128::from(size.keys))
+                        .unwrap_or(u64::MAX)
+                };
+                return Ok((
+                    Size { keys, expires: scale(size.expires), ttl_ms: scale(size.ttl_ms) },
+                    Some(keys),
+                ));
+            }
+            (next, _) => after = next,
+        }
+    }
 }
 
 /// Adds up the homes' running counts, from this partition to the last.
@@ -176,14 +210,14 @@ pub(super) fn partitions_ahead(keys: usize, partitions: usize) -> usize {
     if keys < partitions * SMALL_PARTITION_KEYS { PARTITIONS_AHEAD } else { 1 }
 }
 
-/// Calls `take` for each key of a partition that begins with the prefix. Returns the homes' running count of all its keys.
+/// Calls `take` for each key of a partition that begins with the prefix.
 pub(super) async fn each_key(
     service: &Service,
     scope: Scope,
     partition: usize,
     prefix: &[u8],
     take: impl FnMut(Bytes, &Record),
-) -> Result<Option<u64>, Box<Failure>> {
+) -> Result<(), Box<Failure>> {
     let listing = Listing { prefix, r: scope.r, ..Listing::new(scope.bucket()) };
     listing.each(service, PartitionId(partition as u16), take).await
 }

@@ -1,0 +1,146 @@
+//! Stores the puts of many new keys in batches, for restores and imports. The keys' first home checks with one message to each other home
+//! that none has a record of them, and replicates the writes with one more.
+//!
+//! A batch handles only the case where all homes are up, and have no record of the key, not even a tombstone. The caller sends the other
+//! puts one by one, as [conditional writes](super::condition) with the same request ids.
+
+use crate::coordinate::{BatchBuilder, Origin, WriteBatch};
+use crate::env::Mono;
+use crate::peers::Arrival;
+use crate::request::Health;
+use crate::shard::Node;
+use futures_util::future::join_all;
+use gramme_core::gossip::level::BULK_WRITES_FROM;
+use gramme_core::limits::CREATE_PUTS_MAX;
+use gramme_core::{Key, NodeId, Outcome, PartitionId};
+use gramme_wire::transact::Latest;
+use gramme_wire::{Expect, PeerReply, PeerRequest, Put};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Sends each put to its key's first home. Returns the outcome of each.
+pub(crate) async fn create(node: &Node, puts: Vec<Put>, arrival: Arrival, deadline: Mono) -> Vec<Outcome> {
+    let mut outcomes = vec![Outcome::NotApplied; puts.len()];
+    node.confirm_time(deadline).await;
+    if node.0.env.level() < BULK_WRITES_FROM || node.may_have_waited(arrival) {
+        return outcomes;
+    }
+    let mut by_home: BTreeMap<NodeId, (Vec<usize>, Vec<Put>)> = BTreeMap::new();
+    for (position, put) in puts.into_iter().enumerate() {
+        let first = first_home(node, node.partition_of(&put.key));
+        if let Some(home) = first.filter(|&home| node.health(home) == Health::Up) {
+            let (positions, puts) = by_home.entry(home).or_default();
+            positions.push(position);
+            puts.push(put);
+        }
+    }
+    let send =
+        async |(home, (positions, puts))| (positions, create_at(node, home, puts, arrival, deadline).await);
+    for (positions, results) in join_all(by_home.into_iter().map(send)).await {
+        positions.into_iter().zip(results).for_each(|(position, outcome)| outcomes[position] = outcome);
+    }
+    outcomes
+}
+
+async fn create_at(
+    node: &Node,
+    home: NodeId,
+    puts: Vec<Put>,
+    arrival: Arrival,
+    deadline: Mono,
+) -> Vec<Outcome> {
+    if home == node.id() {
+        return create_here(node, &puts, arrival, deadline).await;
+    }
+    let (count, partition, timeout) =
+        (puts.len(), node.partition_of(&puts[0].key), deadline.since(node.0.env.now()));
+    match node.0.routes.ask(home, partition, PeerRequest::Create { puts }, timeout).await {
+        Some(PeerReply::Created { outcomes }) if outcomes.len() == count => outcomes,
+        Some(PeerReply::Refused { failure }) if failure.outcome == Outcome::NotApplied => {
+            vec![Outcome::NotApplied; count]
+        }
+        _ => vec![Outcome::MaybeApplied; count],
+    }
+}
+
+/// Coordinates the puts of keys whose first home is this shard. Returns the outcome of each.
+pub(crate) async fn create_here(node: &Node, puts: &[Put], arrival: Arrival, deadline: Mono) -> Vec<Outcome> {
+    // A ring change waits for the requests that read from the old layout.
+    let (_in_flight, live) = (node.track_in_flight(), node.live());
+    let all = puts.iter().take(CREATE_PUTS_MAX).enumerate();
+    let all = all.map(|(position, put)| Candidate { position, partition: node.partition_of(&put.key), put });
+    let candidates =
+        absent_at_other_homes(node, all.filter(|candidate| candidate.is_new_here(node)).collect()).await;
+    let mut outcomes = vec![Outcome::NotApplied; puts.len()];
+    let builder = BatchBuilder::new(node, candidates.len(), deadline.since(node.0.env.now()));
+    let Some(mut builder) = builder.filter(|_| node.live().fence() == live.fence()) else { return outcomes };
+    node.0.env.with_one_clock_reading(|| {
+        for candidate @ Candidate { position, partition, put } in &candidates {
+            if candidate.is_new_here(node) && builder.add(*partition, put, Origin::NewKey(arrival)) {
+                outcomes[*position] = Outcome::MaybeApplied;
+            }
+        }
+    });
+    let results = join_all(builder.send().into_iter().map(WriteBatch::finish)).await;
+    let failed: BTreeSet<&Key> =
+        results.iter().flatten().filter(|(_, result)| result.is_err()).map(|(key, _)| key).collect();
+    for (put, outcome) in puts.iter().zip(&mut outcomes) {
+        if *outcome == Outcome::MaybeApplied && !failed.contains(&put.key) {
+            *outcome = Outcome::Applied;
+        }
+    }
+    outcomes
+}
+
+/// A put that may go into a batch.
+struct Candidate<'p> {
+    position: usize,
+    partition: PartitionId,
+    put: &'p Put,
+}
+
+impl Candidate<'_> {
+    /// Whether this shard is the key's first home, has no record of it, and has nothing to wait for before or after the write.
+    fn is_new_here(&self, node: &Node) -> bool {
+        let (key, partition) = (&self.put.key, self.partition);
+        let home = node.home(partition).filter(|home| node.is_complete(home));
+        self.put.expect == Some(Expect::Absent)
+            && home
+                .and_then(|home| node.0.store.cached_for_write(&home.row(key)))
+                .is_some_and(|own| own.is_empty())
+            && first_home(node, partition) == Some(node.id())
+            && !node.0.locks.table.borrow().is_locked(partition, key)
+            && node.regions_needed(key, None) == 0
+            && !node.must_wait_for_eviction(node.is_cache(key.bucket()), Some(key))
+    }
+}
+
+fn first_home(node: &Node, partition: PartitionId) -> Option<NodeId> {
+    node.0.live.borrow().fast_path_homes(partition)?.first().copied()
+}
+
+/// Returns the candidates of whose keys all other homes say that they have no record.
+async fn absent_at_other_homes<'p>(node: &Node, candidates: Vec<Candidate<'p>>) -> Vec<Candidate<'p>> {
+    let mut by_home: BTreeMap<NodeId, Vec<&Candidate<'_>>> = BTreeMap::new();
+    for candidate in &candidates {
+        node.co_homes(candidate.partition)
+            .into_iter()
+            .for_each(|home| by_home.entry(home).or_default().push(candidate));
+    }
+    let unconfirmed = async |(home, asked): (NodeId, Vec<&Candidate<'_>>)| {
+        let request =
+            PeerRequest::Check { keys: asked.iter().map(|candidate| candidate.put.key.clone()).collect() };
+        let is_up = node.health(home) == Health::Up;
+        let reply = if is_up {
+            node.0.routes.ask(home, asked[0].partition, request, super::OVERDUE).await
+        } else {
+            None
+        };
+        let latest = if let Some(PeerReply::Checked { latest }) = reply { latest } else { Vec::new() };
+        let others =
+            asked.into_iter().enumerate().filter(|(at, _)| latest.get(*at) != Some(&Latest::Nothing));
+        others.map(|(_, candidate)| candidate.position).collect::<Vec<_>>()
+    };
+    let unconfirmed: BTreeSet<usize> =
+        join_all(by_home.into_iter().map(unconfirmed)).await.into_iter().flatten().collect();
+    candidates.into_iter().filter(|candidate| !unconfirmed.contains(&candidate.position)).collect()
+}

@@ -1,0 +1,130 @@
+//! Removes a bucket's records without leaving tombstones (`docs/protocol.md#flushes`).
+//!
+//! Invariant: every removal follows, without an await in between, a new dot and a cache frontier that covers it. No record has that dot,
+//! so another home can see it only by purging its own copy against this one.
+
+use crate::probe::Probe;
+use crate::replica::Replica;
+use crate::store::rows;
+use crate::store::{StoredRecord, disk};
+use bytes::Bytes;
+use gramme_core::cache::{self, CacheFrontier, Outline};
+use gramme_core::codec::decode_record;
+use gramme_core::limits::LIST_PAGE_BYTES_MAX;
+use gramme_core::{Frontier, Key};
+use gramme_storage::{EngineError, Scan};
+use gramme_wire::Reason;
+
+/// The result of flushing one page.
+pub(crate) struct FlushedPage {
+    /// How many of the removed records had a value.
+    pub(crate) keys: u32,
+    /// The key after which the next page begins; `None` if this page was the last.
+    pub(crate) next: Option<Key>,
+}
+
+impl Replica {
+    /// Durably removes the values of one page whose dots lie `below` this frontier.
+    pub(crate) async fn flush_page(
+        &self,
+        bucket: &str,
+        below: &Frontier,
+        after: Option<&Key>,
+        rows_max: usize,
+    ) -> Result<FlushedPage, Reason> {
+        let prefix = rows::bucket_row(self.partition, bucket);
+        let changed = self.store.watch_prefix(prefix.clone());
+        // The engine shows only durable rows.
+        self.store.wait_all().await.map_err(disk)?;
+        let scan =
+            Scan { prefix, after: after.map(|key| self.row(key)), rows_max, bytes_max: LIST_PAGE_BYTES_MAX };
+        let page = self.store.scan(scan).await.map_err(disk)?;
+        if page.damaged {
+            return Err(Reason::Damaged);
+        }
+        let mut last = page.rows.last().filter(|_| page.more).map(|(row, _)| row.clone());
+        let (changed, mut current, mut to_reread) = (changed.finish(), Vec::new(), Vec::new());
+        for (row, encoded) in page.rows {
+            let record =
+                decode_record(&encoded).map_err(|error| disk(self.store.damaged(&row, error.to_string())))?;
+            if !record.siblings().iter().any(|sibling| below.covers(sibling.dot)) {
+                continue;
+            }
+            match changed.contains(&row) || self.store.is_locked(&row) || record.summaries().next().is_some()
+            {
+                true => to_reread.push(row),
+                false => current.push((row, StoredRecord::decoded(record, encoded, Vec::new()))),
+            }
+        }
+        let mut keys =
+            self.remove_flushed(bucket, below, current.iter().map(|(row, stored)| (row, stored)))?;
+        let mut element_bytes = 0;
+        for row in to_reread {
+            let _lock = self.store.lock(&row).await;
+            let local = self.store.latest(&row).await.map_err(disk)?;
+            keys += self.remove_flushed(bucket, below, [(&row, &*local)].into_iter())?;
+            element_bytes += local.element_bytes();
+            if element_bytes >= LIST_PAGE_BYTES_MAX {
+                last = Some(row);
+                break;
+            }
+        }
+        self.store.wait_all().await.map_err(disk)?;
+        let next =
+            last.map(|row| Key::from_joined(rows::rest(&row))).transpose().map_err(|_| Reason::Damaged)?;
+        Ok(FlushedPage { keys, next })
+    }
+
+    /// Removes the values below a frontier from these rows, which come with their latest state. Returns how many rows with a value are
+    /// gone as a whole.
+    ///
+    /// It goes by sibling, because a concurrent write may have reached only some homes. If those kept the whole record, the others would
+    /// hide its old sibling from every listing, so no tombstone would replace it.
+    fn remove_flushed<'r>(
+        &self,
+        bucket: &str,
+        below: &Frontier,
+        records: impl ExactSizeIterator<Item = (&'r Bytes, &'r StoredRecord)>,
+    ) -> Result<u32, Reason> {
+        if records.len() == 0 {
+            return Ok(0);
+        }
+        // A full frontier would have no room for this home's dot.
+        let has_room = !self.frontier_in(bucket).join(below).is_crowded();
+        if self.is_incomplete() || !self.bases_of(&self.seen()).reaches(below) || !has_room {
+            return Err(Reason::Unsuitable);
+        }
+        self.record_flush(bucket, below).map_err(disk)?;
+        let (now_ms, mut keys) = (self.env.time_ms(), 0);
+        for (row, stored) in records {
+            let record = stored.record();
+            if record.is_empty() || !below.covers_clock(&record.clock) {
+                self.remove_stale(row.clone(), stored, cache::stale(record, &Outline::default(), below, 0))?;
+                continue;
+            }
+            self.remove(row.clone(), stored, []).map_err(disk)?;
+            // Otherwise the entry in the reclaim queue would take memory for the rest of the TTL.
+            if let Some(due_s) = self.due.due_s(record).filter(|&due_s| due_s > 0) {
+                let entry = rows::due_row(self.partition, due_s, &rows::rest(row));
+                self.store.change_raw([(entry, None)]).map_err(disk)?;
+            }
+            keys += u32::from(record.values(now_ms).next().is_some());
+        }
+        Ok(keys)
+    }
+
+    /// Takes a new dot, and advances the bucket's cache frontier to that dot and to `below`. The dot is stored first: a frontier that
+    /// covered a dot which no home has seen would stay forever.
+    fn record_flush(&self, bucket: &str, below: &Frontier) -> Result<(), EngineError> {
+        self.store.check()?;
+        let dot = self.next_dot();
+        self.counter.set(dot.n);
+        self.note_dot(dot);
+        self.store.append_raw([self.seen_row(dot.incarnation)])?;
+        let frontier = below.join(&Frontier::from_bases([(dot.incarnation, dot.n)]));
+        let mut frontiers = self.cache_frontiers().clone();
+        frontiers.advance(bucket, &CacheFrontier { frontier, cutoff_ms: 0 });
+        self.env.probe(Probe::PageFlushed);
+        self.store_cache_frontiers(frontiers)
+    }
+}

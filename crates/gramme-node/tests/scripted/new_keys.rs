@@ -1,0 +1,78 @@
+//! Tests how the first home stores the puts of new keys in a batch.
+
+use crate::world::*;
+use gramme_core::Outcome::{self, Applied, MaybeApplied, NotApplied};
+use gramme_core::codec::encode_record;
+use gramme_core::{Dot, Incarnation};
+use gramme_node::request::{Request, Response};
+use gramme_wire::transact::Latest;
+use gramme_wire::{Expect, PeerReply, Put};
+
+fn create(harness: &Harness, names: &[&str]) -> Pending {
+    // This engine has no index that knows which keys are absent, so the cache must.
+    names.iter().for_each(|name| _ = harness.peer_read(name));
+    let if_absent = |(name, request): (&&str, u128)| Put {
+        expect: Some(Expect::Absent),
+        retry: true,
+        ..put(name, "v", request)
+    };
+    harness.request_fresh(Request::Create(names.iter().zip(1..).map(if_absent).collect()))
+}
+
+fn take(harness: &Harness, kind: &str) -> Vec<Sent> {
+    harness.take_sent().into_iter().filter(|sent| kind_of(&sent.body) == kind).collect()
+}
+
+/// Has the two other homes say what they hold of the keys.
+fn answer_checks(harness: &Harness, latest: [Vec<Latest>; 2]) {
+    let checks = take(harness, "check");
+    assert_eq!(checks.len(), 2);
+    checks.iter().zip(latest).for_each(|(check, latest)| harness.reply(check, PeerReply::Checked { latest }));
+}
+
+fn outcomes(pending: &Pending) -> Vec<Outcome> {
+    let Response::Created(outcomes) = pending.response() else { panic!("it should list the outcomes") };
+    outcomes
+}
+
+#[test]
+fn only_keys_of_which_no_home_has_a_record_go_into_the_batch() {
+    let harness = Harness::at_home().upgraded();
+    harness.receive(harness.list[2], 9, 500_000, merge("here", encode_record(&foreign(7, 1, "old"))));
+    let created = create(&harness, &["a", "here", "there", "unknown", "b", "a"]);
+    let (nothing, write) = (Latest::Nothing, Latest::Write(Dot::new(Incarnation(7), 2)));
+    answer_checks(
+        &harness,
+        [
+            vec![nothing, write, nothing, nothing, nothing],
+            vec![nothing, nothing, Latest::Unknown, nothing, nothing],
+        ],
+    );
+    let batches = take(&harness, "merge batch");
+    assert!(batches.len() == 2 && created.is_pending());
+    harness.reply(&batches[0], PeerReply::Merge);
+    assert_eq!(outcomes(&created), [Applied, NotApplied, NotApplied, NotApplied, Applied, NotApplied]);
+}
+
+#[test]
+fn a_write_that_arrives_during_the_check_keeps_its_key() {
+    let harness = Harness::at_home().upgraded();
+    let created = create(&harness, &["a", "b", "c"]);
+    let checks = take(&harness, "check");
+    harness.receive(harness.list[2], 9, 500_000, merge("b", encode_record(&foreign(7, 1, "first"))));
+    checks
+        .iter()
+        .for_each(|check| harness.reply(check, PeerReply::Checked { latest: vec![Latest::Nothing; 3] }));
+    harness.reply(&take(&harness, "merge batch")[0], PeerReply::Merge);
+    assert_eq!(outcomes(&created), [Applied, NotApplied, Applied]);
+    assert_eq!(values_of(&harness.peer_read("b").1), ["first"]);
+}
+
+#[test]
+fn a_batch_without_a_quorum_may_have_been_applied() {
+    let harness = Harness::at_home().upgraded();
+    let created = create(&harness, &["a", "b"]);
+    answer_checks(&harness, [vec![Latest::Nothing; 2], vec![Latest::Nothing; 2]]);
+    harness.pass_ms(2_000);
+    assert_eq!(outcomes(&created), [MaybeApplied, MaybeApplied]);
+}
