@@ -4,9 +4,10 @@
 //!   first fault.
 //! - Until the first fault, a pop from the front takes the first item, and a pop from the back takes the last.
 //! - At the end, the queue has every acknowledged item that nobody popped, and none that was popped or refused.
+//!
+//! An item that a second node may have coordinated is exempt from both rules about pops, since a pop may see only one of its two copies.
 
 use crate::check::evidence::{Evidence, Violation};
-use crate::workload::fields::SILENCE_NS;
 use crate::workload::queue::{QueueAction, QueueOp, queue_key};
 use gramme_core::Outcome;
 use gramme_core::collection::visible;
@@ -40,7 +41,7 @@ impl Rules<'_> {
         let pops: Vec<&QueueOp> = self.pops_of(item).filter(|pop| pop.value == item.value).collect();
         let mut pairs = pops.iter().enumerate().flat_map(|(at, a)| pops[..at].iter().map(move |b| (b, a)));
         let (first, second) =
-            pairs.find(|(a, b)| self.exclude_each_other(a, b) && self.is_stored_once(item))?;
+            pairs.find(|(a, b)| self.exclude_each_other(a, b) && item.has_one_coordinator)?;
         Some(format!("{} and {} both succeeded", describe(first), describe(second)))
     }
 
@@ -72,7 +73,7 @@ impl Rules<'_> {
         let is_hidden = stored.is_some() && self.with_same_name(item).next().is_some();
         let what = match item.outcome {
             Outcome::NotApplied if is_there => "is in the queue",
-            Outcome::Applied if is_there && is_popped && self.is_stored_once(item) => {
+            Outcome::Applied if is_there && is_popped && item.has_one_coordinator => {
                 "was popped, but reappeared"
             }
             Outcome::Applied if !is_there && !is_hidden && self.pops_of(item).next().is_none() => "is lost",
@@ -98,11 +99,6 @@ impl Rules<'_> {
         let both_applied = a.outcome == Outcome::Applied && b.outcome == Outcome::Applied;
         let same_coordinator = a.coordinator.is_some() && a.coordinator == b.coordinator;
         both_applied && (same_coordinator || self.is_healthy(a) && self.is_healthy(b))
-    }
-
-    /// Whether the addition certainly had a single coordinator. Otherwise a pop may see only one of two copies.
-    fn is_stored_once(&self, item: &QueueOp) -> bool {
-        item.outcome == Outcome::Applied && item.returned - item.invoked < SILENCE_NS
     }
 
     /// Whether the key had a single first home. Each region has its own.

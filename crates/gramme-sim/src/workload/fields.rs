@@ -11,7 +11,6 @@ use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
 use gramme_core::collection::{Edit, EditOp, Edits, Expected, Kind, visible};
-use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
 use gramme_core::{Context, Key, Outcome, RequestId};
 use gramme_node::request::{Get, Request, Response};
 use gramme_wire::{Expect, Op, Put};
@@ -162,15 +161,17 @@ impl FieldsClient {
         let at = self.history.borrow().fields.len();
         self.history.borrow_mut().fields.push(op);
         for nth in 0..attempts {
-            let (host, began) = ((host + nth) % self.options.machines(), self.cluster.world().now());
-            let outcome = match self.attempt(host, Request::Put(Box::new(put.clone()))).await {
+            let host = (host + nth) % self.options.machines();
+            let response = self.attempt(host, Request::Put(Box::new(put.clone()))).await;
+            let is_forwarded_twice = matches!(&response, Some(Response::Done(done)) if self.cluster.world().has_other_coordinator(request, done.coordinator));
+            let outcome = match response {
                 Some(Response::Done(_)) => Outcome::Applied,
                 Some(Response::Failed(failure)) => failure.outcome,
                 _ => Outcome::MaybeApplied,
             };
             let op = &mut self.history.borrow_mut().fields[at];
             op.returned = self.cluster.world().now();
-            op.is_single &= nth == 0 && op.returned - began < SILENCE_NS;
+            op.is_single &= nth == 0 && !is_forwarded_twice;
             let late = if op.is_single && outcome == Outcome::Applied {
                 0
             } else {
@@ -191,8 +192,6 @@ impl FieldsClient {
     }
 }
 
-/// The minimum time that a node waits for a home before it tries another node.
-pub(crate) const SILENCE_NS: u64 = FALLBACK_AFTER_MS_MIN * 1_000_000;
 /// How many fields a client writes at once. A dozen such writes make the collection large.
 const FIELDS: u32 = 8;
 /// How many powers of 4 fit in a counter.

@@ -31,6 +31,8 @@ pub struct QueueOp {
     pub coordinator: Option<Incarnation>,
     /// How many homes acknowledged it.
     pub homes: usize,
+    /// Whether it was acknowledged, and no other node was asked to coordinate it.
+    pub has_one_coordinator: bool,
     pub invoked: u64,
     pub returned: u64,
 }
@@ -155,6 +157,7 @@ impl QueueClient {
             outcome,
             coordinator: None,
             homes: 0,
+            has_one_coordinator: false,
             invoked,
             returned: u64::MAX,
         };
@@ -168,6 +171,7 @@ impl QueueClient {
                 op.outcome = Outcome::Applied;
                 op.coordinator = (done.dot.n > 0).then_some(done.dot.incarnation);
                 op.homes = done.acks.homes.into();
+                op.has_one_coordinator = !world.has_other_coordinator(request, done.coordinator);
                 world.log.borrow_mut().count(match action {
                     QueueAction::Push => "item pushed",
                     QueueAction::Append => "entry appended",
