@@ -2,6 +2,7 @@
 
 use super::{SECOND_NS, SETTLE_S, call, region_options};
 use crate::harness::cluster::Cluster;
+use crate::workload::admin::AdminCommand;
 use crate::workload::nemesis::Fault;
 use crate::workload::options::RegionOptions;
 use crate::world::log::Trace;
@@ -92,6 +93,24 @@ fn a_catch_up_fills_the_link_and_sends_each_value_once() {
             "values of {value_bytes} bytes: {time} % of the time, {bytes} % of the bytes"
         );
     }
+}
+
+#[test]
+fn the_fill_of_a_new_region_fills_the_link_and_sends_each_value_once() {
+    let cluster = start_with(|regions| regions.are_linked = false);
+    let (world, keys) = (cluster.world(), write(&cluster, 1000, 20_000));
+    world.links.borrow_mut().carried_bytes = 0;
+    for order in [AdminCommand::AddRegion { region: 1 }, AdminCommand::Commit] {
+        cluster.inject(Fault::Order { host: 0, order });
+        world.run_until(world.now() + SECOND_NS / 10);
+    }
+    // The time counts from the first data, after the regions have agreed on the link.
+    let deadline = world.now() + 30 * SECOND_NS;
+    while world.links.borrow().carried_bytes < 100_000 && world.now() < deadline {
+        world.run_until(world.now() + SECOND_NS / 100);
+    }
+    let (time, bytes) = deliver(&cluster, keys, 20_000, world.now());
+    assert!(time <= 125 && bytes <= 120, "{time} % of the time, {bytes} % of the bytes");
 }
 
 #[test]
