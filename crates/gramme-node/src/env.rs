@@ -68,8 +68,8 @@ pub enum Event {
     Message {
         /// The sender, authenticated by the handshake.
         from: NodeId,
-        /// A unique connection number, so that delays measured on one connection are never applied to another. In a large
-        /// cluster, the connections that are open to one process at the same time share a number.
+        /// A number that the connections to one process share while any of them is open. So delays measured with one process are never
+        /// applied to the next.
         connection: u64,
         message: Message,
     },

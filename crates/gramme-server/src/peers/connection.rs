@@ -332,9 +332,8 @@ fn route(
 ) {
     let shard = message.shard(for_other_shards.len());
     connection.note_use(&message);
-    // In a large cluster, the delays that shard 0 measures on the trunk apply to all connections to the same process.
-    let number = if peers.links.is_large() { session } else { connection.number };
-    let event = Event::Message { from: connection.peer, connection: number, message };
+    // A shard also gets messages that arrive on other shards' connections. They must not restart its measurements of the peer's clock.
+    let event = Event::Message { from: connection.peer, connection: session, message };
     if shard == peers.shard {
         peers.inbox.push(event);
     } else {

@@ -134,6 +134,34 @@ async fn until_only_the_trunk_is_left(a: &Node, b: &Node) {
     .await;
 }
 
+/// With a new number, a shard forgot the peer's clock. It then took a message that had waited for fresh, and the next one for a sign that
+/// its own machine was paused, so it refused its clients' writes.
+#[test]
+fn messages_on_the_connections_of_different_shards_have_one_number_in_a_small_cluster_too() {
+    run(async {
+        let (a, b) = (Node::start(4).await, Node::start(5).await);
+        a.ring(&b, 0);
+        b.ring(&a, 0);
+        until(|| a.first.sees(&b.first) && a.second.sees(&b.first)).await;
+        let body = PeerRequest::Ping.into();
+        let message =
+            Message { correlation: 0, partition: PartitionId(1), remaining_us: 1, sent_ns: 1, body };
+        assert!([&a.first, &a.second].iter().all(|shard| shard.peers.links.send(b.first.id, &message)));
+        let mut numbers = Vec::new();
+        until(|| {
+            let mut events = Vec::new();
+            b.second.inbox.take(&mut events, usize::MAX);
+            numbers.extend(events.iter().filter_map(|event| match event {
+                Event::Message { connection, .. } => Some(*connection),
+                _ => None,
+            }));
+            numbers.len() == 2
+        })
+        .await;
+        assert_eq!(numbers[0], numbers[1]);
+    });
+}
+
 #[test]
 fn a_connection_opens_under_load_and_closes_when_idle_and_requests_arrive_all_along() {
     run(async {

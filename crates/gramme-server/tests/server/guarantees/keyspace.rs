@@ -36,7 +36,12 @@ fn fill(client: &mut Redis) {
     let writes =
         (0..600).map(|n| format!("SET s{n} x EX 1000; HSET h{n} old x; INCRBY c{n} 100; RPUSH l{n} old"));
     let members: String = (0..2000).map(|n| format!(" {n}")).collect();
-    call(client, &writes.chain([format!("SADD large{members}")]).collect::<Vec<_>>().join("; "));
+    let commands = writes.chain([format!("SADD large{members}")]).collect::<Vec<_>>().join("; ");
+    super::send(client, &commands);
+    for command in commands.split("; ") {
+        let reply = client.read_reply();
+        assert!(!reply.starts_with('-'), "{command:.40}: {reply}");
+    }
     assert_eq!(call(client, "DBSIZE"), ":2401");
 }
 
