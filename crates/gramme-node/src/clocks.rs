@@ -66,12 +66,14 @@ impl Clocks {
     ) -> bool {
         let Some(peer) = self.peers.get_mut(&from) else { return false };
         // The peer read its clock at some moment between request and reply. A slow round trip, for example because a node was frozen, is
-        // less precise, so the known value stays unless the reply rules it out.
+        // less precise, so the known value stays unless the reply rules it out. That value is imprecise too, so if it misses only narrowly,
+        // it moves no further than it must: the middle of a slow round trip would look like a jump.
         let half = (round_trip_ns / 2_000_000) as i64;
         let then = in_ms(now) - half;
         let estimate = |known: Option<i64>, ms: u64| {
             let measured = ms as i64 - then;
-            known.filter(|known| (measured - known).abs() <= half).unwrap_or(measured)
+            let close = known.filter(|known| (measured - known).abs() <= half + NARROW_MISS_MS);
+            close.map_or(measured, |known| known.clamp(measured - half, measured + half))
         };
         let before = peer.wall;
         let wall = estimate(before, update_peer.wall_ms);
@@ -190,6 +192,9 @@ fn in_ms(mono: Mono) -> i64 {
     (mono.0 / 1_000_000) as i64
 }
 
+/// How far an estimate of a peer's clock may be off although neither clock has jumped.
+const NARROW_MISS_MS: i64 = FREEZE_MS as i64 / 4;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -280,6 +285,22 @@ mod tests {
         }
         clocks.recompute(&OTHERS, WALL + 3_400, at(3_400));
         assert_eq!(clocks.time_ms(WALL + 3_400, at(3_400)), WALL + 3_400);
+    }
+
+    /// Otherwise a busy peer's late reply would make this node refuse its clients' writes, although it was not frozen.
+    #[test]
+    fn a_slow_reply_that_narrowly_rules_out_the_known_time_is_no_jump() {
+        for (error_ms, waited_ms) in [(3, 2_400), (-3, 0)] {
+            let mut clocks = Clocks::default();
+            settled(&mut clocks, &[(OTHERS[0], says(WALL.saturating_add_signed(-error_ms)))], WALL, 0);
+            for (sent_ms, read_ms, received_ms) in [(1_000, 1_000 + waited_ms, 3_400), (4_000, 4_000, 4_000)]
+            {
+                clocks.request_sent(OTHERS[0], sent_ms, at(sent_ms));
+                let round_trip =
+                    clocks.reply_received(OTHERS[0], sent_ms, at(received_ms)).expect("it was asked");
+                assert!(!clocks.update_peer(OTHERS[0], says(WALL + read_ms), round_trip, at(received_ms)));
+            }
+        }
     }
 
     #[test]
