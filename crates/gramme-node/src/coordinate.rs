@@ -4,6 +4,7 @@
 //! [`put`](put::put) writes locally and to all homes. [`list`](list::list) merges pages from R replicas. None of them retries on behalf of
 //! a client: only clients retry, once, with the same request id.
 
+mod absent;
 mod choose;
 mod condition;
 mod confirm;
@@ -40,7 +41,7 @@ pub(crate) use primary::{
     tombstone_expired_as_primary,
 };
 pub(crate) use put::{Origin, merge_siblings, put_here, tombstone_expired};
-pub(crate) use restore::restore;
+pub(crate) use restore::{restore, restore_new};
 pub(crate) use watch::{watch, watch_here};
 
 use crate::env::Mono;

@@ -109,7 +109,10 @@ impl Node {
         }
         let arrival = Arrival::from_client(self.0.env.now(), call.emptied);
         let deadline = arrival.at + self.timeouts().scale_request(call.timeout_ms);
-        let is_write = matches!(call.request, Request::Put(_) | Request::SetString(_) | Request::Restore(_));
+        let is_write = matches!(
+            call.request,
+            Request::Put(_) | Request::SetString(_) | Request::Restore(_) | Request::RestoreNew(_)
+        );
         if is_write && self.0.eviction.is_enabled() {
             let key = if let Request::Put(put) | Request::SetString(put) = &call.request {
                 Some(&put.key)
@@ -207,6 +210,11 @@ impl Node {
                     .await
                 };
                 Response::Restored(self.task("restore", restored).await?)
+            }
+            Request::RestoreNew(records) => {
+                let restore =
+                    async move |node: &Node| Ok(coordinate::restore_new(node, records, deadline).await);
+                Response::RestoredNew(self.task("restore", restore).await?)
             }
             Request::Buckets => Response::Buckets(self.all_settings()),
             Request::Locate(key) => Response::Located(coordinate::locate(self, key, deadline).await),

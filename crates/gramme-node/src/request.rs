@@ -83,6 +83,8 @@ pub enum Request {
     Watch(Key, u64),
     /// Merge a record from a backup into the cluster.
     Restore(Box<Restore>),
+    /// The same for records whose keys have no record at any home. They must have no large collection, and belong to one shard.
+    RestoreNew(Vec<gramme_wire::Pulled>),
     /// Report the homes of a key, and what each of them holds.
     Locate(Key),
     /// Read the settings of every configured bucket; shard 0 only.
@@ -144,7 +146,7 @@ impl Request {
                 List(_) | Copy(_) | Restore(_) | Locate(_) | SetBucket(..) | Request::SetBucketDefault(..)
             )
             || matches!(self, Request::Confirm(..) | Request::Replicate(..) | Request::SetNotifications(_))
-            || matches!(self, Request::Flush(..) | Request::Create(_))
+            || matches!(self, Request::Flush(..) | Request::Create(_) | Request::RestoreNew(_))
     }
 
     /// Returns the partition that the request is about, on a ring with `partitions` partitions.
@@ -161,6 +163,7 @@ impl Request {
             Request::Sizes(partition) | Request::Flush(partition, _) | Request::RandomKey(partition, _) => {
                 Some(*partition)
             }
+            Request::RestoreNew(records) => for_key(&records.first()?.key),
             Request::Create(puts) => for_key(&puts.first()?.key),
             _ => None,
         }
@@ -203,6 +206,8 @@ pub enum Response {
     Watched(u64),
     /// For `Restore`: the number of nodes that have the record.
     Restored(Acks),
+    /// For `RestoreNew`: whether each record is stored. The caller sends the others one by one.
+    RestoredNew(Vec<bool>),
     /// For `Locate`.
     Located(Located),
     /// For `Buckets`, sorted by name.

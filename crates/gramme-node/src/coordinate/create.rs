@@ -4,6 +4,7 @@
 //! A batch handles only the case where all homes are up, and have no record of the key, not even a tombstone. The caller sends the other
 //! puts one by one, as [conditional writes](super::condition) with the same request ids.
 
+use crate::coordinate::absent::are_absent;
 use crate::coordinate::{BatchBuilder, Origin, WriteBatch};
 use crate::env::Mono;
 use crate::peers::Arrival;
@@ -13,7 +14,6 @@ use futures_util::future::join_all;
 use gramme_core::gossip::level::BULK_WRITES_FROM;
 use gramme_core::limits::CREATE_PUTS_MAX;
 use gramme_core::{Key, NodeId, Outcome, PartitionId};
-use gramme_wire::transact::Latest;
 use gramme_wire::{Expect, PeerReply, PeerRequest, Put};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -120,27 +120,11 @@ fn first_home(node: &Node, partition: PartitionId) -> Option<NodeId> {
 
 /// Returns the candidates of whose keys all other homes say that they have no record.
 async fn absent_at_other_homes<'p>(node: &Node, candidates: Vec<Candidate<'p>>) -> Vec<Candidate<'p>> {
-    let mut by_home: BTreeMap<NodeId, Vec<&Candidate<'_>>> = BTreeMap::new();
-    for candidate in &candidates {
-        node.co_homes(candidate.partition)
-            .into_iter()
-            .for_each(|home| by_home.entry(home).or_default().push(candidate));
-    }
-    let unconfirmed = async |(home, asked): (NodeId, Vec<&Candidate<'_>>)| {
-        let request =
-            PeerRequest::Check { keys: asked.iter().map(|candidate| candidate.put.key.clone()).collect() };
-        let is_up = node.health(home) == Health::Up;
-        let reply = if is_up {
-            node.0.routes.ask(home, asked[0].partition, request, super::OVERDUE).await
-        } else {
-            None
-        };
-        let latest = if let Some(PeerReply::Checked { latest }) = reply { latest } else { Vec::new() };
-        let others =
-            asked.into_iter().enumerate().filter(|(at, _)| latest.get(*at) != Some(&Latest::Nothing));
-        others.map(|(_, candidate)| candidate.position).collect::<Vec<_>>()
-    };
-    let unconfirmed: BTreeSet<usize> =
-        join_all(by_home.into_iter().map(unconfirmed)).await.into_iter().flatten().collect();
-    candidates.into_iter().filter(|candidate| !unconfirmed.contains(&candidate.position)).collect()
+    let keys: Vec<_> = candidates.iter().map(|candidate| (candidate.partition, &candidate.put.key)).collect();
+    let are_absent = are_absent(node, &keys, |partition| node.co_homes(partition)).await;
+    candidates
+        .into_iter()
+        .zip(are_absent)
+        .filter_map(|(candidate, is_absent)| is_absent.then_some(candidate))
+        .collect()
 }

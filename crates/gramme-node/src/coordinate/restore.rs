@@ -1,11 +1,13 @@
-//! Restores one record of a backup or of another region, by merging it into the homes' records of the key.
+//! Restores the records of a backup or of another region, by merging each into the homes' records of its key.
 //!
 //! A backup's record is sent without a frontier. So if the homes know that a value was overwritten or deleted after the
 //! backup, the value does not come back, however old the backup is (`docs/protocol.md#late-copies`). The record keeps
 //! the dots of its writes, so restoring a backup twice changes nothing.
 
+use crate::coordinate::absent::are_absent;
 use crate::coordinate::explain::Explain;
 use crate::coordinate::quorums::{Need, Quorums};
+use crate::coordinate::restore_batch;
 use crate::coordinate::spread::Spread;
 use crate::env::Mono;
 use crate::replica::Sent;
@@ -16,8 +18,9 @@ use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::limits::FETCH_PAGE_BYTES_MAX;
-use gramme_core::{Frontier, Outcome, Verdict};
-use gramme_wire::{Acks, Failure, Reason};
+use gramme_core::{Frontier, Key, Outcome, Verdict};
+use gramme_wire::{Acks, Failure, Pulled, Reason};
+use std::collections::BTreeSet;
 
 /// Sends a record to all homes, with a fallback for each home that does not accept it, as in a put. Returns once `w` nodes have the record,
 /// by default the bucket's W. `sender_frontier` is the frontier that the record is sent with, and `changes` the delta of a large
@@ -63,6 +66,31 @@ pub(crate) async fn restore(
             });
         }
     }
+}
+
+/// Restores a backup's records in a batch, as far as no home has a record of their keys. Returns for each whether it is stored now. The
+/// caller [restores](restore) the others one by one.
+pub(crate) async fn restore_new(node: &Node, records: Vec<Pulled>, deadline: Mono) -> Vec<bool> {
+    let new: Vec<Pulled> = with_absence(node, &records)
+        .await
+        .filter_map(|(pulled, is_absent)| is_absent.then_some(pulled))
+        .cloned()
+        .collect();
+    let singles = restore_batch(node, &new, &Frontier::none(), deadline).await;
+    let singles: BTreeSet<&Key> = singles.into_iter().map(|pulled| &pulled.key).collect();
+    let sent: Vec<Pulled> = new.iter().filter(|pulled| !singles.contains(&pulled.key)).cloned().collect();
+    // A home acknowledges a late copy too, without storing it.
+    let stored: BTreeSet<(&Key, &Bytes)> = with_absence(node, &sent)
+        .await
+        .filter_map(|(pulled, is_absent)| (!is_absent).then_some((&pulled.key, &pulled.record)))
+        .collect();
+    records.iter().map(|pulled| stored.contains(&(&pulled.key, &pulled.record))).collect()
+}
+
+/// Pairs each record with whether all homes say that they have no record of its key.
+async fn with_absence<'r>(node: &Node, records: &'r [Pulled]) -> impl Iterator<Item = (&'r Pulled, bool)> {
+    let keys: Vec<_> = records.iter().map(|pulled| (node.partition_of(&pulled.key), &pulled.key)).collect();
+    records.iter().zip(are_absent(node, &keys, |partition| node.live().homes(partition)).await)
 }
 
 const VOID: &str = "the record has a write that this cluster has declared lost: restore its key with --anew or --overwrite, which write the value again";

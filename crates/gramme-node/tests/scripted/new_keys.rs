@@ -1,4 +1,4 @@
-//! Tests how the first home stores the puts of new keys in a batch.
+//! Tests how the puts and the restored records of new keys are stored in batches.
 
 use crate::world::*;
 use gramme_core::Outcome::{self, Applied, MaybeApplied, NotApplied};
@@ -6,7 +6,7 @@ use gramme_core::codec::encode_record;
 use gramme_core::{Dot, Incarnation};
 use gramme_node::request::{Request, Response};
 use gramme_wire::transact::Latest;
-use gramme_wire::{Expect, PeerReply, Put};
+use gramme_wire::{Expect, PeerReply, Pulled, Put};
 
 fn create(harness: &Harness, names: &[&str]) -> Pending {
     // This engine has no index that knows which keys are absent, so the cache must.
@@ -75,4 +75,42 @@ fn a_batch_without_a_quorum_may_have_been_applied() {
     answer_checks(&harness, [vec![Latest::Nothing; 2], vec![Latest::Nothing; 2]]);
     harness.pass_ms(2_000);
     assert_eq!(outcomes(&created), [MaybeApplied, MaybeApplied]);
+}
+
+fn restore(harness: &Harness, names: &[&str]) -> Pending {
+    names.iter().for_each(|name| _ = harness.peer_read(name));
+    let pulled =
+        |(name, n): (&&str, u64)| Pulled { key: key(name), record: encode_record(&foreign(77, n, "old")) };
+    harness.request(Request::RestoreNew(names.iter().zip(1..).map(pulled).collect()))
+}
+
+fn are_stored(pending: &Pending) -> Vec<bool> {
+    let Response::RestoredNew(are_stored) = pending.response() else { panic!("it should list the results") };
+    are_stored
+}
+
+#[test]
+fn a_backups_records_of_new_keys_go_into_one_batch_that_all_homes_acknowledge() {
+    let harness = Harness::at_home().upgraded();
+    let restored = restore(&harness, &["a", "there", "b"]);
+    let (nothing, write) = (Latest::Nothing, Latest::Write(Dot::new(Incarnation(7), 2)));
+    answer_checks(&harness, [vec![nothing, write, nothing], vec![nothing; 3]]);
+    let batches = take(&harness, "merge batch");
+    harness.reply(&batches[0], PeerReply::Merge);
+    assert!(batches.len() == 2 && restored.is_pending());
+    harness.reply(&batches[1], PeerReply::Merge);
+    answer_checks(&harness, [vec![write; 2], vec![write; 2]]);
+    assert_eq!(are_stored(&restored), [true, false, true]);
+    assert_eq!(values_of(&harness.peer_read("a").1), ["old"]);
+    assert!(harness.peer_read("there").1.is_empty());
+}
+
+#[test]
+fn a_backups_records_are_left_to_the_caller_if_a_home_does_not_acknowledge_them() {
+    let harness = Harness::at_home().upgraded();
+    let restored = restore(&harness, &["a", "b"]);
+    answer_checks(&harness, [vec![Latest::Nothing; 2], vec![Latest::Nothing; 2]]);
+    harness.reply(&take(&harness, "merge batch")[0], PeerReply::Merge);
+    harness.pass_ms(2_000);
+    assert_eq!(are_stored(&restored), [false, false]);
 }

@@ -1,13 +1,14 @@
-//! Stores several records of another region at their homes, with one message to each home and one reply from it.
+//! Stores several records of a backup or of another region at their homes, with one message to each home and one reply from it.
 //!
 //! This handles only the case where every home acknowledges everything in time. Otherwise the caller [restores](crate::coordinate::restore)
 //! the records one by one, which is safe because merging a record twice changes nothing.
 
-use super::{forces_slow_path, other_homes};
+use super::forces_slow_path;
 use crate::coordinate::OVERDUE;
 use crate::env::Mono;
 use crate::peers::{PeerOutcome, Step};
 use crate::probe::Probe;
+use crate::request::Health;
 use crate::shard::Node;
 use crate::shard::merge_batch::merge_batch;
 use gramme_core::codec::decode_record;
@@ -30,9 +31,11 @@ pub(crate) async fn restore_batch<'a>(
     for pulled @ Pulled { key, record } in records {
         let partition = node.partition_of(key);
         let is_eligible = |homes: &&[NodeId]| {
-            homes.contains(&node.id())
-                && node.home(partition).is_some()
-                && other_homes(node, homes, now).is_some()
+            let is_ready = |&home: &NodeId| match home == node.id() {
+                true => node.home(partition).is_some(),
+                false => node.0.detector.borrow().health(home, now) == Health::Up,
+            };
+            homes.iter().all(is_ready)
                 && decode_record(record).is_ok_and(|record| record.summaries().next().is_none())
         };
         let Some(homes) = live.fast_path_homes(partition).filter(is_eligible) else {
@@ -60,12 +63,15 @@ async fn is_acknowledged(
     deadline: Mono,
 ) -> bool {
     let homes = messages.len();
-    let Some(own) = messages.remove(&node.id()) else { return true };
-    let mut gather = node.0.routes.open(own[0].partition, deadline);
+    let Some(first) = messages.values().next() else { return true };
+    let mut gather = node.0.routes.open(first[0].partition, deadline);
+    let own = messages.remove(&node.id());
     for (peer, records) in messages {
         gather.ask(peer, PeerRequest::MergeBatch { fence, records });
     }
-    merge_batch(node, node.id(), fence, own, gather.ask_here(node.id()));
+    if let Some(own) = own {
+        merge_batch(node, node.id(), fence, own, gather.ask_here(node.id()));
+    }
     for _ in 0..homes {
         match gather.next(deadline).await {
             Step::Outcome(_, PeerOutcome::Replied(PeerReply::Merge)) => continue,

@@ -6,45 +6,35 @@ use crate::doors::http::problem::Problem;
 use crate::keys;
 use crate::service::Service;
 use futures_util::stream::{self, StreamExt};
+use gramme_core::codec::encode_record;
 use gramme_core::gossip::level::BULK_WRITES_FROM;
 use gramme_core::limits::{CREATE_BYTES_MAX, CREATE_PUTS_MAX, restore_ms};
 use gramme_core::ring::partition_of;
-use gramme_core::{Key, Outcome, RequestId};
+use gramme_core::{Key, Outcome, Record, RequestId};
 use gramme_node::request::{Request, Response};
-use gramme_wire::{Expect, Put};
+use gramme_wire::{Expect, Pulled, Put};
 
 type Written = (Key, Result<RowResult, Problem>);
 
-/// Returns the results of the rows that it has dealt with, and the other rows, for which it has written nothing.
+/// Returns the results of the rows that it has dealt with, and the other rows, which the caller must write one by one.
 pub(super) async fn create(
     service: &Service,
     rows: Vec<Row>,
     mode: RestoreMode,
     run: RequestId,
 ) -> (Vec<Written>, Vec<Row>) {
-    if matches!(mode, RestoreMode::Join | RestoreMode::DryRun)
-        || service.cluster.users.level() < BULK_WRITES_FROM
-    {
+    if mode == RestoreMode::DryRun || service.cluster.users.level() < BULK_WRITES_FROM {
         return (Vec::new(), rows);
     }
-    let mut by_shard: Vec<Batch> = (0..service.shards.count()).map(|_| Batch::default()).collect();
-    let (mut batches, mut remaining) = (Vec::new(), Vec::new());
-    for row in rows {
-        let Some(put) = put_if_absent(service, &row, mode, run).await else {
-            remaining.push(row);
-            continue;
-        };
-        let shard = usize::from(partition_of(&row.key, service.partitions()).0) % by_shard.len();
-        let batch = &mut by_shard[shard];
-        batch.bytes += row.key.as_bytes().len() + row.record.len();
-        batch.rows.push(row);
-        batch.puts.push(put);
-        if batch.puts.len() >= CREATE_PUTS_MAX || batch.bytes >= CREATE_BYTES_MAX {
-            batches.push(std::mem::take(batch));
-        }
+    if mode == RestoreMode::Join {
+        return merge(service, rows).await;
     }
-    batches.extend(by_shard.into_iter().filter(|batch| !batch.puts.is_empty()));
-    let sent = stream::iter(batches).map(|batch| batch.send(service)).buffer_unordered(CONCURRENT_BATCHES);
+    let mut puts = Vec::with_capacity(rows.len());
+    for row in &rows {
+        puts.push(put_if_absent(service, row, mode, run).await);
+    }
+    let (batches, mut remaining) = into_batches(service, rows, puts);
+    let sent = stream::iter(batches).map(|batch| batch.create(service)).buffer_unordered(CONCURRENT_BATCHES);
     let (mut written, mut unsure) = (Vec::new(), Vec::new());
     for (row, outcome) in sent.concat().await {
         match outcome {
@@ -64,12 +54,61 @@ pub(super) async fn create(
     (written, remaining)
 }
 
-/// Returns the put that writes a row to a key without a value, if the row is small and has a single live value.
-async fn put_if_absent(service: &Service, row: &Row, mode: RestoreMode, run: RequestId) -> Option<Put> {
+/// Like [`create`], but the records keep the dots of their writes.
+async fn merge(service: &Service, rows: Vec<Row>) -> (Vec<Written>, Vec<Row>) {
+    let mut records = Vec::with_capacity(rows.len());
+    for row in &rows {
+        let record = small_live_record(service, row).await;
+        let record = record.filter(|record| record.large_collections().next().is_none());
+        records.push(record.map(|record| Pulled { key: row.key.clone(), record: encode_record(&record) }));
+    }
+    let (batches, mut remaining) = into_batches(service, rows, records);
+    let sent = stream::iter(batches).map(|batch| batch.merge(service)).buffer_unordered(CONCURRENT_BATCHES);
+    let mut written = Vec::new();
+    for (row, is_stored) in sent.concat().await {
+        match is_stored {
+            true => written.push((row.key, Ok(RowResult::Changed))),
+            false => remaining.push(row),
+        }
+    }
+    (written, remaining)
+}
+
+/// Groups the rows by shard, each with what to send for it. Also returns the rows for which there is nothing.
+fn into_batches<T>(service: &Service, rows: Vec<Row>, writes: Vec<Option<T>>) -> (Vec<Batch<T>>, Vec<Row>) {
+    let mut by_shard: Vec<Batch<T>> = (0..service.shards.count()).map(|_| Batch::new()).collect();
+    let (mut batches, mut remaining) = (Vec::new(), Vec::new());
+    for (row, write) in rows.into_iter().zip(writes) {
+        let Some(write) = write else {
+            remaining.push(row);
+            continue;
+        };
+        let shard = usize::from(partition_of(&row.key, service.partitions()).0) % by_shard.len();
+        let batch = &mut by_shard[shard];
+        batch.bytes += row.key.as_bytes().len() + row.record.len();
+        batch.rows.push(row);
+        batch.writes.push(write);
+        if batch.rows.len() >= CREATE_PUTS_MAX || batch.bytes >= CREATE_BYTES_MAX {
+            batches.push(std::mem::replace(batch, Batch::new()));
+        }
+    }
+    batches.extend(by_shard.into_iter().filter(|batch| !batch.rows.is_empty()));
+    (batches, remaining)
+}
+
+/// Returns a row's record, if it is small and has a value that has not expired.
+async fn small_live_record(service: &Service, row: &Row) -> Option<Record> {
     if row.record.len() > ROW_BYTES_MAX {
         return None;
     }
-    let (mut record, now_ms) = (decoded(service, row).await.ok()?, service.cluster.time_ms());
+    let record = decoded(service, row).await.ok()?;
+    let is_live = record.values(service.cluster.time_ms()).next().is_some();
+    is_live.then_some(record)
+}
+
+/// Returns the put that writes a row to a key without a value, if the row is small and has a single live value.
+async fn put_if_absent(service: &Service, row: &Row, mode: RestoreMode, run: RequestId) -> Option<Put> {
+    let (mut record, now_ms) = (small_live_record(service, row).await?, service.cluster.time_ms());
     record.resolve(now_ms);
     let [value] = record.siblings() else { return None };
     let put = value.is_live(now_ms).then(|| build_put(service, &row.key, value, run))?;
@@ -90,21 +129,36 @@ async fn resend(
     (row, done.transpose().map(|done| done.map(|_| RowResult::Changed).map_err(Problem::from)))
 }
 
-/// Rows whose partitions belong to one shard, with their puts.
-#[derive(Default)]
-struct Batch {
+/// Rows whose partitions belong to one shard, with what to send for each.
+struct Batch<T> {
     rows: Vec<Row>,
-    puts: Vec<Put>,
+    writes: Vec<T>,
     bytes: usize,
 }
 
-impl Batch {
-    async fn send(self, service: &Service) -> Vec<(Row, Outcome)> {
-        let outcomes = match service.call(restore_ms(self.bytes), Request::Create(self.puts)).await {
+impl<T> Batch<T> {
+    fn new() -> Batch<T> {
+        Batch { rows: Vec::new(), writes: Vec::new(), bytes: 0 }
+    }
+}
+
+impl Batch<Put> {
+    async fn create(self, service: &Service) -> Vec<(Row, Outcome)> {
+        let outcomes = match service.call(restore_ms(self.bytes), Request::Create(self.writes)).await {
             Response::Created(outcomes) => outcomes,
             _ => vec![Outcome::MaybeApplied; self.rows.len()],
         };
         self.rows.into_iter().zip(outcomes).collect()
+    }
+}
+
+impl Batch<Pulled> {
+    async fn merge(self, service: &Service) -> Vec<(Row, bool)> {
+        let are_stored = match service.call(restore_ms(self.bytes), Request::RestoreNew(self.writes)).await {
+            Response::RestoredNew(are_stored) => are_stored,
+            _ => vec![false; self.rows.len()],
+        };
+        self.rows.into_iter().zip(are_stored).collect()
     }
 }
 

@@ -1,0 +1,47 @@
+//! Asks homes whether they have any record of some keys, with one message to each home.
+
+use crate::request::Health;
+use crate::shard::Node;
+use crate::transact;
+use futures_util::future::join_all;
+use gramme_core::{Key, NodeId, PartitionId};
+use gramme_wire::transact::Latest;
+use gramme_wire::{PeerReply, PeerRequest};
+use std::collections::BTreeMap;
+
+/// Returns for each key whether all of `homes` say that they have no record of it, not even a tombstone. The keys must belong to one shard.
+pub(super) async fn are_absent(
+    node: &Node,
+    keys: &[(PartitionId, &Key)],
+    homes: impl Fn(PartitionId) -> Vec<NodeId>,
+) -> Vec<bool> {
+    let mut by_home: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
+    for (position, &(partition, _)) in keys.iter().enumerate() {
+        homes(partition).into_iter().for_each(|home| by_home.entry(home).or_default().push(position));
+    }
+    let check = async |(home, positions): (NodeId, Vec<usize>)| {
+        let asked = positions.iter().map(|&position| keys[position].1.clone()).collect();
+        (latest_at(node, home, keys[positions[0]].0, asked).await, positions)
+    };
+    let mut are_absent = vec![true; keys.len()];
+    for (latest, positions) in join_all(by_home.into_iter().map(check)).await {
+        for (nth, position) in positions.into_iter().enumerate() {
+            are_absent[position] &= latest.get(nth) == Some(&Latest::Nothing);
+        }
+    }
+    are_absent
+}
+
+/// Returns a home's latest write of each key, or nothing if it does not reply.
+async fn latest_at(node: &Node, home: NodeId, partition: PartitionId, keys: Vec<Key>) -> Vec<Latest> {
+    if home == node.id() {
+        return transact::latest(node, home, &keys);
+    }
+    if node.health(home) != Health::Up {
+        return Vec::new();
+    }
+    match node.0.routes.ask(home, partition, PeerRequest::Check { keys }, super::OVERDUE).await {
+        Some(PeerReply::Checked { latest }) => latest,
+        _ => Vec::new(),
+    }
+}
