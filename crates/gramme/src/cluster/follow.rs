@@ -43,6 +43,9 @@ impl Follow {
             }
             let message = layouts.iter().find_map(|layout| describe_change(layout, &transfers));
             let message = message.unwrap_or_else(|| match busy.is_empty() && silent.is_empty() {
+                true if layouts.is_empty() => {
+                    "no node answers: check them, or name others with --node".to_string()
+                }
                 true => "not all nodes know of the change yet".to_string(),
                 false => {
                     let names: Vec<String> = busy.into_iter().chain(silent).collect();
