@@ -50,6 +50,14 @@ def copy(source: Path, target: Path) -> None:
     os.sync()
 
 
+def lose_all_disks(cluster: Local) -> None:
+    for node in range(cluster.size):
+        cluster.order("dev", "kill", str(node))
+        shutil.rmtree(cluster.directory / "gramme-dev" / f"node-{node}" / "data")
+    for node in range(cluster.size):
+        cluster.order("dev", "start", str(node))
+
+
 def wait_until(is_done: Callable[[], bool]) -> None:
     deadline = time.monotonic() + TIMEOUT_S
     while True:
@@ -106,7 +114,7 @@ def main() -> None:
     keys, timings = options.keys, Timings()
     with tempfile.TemporaryDirectory(prefix="gramme-bulk-") as name:
         directory = Path(name)
-        commands, backup = directory / "commands", directory / "backup"
+        commands, backup, own_backup = directory / "commands", directory / "backup", directory / "own-backup"
         write_commands(commands, keys)
         with Local(engine=options.engine) as cluster:
             timings.measure("redis-cli --pipe", lambda: pipe(commands, cluster.redis[0]))
@@ -123,8 +131,13 @@ def main() -> None:
             timings.measure("restore --anew", lambda: cluster.order("restore", str(backup), "--anew"))
             redis = Redis(cluster.redis[0], TIMEOUT_S)
             timings.measure("DBSIZE after the restore", lambda: redis.ask("DBSIZE"), keys)
+            cluster.order("backup", "create", str(own_backup))
             timings.measure("FLUSHDB", lambda: redis.ask("FLUSHDB"))
             timings.measure("DBSIZE after the flush", lambda: redis.ask("DBSIZE"), 0)
+            lose_all_disks(cluster)
+            timings.measure("restore onto empty disks", lambda: cluster.order("restore", str(own_backup)))
+            timings.measure("DBSIZE at the end", lambda: Redis(cluster.redis[0], TIMEOUT_S).ask("DBSIZE"), keys)
+        shutil.rmtree(own_backup)
         os.sync()
         timings.measure("a plain copy of the backup", lambda: copy(backup, directory / "copy"))
         with redis_server(directory / "master") as master, redis_server(directory / "replica") as replica:

@@ -2,15 +2,17 @@
 """Measures the p99 latency of clients while a fourth node joins three.
 
 During the join, rounds with running transfers alternate with rounds in which they are paused. That separates the cost of the transfers from
-that of writing to two layouts, and of a fourth process on the same cores. It needs redis-cli.
+that of writing to two layouts. The rounds after the join show that of a fourth process on the same cores and disk. It needs redis-cli.
 """
 
 import argparse
+import contextlib
 import json
 import statistics
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 from bulk import pipe, write_commands
@@ -25,6 +27,16 @@ def p99_ms(cluster: Local, rate: int) -> tuple[float, float]:
     """Returns the p99 of reads and of writes in one round."""
     result = json.loads(cluster.order(*BENCH, "--rate", str(rate), "--seconds", "3", "--no-fill", "--json"))
     return result["reads"]["p99_us"] / 1000, result["writes"]["p99_us"] / 1000
+
+
+@contextlib.contextmanager
+def in_background(cluster: Local, *words: str) -> Iterator["subprocess.Popen[bytes]"]:
+    command = [cluster.gramme, *words, "--node", cluster.nodes[0]]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
 
 
 def main() -> None:
@@ -47,18 +59,20 @@ def main() -> None:
         for _ in range(options.rounds):
             measure("before")
         # Without a client between the rounds, the transfers would finish at full speed.
-        light_load = [cluster.gramme, *BENCH[:3], "--clients", "3", "--rate", "100", "--seconds", "3600", "--no-fill"]
-        with subprocess.Popen([*light_load, "--node", cluster.nodes[0]], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
-            try:
-                cluster.order("cluster", "commit", cluster.plan())
+        light_load = [*BENCH[:3], "--clients", "3", "--rate", "100", "--seconds", "3600", "--no-fill"]
+        with in_background(cluster, "cluster", "commit", cluster.plan(), "--wait") as commit:
+            with in_background(cluster, *light_load):
                 for _ in range(options.rounds):
                     measure("transfers run")
                     cluster.order("transfers", "pause")
                     measure("transfers are paused")
                     cluster.order("transfers", "resume")
-                print(cluster.order("transfers"), file=sys.stderr)
-            finally:
-                client.kill()
+                if commit.poll() is not None:
+                    sys.exit("the join has ended before the last round: use more keys or fewer rounds")
+            if commit.wait():
+                sys.exit("the join has failed")
+        for _ in range(options.rounds):
+            measure("after")
     print(f"{'median p99, ms':<24}{'reads':>8}{'writes':>8}")
     for name, results in rounds.items():
         reads, writes = (statistics.median(column) for column in zip(*results, strict=True))
