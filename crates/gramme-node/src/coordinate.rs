@@ -4,7 +4,6 @@
 //! [`put`](put::put) writes locally and to all homes. [`list`](list::list) merges pages from R replicas. None of them retries on behalf of
 //! a client: only clients retry, once, with the same request id.
 
-mod absent;
 mod choose;
 mod condition;
 mod confirm;
@@ -15,6 +14,7 @@ mod fast_path;
 mod flush;
 mod forward;
 mod get;
+mod latest;
 mod list;
 mod locate;
 mod outdated;
@@ -34,6 +34,7 @@ pub(crate) use fast_path::{
     BatchBuilder, WriteBatch, get, get_string, on_peer_lost, on_reply, restore_batch, timeout_loop,
 };
 pub(crate) use flush::{flush, flush_here};
+pub(crate) use latest::{latest, latest_in};
 pub(crate) use list::list;
 pub(crate) use locate::locate;
 pub(crate) use primary::{

@@ -58,7 +58,6 @@ pub(crate) use evict::evict;
 pub(crate) use expire::read_majority;
 pub(crate) use expire::watch_expiry;
 pub(crate) use forward::set_for_peer;
-pub(crate) use read::latest;
 pub(crate) use refusals::report_capacity;
 pub(crate) use strings::{get, set};
 pub(crate) use watch::{

@@ -4,7 +4,7 @@
 //! A batch handles only the case where all homes are up, and have no record of the key, not even a tombstone. The caller sends the other
 //! puts one by one, as [conditional writes](super::condition) with the same request ids.
 
-use crate::coordinate::absent::are_absent;
+use crate::coordinate::latest::are_absent;
 use crate::coordinate::{BatchBuilder, Origin, WriteBatch};
 use crate::env::Mono;
 use crate::peers::Arrival;

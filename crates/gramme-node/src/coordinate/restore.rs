@@ -4,8 +4,8 @@
 //! backup, the value does not come back, however old the backup is (`docs/protocol.md#late-copies`). The record keeps
 //! the dots of its writes, so restoring a backup twice changes nothing.
 
-use crate::coordinate::absent::are_absent;
 use crate::coordinate::explain::Explain;
+use crate::coordinate::latest::are_absent;
 use crate::coordinate::quorums::{Need, Quorums};
 use crate::coordinate::restore_batch;
 use crate::coordinate::spread::Spread;

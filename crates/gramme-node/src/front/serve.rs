@@ -3,7 +3,7 @@
 //!
 //! A read, listing or forwarded put is refused after its deadline, but a merge is accepted however late it arrives.
 
-use crate::coordinate::{confirm_here, create_here, flush_here, watch_here};
+use crate::coordinate::{confirm_here, create_here, flush_here, latest, watch_here};
 use crate::env::{Fact, Mono};
 use crate::heal::regions::{fill, overwritten};
 use crate::heal::trees::roots;
@@ -64,9 +64,7 @@ pub(crate) fn serve(
             steps::differs(node, from);
             respond(refused(Reason::StaleLayout))
         }
-        PeerRequest::Check { keys } => {
-            respond(PeerReply::Checked { latest: transact::latest(node, from, &keys) })
-        }
+        PeerRequest::Check { keys } => respond(PeerReply::Checked { latest: latest(node, from, &keys) }),
         PeerRequest::ReadPrimary { key, have, base } if node.may_read_unlocked(partition, &key) => {
             serve(node, from, correlation, partition, PeerRequest::Read { key, have, base }, deadline)
         }

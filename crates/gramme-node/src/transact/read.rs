@@ -18,7 +18,7 @@ use crate::store::{BatchId, StoredRecord};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_commands::Current;
-use gramme_core::codec::{RecordPeek, Writer, check_record, mark_of};
+use gramme_core::codec::{RecordPeek, Writer, check_record};
 use gramme_core::collection::{Changes, elements_of};
 use gramme_core::limits::{CLOCK_INTERVALS_KEPT, READ_CHANGES_MAX};
 use gramme_core::record::tag_of;
@@ -126,30 +126,13 @@ async fn query_latest(
     }
 }
 
-/// Replies to a primary's `Check`.
-pub(crate) fn latest(node: &Node, primary: NodeId, keys: &[Key]) -> Vec<Latest> {
-    let keys: Vec<(PartitionId, &Key)> = keys.iter().map(|key| (node.partition_of(key), key)).collect();
-    node.0.store.prefetch(keys.iter().copied());
-    keys.into_iter().map(|(partition, key)| latest_in(node, primary, partition, key)).collect()
-}
-
 /// Returns this node's latest write of a key, if a primary may count that in place of a reply to its `Check`.
 pub(super) fn latest_for_primary(node: &Node, primary: NodeId, partition: PartitionId, key: &Key) -> Latest {
     let live = node.0.live.borrow();
     let may_count = live.fast_path_homes(partition).is_some()
         && !live.is_fenced_out(primary)
         && !deposed::is_unaware(node, primary);
-    if may_count { latest_in(node, primary, partition, key) } else { Latest::Unknown }
-}
-
-/// A primary that may have stale values of a cache must read the key, since only this home's frontier reveals them.
-fn latest_in(node: &Node, primary: NodeId, partition: PartitionId, key: &Key) -> Latest {
-    let home = node.home(partition).filter(|home| node.is_complete(home) && !home.suspects(primary, key));
-    match home.and_then(|_| node.0.store.cached_bytes_for_read(partition, key)) {
-        Some((encoded, _)) if encoded.is_empty() => Latest::Nothing,
-        Some((encoded, _)) => mark_of(&encoded).map_or(Latest::Unknown, |mark| Latest::Write(mark.dot)),
-        None => Latest::Unknown,
-    }
+    if may_count { coordinate::latest_in(node, primary, partition, key) } else { Latest::Unknown }
 }
 
 /// A key's value, with the batch that must be durable before a reply shows it.

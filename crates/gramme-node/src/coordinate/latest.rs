@@ -1,13 +1,30 @@
-//! Asks homes whether they have any record of some keys, with one message to each home.
+//! Asks homes for their latest writes of some keys, with one message to each home, and replies to such a `Check` from memory.
 
 use crate::request::Health;
 use crate::shard::Node;
-use crate::transact;
 use futures_util::future::join_all;
+use gramme_core::codec::mark_of;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::transact::Latest;
 use gramme_wire::{PeerReply, PeerRequest};
 use std::collections::BTreeMap;
+
+/// Replies to a primary's `Check`.
+pub(crate) fn latest(node: &Node, primary: NodeId, keys: &[Key]) -> Vec<Latest> {
+    let keys: Vec<(PartitionId, &Key)> = keys.iter().map(|key| (node.partition_of(key), key)).collect();
+    node.0.store.prefetch(keys.iter().copied());
+    keys.into_iter().map(|(partition, key)| latest_in(node, primary, partition, key)).collect()
+}
+
+/// A primary that may have stale values of a cache must read the key, since only this home's frontier reveals them.
+pub(crate) fn latest_in(node: &Node, primary: NodeId, partition: PartitionId, key: &Key) -> Latest {
+    let home = node.home(partition).filter(|home| node.is_complete(home) && !home.suspects(primary, key));
+    match home.and_then(|_| node.0.store.cached_bytes_for_read(partition, key)) {
+        Some((encoded, _)) if encoded.is_empty() => Latest::Nothing,
+        Some((encoded, _)) => mark_of(&encoded).map_or(Latest::Unknown, |mark| Latest::Write(mark.dot)),
+        None => Latest::Unknown,
+    }
+}
 
 /// Returns for each key whether all of `homes` say that they have no record of it, not even a tombstone. The keys must belong to one shard.
 pub(super) async fn are_absent(
@@ -35,7 +52,7 @@ pub(super) async fn are_absent(
 /// Returns a home's latest write of each key, or nothing if it does not reply.
 async fn latest_at(node: &Node, home: NodeId, partition: PartitionId, keys: Vec<Key>) -> Vec<Latest> {
     if home == node.id() {
-        return transact::latest(node, home, &keys);
+        return latest(node, home, &keys);
     }
     if node.health(home) != Health::Up {
         return Vec::new();
