@@ -34,7 +34,7 @@ pub(crate) use fast_path::{
     BatchBuilder, WriteBatch, get, get_string, on_peer_lost, on_reply, restore_batch, timeout_loop,
 };
 pub(crate) use flush::{flush, flush_here};
-pub(crate) use latest::{latest, latest_in};
+pub(crate) use latest::{ask_latest, latest, latest_in};
 pub(crate) use list::list;
 pub(crate) use locate::locate;
 pub(crate) use primary::{

@@ -8,6 +8,7 @@ use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::transact::Latest;
 use gramme_wire::{PeerReply, PeerRequest};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Replies to a primary's `Check`.
 pub(crate) fn latest(node: &Node, primary: NodeId, keys: &[Key]) -> Vec<Latest> {
@@ -57,7 +58,18 @@ async fn latest_at(node: &Node, home: NodeId, partition: PartitionId, keys: Vec<
     if node.health(home) != Health::Up {
         return Vec::new();
     }
-    match node.0.routes.ask(home, partition, PeerRequest::Check { keys }, super::OVERDUE).await {
+    ask_latest(node, home, partition, keys, super::OVERDUE).await
+}
+
+/// Sends another home a `Check`. Returns an empty list on a timeout or a refusal.
+pub(crate) async fn ask_latest(
+    node: &Node,
+    home: NodeId,
+    partition: PartitionId,
+    keys: Vec<Key>,
+    timeout: Duration,
+) -> Vec<Latest> {
+    match node.0.routes.ask(home, partition, PeerRequest::Check { keys }, timeout).await {
         Some(PeerReply::Checked { latest }) => latest,
         _ => Vec::new(),
     }

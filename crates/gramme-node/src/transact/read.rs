@@ -24,7 +24,7 @@ use gramme_core::limits::{CLOCK_INTERVALS_KEPT, READ_CHANGES_MAX};
 use gramme_core::record::tag_of;
 use gramme_core::{Clock, Content, Context, Dot, Key, NodeId, PartitionId, Record, Sibling};
 use gramme_wire::transact::{Grant, Latest, Lock, Read, Wanted};
-use gramme_wire::{Failure, PeerReply, PeerRequest, Reason};
+use gramme_wire::{Failure, Reason};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
@@ -117,13 +117,10 @@ async fn query_latest(
     keys: &[(PartitionId, Wanted)],
     positions: &[usize],
 ) -> Vec<Latest> {
-    let request = PeerRequest::Check { keys: positions.iter().map(|&at| keys[at].1.key.clone()).collect() };
+    let asked = positions.iter().map(|&at| keys[at].1.key.clone()).collect();
     let timeout =
         node.0.detector.borrow().fallback_after(home) + Duration::from_micros(20 * positions.len() as u64);
-    match node.0.routes.ask(home, keys[positions[0]].0, request, timeout).await {
-        Some(PeerReply::Checked { latest }) => latest,
-        _ => Vec::new(),
-    }
+    coordinate::ask_latest(node, home, keys[positions[0]].0, asked, timeout).await
 }
 
 /// Returns this node's latest write of a key, if a primary may count that in place of a reply to its `Check`.

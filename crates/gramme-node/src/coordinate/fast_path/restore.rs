@@ -33,7 +33,7 @@ pub(crate) async fn restore_batch<'a>(
         let is_eligible = |homes: &&[NodeId]| {
             let is_ready = |&home: &NodeId| match home == node.id() {
                 true => node.home(partition).is_some(),
-                false => node.0.detector.borrow().health(home, now) == Health::Up,
+                false => node.health(home) == Health::Up,
             };
             homes.iter().all(is_ready)
                 && decode_record(record).is_ok_and(|record| record.summaries().next().is_none())
