@@ -2,7 +2,7 @@
 """Measures the p99 latency of clients while a fourth node joins three.
 
 During the join, rounds with running transfers alternate with rounds in which they are paused. That separates the cost of the transfers from
-that of writing to two layouts. The rounds after the join show that of a fourth process on the same cores and disk. It needs redis-cli.
+that of writing to two layouts. The last rounds show how long latency stays high after the join. It needs redis-cli.
 """
 
 import argparse
