@@ -1,7 +1,8 @@
 //! A real local cluster for a test: processes of this build, with their own directory and ports.
 #![allow(dead_code, reason = "each file of tests uses its own part")]
 
-use gramme_testing::{Redis, TIMEOUT_FACTOR};
+use gramme_core::gossip::level::LEVEL;
+use gramme_testing::{Redis, TIMEOUT_FACTOR, http, until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value as Json;
 use std::io::{BufRead, BufReader, Write};
@@ -39,13 +40,22 @@ impl Local {
         Local::start_with_flags(nodes, &format!("--engine {engine}"), environment)
     }
 
-    /// Starts the regions `us` and `eu`, each with this many nodes.
+    /// Starts the regions `us` and `eu`, each with this many nodes. Waits until all reach the other region and use the newest formats, which
+    /// `gramme dev` does not.
     pub(crate) fn start_regions(nodes: u16) -> Local {
         let (dir, port) = (tempfile::tempdir().unwrap(), free_ports(2 * nodes));
         let flags = format!("--regions us,eu --region-delay 20ms --nodes {nodes} --port {port}");
         let flags: Vec<String> = flags.split(' ').map(str::to_string).collect();
         let (child, events) = spawn(&dir.path().join("dev"), &flags, &[]);
-        Local { child, events, dir, port }
+        let cluster = Local { child, events, dir, port };
+        let is_ready = |node| {
+            let status =
+                http(cluster.address(node).parse().unwrap(), "GET", "/v1/cluster/status", &[], b"").json();
+            let other = &status["regions"][0];
+            status["node"]["level"] == LEVEL && other["reachable"] == true && other["nodes_up"] == nodes
+        };
+        until(|| (0..2 * nodes).all(is_ready)).unwrap();
+        cluster
     }
 
     fn start_with_flags(nodes: u16, extra_flags: &str, environment: &[(String, String)]) -> Local {
