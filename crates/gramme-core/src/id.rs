@@ -73,6 +73,8 @@ hex_id!(
 impl RequestId {
     /// The high half of the id of every blind SET.
     const BLIND_SET: u64 = 0xb11d_5e70_9c3a_41f7;
+    /// The high half of the id of every tombstone that sends the `expired` event.
+    const EXPIRY: u64 = 0xe8b1_4ed0_5a27_c963;
 
     /// Returns an id for a *blind SET*: a Redis SET that does not depend on anything it has read. No client can retry it under the same id,
     /// so a record need not remember it once another blind SET has overwritten it (`docs/protocol.md#retries`).
@@ -82,6 +84,15 @@ impl RequestId {
 
     pub const fn is_blind_set(self) -> bool {
         (self.0 >> 64) as u64 == RequestId::BLIND_SET
+    }
+
+    /// Returns an id for a tombstone that sends the `expired` event. It tells a region that never had the value to send the event too.
+    pub const fn for_expiry(random: u64) -> RequestId {
+        RequestId((RequestId::EXPIRY as u128) << 64 | random as u128)
+    }
+
+    pub const fn is_expiry(self) -> bool {
+        (self.0 >> 64) as u64 == RequestId::EXPIRY
     }
 }
 

@@ -7,7 +7,7 @@ pub use event::Event;
 use crate::bucket::{BUCKETS_OF_DATABASES, Mode};
 use crate::codec::{BadBytes, Reader, Writer};
 use crate::gossip::{Entry, Name};
-use crate::{Key, NodeId, Record, Stamp};
+use crate::{Key, NodeId, Record, Sibling, Stamp};
 use alloc::format;
 use bytes::Bytes;
 use core::fmt;
@@ -88,6 +88,26 @@ impl Notifications {
         self.flags.wants(Event::Expired)
             && recent.any(|at| record.has_visible_value(mode, at - 1))
             && !record.has_visible_value(mode, now_ms)
+    }
+
+    /// Returns the merged write that has taken over an `expired` event from this home's timer, if there is one. Either it replaces a
+    /// value that has expired here, or it is the tombstone of a value or a TTL that never arrived.
+    pub fn expired_by_merge<'r>(
+        self,
+        before: &Record,
+        after: &'r Record,
+        now_ms: u64,
+    ) -> Option<&'r Sibling> {
+        let mut new = after.siblings().iter().filter(|sibling| before.sibling(sibling.dot).is_none());
+        if self.owes_expired(before, Mode::Lww, now_ms) {
+            return new.next().filter(|_| !self.owes_expired(after, Mode::Lww, now_ms));
+        }
+        let is_visible = |record: &Record| record.has_visible_value(Mode::Lww, now_ms);
+        // A tombstone has the stamp of its value, so one with the same stamp has sent the event, or has deleted the value.
+        let is_news = |tombstone: &Sibling| {
+            is_visible(before) || before.siblings().iter().all(|known| known.stamp < tombstone.stamp)
+        };
+        new.find(|sibling| sibling.request.is_expiry() && is_news(sibling) && !is_visible(after))
     }
 
     /// Packs the setting into one word, which threads can share without a lock.

@@ -195,11 +195,12 @@ impl Replica {
         let local = self.store.latest(&row).await.map_err(|cause| self.refusal(cause))?;
         precheck()?;
         let Some((saw, stamp)) = local.record().expired(now_ms) else { return Ok(None) };
+        let has_event = self.env.notifications().owes_expired(local.record(), mode, now_ms);
+        let request = if has_event { RequestId::for_expiry(request.0 as u64) } else { request };
         let dot = self.next_dot();
         let mut tombstone = Sibling::tombstone(dot, stamp, request, self.node);
         lww::tombstone_expired(local.record(), &mut tombstone, &self.reclaim.frontier());
         let record = local.record().put(&saw, tombstone);
-        let has_event = self.env.notifications().owes_expired(local.record(), mode, now_ms);
         let minted = self.mint(row, &local, record, Vec::new(), dot, saw)?;
         let announcement = self.announce(key, Vec::from_iter(has_event.then_some(Event::Expired)));
         Ok(Some(Minted { announcement, ..minted }))

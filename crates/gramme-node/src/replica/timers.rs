@@ -9,7 +9,6 @@ use crate::replica::Replica;
 use crate::store::Pages;
 use crate::store::rows::{self, KIND_DUE};
 use bytes::Bytes;
-use gramme_core::bucket::Mode;
 use gramme_core::limits::{RECLAIM_AGAIN_MS, RECLAIM_SLICE_BYTES};
 use gramme_core::notifications::database_of;
 use gramme_core::{Key, NodeId, Record};
@@ -102,17 +101,13 @@ impl Replica {
         }
     }
 
-    /// Called for each merge. If it replaces an expired value with a write of another region, this region has not sent the event yet.
+    /// Called for each merge. If it ends an expired value with a write of another region, this region has not sent the event yet.
     pub(super) fn watch_merge(&self, key: &Key, before: &Record, after: &Record) {
         let mut timers = self.timers.borrow_mut();
         let Some(timers) = timers.as_mut().filter(|_| self.has_regions.get()) else { return };
-        let owes_event =
-            |record| self.env.notifications().owes_expired(record, Mode::Lww, self.env.past_ms(0));
-        if let Some(new) = after.siblings().iter().find(|sibling| before.sibling(sibling.dot).is_none())
-            && owes_event(before)
-            && !owes_event(after)
-            && timers.replaced.len() < timers.capacity
-        {
+        let new = self.env.notifications().expired_by_merge(before, after, self.env.past_ms(0));
+        // A refill brings back tombstones whose events have been sent.
+        if let Some(new) = new.filter(|_| !self.is_incomplete() && timers.replaced.len() < timers.capacity) {
             timers.replaced.push((key.clone(), new.author));
         }
     }

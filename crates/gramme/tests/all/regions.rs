@@ -185,28 +185,45 @@ fn a_script_cannot_select_a_database_whose_commands_run_in_another_region() {
     assert_eq!(redis(us, lock), "+OK");
 }
 
+/// Subscribes to `expired` at a node, and yields the keys that begin with `session:`.
+fn expired_sessions(port: u16) -> impl Iterator<Item = String> {
+    wait_for(&["+OK"], || redis(port, "CONFIG SET notify-keyspace-events Ex"));
+    let mut socket = TcpStream::connect(("127.0.0.1", port + 1)).unwrap();
+    socket.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
+    socket.write_all(b"SUBSCRIBE __keyevent@0__:expired\r\n").unwrap();
+    let mut lines = BufReader::new(socket).lines().map(Result::unwrap);
+    lines.find(|line| line == ":1").unwrap();
+    lines.filter(|line| line.starts_with("session:"))
+}
+
 /// Each region used to hear only of the keys that it had replaced with a tombstone before the other did.
 #[test]
 fn each_region_hears_of_every_expired_key() {
     let cluster = Local::start_regions(1);
     let (us, eu) = (cluster.port, cluster.port + 10);
-    let subscribers = [us, eu].map(|port| {
-        wait_for(&["+OK"], || redis(port, "CONFIG SET notify-keyspace-events Ex"));
-        let mut socket = TcpStream::connect(("127.0.0.1", port + 1)).unwrap();
-        socket.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
-        socket.write_all(b"SUBSCRIBE __keyevent@0__:expired\r\n").unwrap();
-        let mut lines = BufReader::new(socket).lines().map(Result::unwrap);
-        lines.find(|line| line == ":1").unwrap();
-        lines
-    });
+    let subscribers = [us, eu].map(expired_sessions);
     cluster.ok(0, &["bucket", "set", "default", "regions=1"], b"");
     let script =
         "EVAL \"for n = 1, 300 do redis.call('set', 'session:' .. n, 1, 'px', 2000 + n) end return 1\" 0";
     assert_eq!(redis(us, script), ":1");
-    for lines in subscribers {
-        let keys: BTreeSet<String> = lines.filter(|line| line.starts_with("session:")).take(300).collect();
-        assert_eq!(keys.len(), 300);
+    for keys in subscribers {
+        assert_eq!(keys.take(300).collect::<BTreeSet<_>>().len(), 300);
     }
+}
+
+#[test]
+fn a_region_hears_of_keys_that_expired_before_their_values_arrived() {
+    let cluster = Local::start_regions(1);
+    let (us, eu) = (cluster.port, cluster.port + 10);
+    let [in_us, in_eu] = [us, eu].map(expired_sessions);
+    cluster.control(&["cut"]);
+    let script = "EVAL \"for n = 1, 100 do redis.call('set', 'session:' .. n, 1, 'px', 50) end return 1\" 0";
+    assert_eq!(redis(us, script), ":1");
+    let expired: BTreeSet<String> = in_us.take(100).collect();
+    assert_eq!(expired.len(), 100);
+
+    cluster.control(&["restore"]);
+    assert_eq!(in_eu.take(100).collect::<BTreeSet<_>>(), expired);
 }
 
 #[test]
