@@ -108,7 +108,15 @@ pub(crate) async fn replicate(
     deadline: Mono,
 ) -> Result<u8, Failure> {
     let (_in_flight, needed) = (node.track_in_flight(), node.regions_needed(&key, requested));
-    let confirmed = send_to_regions(node, key, dot, needed, deadline).await;
+    let (env, mut pause) = (&node.0.env, FIRST_RETRY_PAUSE);
+    let mut confirmed = send_to_regions(node, key.clone(), dot, needed, deadline).await;
+    // A region that is connected refuses only briefly, for example because it has just started or is overloaded.
+    while confirmed.len() < needed && node.connected_regions().len() >= needed && env.now() + pause < deadline
+    {
+        env.sleep_until(env.now() + pause).await;
+        pause *= 2;
+        confirmed = send_to_regions(node, key.clone(), dot, needed, deadline).await;
+    }
     if confirmed.len() >= needed {
         return Ok(confirmed.len() as u8);
     }
@@ -184,5 +192,6 @@ fn encode(node: &Node, partition: PartitionId, key: &Key, record: &Record) -> Op
     (!record.is_empty()).then(|| StoredRecord::new(record).encoded.clone())
 }
 
+const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// How long a remote home has to store a record, beyond two round trips, before the next one gets it too.
 const HEDGE_DELAY_EXTRA: Duration = Duration::from_millis(50);
