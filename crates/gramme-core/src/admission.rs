@@ -3,7 +3,8 @@
 //!
 //! Every few seconds the caller passes new measurements, and [`BudgetController::step`] compares them with a baseline taken while there was
 //! almost no background work. If requests were too slow both over the whole measurement window and in its newest part, the budget is
-//! halved. If they were fast in both, it grows by a fixed step. So background work backs off at once and recovers slowly (AIMD).
+//! halved. If they were fast in both, it grows by a fixed step. So background work backs off at once and recovers slowly (AIMD). Fast requests
+//! prove nothing about a budget that is not in use, so that one falls back to its initial value, like TCP's congestion window (RFC 7661).
 //!
 //! Invariant: the budget stays within [`BACKGROUND_BYTES_MIN`]`..=`[`BACKGROUND_BYTES_MAX`]. Repairs never
 //! stop: a busy cluster would otherwise never be repaired.
@@ -25,6 +26,8 @@ pub struct Measurements {
     pub queues_percent: u64,
     /// Bytes of background work per second in the window.
     pub background_bytes_per_s: u64,
+    /// The same in the newest part of the window.
+    pub newest_background_bytes_per_s: u64,
 }
 
 /// What a step did to the budget.
@@ -36,6 +39,8 @@ pub enum Adjustment {
     Unchanged,
     /// Requests were fast: the budget grew.
     Grown,
+    /// Background work used less than half of the budget, which was halved, but not below its initial value.
+    Unused,
 }
 
 /// The budget for background work, and the latency baselines used to adjust it.
@@ -94,6 +99,11 @@ impl BudgetController {
         if crowded || (window && newest) {
             self.budget = (self.budget / 2).max(BACKGROUND_BYTES_MIN);
             Adjustment::Halved
+        } else if self.budget >= BACKGROUND_BYTES_START
+            && measured.newest_background_bytes_per_s < self.budget / 2
+        {
+            self.budget = (self.budget / 2).max(BACKGROUND_BYTES_START);
+            Adjustment::Unused
         } else if window || newest {
             Adjustment::Unchanged
         } else {
@@ -138,6 +148,7 @@ mod tests {
             newest_us: 2_000,
             sync_window_us: 1_000,
             sync_newest_us: 1_000,
+            newest_background_bytes_per_s: BACKGROUND_BYTES_MAX,
             ..Measurements::default()
         }
     }
@@ -215,6 +226,20 @@ mod tests {
 
     #[test]
     fn nothing_measured_is_calm() {
-        assert_eq!(BudgetController::default().step(&Measurements::default()), Adjustment::Grown);
+        let mut controller = BudgetController::default();
+        controller.step(&slow());
+        assert_eq!(controller.step(&Measurements::default()), Adjustment::Grown);
+    }
+
+    /// After ten quiet minutes, a join used to start at the largest budget, and needed half a minute to back off.
+    #[test]
+    fn a_budget_that_is_not_in_use_falls_back_to_its_initial_value() {
+        let mut controller = BudgetController::default();
+        (0..1000).for_each(|_| _ = controller.step(&calm()));
+        let unused = Measurements { newest_background_bytes_per_s: 0, ..calm() };
+        (0..4).for_each(|_| _ = controller.step(&unused));
+        assert_eq!(controller.budget(), BACKGROUND_BYTES_START);
+        assert_eq!(controller.step(&unused), Adjustment::Unused);
+        assert_eq!(controller.budget(), BACKGROUND_BYTES_START);
     }
 }

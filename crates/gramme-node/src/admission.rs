@@ -223,6 +223,7 @@ impl State {
             sync_newest_us: self.syncs.newest_p99_us(),
             queues_percent,
             background_bytes_per_s: self.drawn.iter().sum::<u64>() / seconds.max(1),
+            newest_background_bytes_per_s: self.drawn.front().map_or(0, |bytes| bytes / PART.as_secs()),
         };
         self.steering.step(&self.last);
         self.drawn.push_front(0);
