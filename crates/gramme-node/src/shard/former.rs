@@ -8,6 +8,7 @@ use crate::store::Pages;
 use crate::store::large::may_have_elements;
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
+use gramme_core::codec::decode_record;
 use gramme_core::limits::ROW_COST_BYTES;
 use gramme_storage::{EngineError, Page};
 
@@ -17,7 +18,16 @@ pub(crate) async fn scan_former_home(node: &Node, replica: &Replica) -> Result<(
     let mut pages = pages_of(rows::row(replica.partition().0, KIND_DATA, &[]));
     node.0.store.wait_all().await?;
     while let Some(page) = next_page(node, &mut pages).await? {
-        for (row, _) in &page.rows {
+        for (row, encoded) in &page.rows {
+            if !is_former_home(node, replica) {
+                return Ok(());
+            }
+            let is_current = !node.0.store.is_locked(row) && node.0.store.batch_of(row) == 0;
+            let scanned = decode_record(encoded).ok().filter(|_| is_current);
+            if let Some(record) = scanned.filter(|record| !replica.ended().has_void_sibling(record)) {
+                replica.note_all(&record);
+                continue;
+            }
             let _lock = node.0.store.lock(row).await;
             // Skips a row that cannot be read: no home can pull it from here either.
             let Ok(local) = node.0.store.latest(row).await else { continue };
