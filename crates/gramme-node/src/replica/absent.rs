@@ -184,7 +184,10 @@ impl Replica {
         let frontier = cache.joined_with(&Frontier::none(), self.policy(key.bucket()));
         match cache::stale(local.record(), theirs, &frontier, self.env.time_ms()) {
             Stale::Nothing => return Ok(()),
-            stale => self.remove_stale(row, &local, stale)?,
+            stale => {
+                self.record_purge(key.bucket()).map_err(disk)?;
+                self.remove_stale(row, &local, stale)?
+            }
         }
         let purged = &mut self.caches.borrow_mut().purged;
         *purged = purged.join(&cache.frontier);

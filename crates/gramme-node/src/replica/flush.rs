@@ -10,6 +10,7 @@ use crate::store::{StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::cache::{self, CacheFrontier, Outline};
 use gramme_core::codec::decode_record;
+use gramme_core::gossip::level::BULK_WRITES_FROM;
 use gramme_core::limits::LIST_PAGE_BYTES_MAX;
 use gramme_core::{Frontier, Key};
 use gramme_storage::{EngineError, Scan};
@@ -95,6 +96,7 @@ impl Replica {
             return Err(Reason::Unsuitable);
         }
         self.record_flush(bucket, below).map_err(disk)?;
+        self.env.probe(Probe::PageFlushed);
         let (now_ms, mut keys) = (self.env.time_ms(), 0);
         for (row, stored) in records {
             let record = stored.record();
@@ -113,6 +115,13 @@ impl Replica {
         Ok(keys)
     }
 
+    /// Called before a purge removes a value. If the purge then breaks off, this home may end up with the frontier of a home that still has
+    /// the value, because its flush has broken off too. Without a new dot, the value would look lost here, and be repaired.
+    pub(super) fn record_purge(&self, bucket: &str) -> Result<(), EngineError> {
+        let may_be_flushed = self.env.level() >= BULK_WRITES_FROM && !self.frontier_in(bucket).is_crowded();
+        if may_be_flushed { self.record_flush(bucket, &Frontier::none()) } else { Ok(()) }
+    }
+
     /// Takes a new dot, and advances the bucket's cache frontier to that dot and to `below`. The dot is stored first: a frontier that
     /// covered a dot which no home has seen would stay forever.
     fn record_flush(&self, bucket: &str, below: &Frontier) -> Result<(), EngineError> {
@@ -124,7 +133,6 @@ impl Replica {
         let frontier = below.join(&Frontier::from_bases([(dot.incarnation, dot.n)]));
         let mut frontiers = self.cache_frontiers().clone();
         frontiers.advance(bucket, &CacheFrontier { frontier, cutoff_ms: 0 });
-        self.env.probe(Probe::PageFlushed);
         self.store_cache_frontiers(frontiers)
     }
 }
