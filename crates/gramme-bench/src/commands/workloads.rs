@@ -15,6 +15,12 @@ pub enum CommandWorkload {
     Incr,
     /// HSET of a random field of one small hash.
     Hset,
+    /// INCR of a random counter.
+    IncrMany,
+    /// HSET of a random field of a random small hash.
+    HsetMany,
+    /// SET NX of a new key.
+    SetNx,
     /// RPUSH to one list.
     Rpush,
     /// LPOP from one list, which starts with as many items as there are keys.
@@ -36,6 +42,7 @@ pub enum CommandWorkload {
 }
 
 const HASH_FIELDS: u32 = 16;
+const SESSION_FIELDS: u32 = 4;
 const KEYS_PER_COMMAND: u64 = 100;
 /// MGET, MSET and the application mix choose among at most this many keys, so that the setup is quick.
 const BATCH_KEYS_MAX: u64 = 10_000;
@@ -83,10 +90,13 @@ const FINISH_JOB_SCRIPT: &str = "\
     return id";
 
 impl CommandWorkload {
-    pub const ALL: [CommandWorkload; 11] = [
+    pub const ALL: [CommandWorkload; 14] = [
         Self::Set,
         Self::Incr,
         Self::Hset,
+        Self::IncrMany,
+        Self::HsetMany,
+        Self::SetNx,
         Self::Rpush,
         Self::Lpop,
         Self::Script,
@@ -102,6 +112,9 @@ impl CommandWorkload {
             Self::Set => "set",
             Self::Incr => "incr",
             Self::Hset => "hset",
+            Self::IncrMany => "incr-many",
+            Self::HsetMany => "hset-many",
+            Self::SetNx => "set-nx",
             Self::Rpush => "rpush",
             Self::Lpop => "lpop",
             Self::Script => "script",
@@ -155,6 +168,15 @@ impl CommandWorkload {
             Self::Set => request(&["SET"], [key(rng.u64(..sizes.keys)), value]),
             Self::Incr => request(&["INCR"], [hot_key]),
             Self::Hset => request(&["HSET"], [hot_key, rng.u32(..HASH_FIELDS).to_string(), value]),
+            Self::IncrMany => request(&["INCR"], [format!("bench:counter:{}", rng.u64(..sizes.keys))]),
+            Self::HsetMany => {
+                let hash = format!("bench:session:{}", rng.u64(..sizes.keys));
+                request(&["HSET"], [hash, rng.u32(..SESSION_FIELDS).to_string(), value])
+            }
+            // The name ignores the seed, or a second run would find all its keys taken.
+            Self::SetNx => {
+                request(&["SET", &format!("bench:lock:{:x}", fastrand::u64(..)), &value, "NX"], [])
+            }
             Self::Rpush => request(&["RPUSH"], [hot_key, value]),
             Self::Lpop => request(&["LPOP"], [hot_key]),
             Self::Script => request(&["EVAL", COUNT_SCRIPT, "1"], [hot_key]),
@@ -178,7 +200,7 @@ fn app_request(queue: String, value: String, user: u64, rng: &mut Rng) -> Reques
         0..35 => request(&["GET"], [key(user)]),
         35..45 => request(&["SET", &key(user), &value, "EX", "3600"], []),
         45..65 => request(&["HGETALL"], [named("profile", 1000)]),
-        65..75 => request(&["HSET"], [named("profile", 1000), rng.u32(..4).to_string(), value]),
+        65..75 => request(&["HSET"], [named("profile", 1000), rng.u32(..SESSION_FIELDS).to_string(), value]),
         75..85 => request(&["INCR"], [named("views", 100)]),
         85..90 => request(&["RPUSH"], [queue, value]),
         90..95 => request(&["LPOP"], [queue]),

@@ -98,9 +98,7 @@ impl Runtime for TokioEnv {
 
     fn send(&self, to: NodeId, message: &Message) -> bool {
         let sent = self.links.send(to, message);
-        if !sent {
-            self.metrics.dropped.inc();
-        }
+        if sent { &self.metrics.sent } else { &self.metrics.dropped }.inc();
         sent
     }
 

@@ -18,6 +18,7 @@ pub(super) struct Families {
     pub(super) durations: Histograms<DurationLabels>,
     pub(super) coordinated: Histograms<CoordinatedLabels>,
     pub(super) events: Family<EventLabels, Counter>,
+    pub(super) sent: Family<ShardLabel, Counter>,
     pub(super) dropped: Family<ShardLabel, Counter>,
     pub(super) relayed: Family<ShardLabel, Counter>,
     pub(super) in_flight: Family<ShardLabel, Gauge>,
@@ -52,6 +53,7 @@ impl Families {
             durations: Family::new_with_constructor(latencies as fn() -> Histogram),
             coordinated: Family::new_with_constructor(latencies as fn() -> Histogram),
             events: Family::default(),
+            sent: Family::default(),
             dropped: Family::default(),
             relayed: Family::default(),
             in_flight: Family::default(),
@@ -90,6 +92,7 @@ impl Families {
             f.coordinated.clone(),
         );
         registry.register("events", "Internal events, by name; see docs/metrics.md", f.events.clone());
+        registry.register("messages_sent", "Messages sent to other nodes of this region", f.sent.clone());
         registry.register(
             "messages_dropped",
             "Messages between nodes or shards that found a queue full",
