@@ -257,6 +257,10 @@ pub enum Probe {
     Conflict,
     /// A round has rerun its commands, because it had guessed a key's value wrongly.
     RoundRanAgain,
+    /// Runs on different keys share a round.
+    RoundCoalesced,
+    /// The runs of a coalesced round continue in rounds of their own.
+    RoundDissolved,
     /// Some commands were split off into a round of their own.
     RoundSplit,
     /// A slow command or script has moved to a thread of its own.

@@ -9,6 +9,7 @@
 //!                  regions   sends a run to the region that runs its database's commands
 //!                  delivery  puts back the elements of blocking pops that miss their client
 //! as an executor   queue     gathers runs for the next round
+//!                  coalesce  lets runs on different keys share a round
 //!                  round     locks keys, runs commands, commits their changes
 //!                  committer waits for the changes, and resends them if a primary is lost
 //! as a primary     grant     grants locks, with the values under them
@@ -29,6 +30,7 @@
 mod apply;
 mod avoided;
 mod change_id;
+mod coalesce;
 mod committer;
 mod delivery;
 mod deposed;

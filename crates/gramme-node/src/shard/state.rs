@@ -42,6 +42,7 @@ pub(crate) use regions::{Missed, PartitionLink, PendingCall, Postponed, RegionLi
 pub(crate) use repairs::Repairs;
 pub(crate) use ring_change::RingChange;
 pub(crate) use rounds::{
-    Accepted, ClaimState, Guard, Job, Mail, Mailbox, QueueName, Rounds, RunUpdate, Submitted,
+    Accepted, ClaimState, Coalescing, Guard, Job, Mail, Mailbox, QueueName, Rounds, RunClass, RunUpdate,
+    Submitted, Turn,
 };
 pub(crate) use transfers::Transfers;

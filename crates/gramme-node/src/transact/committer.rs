@@ -39,7 +39,8 @@ pub(super) struct Committer {
     began: Mono,
     /// How long a primary may take.
     timeout: Duration,
-    failure: Option<Box<Failure>>,
+    /// The changes that have failed for good, in that order.
+    failures: Vec<(Key, Box<Failure>)>,
     /// Whether some change has been stored, or may be.
     may_be_applied: bool,
     receipts: Receipts,
@@ -47,6 +48,7 @@ pub(super) struct Committer {
 
 /// The stored changes, by key.
 pub(super) type Receipts = Vec<(Key, Receipt)>;
+pub(super) type ResultsByKey = BTreeMap<Key, Result<Receipt, Box<Failure>>>;
 
 /// A change whose primary has not replied yet.
 struct Sent {
@@ -72,7 +74,7 @@ impl Committer {
             stragglers: BTreeSet::new(),
             began: Mono::default(),
             timeout: quorum_timeout(node, work_ms),
-            failure: None,
+            failures: Vec::new(),
             may_be_applied: false,
             receipts: Vec::new(),
         }
@@ -152,17 +154,28 @@ impl Committer {
     }
 
     /// Returns the result. `unsynced_reads` are the keys that the round has read before their primaries had synced them.
-    pub(super) async fn finish(mut self, unsynced_reads: &[(Key, Clock)]) -> Result<Receipts, Box<Failure>> {
+    pub(super) async fn finish(&mut self, unsynced_reads: &[(Key, Clock)]) -> Result<Receipts, Box<Failure>> {
         self.stragglers.iter().for_each(|&shard| abandon(&self.node, shard, self.template.owner));
+        let mut failure = self.failures.last().map(|(_, failure)| (**failure).clone());
         // A round that has stored nothing can simply run again.
         if self.has_unconfirmed_reads
-            && self.failure.is_none()
+            && failure.is_none()
             && !(self.may_be_applied && Box::pin(are_durable(&self.node, unsynced_reads)).await)
         {
-            self.failure = Some(Box::new(Failure::not_applied(Reason::Locked)));
+            failure = Some(Failure::not_applied(Reason::Locked));
         }
         let outcome = if self.may_be_applied { Outcome::MaybeApplied } else { Outcome::NotApplied };
-        self.failure.map_or(Ok(self.receipts), |failure| Err(Box::new(Failure { outcome, ..*failure })))
+        match failure {
+            None => Ok(std::mem::take(&mut self.receipts)),
+            Some(failure) => Err(Box::new(Failure { outcome, ..failure })),
+        }
+    }
+
+    /// Returns the result of each change, after [`Committer::finish`] has failed.
+    pub(super) fn into_results_by_key(self) -> ResultsByKey {
+        let failures = self.failures.into_iter().map(|(key, failure)| (key, Err(failure)));
+        // A late reply can confirm a change that has failed at another primary.
+        failures.chain(self.receipts.into_iter().map(|(key, receipt)| (key, Ok(receipt)))).collect()
     }
 
     fn handle(&mut self, mail: Mail) {
@@ -257,7 +270,8 @@ impl Committer {
         if matches!(failure.reason, Reason::Unsuitable | Reason::Locked | Reason::Unexpected) {
             failure.reason = Reason::Unavailable;
         }
-        self.failure = Some(failure);
+        failure.outcome = if sent.is_fresh { Outcome::NotApplied } else { Outcome::MaybeApplied };
+        self.failures.push((key.clone(), failure));
     }
 
     fn resend(&self, change: &Arc<Change>, to: NodeId, insist: Insist) -> bool {

@@ -1,7 +1,7 @@
 //! An executor's queues of runs. Each queue prepares one round at a time, and its next round takes the runs that arrived meanwhile.
 
 use super::round::Round;
-use super::send;
+use super::{coalesce, send};
 use crate::env::Mono;
 use crate::shard::Node;
 use crate::shard::state::{ClaimState, Job, QueueName};
@@ -12,6 +12,7 @@ use gramme_core::locks::Address;
 use gramme_core::{Key, Outcome};
 use gramme_wire::transact::{DoorCopy, End, Ran, Run, Transact};
 use gramme_wire::{Failure, Reason};
+use std::collections::VecDeque;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
@@ -43,9 +44,17 @@ pub(super) fn enqueue(
     match queues.entry(name) {
         Entry::Occupied(mut waiting) => waiting.get_mut().push_back(job),
         Entry::Vacant(empty) => {
-            start_round(node, empty.key().clone());
-            empty.insert([job].into());
+            let waiting = VecDeque::from([job]);
+            schedule(node, empty.key().clone(), &waiting);
+            empty.insert(waiting);
         }
+    }
+}
+
+fn schedule(node: &Node, name: QueueName, waiting: &VecDeque<Job>) {
+    match coalesce::classify(node, &name, waiting) {
+        Some(class) => coalesce::add(node, class, name),
+        None => start_round(node, name),
     }
 }
 
@@ -53,7 +62,7 @@ pub(super) fn enqueue(
 fn start_round(node: &Node, name: QueueName) {
     node.spawn("round", async move |node| {
         let jobs = take_jobs(&node, &name);
-        Round::new(&node, jobs, Some(name), node.next_stamp()).run().await;
+        Round::new(&node, jobs, vec![name], node.next_stamp()).run().await;
     });
 }
 
@@ -71,13 +80,23 @@ fn take_jobs(node: &Node, name: &QueueName) -> Vec<Job> {
     waiting.drain(..count).collect()
 }
 
+/// Takes a queue's job for a coalesced round. If more have arrived, they are a batch already, and get a round of their own.
+pub(super) fn take_only_job(node: &Node, name: &QueueName) -> Option<Job> {
+    let mut queues = node.0.rounds.queues.borrow_mut();
+    let waiting = queues.get_mut(name).expect("a queue stays until its round leaves it");
+    if waiting.len() == 1 {
+        return waiting.pop_front();
+    }
+    start_round(node, name.clone());
+    None
+}
+
 /// Lets the next round of a queue begin.
 pub(super) fn leave(node: &Node, name: QueueName) {
-    let mut queues = node.0.rounds.queues.borrow_mut();
-    if queues.get(&name).is_some_and(|waiting| !waiting.is_empty()) {
-        start_round(node, name);
-    } else {
-        queues.remove(&name);
+    match node.0.rounds.queues.borrow_mut().entry(name) {
+        Entry::Occupied(waiting) if waiting.get().is_empty() => _ = waiting.remove(),
+        Entry::Occupied(waiting) => schedule(node, waiting.key().clone(), waiting.get()),
+        Entry::Vacant(_) => {}
     }
 }
 

@@ -5,6 +5,7 @@
 //! nothing needs to be undone, and every failure before the commit is `not_applied`.
 
 mod claim;
+mod coalesced;
 mod commit;
 mod execute;
 mod lock;
@@ -13,12 +14,12 @@ mod reply;
 mod thread;
 
 use super::avoided::Avoided;
-use super::{queue, send};
+use super::{coalesce, queue, send};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::request::Health;
 use crate::shard::Node;
-use crate::shard::state::{Job, Mail, Mailbox, QueueName};
+use crate::shard::state::{Job, Mail, Mailbox, QueueName, Turn};
 use gramme_commands::round::{Executed, Finished, Locks, Outcome};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{Key, Stamp};
@@ -38,8 +39,11 @@ pub(super) struct Round {
     owner: Owner,
     mailbox: Rc<Mailbox>,
     jobs: Vec<Job>,
-    /// The queue that waits for this round.
-    queue: Option<QueueName>,
+    /// The queues that wait for this round. Only a coalesced round has several.
+    queues: Vec<QueueName>,
+    turn: Option<Turn>,
+    /// Whether there are several jobs, each with a key of its own. They are sorted by that key.
+    is_coalesced: bool,
     placement: Placement,
     /// The round's share of the node's memory for threads. Its thread holds it too, and may outlive an attempt.
     slot: Option<Arc<OwnedSemaphorePermit>>,
@@ -90,7 +94,7 @@ enum Abort {
 }
 
 impl Round {
-    pub(super) fn new(node: &Node, jobs: Vec<Job>, queue: Option<QueueName>, age: Stamp) -> Round {
+    pub(super) fn new(node: &Node, jobs: Vec<Job>, queues: Vec<QueueName>, age: Stamp) -> Round {
         let (round, mailbox) = node.0.rounds.open_mailbox();
         let owner = Owner { age, executor: node.address(), round, attempt: 0 };
         let (placement, avoided, attempt) = (Placement::Shard, Avoided::default(), Attempt::default());
@@ -100,7 +104,9 @@ impl Round {
             owner,
             mailbox,
             jobs,
-            queue,
+            queues,
+            turn: None,
+            is_coalesced: false,
             placement,
             slot: None,
             began,
@@ -118,13 +124,16 @@ impl Round {
             node.0.rounds.threads.acquire().await.ok()
         };
         loop {
+            if self.is_coalesced && self.owner.attempt > 0 {
+                return self.dissolve();
+            }
             self.await_slot().await;
             if !self.drop_overdue_jobs() {
                 return;
             }
             match self.prepare().await {
                 Ok((mut executed, now_ms)) => {
-                    if let Some((None, ..)) = self.queue {
+                    if let [(None, ..)] = self.queues[..] {
                         node.0.rounds.contention.note(self.owner.attempt > 0, node.0.env.now());
                     }
                     let plan = self.plan(&mut executed, now_ms);
@@ -135,6 +144,7 @@ impl Round {
                     }
                 }
                 Err(Abort::Retry) => self.restart(),
+                Err(_) if self.is_coalesced => self.restart(),
                 Err(Abort::TooLarge) => {
                     self.restart();
                     self.divide();
@@ -279,7 +289,7 @@ impl Round {
             Probe::RoundOnThread
         });
         claim::forget_requests(&mut jobs);
-        let mut round = Round::new(&self.node, jobs, None, self.owner.age);
+        let mut round = Round::new(&self.node, jobs, Vec::new(), self.owner.age);
         round.placement = placement;
         self.node.0.env.spawn("round", Box::pin(round.run()) as crate::env::Task);
     }
@@ -335,9 +345,8 @@ impl Round {
     }
 
     fn leave_queue(&mut self) {
-        if let Some(name) = self.queue.take() {
-            queue::leave(&self.node, name);
-        }
+        self.queues.drain(..).for_each(|name| queue::leave(&self.node, name));
+        self.turn.take().into_iter().for_each(|turn| coalesce::end_turn(&self.node, turn));
     }
 
     fn end(&mut self) {

@@ -1,7 +1,7 @@
 //! Enforces the timeouts of runs, rounds and locks, and reacts when a peer is lost or returns. One task per shard does all this, and sleeps
 //! while there is nothing to watch.
 
-use super::{finish, kept, send, send_local, takeover};
+use super::{coalesce, finish, kept, send, send_local, takeover};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::peers::REDIAL;
@@ -34,6 +34,7 @@ pub(crate) async fn tick_loop(node: Node) {
         }
         watch_runs(&node, now);
         watch_locks(&node, now);
+        coalesce::start_overdue(&node);
         takeover::resend_terms(&node);
         kept::expire(&node, now);
         notify_rounds(&node, || Mail::Tick);

@@ -102,6 +102,8 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::FrontierCrowded => "frontier crowded",
         Probe::Conflict => "conflict",
         Probe::RoundRanAgain => "round ran again",
+        Probe::RoundCoalesced => "round coalesced",
+        Probe::RoundDissolved => "round dissolved",
         Probe::RoundSplit => "round split",
         Probe::RoundOnThread => "round on thread",
         Probe::RoundWounded => "round wounded",

@@ -29,6 +29,7 @@ pub(crate) struct Rounds {
     pub(crate) submitted: RefCell<BTreeMap<u64, Submitted>>,
     /// The jobs that wait for a round. A queue exists while one of its rounds has yet to commit.
     pub(crate) queues: RefCell<BTreeMap<QueueName, VecDeque<Job>>>,
+    pub(crate) coalescing: RefCell<BTreeMap<RunClass, Coalescing>>,
     /// The door and run id of each remote job that has not ended.
     pub(crate) remote_jobs: RefCell<BTreeSet<(Address, u64)>>,
     /// The rounds that have not ended, by number.
@@ -66,6 +67,33 @@ pub(crate) struct Deposed {
 
 /// Identifies a queue by its name, R and W. All runs of a round share these.
 pub(crate) type QueueName = (Option<Key>, Option<u8>, Option<u8>);
+
+/// What the runs of a coalesced round have in common. Runs of other classes would wait for steps that they do not need. A local run would
+/// also depend on other doors, if the round's proposal ended up in doubt.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RunClass {
+    pub(crate) writes: bool,
+    /// Whether the door is on another node.
+    pub(crate) is_remote: bool,
+    pub(crate) r: Option<u8>,
+    pub(crate) w: Option<u8>,
+}
+
+/// The queues that wait for the next coalesced round of a class.
+#[derive(Default)]
+pub(crate) struct Coalescing {
+    pub(crate) queues: VecDeque<QueueName>,
+    /// The round that they wait for, and when it has taken its jobs.
+    pub(crate) turn: Option<Turn>,
+    pub(crate) began: Option<Mono>,
+}
+
+/// Identifies a coalesced round within its class.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Turn {
+    pub(crate) class: RunClass,
+    pub(crate) number: u64,
+}
 
 /// A callback that guards the elements about to be popped for a blocked client, so that they can be restored. Each call supersedes the
 /// previous one.
@@ -159,6 +187,7 @@ impl Rounds {
             queues,
             mailboxes,
             kept,
+            coalescing: RefCell::default(),
             remote_jobs: RefCell::default(),
             fences: Rc::default(),
             votes: RefCell::new(Votes::new(now)),

@@ -3,7 +3,7 @@
 use super::reply::job_result;
 use super::{Attempt, Round};
 use crate::transact::apply::bulk_ms;
-use crate::transact::committer::{Committer, Receipts};
+use crate::transact::committer::{Committer, Receipts, ResultsByKey};
 use crate::transact::{announce_work, is_long_work, queue};
 use gramme_commands::Replaces;
 use gramme_commands::round::{Executed, Outcome as Ending};
@@ -48,7 +48,7 @@ impl Round {
         let bulk_ms = Some(bulk_ms(&plan.commit.changes)).filter(|&ms| is_long_work(ms)).unwrap_or(0);
         announce_work(&self.node, plan.work_ms + bulk_ms).await;
         let publishing = (!executed.messages.is_empty()).then(|| self.line_up_to_publish());
-        let mut result = self.store(plan).await;
+        let (mut result, mut by_key) = self.store(plan).await;
         // As long as a door can finish the proposal, the changes may yet be applied.
         if let Err(failure) = &mut result
             && failure.outcome == Outcome::NotApplied
@@ -74,7 +74,9 @@ impl Round {
             let Ending::Finished(finished) = ending else {
                 unreachable!("the other jobs have left the round")
             };
-            let mut reply = job_result(&self.node, &job, finished, &result, is_shared);
+            let own = by_key.as_mut().map(|results| self.own_result(&job, results));
+            let mut reply =
+                job_result(&self.node, &job, finished, own.as_ref().unwrap_or(&result), is_shared);
             if let (Ok(ran), Some(steps), true) = (&mut reply, &steps, job.program.run().explain) {
                 ran.steps.clone_from(steps);
             }
@@ -140,11 +142,12 @@ impl Round {
         (self.node.0.rounds.last_publisher.replace(Some(next)), done)
     }
 
-    /// Waits until W nodes have each change, and the primaries have synced everything that the replies show.
+    /// Waits until W nodes have each change, and the primaries have synced everything that the replies show. If a coalesced round has
+    /// failed in part, also returns the result of each change.
     async fn store(
         &mut self,
         Plan { mut commit, unsynced_reads, work_ms }: Plan,
-    ) -> Result<Receipts, Box<Failure>> {
+    ) -> (Result<Receipts, Box<Failure>>, Option<ResultsByKey>) {
         let changes = std::mem::take(&mut commit.changes);
         let parts = split_into_parts(&changes);
         let part_ms = work_ms + parts.iter().map(|part| bulk_ms(part)).max().unwrap_or(0);
@@ -158,7 +161,9 @@ impl Round {
             committer.wait(&self.mailbox).await;
         }
         committer.wait_for_batches(&self.mailbox, &unsynced_reads).await;
-        committer.finish(&unsynced_reads).await
+        let result = committer.finish(&unsynced_reads).await;
+        let is_partial = result.as_ref().is_err_and(|failure| failure.outcome != Outcome::NotApplied);
+        (result, (self.is_coalesced && is_partial).then(|| committer.into_results_by_key()))
     }
 
     async fn send_part(&mut self, committer: &mut Committer, part: &[Arc<Change>], is_last: bool) {

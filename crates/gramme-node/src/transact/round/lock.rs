@@ -69,6 +69,7 @@ impl Round {
                 return self.handle_grants(from, granted).await;
             }
             Mail::Message(from, Transact::Moved { keys, to, .. }) => self.handle_moved(from.node, &keys, to),
+            Mail::Message(_, Transact::Blocked { .. }) if self.is_coalesced => return Err(Abort::Retry),
             Mail::Message(from, Transact::Blocked { keys, .. }) => return self.handle_blocked(from, &keys),
             Mail::Message(_, Transact::Claimed { tickets, .. }) => self.handle_claims(&tickets),
             // A wound is only a request: a round that needs no further lock continues.
@@ -81,7 +82,9 @@ impl Round {
                 return Err(Abort::Retry);
             }
             Mail::Lost(_) => {}
-            Mail::Tick if self.node.0.env.now() >= self.deadline() => return Err(Abort::Retry),
+            Mail::Tick if self.node.0.env.now() >= self.deadline() || self.is_held_up() => {
+                return Err(Abort::Retry);
+            }
             Mail::Tick => self.watch_requests(),
         }
         Ok(())
@@ -101,13 +104,9 @@ impl Round {
         };
         let checked = self.attempt.requests.iter().filter(|(_, request)| is_checked(request));
         node.0.store.prefetch(checked.map(|(key, request)| (request.partition, key)));
-        let queue =
-            self.queue.as_ref().and_then(|(name, ..)| name.as_ref()).filter(|_| self.owner.attempt == 0);
-        for (key, request) in self
-            .attempt
-            .requests
-            .iter_mut()
-            .filter(|(_, request)| request.heard_at.is_none() && is_due(request))
+        let mut requests = std::mem::take(&mut self.attempt.requests);
+        for (key, request) in
+            requests.iter_mut().filter(|(_, request)| request.heard_at.is_none() && is_due(request))
         {
             request.heard_at = Some(now);
             let is_remote = request.node != node.id() && request.read == Read::Value;
@@ -115,8 +114,8 @@ impl Round {
                 .then(|| node.0.store.base(&rows::key_row(request.partition, KIND_DATA, key)))
                 .flatten();
             let latest = match request.node == node.id() {
-                true if queue == Some(key) => {
-                    shared_door_copy(&node, key, &self.jobs).unwrap_or(Latest::Unknown)
+                true if self.owner.attempt == 0 => {
+                    shared_door_copy(&node, key, self.jobs_queued_at(key)).unwrap_or(Latest::Unknown)
                 }
                 true => Latest::Unknown,
                 false if request.read == Read::Nothing => Latest::Unknown,
@@ -132,6 +131,7 @@ impl Round {
                 latest,
             });
         }
+        self.attempt.requests = requests;
         let Some(run) = self.jobs.first().map(|job| job.program.run().clone()) else { return };
         for ((to, insist), (partition, keys)) in messages {
             self.attempt.contacts.insert(to);
@@ -235,7 +235,7 @@ impl Round {
             return Ok(());
         }
         let is_blocked = |key: &Key| keys.binary_search(key).is_ok();
-        if self.queue.as_ref().is_some_and(|(name, ..)| !name.as_ref().is_some_and(is_blocked)) {
+        if self.queues.first().is_some_and(|(name, ..)| !name.as_ref().is_some_and(is_blocked)) {
             self.leave_queue();
         }
         let needs_blocked_key = |job: &Job| job.program.keys().any(|(key, _)| is_blocked(key));

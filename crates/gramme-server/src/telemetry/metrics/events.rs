@@ -84,6 +84,8 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::FrontierCrowded => "frontier_crowded",
         Probe::Conflict => "conflict",
         Probe::RoundRanAgain => "round_ran_again",
+        Probe::RoundCoalesced => "round_coalesced",
+        Probe::RoundDissolved => "round_dissolved",
         Probe::RoundSplit => "round_split",
         Probe::RoundOnThread => "round_on_thread",
         Probe::RoundWounded => "round_wounded",

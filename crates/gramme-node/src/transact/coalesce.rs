@@ -1,0 +1,103 @@
+//! Coalesces runs on different keys into one round, so that they share its messages (`docs/rounds.md#coalesced-rounds`).
+//!
+//! A run qualifies if it is small, uses one key, and is alone in that key's queue. Runs are coalesced by [`RunClass`], and each class
+//! prepares one round at a time. As in group commit, the next round takes the runs that have arrived meanwhile.
+
+use super::queue;
+use super::round::Round;
+use crate::probe::Probe;
+use crate::shard::Node;
+use crate::shard::state::{Coalescing, Job, QueueName, RunClass, Turn};
+use gramme_core::Key;
+use gramme_core::limits::ROUND_RUNS_MAX;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Returns the class of a queue's runs, if they may join a coalesced round.
+pub(super) fn classify(node: &Node, (key, r, w): &QueueName, waiting: &VecDeque<Job>) -> Option<RunClass> {
+    let job = waiting.front().filter(|_| waiting.len() == 1)?;
+    let (program, run) = (&job.program, job.program.run());
+    let (words, bytes) = run.size();
+    let qualifies = !(run.is_blocking || run.explain || program.may_use_any_key())
+        && run.watched.is_empty()
+        && words <= WORDS_MAX
+        && bytes <= BYTES_MAX
+        && key_of(job).is_some()
+        && program.keys().all(|(used, _)| Some(used) == key.as_ref());
+    qualifies.then(|| RunClass {
+        writes: program.writes(),
+        is_remote: job.door.node != node.id(),
+        r: *r,
+        w: *w,
+    })
+}
+
+/// Returns the key of a job in a coalesced round.
+pub(super) fn key_of(job: &Job) -> Option<&Key> {
+    job.program.keys().next().map(|(key, _)| key)
+}
+
+/// Has a queue wait for the next round of its class.
+pub(super) fn add(node: &Node, class: RunClass, name: QueueName) {
+    let mut classes = node.0.rounds.coalescing.borrow_mut();
+    let coalescing = classes.entry(class).or_default();
+    coalescing.queues.push_back(name);
+    if coalescing.turn.is_none() || is_overdue(node, coalescing) {
+        start_round(node, class, coalescing);
+    }
+}
+
+/// Lets the next round of a class begin.
+pub(super) fn end_turn(node: &Node, turn: Turn) {
+    let mut classes = node.0.rounds.coalescing.borrow_mut();
+    match classes.get_mut(&turn.class).filter(|coalescing| coalescing.turn == Some(turn)) {
+        Some(coalescing) if coalescing.queues.is_empty() => _ = classes.remove(&turn.class),
+        Some(coalescing) => start_round(node, turn.class, coalescing),
+        None => {}
+    }
+}
+
+/// Starts the rounds that have waited too long for their predecessors, for example because a door is silent.
+pub(super) fn start_overdue(node: &Node) {
+    for (&class, coalescing) in node.0.rounds.coalescing.borrow_mut().iter_mut() {
+        if !coalescing.queues.is_empty() && is_overdue(node, coalescing) {
+            start_round(node, class, coalescing);
+        }
+    }
+}
+
+fn is_overdue(node: &Node, coalescing: &Coalescing) -> bool {
+    coalescing.began.is_some_and(|began| node.0.env.now().since(began) >= TURN_MAX)
+}
+
+/// Starts a round in a new task. Runs that arrive before the task is first polled join the round.
+fn start_round(node: &Node, class: RunClass, coalescing: &mut Coalescing) {
+    let turn = Turn { class, number: node.0.rounds.next_number() };
+    (coalescing.turn, coalescing.began) = (Some(turn), None);
+    node.spawn("round", async move |node| {
+        let mut queues = take_queues(&node, class);
+        let mut jobs = Vec::with_capacity(queues.len());
+        queues.retain(|name| queue::take_only_job(&node, name).map(|job| jobs.push(job)).is_some());
+        if jobs.len() > 1 {
+            node.0.env.probe(Probe::RoundCoalesced);
+        }
+        Round::coalesced(&node, jobs, queues, turn).run().await;
+    });
+}
+
+/// Returns the queues for the round that begins now, sorted by key.
+fn take_queues(node: &Node, class: RunClass) -> Vec<QueueName> {
+    let mut classes = node.0.rounds.coalescing.borrow_mut();
+    let coalescing = classes.get_mut(&class).expect("a class stays until its turn ends");
+    coalescing.began = Some(node.0.env.now());
+    let mut queues: Vec<QueueName> =
+        coalescing.queues.drain(..coalescing.queues.len().min(ROUND_RUNS_MAX)).collect();
+    queues.sort_unstable();
+    queues
+}
+
+/// The size of the largest run that is coalesced.
+const WORDS_MAX: usize = 64;
+const BYTES_MAX: usize = 4 << 10;
+/// After this time, a round no longer holds up the next one of its class.
+const TURN_MAX: Duration = Duration::from_millis(2);
