@@ -4,6 +4,7 @@
 //! [`put`](put::put) writes locally and to all homes. [`list`](list::list) merges pages from R replicas. None of them retries on behalf of
 //! a client: only clients retry, once, with the same request id.
 
+mod batch;
 mod choose;
 mod condition;
 mod confirm;
@@ -30,9 +31,7 @@ mod watch;
 pub(crate) use confirm::{confirm, confirm_here};
 pub(crate) use copy::copy;
 pub(crate) use create::{create, create_here};
-pub(crate) use fast_path::{
-    BatchBuilder, WriteBatch, get, get_string, on_peer_lost, on_reply, restore_batch, timeout_loop,
-};
+pub(crate) use fast_path::{BatchBuilder, WriteBatch, get, get_string, on_peer_lost, on_reply, timeout_loop};
 pub(crate) use flush::{flush, flush_here};
 pub(crate) use latest::{ask_latest, latest, latest_in};
 pub(crate) use list::list;
@@ -42,7 +41,7 @@ pub(crate) use primary::{
     tombstone_expired_as_primary,
 };
 pub(crate) use put::{Origin, merge_siblings, put_here, tombstone_expired};
-pub(crate) use restore::{restore, restore_new};
+pub(crate) use restore::{restore, restore_batch, restore_new};
 pub(crate) use watch::{watch, watch_here};
 
 use crate::env::Mono;

@@ -276,6 +276,11 @@ impl Env {
         }
     }
 
+    /// See [`Runtime::shard_stride`].
+    pub(crate) fn shard_stride(&self) -> usize {
+        self.runtime.shard_stride()
+    }
+
     /// See [`Runtime::bulk_bytes_from`].
     pub(crate) fn bulk_bytes_from(&self, address: &str) -> u64 {
         self.runtime.bulk_bytes_from(address)
@@ -423,6 +428,12 @@ pub trait Runtime: 'static {
 
     /// The optional protocol features of a connected peer; 0 if there is no connection.
     fn peer_features(&self, peer: NodeId) -> u64;
+
+    /// The least common multiple of the peers' numbers of shards. Partitions that are this far apart belong to the same shard at every
+    /// peer. Only speed depends on it, so it is 1 where all nodes have as many shards.
+    fn shard_stride(&self) -> usize {
+        1
+    }
 
     /// Like [`Runtime::send`], for the node of another region that has this peer address. Opens a connection if there is none. The node gets
     /// the message as [`Event::Region`].

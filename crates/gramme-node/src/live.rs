@@ -7,7 +7,6 @@
 //! This module does not know how layouts change.
 
 use gramme_core::change::Chain;
-use gramme_core::limits::FAST_PATH_HOMES_MAX;
 use gramme_core::paxos::Decree;
 use gramme_core::{Layout, Member, NodeId, PartitionId};
 use std::collections::BTreeSet;
@@ -147,11 +146,9 @@ impl LiveLayouts {
         self.layouts.len() == 1 && self.lost.is_empty()
     }
 
-    /// The homes of a partition, if requests may take the fast path ([`crate::coordinate`]): there is one layout, N is small, and no member
-    /// is lost.
+    /// The homes of a partition, if requests may take the fast path ([`crate::coordinate`]): there is one layout, and no member is lost.
     pub(crate) fn fast_path_homes(&self, partition: PartitionId) -> Option<&[NodeId]> {
-        let homes = self.reads().homes(partition);
-        (self.is_stable() && homes.len() <= FAST_PATH_HOMES_MAX).then_some(homes)
+        self.is_stable().then(|| self.reads().homes(partition))
     }
 
     /// The homes of a partition in any live layout, without lost nodes. The homes that reads use come first.

@@ -31,6 +31,7 @@ mod relay;
 mod renewal;
 mod scripts;
 pub(crate) mod sentinel_events;
+mod shard_counts;
 mod trunks;
 
 pub(crate) use super::net::roster::{Registration, Roster};
@@ -215,9 +216,11 @@ impl Peers {
     ) {
         let (Established { peer, read, registration, secret }, dialed) = (met, redial.is_some());
         // Checks whether the peer has been decommissioned, since the ring may have changed during the handshake.
-        if self.cluster.ring().decommissioned.contains(&peer.node) {
+        let decommissioned = self.cluster.ring().decommissioned.clone();
+        if decommissioned.contains(&peer.node) {
             return;
         }
+        self.cluster.shard_counts.record(peer.node, peer.shards, |node| decommissioned.contains(node));
         let dialer = if dialed { self.cluster.hello.node } else { peer.node };
         let is_preferred = dialer < self.cluster.hello.node.max(peer.node);
         let is_trunk = self.shard == 0 && (dialed || peer.shard == 0);

@@ -4,7 +4,8 @@
 //! A batch handles only the case where all homes are up, and have no record of the key, not even a tombstone. The caller sends the other
 //! puts one by one, as [conditional writes](super::condition) with the same request ids.
 
-use crate::coordinate::latest::are_absent;
+use crate::coordinate::batch::split_for_peers;
+use crate::coordinate::latest::{are_absent, load};
 use crate::coordinate::{BatchBuilder, Origin, WriteBatch};
 use crate::env::Mono;
 use crate::peers::Arrival;
@@ -24,18 +25,23 @@ pub(crate) async fn create(node: &Node, puts: Vec<Put>, arrival: Arrival, deadli
     if node.0.env.level() < BULK_WRITES_FROM || node.may_have_waited(arrival) {
         return outcomes;
     }
-    let mut by_home: BTreeMap<NodeId, (Vec<usize>, Vec<Put>)> = BTreeMap::new();
+    let mut by_home: BTreeMap<NodeId, Vec<(usize, Put)>> = BTreeMap::new();
     for (position, put) in puts.into_iter().enumerate() {
         let first = first_home(node, node.partition_of(&put.key));
         if let Some(home) = first.filter(|&home| node.health(home) == Health::Up) {
-            let (positions, puts) = by_home.entry(home).or_default();
-            positions.push(position);
-            puts.push(put);
+            by_home.entry(home).or_default().push((position, put));
         }
     }
-    let send =
-        async |(home, (positions, puts))| (positions, create_at(node, home, puts, arrival, deadline).await);
-    for (positions, results) in join_all(by_home.into_iter().map(send)).await {
+    let groups = by_home.into_iter().flat_map(|(home, puts)| {
+        split_for_peers(node, puts, |(_, put)| node.partition_of(&put.key))
+            .into_iter()
+            .map(move |group| (home, group))
+    });
+    let send = async |(home, group): (NodeId, Vec<(usize, Put)>)| {
+        let (positions, puts): (Vec<usize>, _) = group.into_iter().unzip();
+        (positions, create_at(node, home, puts, arrival, deadline).await)
+    };
+    for (positions, results) in join_all(groups.map(send)).await {
         positions.into_iter().zip(results).for_each(|(position, outcome)| outcomes[position] = outcome);
     }
     outcomes
@@ -68,8 +74,10 @@ pub(crate) async fn create_here(node: &Node, puts: &[Put], arrival: Arrival, dea
     let (_in_flight, live) = (node.track_in_flight(), node.live());
     let all = puts.iter().take(CREATE_PUTS_MAX).enumerate();
     let all = all.map(|(position, put)| Candidate { position, partition: node.partition_of(&put.key), put });
-    let candidates =
-        absent_at_other_homes(node, all.filter(|candidate| candidate.is_new_here(node)).collect()).await;
+    let mut candidates: Vec<Candidate<'_>> = all.collect();
+    load(node, candidates.iter().map(|candidate| (candidate.partition, &candidate.put.key))).await;
+    candidates.retain(|candidate| candidate.is_new_here(node));
+    let candidates = absent_at_other_homes(node, candidates).await;
     let mut outcomes = vec![Outcome::NotApplied; puts.len()];
     let builder = BatchBuilder::new(node, candidates.len(), deadline.since(node.0.env.now()));
     let Some(mut builder) = builder.filter(|_| node.live().fence() == live.fence()) else { return outcomes };

@@ -1,7 +1,7 @@
 //! The fast path, which nearly every request takes. A request stays on it while all of this holds:
 //!
 //! - there is one layout, no member is lost, and this node is a home of the key;
-//! - there are at most two other homes, and they are responsive;
+//! - the other homes are responsive;
 //! - this node has the key's record in memory;
 //! - the request needs nothing special: it is not a retry, and has no condition, `min` or `explain`. A delete has a context.
 //!
@@ -11,16 +11,14 @@
 //!
 //! Invariant: a reply counts only for the request with its correlation number, and only once per peer.
 
-mod batch;
 mod get;
 mod put;
-mod restore;
+mod write_batch;
 
-pub(crate) use batch::{BatchBuilder, WriteBatch};
 pub(crate) use get::{get, get_string};
 pub(crate) use put::put;
 pub(super) use put::{FastPut, begin_put};
-pub(crate) use restore::restore_batch;
+pub(crate) use write_batch::{BatchBuilder, WriteBatch};
 
 use crate::coordinate::OVERDUE;
 use crate::coordinate::get::HEDGE_BURST;
@@ -134,7 +132,7 @@ fn other_homes(node: &Node, homes: &[NodeId], now: Mono) -> Option<[Option<Asked
 }
 
 /// Whether to force a request onto the general path, at random, for testing; see [`crate::shard::Options::mixes_paths`].
-fn forces_slow_path(node: &Node) -> bool {
+pub(super) fn forces_slow_path(node: &Node) -> bool {
     node.0.options.mixes_paths && node.0.env.random().is_multiple_of(8)
 }
 

@@ -1,7 +1,9 @@
-//! Asks homes for their latest writes of some keys, with one message to each home, and replies to such a `Check` from memory.
+//! Asks homes for their latest writes of some keys, with one message to each home, and replies to such a `Check`.
 
+use super::batch::split_for_peers;
 use crate::request::Health;
 use crate::shard::Node;
+use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_core::codec::mark_of;
 use gramme_core::{Key, NodeId, PartitionId};
@@ -11,10 +13,24 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Replies to a primary's `Check`.
-pub(crate) fn latest(node: &Node, primary: NodeId, keys: &[Key]) -> Vec<Latest> {
+pub(crate) async fn latest(node: &Node, primary: NodeId, keys: &[Key]) -> Vec<Latest> {
     let keys: Vec<(PartitionId, &Key)> = keys.iter().map(|key| (node.partition_of(key), key)).collect();
     node.0.store.prefetch(keys.iter().copied());
-    keys.into_iter().map(|(partition, key)| latest_in(node, primary, partition, key)).collect()
+    let from_memory = |&(partition, key): &(PartitionId, &Key)| latest_in(node, primary, partition, key);
+    let latest: Vec<Latest> = keys.iter().map(from_memory).collect();
+    if !latest.contains(&Latest::Unknown) {
+        return latest;
+    }
+    Box::pin(load(node, keys.iter().copied())).await;
+    keys.iter().map(from_memory).collect()
+}
+
+/// Reads this home's records of these keys into the cache.
+pub(super) async fn load(node: &Node, keys: impl Iterator<Item = (PartitionId, &Key)>) {
+    let rows: Vec<Bytes> = keys.filter_map(|(partition, key)| Some(node.home(partition)?.row(key))).collect();
+    for rows in rows.chunks(LOADED_TOGETHER) {
+        join_all(rows.iter().map(|row| node.0.store.load_small(row))).await;
+    }
 }
 
 /// A primary that may have stale values of a cache must read the key, since only this home's frontier reveals them.
@@ -53,7 +69,7 @@ pub(super) async fn are_absent(
 /// Returns a home's latest write of each key, or nothing if it does not reply.
 async fn latest_at(node: &Node, home: NodeId, partition: PartitionId, keys: Vec<Key>) -> Vec<Latest> {
     if home == node.id() {
-        return latest(node, home, &keys);
+        return latest(node, home, &keys).await;
     }
     if node.health(home) != Health::Up {
         return Vec::new();
@@ -61,7 +77,7 @@ async fn latest_at(node: &Node, home: NodeId, partition: PartitionId, keys: Vec<
     ask_latest(node, home, partition, keys, super::OVERDUE).await
 }
 
-/// Sends another home a `Check`. Returns an empty list on a timeout or a refusal.
+/// Sends another home a `Check`, or one to each of its shards that owns some of the keys. The list is empty or `Unknown` after a timeout.
 pub(crate) async fn ask_latest(
     node: &Node,
     home: NodeId,
@@ -69,8 +85,31 @@ pub(crate) async fn ask_latest(
     keys: Vec<Key>,
     timeout: Duration,
 ) -> Vec<Latest> {
-    match node.0.routes.ask(home, partition, PeerRequest::Check { keys }, timeout).await {
+    let ask = async |partition, keys| match node
+        .0
+        .routes
+        .ask(home, partition, PeerRequest::Check { keys }, timeout)
+        .await
+    {
         Some(PeerReply::Checked { latest }) => latest,
         _ => Vec::new(),
+    };
+    if node.0.options.shards.is_multiple_of(node.0.env.shard_stride()) {
+        return ask(partition, keys).await;
     }
+    let groups =
+        split_for_peers(node, (0..keys.len()).collect(), |&position| node.partition_of(&keys[position]));
+    let ask_group = |group: &Vec<usize>| {
+        ask(
+            node.partition_of(&keys[group[0]]),
+            group.iter().map(|&position| keys[position].clone()).collect(),
+        )
+    };
+    let mut latest = vec![Latest::Unknown; keys.len()];
+    for (group, reply) in groups.iter().zip(join_all(groups.iter().map(ask_group)).await) {
+        group.iter().zip(reply).for_each(|(&position, write)| latest[position] = write);
+    }
+    latest
 }
+
+const LOADED_TOGETHER: usize = 64;

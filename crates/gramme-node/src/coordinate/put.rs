@@ -29,7 +29,7 @@ use gramme_core::{
 use gramme_wire::{Done, Failure, Op, Put, Reason};
 use std::rc::Rc;
 use tokio::sync::oneshot;
-use writing::Writing;
+pub(super) use writing::Writing;
 
 /// Coordinates a put on this node. Returns the result, and the work that remains after the reply.
 pub(crate) async fn put_here(

@@ -4,22 +4,26 @@
 //! backup, the value does not come back, however old the backup is (`docs/protocol.md#late-copies`). The record keeps
 //! the dots of its writes, so restoring a backup twice changes nothing.
 
+use crate::coordinate::OVERDUE;
+use crate::coordinate::batch::{Batch, split_for_peers};
 use crate::coordinate::explain::Explain;
+use crate::coordinate::fast_path::forces_slow_path;
 use crate::coordinate::latest::are_absent;
 use crate::coordinate::quorums::{Need, Quorums};
-use crate::coordinate::restore_batch;
 use crate::coordinate::spread::Spread;
 use crate::env::Mono;
 use crate::replica::Sent;
-use crate::request::Restore;
+use crate::request::{Health, Restore};
 use crate::shard::{Node, local};
 use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
+use futures_util::future::join_all;
 use gramme_core::bucket::Level;
+use gramme_core::codec::decode_record;
 use gramme_core::limits::FETCH_PAGE_BYTES_MAX;
-use gramme_core::{Frontier, Key, Outcome, Verdict};
-use gramme_wire::{Acks, Failure, Pulled, Reason};
+use gramme_core::{Frontier, Key, NodeId, Outcome, PartitionId, Verdict};
+use gramme_wire::{Acks, Failure, Pulled, Reason, Replicated};
 use std::collections::BTreeSet;
 
 /// Sends a record to all homes, with a fallback for each home that does not accept it, as in a put. Returns once `w` nodes have the record,
@@ -66,6 +70,47 @@ pub(crate) async fn restore(
             });
         }
     }
+}
+
+/// Restores records in batches. Returns those that the caller must still [`restore`] one by one; the others are durable at all their homes.
+pub(crate) async fn restore_batch<'r>(
+    node: &Node,
+    records: &'r [Pulled],
+    sender_frontier: &Frontier,
+    deadline: Mono,
+) -> Vec<&'r Pulled> {
+    if records.len() < 2 || forces_slow_path(node) {
+        return records.iter().collect();
+    }
+    let (live, until) = (node.live(), deadline.min(node.0.env.now() + OVERDUE));
+    let is_eligible = |&(partition, pulled): &(PartitionId, &Pulled)| {
+        let is_ready = |&home: &NodeId| match home == node.id() {
+            true => node.home(partition).is_some(),
+            false => node.health(home) == Health::Up,
+        };
+        live.fast_path_homes(partition).is_some_and(|homes| homes.iter().all(is_ready))
+            && decode_record(&pulled.record).is_ok_and(|record| record.summaries().next().is_none())
+    };
+    let copies = |&(partition, Pulled { key, record }): &(PartitionId, &'r Pulled)| {
+        live.reads().homes(partition).iter().map(move |&home| {
+            let (key, record, sender_frontier) = (key.clone(), record.clone(), sender_frontier.clone());
+            (home, Replicated { partition, key, record, sender_frontier, buffered: false, after: None })
+        })
+    };
+    let send = async |group: Vec<(PartitionId, &'r Pulled)>| {
+        let mut batch = Batch::send(node, (group[0].0, live.fence()), group.iter().flat_map(copies), until);
+        while batch.gather.is_waiting() {
+            if batch.next_ack(until).await.is_none() {
+                return group;
+            }
+        }
+        Vec::new()
+    };
+    let (batched, singles): (Vec<_>, Vec<_>) =
+        records.iter().map(|pulled| (node.partition_of(&pulled.key), pulled)).partition(is_eligible);
+    let dissolved =
+        join_all(split_for_peers(node, batched, |&(partition, _)| partition).into_iter().map(send)).await;
+    dissolved.into_iter().flatten().chain(singles).map(|(_, pulled)| pulled).collect()
 }
 
 /// Restores a backup's records in a batch, as far as no home has a record of their keys. Returns for each whether it is stored now. The

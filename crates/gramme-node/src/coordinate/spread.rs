@@ -148,6 +148,10 @@ impl Spread {
         }
         self.seats.ask_home(home, self.fallback_deadline(home));
         self.quorum.asked(home);
+        self.send_to_home(home);
+    }
+
+    pub(super) fn send_to_home(&self, home: NodeId) {
         self.gather.ask(home, self.merge(None, self.sender_frontier.clone()));
     }
 
@@ -163,7 +167,7 @@ impl Spread {
                 // It can now be asked anew: below if it has become a home, or else for a vacant seat.
                 self.quorum.fail(id);
             } else if self.live.is_home(self.partition, id) {
-                self.gather.ask(id, self.merge(None, self.sender_frontier.clone()));
+                self.send_to_home(id);
             } else {
                 self.quorum.fail(id);
                 // The node is no longer a home, so no fallback needs to take its place.

@@ -64,7 +64,9 @@ pub(crate) fn serve(
             steps::differs(node, from);
             respond(refused(Reason::StaleLayout))
         }
-        PeerRequest::Check { keys } => respond(PeerReply::Checked { latest: latest(node, from, &keys) }),
+        PeerRequest::Check { keys } => serve_async(node, "check", respond, async move |node| {
+            Ok(PeerReply::Checked { latest: latest(node, from, &keys).await })
+        }),
         PeerRequest::ReadPrimary { key, have, base } if node.may_read_unlocked(partition, &key) => {
             serve(node, from, correlation, partition, PeerRequest::Read { key, have, base }, deadline)
         }

@@ -340,6 +340,11 @@ impl Gather {
             || self.route.outcomes.borrow().iter().any(|(from, _)| *from == peer)
     }
 
+    /// Returns the nodes whose replies are outstanding.
+    pub(crate) fn awaited(&self) -> Vec<NodeId> {
+        self.route.waiting.borrow().iter().map(|waiting| waiting.peer).collect()
+    }
+
     /// Whether a reply may still come.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.route.waiting.borrow().is_empty() || !self.route.outcomes.borrow().is_empty()

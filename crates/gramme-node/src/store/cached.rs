@@ -23,6 +23,24 @@ impl Store {
         }
     }
 
+    /// Reads a row into the cache, unless it is in memory or has a large collection. After an error it stays on disk.
+    pub(crate) async fn load_small(self: &Rc<Self>, row: &Bytes) {
+        let is_in_memory = || self.cached(row).is_some() || self.env.engine().get_cached(row).is_some();
+        if !self.state.borrow().cache.is_enabled() || is_in_memory() {
+            return;
+        }
+        let watcher = self.watch(row);
+        let stored = match self.read(row).await {
+            Ok(None) => Some(StoredRecord::default()),
+            Ok(Some(bytes)) if !has_summary(&bytes) => self.decode(row, bytes).ok(),
+            _ => None,
+        };
+        if let Some(stored) = stored.filter(|_| !watcher.has_changed()) {
+            let cost = stored.cost_bytes(row);
+            self.state.borrow_mut().cache.insert(row, Rc::new(stored), cost);
+        }
+    }
+
     /// Whether a task holds the lock of a row.
     pub(crate) fn is_locked(&self, row: &Bytes) -> bool {
         self.state.borrow().locks.contains_key(row)

@@ -81,6 +81,10 @@ impl Store {
 }
 
 impl Watcher {
+    pub(super) fn has_changed(&self) -> bool {
+        self.changes.has_changed.get()
+    }
+
     /// Waits until the row has changed since the last call, or until `end`. Returns whether it has changed.
     pub(crate) async fn next(&self, end: Mono) -> bool {
         let Changes { has_changed, signal } = &*self.changes;

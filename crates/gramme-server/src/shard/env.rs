@@ -96,6 +96,10 @@ impl Runtime for TokioEnv {
         self.links.features(peer)
     }
 
+    fn shard_stride(&self) -> usize {
+        self.cluster.shard_counts.stride()
+    }
+
     fn send(&self, to: NodeId, message: &Message) -> bool {
         let sent = self.links.send(to, message);
         if sent { &self.metrics.sent } else { &self.metrics.dropped }.inc();

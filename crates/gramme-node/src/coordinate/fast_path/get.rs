@@ -125,16 +125,14 @@ fn begin_get<'n>(
     if get.pr as usize > need || !is_intact {
         return None;
     }
+    let mut chosen = 0;
     if let Some(primary) = primary.filter(|&primary| primary != node.id()) {
         let position = asked.iter().position(|asked| asked.is_some_and(|asked| asked.peer == primary));
         asked.swap(0, position.filter(|_| need > 1)?);
-    } else if need == 2 && asked[1].is_some() {
-        let detector = node.0.detector.borrow();
-        let cost = |asked: &Option<AskedPeer>| asked.map_or(u64::MAX, |asked| detector.cost(asked.peer, now));
-        let (one, other) = (cost(&asked[0]), cost(&asked[1]));
-        if other < one || (other == one && node.0.env.random() & 1 == 1) {
-            asked.swap(0, 1);
-        }
+        chosen = 1;
+    }
+    if need < homes.len() {
+        (chosen..need - 1).for_each(|slot| move_fastest_first(node, &mut asked[slot..homes.len() - 1], now));
     }
     asked.iter_mut().skip(need - 1).for_each(|asked| *asked = None);
     let request = FastRequest {
@@ -161,4 +159,16 @@ fn begin_get<'n>(
         node.0.store.when_durable(batch, move |result| on_own_durable(&here, number, result));
     }
     Some((Client { node, number }, own))
+}
+
+/// Breaks ties at random.
+fn move_fastest_first(node: &Node, peers: &mut [Option<AskedPeer>], now: Mono) {
+    let detector = node.0.detector.borrow();
+    let cost = |asked: &Option<AskedPeer>| asked.map_or(u64::MAX, |asked| detector.cost(asked.peer, now));
+    for position in 1..peers.len() {
+        let (first, other) = (cost(&peers[0]), cost(&peers[position]));
+        if other < first || (other == first && node.0.env.random() & 1 == 1) {
+            peers.swap(0, position);
+        }
+    }
 }

@@ -136,9 +136,9 @@ impl LocalPut {
         self.asked.iter().flatten().filter(|asked| asked.has_record).count()
     }
 
-    /// Sends the record to the homes that have not acknowledged it, each in a message of its own.
-    pub(super) fn replicate(self, node: &Node, deadline: Mono) -> FastPut<'_> {
-        let (now, missing) = (node.0.env.now(), (self.written.need - 1).saturating_sub(self.acknowledged()));
+    /// Sends the record to the other homes.
+    fn replicate(self, node: &Node, deadline: Mono) -> FastPut<'_> {
+        let (now, missing) = (node.0.env.now(), self.written.need - 1);
         let LocalPut { partition, live, asked, sender_frontier, written } = self;
         let (key, buffered, batch) = (written.key.clone(), written.buffered, written.minted.batch);
         let (fence, Sent { record, after, changes }) = (live.fence(), written.minted.sent.clone());
@@ -154,8 +154,7 @@ impl LocalPut {
             stage: Stage::Waiting,
             op: FastOp::Put(Box::new(written)),
         });
-        let awaited = asked.map(|asked| asked.filter(|asked| !asked.has_record));
-        send_to_peers(node, number, (partition, now, deadline), awaited, |_| PeerRequest::Merge {
+        send_to_peers(node, number, (partition, now, deadline), asked, |_| PeerRequest::Merge {
             key: key.clone(),
             record: record.clone(),
             hint_for: None,

@@ -5,13 +5,16 @@ use crate::coordinate::fast_path::Handover;
 use crate::coordinate::quorums::{Need, Quorums};
 use crate::coordinate::spread::{FILL_SEATS, Spread};
 use crate::env::Mono;
-use crate::peers::merge_reply;
+use crate::live::LiveLayouts;
+use crate::peers::{Gather, merge_reply};
 use crate::replica::Minted;
-use crate::shard::state::{FastRequest, Written};
+use crate::shard::state::{AskedPeer, FastRequest, PEERS_MAX, Written};
 use crate::shard::{Node, local};
 use crate::store::Standing;
 use gramme_core::{Key, Outcome, PartitionId, Verdict};
 use gramme_wire::{Done, Failure, PeerReply, Reason};
+use std::ops::Range;
+use std::rc::Rc;
 
 /// A put whose record is in the local store and has been sent to the other homes.
 pub(in crate::coordinate) struct Writing {
@@ -60,8 +63,36 @@ impl Writing {
             request: FastRequest { partition, live, began, deadline, asked, op: what, .. },
             gather,
         } = handover;
-        let Written { key, minted, w, pw, buffered, .. } =
-            *what.written().expect("a put has written something");
+        let written = *what.written().expect("a put has written something");
+        Writing::take_over(node, (partition, live), asked, written, gather, began..deadline)
+    }
+
+    /// Takes over a write of a batch, and sends it again to the homes that have not acknowledged it.
+    pub(in crate::coordinate) fn resend(
+        node: &Node,
+        (partition, live): (PartitionId, Rc<LiveLayouts>),
+        asked: [Option<AskedPeer>; PEERS_MAX],
+        written: Written,
+        deadline: Mono,
+    ) -> Writing {
+        let (gather, now) = (node.0.routes.open(partition, deadline + FILL_SEATS), node.0.env.now());
+        let writing = Writing::take_over(node, (partition, live), asked, written, gather, now..deadline);
+        asked
+            .iter()
+            .flatten()
+            .filter(|asked| !asked.has_record)
+            .for_each(|asked| writing.spread.send_to_home(asked.peer));
+        writing
+    }
+
+    fn take_over(
+        node: &Node,
+        (partition, live): (PartitionId, Rc<LiveLayouts>),
+        asked: [Option<AskedPeer>; PEERS_MAX],
+        Written { key, minted, w, pw, buffered, .. }: Written,
+        gather: Gather,
+        Range { start: began, end: deadline }: Range<Mono>,
+    ) -> Writing {
         let own = gather.ask_here(node.id());
         if buffered {
             own(PeerReply::Merge);
@@ -114,7 +145,7 @@ impl Writing {
 
     /// Waits until each home, or a fallback in its place, has the record, or there is no node left to ask. At the deadline, sends hints for
     /// the homes that are still silent. If too many puts are already waiting like this, sends the hints immediately and does not wait.
-    pub(super) async fn collect_late(&mut self) {
+    pub(in crate::coordinate) async fn collect_late(&mut self) {
         self.spread.replied_to_client = true;
         self.spread.gather.watch_silence(false);
         let Some(_permit) = self.spread.node.linger() else {

@@ -8,7 +8,7 @@ use crate::replica::Minted;
 use crate::signal::Signal;
 use crate::store::StoredRecord;
 use gramme_core::bucket::Level;
-use gramme_core::limits::FAST_PATH_HOMES_MAX;
+use gramme_core::limits::N_MAX;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::{Acks, Done};
 use std::cell::{Cell, RefCell};
@@ -24,8 +24,6 @@ pub(crate) struct FastPath {
     open: RefCell<VecDeque<Option<FastRequest>>>,
     /// Notified when a request starts while there are no others.
     pub(crate) begun: Signal,
-    /// Until this time, writes are replicated one by one, because a peer could not take a batch.
-    pub(crate) no_batches_until: Cell<Mono>,
 }
 
 /// One request on the fast path.
@@ -137,12 +135,7 @@ impl FastPath {
     /// Correlation ids start at a random number in each process, as in [`crate::peers::Routes`].
     pub(crate) fn new(shard: usize, random: u64) -> FastPath {
         let first = (shard as u64) << 56 | FAST_PATH_BIT | random >> 10;
-        FastPath {
-            first: Cell::new(first),
-            open: RefCell::default(),
-            begun: Signal::default(),
-            no_batches_until: Cell::default(),
-        }
+        FastPath { first: Cell::new(first), open: RefCell::default(), begun: Signal::default() }
     }
 
     /// The length of the queue: the requests in flight, plus finished ones that are queued behind an unfinished one.
@@ -204,6 +197,6 @@ impl FastPath {
 }
 
 /// The maximum number of peers that a fast-path request asks.
-pub(crate) const PEERS_MAX: usize = FAST_PATH_HOMES_MAX - 1;
+pub(crate) const PEERS_MAX: usize = N_MAX - 1;
 /// Distinguishes the correlation ids of fast-path requests from others.
 const FAST_PATH_BIT: u64 = 1 << 55;

@@ -1,0 +1,70 @@
+//! Replicates a list of records, with one message to each home and one reply from it. Commits, imports and restores use this.
+//!
+//! A batch handles only the case where every home acknowledges everything in time. Otherwise it dissolves, and its owner
+//! [spreads](super::spread) each record alone. That is safe because merging a record twice changes nothing.
+
+use crate::env::Mono;
+use crate::peers::{Gather, PeerOutcome, Step};
+use crate::probe::Probe;
+use crate::shard::Node;
+use crate::shard::merge_batch::merge_batch;
+use gramme_core::{NodeId, PartitionId};
+use gramme_wire::{PeerReply, PeerRequest, Replicated};
+use std::collections::BTreeMap;
+
+/// Splits items of this shard into groups that belong to one shard at every peer too. There is only one, unless some peer has another
+/// number of shards.
+pub(super) fn split_for_peers<T>(
+    node: &Node,
+    items: Vec<T>,
+    partition_of: impl Fn(&T) -> PartitionId,
+) -> Vec<Vec<T>> {
+    let stride = node.0.env.shard_stride();
+    if node.0.options.shards.is_multiple_of(stride) {
+        return Vec::from_iter((!items.is_empty()).then_some(items));
+    }
+    let mut groups: BTreeMap<usize, Vec<T>> = BTreeMap::new();
+    for item in items {
+        groups.entry(usize::from(partition_of(&item).0) % stride).or_default().push(item);
+    }
+    groups.into_values().collect()
+}
+
+/// Records that have been sent to their homes.
+pub(super) struct Batch {
+    node: Node,
+    pub(super) gather: Gather,
+}
+
+impl Batch {
+    /// Sends each record to the home that it is paired with, which may be this node. The records must be one group of
+    /// [`split_for_peers`], and `partition` that of one of them.
+    pub(super) fn send(
+        node: &Node,
+        (partition, fence): (PartitionId, u64),
+        records: impl Iterator<Item = (NodeId, Replicated)>,
+        deadline: Mono,
+    ) -> Batch {
+        let mut messages: BTreeMap<NodeId, Vec<Replicated>> = BTreeMap::new();
+        records.for_each(|(home, record)| messages.entry(home).or_default().push(record));
+        let (gather, own) = (node.0.routes.open(partition, deadline), messages.remove(&node.id()));
+        gather.watch_silence(true);
+        for (peer, records) in messages {
+            gather.ask(peer, PeerRequest::MergeBatch { fence, records });
+        }
+        if let Some(own) = own {
+            merge_batch(node, node.id(), fence, own, gather.ask_here(node.id()));
+        }
+        node.0.env.probe(Probe::BatchSent);
+        Batch { node: node.clone(), gather }
+    }
+
+    /// Waits for the next home that has stored all its records. Returns `None` if the batch must dissolve.
+    pub(super) async fn next_ack(&mut self, until: Mono) -> Option<NodeId> {
+        if let Step::Outcome(home, PeerOutcome::Replied(PeerReply::Merge)) = self.gather.next(until).await {
+            return Some(home);
+        }
+        self.node.0.env.probe(Probe::BatchDissolved);
+        None
+    }
+}
