@@ -131,6 +131,10 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
         if !locks.table.borrow().is_waiting(owner) {
             return true;
         }
+        // An executor whose rounds keep waiting for each other changes to a shared queue.
+        if pause < BLOCKED_INTERVAL {
+            send(node, owner.executor, Transact::Blocked { owner, keys: Vec::new() });
+        }
         let is_done = within(node, now + pause, locks.granted(owner)).await.is_some();
         if is_done || !locks.has(owner) {
             return locks.has(owner);

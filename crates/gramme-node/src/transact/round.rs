@@ -19,7 +19,7 @@ use crate::env::Mono;
 use crate::probe::Probe;
 use crate::request::Health;
 use crate::shard::Node;
-use crate::shard::state::{Job, Mail, Mailbox, QueueName, Turn};
+use crate::shard::state::{Conflict, Job, Mail, Mailbox, QueueName, Turn};
 use gramme_commands::round::{Executed, Finished, Locks, Outcome};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{Key, Stamp};
@@ -77,6 +77,8 @@ struct Attempt {
     now_ms: u64,
     value_bytes: usize,
     is_wounded: bool,
+    /// Whether a primary could not grant a lock at once.
+    has_waited: bool,
     /// Whether the changes and replies are too large for a proposal, so that all doors get plain claims.
     skips_proposal: bool,
     /// What the doors have been shown, and when.
@@ -134,7 +136,7 @@ impl Round {
             match self.prepare().await {
                 Ok((mut executed, now_ms)) => {
                     if let [(None, ..)] = self.queues[..] {
-                        node.0.rounds.contention.note(self.owner.attempt > 0, node.0.env.now());
+                        node.0.rounds.contention.note(self.conflict(), node.0.env.now());
                     }
                     let plan = self.plan(&mut executed, now_ms);
                     match self.propose(&executed, &plan).await {
@@ -190,6 +192,14 @@ impl Round {
             }
         }
         Err(Abort::Retry)
+    }
+
+    fn conflict(&self) -> Conflict {
+        match (self.owner.attempt, self.attempt.has_waited) {
+            (0, false) => Conflict::None,
+            (0, true) => Conflict::Waited,
+            _ => Conflict::Restarted,
+        }
     }
 
     /// Returns the keys that the jobs declare, each with how much of it the round must read.

@@ -1,5 +1,6 @@
 //! A shard's state as a door and as an executor: the runs that wait for their replies or for a round, and the rounds' mailboxes.
 
+use super::contention::Contention;
 use super::fences::Fences;
 use super::votes::Votes;
 use crate::env::Mono;
@@ -7,7 +8,7 @@ use crate::peers::Arrival;
 use crate::signal::Signal;
 use gramme_commands::round::Program;
 use gramme_commands::script::ScriptCache;
-use gramme_core::limits::{CONTENDED_MS, SCRIPT_THREADS_MAX};
+use gramme_core::limits::SCRIPT_THREADS_MAX;
 use gramme_core::locks::{Address, Owner};
 use gramme_core::terms::Term;
 use gramme_core::{Key, NodeId, PartitionId};
@@ -18,7 +19,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
-use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 
 pub(crate) struct Rounds {
@@ -225,31 +225,6 @@ impl Rounds {
     }
 }
 
-/// Detects whether the rounds of a door's own queue often conflict with those of other doors. If so, the door sends its runs to a queue
-/// that all doors share, where they are batched under the same locks.
-#[derive(Default)]
-pub(crate) struct Contention {
-    /// Rises while more than one round in five has to restart.
-    score: Cell<u8>,
-    until: Cell<Mono>,
-}
-
-impl Contention {
-    const HIGH: u8 = 16;
-
-    pub(crate) fn note(&self, restarted: bool, now: Mono) {
-        let score = if restarted { self.score.get() + 4 } else { self.score.get().saturating_sub(1) };
-        self.score.set(score.min(Contention::HIGH));
-        if score >= Contention::HIGH {
-            self.until.set(now + Duration::from_millis(CONTENDED_MS));
-        }
-    }
-
-    pub(crate) fn is_high(&self, now: Mono) -> bool {
-        now < self.until.get()
-    }
-}
-
 impl Submitted {
     /// Ends the current attempt with its result.
     pub(crate) fn conclude(&mut self, result: Result<Ran, Box<Failure>>) {
@@ -281,20 +256,5 @@ impl Mailbox {
 
     pub(crate) async fn next(&self) -> Mail {
         self.signal.wait_for(|| self.mail.borrow_mut().pop_front()).await
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn contention_is_high_for_a_while_once_many_rounds_begin_again() {
-        let contention = Contention::default();
-        (0..100).for_each(|round| contention.note(round % 10 == 0, Mono(0)));
-        assert!(!contention.is_high(Mono(0)));
-        (0..20).for_each(|round| contention.note(round % 2 == 0, Mono(0)));
-        assert!(contention.is_high(Mono(0)));
-        assert!(!contention.is_high(Mono(0) + Duration::from_millis(CONTENDED_MS)));
     }
 }

@@ -69,7 +69,9 @@ impl Round {
                 return self.handle_grants(from, granted).await;
             }
             Mail::Message(from, Transact::Moved { keys, to, .. }) => self.handle_moved(from.node, &keys, to),
-            Mail::Message(_, Transact::Blocked { .. }) if self.is_coalesced => return Err(Abort::Retry),
+            Mail::Message(_, Transact::Blocked { keys, .. }) if self.is_coalesced && !keys.is_empty() => {
+                return Err(Abort::Retry);
+            }
             Mail::Message(from, Transact::Blocked { keys, .. }) => return self.handle_blocked(from, &keys),
             Mail::Message(_, Transact::Claimed { tickets, .. }) => self.handle_claims(&tickets),
             // A wound is only a request: a round that needs no further lock continues.
@@ -229,6 +231,7 @@ impl Round {
     fn handle_blocked(&mut self, from: Address, keys: &[Key]) -> Result<(), Abort> {
         let now = self.node.0.env.now();
         self.attempt.contacts.insert(from);
+        self.attempt.has_waited = true;
         let waiting = self.attempt.requests.values_mut().filter(|request| request.node == from.node);
         waiting.for_each(|request| request.heard_at = request.heard_at.map(|_| now));
         if keys.is_empty() {
