@@ -57,6 +57,11 @@ pub(super) fn end_turn(node: &Node, turn: Turn) {
     }
 }
 
+/// Whether a round keeps its turn until its changes are durable. With fewer jobs, waiting for more would only make each slower.
+pub(super) fn is_busy(node: &Node) -> bool {
+    node.0.rounds.remote_jobs.borrow().len() >= BUSY_FROM_JOBS
+}
+
 /// Starts the rounds that have waited too long for their predecessors, for example because a door is silent.
 pub(super) fn start_overdue(node: &Node) {
     for (&class, coalescing) in node.0.rounds.coalescing.borrow_mut().iter_mut() {
@@ -100,4 +105,5 @@ fn take_queues(node: &Node, class: RunClass) -> Vec<QueueName> {
 const WORDS_MAX: usize = 64;
 const BYTES_MAX: usize = 4 << 10;
 /// After this time, a round no longer holds up the next one of its class.
-const TURN_MAX: Duration = Duration::from_millis(2);
+const TURN_MAX: Duration = Duration::from_millis(5);
+const BUSY_FROM_JOBS: usize = 5;

@@ -356,6 +356,12 @@ impl Round {
 
     fn leave_queue(&mut self) {
         self.queues.drain(..).for_each(|name| queue::leave(&self.node, name));
+        if !coalesce::is_busy(&self.node) {
+            self.end_turn();
+        }
+    }
+
+    fn end_turn(&mut self) {
         self.turn.take().into_iter().for_each(|turn| coalesce::end_turn(&self.node, turn));
     }
 
@@ -363,6 +369,7 @@ impl Round {
         self.note_late_grants();
         self.release();
         self.leave_queue();
+        self.end_turn();
         self.node.0.rounds.mailboxes.borrow_mut().remove(&self.owner.round);
     }
 

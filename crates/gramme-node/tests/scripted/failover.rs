@@ -15,7 +15,7 @@ use gramme_wire::transact::{
 use gramme_wire::{Body, Failure, Op, PeerReply, PeerRequest, Reason, Relay, Relayed};
 use std::sync::Arc;
 
-fn with_failover(harness: Harness) -> Harness {
+pub(crate) fn with_failover(harness: Harness) -> Harness {
     harness.world.peer_features.set(FEATURES);
     harness
 }

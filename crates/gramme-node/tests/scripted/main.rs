@@ -7,6 +7,7 @@ mod batches;
 mod clocks;
 mod closing;
 mod cluster;
+mod coalescing;
 mod collections;
 mod conditions;
 mod deliveries;

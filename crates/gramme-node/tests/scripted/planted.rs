@@ -61,6 +61,8 @@ const FOUND_BY: &[(Bug, &str)] = &[
     (Bug::StampNotPassed, "rounds::a_new_primary_stamps_later_than_the_members_that_accept_its_term"),
     (Bug::YieldUndrained, "rounds::a_primary_accepts_the_next_term_only_once_its_locks_have_ended"),
     (Bug::SkippedNotTold, "rounds::a_member_that_returns_hears_of_the_terms_that_were_served_without_it"),
+    (Bug::DoorCopyOfAnother, "coalescing::each_key_is_compared_with_the_copy_of_its_own_door"),
+    (Bug::SuccessOfAnother, "coalescing::a_change_without_a_quorum_fails_only_its_own_command"),
     (Bug::BatchUnsynced, "batches::a_batch_is_not_acknowledged_before_the_primary_has_synced_it"),
     (
         Bug::BatchAckedInPart,
