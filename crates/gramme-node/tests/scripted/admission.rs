@@ -70,6 +70,11 @@ fn a_slow_disk_takes_the_budget_down_and_a_quick_one_brings_it_back() {
     let reduced = budget();
     assert!(reduced < BACKGROUND_BYTES_START / 4, "{reduced} bytes per second");
     harness.pass_ms(200_000);
+    assert_eq!(budget(), BACKGROUND_BYTES_START, "it grows no further while it is not in use");
+    for _ in 0..20 {
+        request_slice(&harness, &granted, Work::Exchange, BACKGROUND_BYTES_START);
+        harness.pass_ms(1_000);
+    }
     assert!(budget() > BACKGROUND_BYTES_START, "{} bytes per second", budget());
 }
 
