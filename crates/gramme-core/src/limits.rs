@@ -273,8 +273,6 @@ pub const CLIENT_KEEPALIVE_S: u64 = 300;
 /// Client operations in flight in one shard. Beyond this limit, the shard refuses new ones before it does any work for
 /// them.
 pub const IN_FLIGHT_MAX: usize = 4096;
-/// The most homes that a key may have for requests to take the fast path (`docs/protocol.md#the-fast-path`).
-pub const FAST_PATH_HOMES_MAX: usize = 3;
 /// Bytes of the values of all client operations in flight in one shard.
 pub const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 /// Requests and acknowledgements of peers that wait for one shard's disk. Beyond this limit, the shard refuses requests

@@ -29,6 +29,27 @@ fn nodes_with_different_numbers_of_shards_understand_each_other() {
 }
 
 #[test]
+fn nodes_with_different_numbers_of_shards_replicate_in_batches() {
+    let cluster = Cluster::start(&ClusterConfig { shards: &[1, 2, 3], ..THREE });
+    let count = |event: &str| -> u64 {
+        let metrics = cluster.get(0, "/metrics").is(200).text();
+        let series = metrics.lines().filter(|line| line.contains(&format!("event=\"{event}\"")));
+        series.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+    };
+    let mut redis = Redis::connect(cluster.resp(0));
+    let pairs: Vec<String> = (0..200).map(|n| format!("k{n} {n}")).collect();
+    // The first writes take the general path, and a batch also dissolves if a home is slow.
+    until(|| {
+        let (sent, dissolved) = (count("batch_sent"), count("batch_dissolved"));
+        assert_eq!(redis.call(&format!("MSET {}", pairs.join(" "))), "+OK");
+        count("batch_sent") > sent && count("batch_dissolved") == dissolved
+    })
+    .unwrap();
+    let mut reader = Redis::connect(cluster.resp(2));
+    (0..200).for_each(|n| assert_eq!(reader.call(&format!("GET k{n}")), n.to_string()));
+}
+
+#[test]
 fn a_node_less_loses_nothing_and_the_node_comes_back() {
     let mut cluster = Cluster::start(&THREE);
     cluster.put(0, "/v1/kv/b/before", b"1").is(204);
