@@ -2,6 +2,7 @@
 
 pub mod balance;
 pub mod cost;
+pub mod counts;
 pub mod placement;
 pub mod plans;
 pub mod regions;

@@ -39,7 +39,7 @@ use crate::world::memory::HostMemory;
 use crate::world::net::{Consequences, Flight, Net, NetProfile};
 use crate::world::rng::Rng;
 use crate::world::timer::Timers;
-use crate::world::traffic::Traffic;
+use crate::world::traffic::{Activity, Traffic};
 use crate::world::truth::GroundTruth;
 use bytes::BytesMut;
 use gramme_core::{Dot, NodeId, RequestId};
@@ -82,6 +82,8 @@ pub struct World {
     pub links: RefCell<links::Links>,
     pub log: RefCell<Log>,
     pub traffic: RefCell<Traffic>,
+    /// `None` unless a study needs it.
+    pub(crate) activity: RefCell<Option<Activity>>,
     /// `None` unless a checker needs it.
     pub(crate) truth: RefCell<Option<GroundTruth>>,
     /// The channel and the text of each message that a script has published, with a space between them.
@@ -169,6 +171,7 @@ impl World {
             links: RefCell::default(),
             log: RefCell::new(Log::new(trace)),
             traffic: RefCell::default(),
+            activity: RefCell::default(),
             truth: RefCell::default(),
             published: RefCell::default(),
             region_deletes: RefCell::default(),
@@ -350,6 +353,7 @@ impl World {
         }
         let frame = frame.freeze();
         self.traffic.borrow_mut().count(message, frame.len());
+        self.record_activity(|activity, now| _ = activity.socket_writes.insert((now, from, to)));
         self.charge_message(from, frame.len());
         let hash = xxhash_rust::xxh3::xxh3_64(&frame);
         self.note("send", ((from as u64) << 32) | to as u64, hash ^ arrivals.len() as u64, || {
@@ -364,6 +368,12 @@ impl World {
             );
         }
         true
+    }
+
+    fn record_activity(&self, record: impl FnOnce(&mut Activity, u64)) {
+        if let Some(activity) = &mut *self.activity.borrow_mut() {
+            record(activity, self.now());
+        }
     }
 
     pub(crate) fn sync_ends(&self, delay: u64, host: usize, boot: u32) {

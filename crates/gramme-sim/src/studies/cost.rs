@@ -50,26 +50,33 @@ pub fn run_cli(arguments: &CostArguments) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Lets the first node of a cluster serve a request for each of a few keys in turn.
-fn serve(kind: Kind, count: u64) {
+/// Starts three healthy nodes with one shard each. `adjust` may change their other options.
+pub(super) fn start_cluster(adjust: impl FnOnce(&mut RunOptions)) -> (Rc<World>, Cluster) {
     let mut options = RunOptions::draw(0);
     (options.hosts, options.n, options.shards, options.spares, options.partitions) = (3, 3, 1, 0, 16);
     (options.begin_unproven, options.expiry_after_ms, options.cache_bytes) = (false, HOUR_MS, 1 << 20);
     (options.wall_offset_ms, options.drift_ppm) = (vec![0; 3], vec![0; 3]);
     (options.healer, options.audit_ms) = (Healer::Exchange, AUDIT_MS);
     (options.disk.read_waits_permille, options.disk.is_log) = (0, false);
+    adjust(&mut options);
     let world = World::new(WorldOptions {
         seed: 0,
         schedule: 0,
-        hosts: 3,
+        hosts: options.hosts,
         shards: 1,
         net: options.net.clone(),
         disk: options.disk.clone(),
         trace: Trace::Off,
     });
     let cluster = Cluster::new(world.clone(), &options);
-    (0..3).for_each(|host| cluster.start(host));
+    (0..options.hosts).for_each(|host| cluster.start(host));
     world.run_until(SETTLED_NS);
+    (world, cluster)
+}
+
+/// Lets the first node of a cluster serve a request for each of a few keys in turn.
+fn serve(kind: Kind, count: u64) {
+    let (world, cluster) = start_cluster(|_| {});
     let settings = BucketSettings { mode: Mode::Lww, ..BucketSettings::default_for(BUCKET) };
     call(&world, &cluster, Request::SetBucket(BUCKET.to_string(), settings));
     for at in 0..WARM {

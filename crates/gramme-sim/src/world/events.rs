@@ -75,6 +75,7 @@ impl World {
         }
         let (results, next) = self.with_disk(host, Disk::end_sync);
         self.record_stored(host);
+        self.record_activity(|activity, _| activity.syncs += 1);
         self.note("synced", host as u64, results.len() as u64, || {
             format!("{}: {} batches", name(host), results.len())
         });
@@ -136,6 +137,9 @@ impl World {
                 continue;
             }
             let Some(ready) = self.unless_core_is_busy(ready) else { continue };
+            if let Owner::Host { host, .. } = ready.owner {
+                self.record_activity(|activity, now| _ = activity.wakeups.insert((now, host)));
+            }
             let label = ready.name;
             self.note("poll", label.len() as u64, self.polls(), || label.to_string());
             let polled = self.on_core(ready.owner, || armed::while_armed(|| self.executor.poll(ready)));

@@ -1,6 +1,15 @@
-//! Counts the messages that hosts send each other, by purpose.
+//! Counts the messages that hosts send each other, by purpose, and what they would ask of their operating systems.
 
 use gramme_wire::{Body, Message, PeerReply, PeerRequest};
+use std::collections::BTreeSet;
+
+/// What the hosts have done, with the times. All that a host does at one instant takes one wake-up, and one write to each peer.
+#[derive(Default)]
+pub(crate) struct Activity {
+    pub(crate) wakeups: BTreeSet<(u64, usize)>,
+    pub(crate) socket_writes: BTreeSet<(u64, usize, usize)>,
+    pub(crate) syncs: u64,
+}
 
 /// What all hosts have sent. Bytes are those of whole frames, without the headers of TCP and TLS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,6 +33,7 @@ impl Traffic {
             Body::Request(
                 Request::Read { .. }
                 | Request::ReadPrimary { .. }
+                | Request::Check { .. }
                 | Request::Merge { .. }
                 | Request::MergeBatch { .. }
                 | Request::Forward { .. }
@@ -33,6 +43,7 @@ impl Traffic {
             | Body::Reply(
                 Reply::Read { .. }
                 | Reply::Same
+                | Reply::Checked { .. }
                 | Reply::Changed { .. }
                 | Reply::Merge
                 | Reply::Forward { .. }
