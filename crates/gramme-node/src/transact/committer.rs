@@ -230,7 +230,11 @@ impl Committer {
             if sent.lost_at.is_some_and(|at| can_replace_primary(&node, &sent.change, now.since(at))) {
                 due.push((key.clone(), Reason::Locked));
             } else if now.since(sent.at) >= timeout {
-                due.push((key.clone(), Reason::Unsuitable));
+                // A primary that is still reachable has probably missed the commit, and is asked once more. It holds the round's locks, so
+                // the next home could not take over.
+                let is_asked_again = sent.attempts == 1 && sent.lost_at.is_none();
+                self.stragglers.extend(is_asked_again.then_some(sent.change.primary));
+                due.push((key.clone(), if is_asked_again { Reason::Locked } else { Reason::Unsuitable }));
             }
         }
         due.into_iter()

@@ -267,3 +267,21 @@ fn an_executor_that_is_a_home_spares_the_primary_its_check() {
     assert_eq!(sent_for(1, unseen), (false, true, false), "the primary fetches what it lacks");
     assert_eq!(sent_for(3, Latest::Nothing), (true, false, false), "that node is no home");
 }
+
+#[test]
+fn a_commit_that_was_lost_on_its_way_goes_to_the_same_primary_again() {
+    let harness = Harness::at_fallback();
+    let _reply = harness.request(Request::Run(Box::new(run(&["MSET", "a", "1", "b", "2"]))));
+    let lock = lock_in(&harness.take_sent());
+    let (value, changes, tag, clock, refusal, id) = Default::default();
+    let grant = Grant { read: Read::Nothing, value, changes, tag, clock, refusal, id };
+    let grants = lock.keys.iter().map(|wanted| (wanted.key.clone(), Ok(grant.clone()))).collect();
+    let now_ms = wall_ms(&harness);
+    let granted =
+        Granted { owner: lock.owner, clock: Stamp(0), now_ms, batch: 0, is_too_large: false, grants };
+    exchange(&harness, harness.list[0], Transact::Granted(granted));
+    harness.pass_ms(1_400);
+    let is_resent =
+        |message| matches!(message, Transact::Commit(Commit { again: Some(_), .. })).then_some(());
+    assert_eq!(find(&harness.take_sent(), is_resent), Some((harness.list[0], ())));
+}
