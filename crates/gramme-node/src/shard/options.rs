@@ -31,7 +31,8 @@ pub struct Options {
     pub upkeep: Upkeep,
     /// Whether anti-entropy is enabled. It is off only in tests of read repair alone.
     pub exchange: bool,
-    /// Whether to randomly force requests off the fast path, at their start or at any later point. Only the simulator sets this.
+    /// Whether to randomly force requests off the fast path, at their start or at any later point, and to coalesce rounds as
+    /// if the shard were busy. Only the simulator sets this.
     pub mixes_paths: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Coalesces runs on different keys into one round, so that they share its messages (`docs/rounds.md#coalesced-rounds`).
 //!
-//! A run qualifies if it is small, uses one key, and is alone in that key's queue. Runs are coalesced by [`RunClass`], and each class
-//! prepares one round at a time. As in group commit, the next round takes the runs that have arrived meanwhile.
+//! A run qualifies if it is small, uses one key, and is alone in that key's queue. A round takes the runs of one [`RunClass`] that
+//! the shard has at one wake-up. In a busy shard the rounds of a class also take turns, as in group commit, which makes them larger.
 
 use super::queue;
 use super::round::Round;
@@ -42,7 +42,7 @@ pub(super) fn add(node: &Node, class: RunClass, name: QueueName) {
     let mut classes = node.0.rounds.coalescing.borrow_mut();
     let coalescing = classes.entry(class).or_default();
     coalescing.queues.push_back(name);
-    if coalescing.turn.is_none() || is_overdue(node, coalescing) {
+    if coalescing.turn.is_none() || may_overlap(node, coalescing) {
         start_round(node, class, coalescing);
     }
 }
@@ -57,22 +57,21 @@ pub(super) fn end_turn(node: &Node, turn: Turn) {
     }
 }
 
-/// Whether a round keeps its turn until its changes are durable. With fewer jobs, waiting for more would only make each slower.
-pub(super) fn is_busy(node: &Node) -> bool {
-    node.0.rounds.remote_jobs.borrow().len() >= BUSY_FROM_JOBS
-}
-
 /// Starts the rounds that have waited too long for their predecessors, for example because a door is silent.
 pub(super) fn start_overdue(node: &Node) {
     for (&class, coalescing) in node.0.rounds.coalescing.borrow_mut().iter_mut() {
-        if !coalescing.queues.is_empty() && is_overdue(node, coalescing) {
+        if !coalescing.queues.is_empty() && may_overlap(node, coalescing) {
             start_round(node, class, coalescing);
         }
     }
 }
 
-fn is_overdue(node: &Node, coalescing: &Coalescing) -> bool {
-    coalescing.began.is_some_and(|began| node.0.env.now().since(began) >= TURN_MAX)
+/// Whether a class's next round may begin although the previous one has not ended.
+fn may_overlap(node: &Node, coalescing: &Coalescing) -> bool {
+    // The simulator charges no time for computation, so its shards are seldom busy.
+    let is_forced = || node.0.options.mixes_paths && !node.0.env.random().is_multiple_of(4);
+    let is_busy = || node.0.rounds.remote_jobs.borrow().len() >= BUSY_FROM_JOBS || is_forced();
+    coalescing.began.is_some_and(|began| node.0.env.now().since(began) >= TURN_MAX || !is_busy())
 }
 
 /// Starts a round in a new task. Runs that arrive before the task is first polled join the round.
@@ -106,4 +105,5 @@ const WORDS_MAX: usize = 64;
 const BYTES_MAX: usize = 4 << 10;
 /// After this time, a round no longer holds up the next one of its class.
 const TURN_MAX: Duration = Duration::from_millis(5);
-const BUSY_FROM_JOBS: usize = 5;
+/// With fewer jobs of other nodes, waiting for more would only make each slower.
+const BUSY_FROM_JOBS: usize = 12;

@@ -356,20 +356,13 @@ impl Round {
 
     fn leave_queue(&mut self) {
         self.queues.drain(..).for_each(|name| queue::leave(&self.node, name));
-        if !coalesce::is_busy(&self.node) {
-            self.end_turn();
-        }
-    }
-
-    fn end_turn(&mut self) {
-        self.turn.take().into_iter().for_each(|turn| coalesce::end_turn(&self.node, turn));
     }
 
     fn end(&mut self) {
         self.note_late_grants();
         self.release();
         self.leave_queue();
-        self.end_turn();
+        self.turn.take().into_iter().for_each(|turn| coalesce::end_turn(&self.node, turn));
         self.node.0.rounds.mailboxes.borrow_mut().remove(&self.owner.round);
     }
 

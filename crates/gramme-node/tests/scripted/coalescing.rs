@@ -2,14 +2,15 @@
 
 use crate::batches::redis_key;
 use crate::failover::with_failover;
-use crate::rounds::{accept_term, exchange, find, request_lock, round, run};
+use crate::rounds::{accept_term, exchange, find, request_lock, round};
 use crate::world::*;
 use gramme_core::locks::Owner;
 use gramme_core::{Dot, Incarnation, NodeId, Outcome, Stamp};
 use gramme_node::request::{Request, Response};
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{DoorCopy, Latest, Read, Transact, Wanted};
+use gramme_wire::transact::{Command, DoorCopy, Latest, Read, Run, Transact, Wanted};
 use gramme_wire::{Body, PeerReply, PeerRequest, Reason};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A node that is the primary, and has caught up.
@@ -32,15 +33,15 @@ fn wanted(name: &str) -> Wanted {
     }
 }
 
-/// Lets a door send an APPEND to this key.
-fn append_from(harness: &Harness, door: NodeId, id: u64, name: &'static str, door_copy: Latest) {
-    let (queue, run) = (Some(redis_key(name)), Arc::new(run(&["APPEND", name, "v"])));
-    let message = Box::new(Transact::Run { id, queue, run, door_copy: DoorCopy(door_copy) });
-    harness.receive(door, 1000 + id, 5_000_000, PeerRequest::Transact { shard: 0, message });
+fn append(name: &str) -> Run {
+    Run::pipeline(vec![Command::new(0, vec!["APPEND".into(), name.to_owned().into(), "v".into()])])
 }
 
-fn append_here(harness: &Harness, name: &'static str) -> Pending {
-    harness.request(Request::Run(Box::new(run(&["APPEND", name, "v"]))))
+/// An APPEND from another door.
+fn append_from(door: NodeId, id: u64, name: &str, door_copy: Latest) -> (NodeId, u64, PeerRequest) {
+    let (queue, run) = (Some(redis_key(name)), Arc::new(append(name)));
+    let message = Box::new(Transact::Run { id, queue, run, door_copy: DoorCopy(door_copy) });
+    (door, 1000 + id, PeerRequest::Transact { shard: 0, message })
 }
 
 /// Returns the keys of each `Check`.
@@ -61,16 +62,9 @@ fn confirm_absence(harness: &Harness, sent: &[Sent]) -> Vec<Sent> {
     harness.take_sent()
 }
 
-/// Has two local commands wait for a first one, so that they share a round. Returns them, and the `Check` of that round.
-fn coalesce(harness: &Harness, names: [&'static str; 2]) -> ([Pending; 2], Vec<Sent>) {
-    let _first = append_here(harness, "first");
-    let first_check = harness.take_sent();
-    let pending = names.map(|name| append_here(harness, name));
-    assert!(checked(&harness.take_sent()).is_empty());
-    let (merges, rest): (Vec<Sent>, Vec<Sent>) =
-        confirm_absence(harness, &first_check).into_iter().partition(|one| kind_of(&one.body) == "merge");
-    merges.iter().for_each(|merge| harness.reply(merge, PeerReply::Merge));
-    (pending, rest)
+/// Sends two APPENDs of this node's own clients. Also returns what the node has sent.
+fn coalesce(harness: &Harness, names: [&str; 2]) -> ([Pending; 2], Vec<Sent>) {
+    (harness.request_together(names.map(|name| Request::Run(Box::new(append(name))))), harness.take_sent())
 }
 
 fn has_appended(pending: &Pending) -> bool {
@@ -79,7 +73,7 @@ fn has_appended(pending: &Pending) -> bool {
 }
 
 #[test]
-fn commands_that_wait_together_share_a_check_and_a_batch() {
+fn commands_that_arrive_together_share_a_check_and_a_batch() {
     let harness = primary();
     let (pending, sent) = coalesce(&harness, ["b", "a"]);
     assert_eq!(checked(&sent), [[redis_key("a"), redis_key("b")]]);
@@ -125,39 +119,41 @@ fn a_change_without_a_quorum_fails_only_its_own_command() {
     assert_eq!(b.failure().outcome, Outcome::MaybeApplied);
 }
 
-#[test]
-fn a_silent_door_does_not_hold_up_the_next_round() {
+/// Returns after how many milliseconds a run is proposed, while a silent door has this many runs in a round.
+fn delay_behind_silent_door(runs: u64) -> Option<u64> {
     let harness = primary();
-    let is_proposed_to = |door| {
-        let receiver = |one: &Sent| {
-            find(std::slice::from_ref(one), |message| {
-                matches!(message, Transact::Propose { .. }).then_some(())
-            })
-        };
-        harness.take_sent().iter().filter_map(receiver).any(|(to, ())| to == door)
-    };
-    append_from(&harness, harness.list[1], 1, "a", Latest::Nothing);
-    assert!(is_proposed_to(harness.list[1]));
-    append_from(&harness, harness.list[2], 2, "b", Latest::Nothing);
-    harness.pass_ms(20);
-    assert!(is_proposed_to(harness.list[2]));
+    harness.receive_together(
+        (0..runs).map(|id| append_from(harness.list[1], id, &id.to_string(), Latest::Nothing)),
+    );
+    harness.take_sent();
+    harness.receive_together([append_from(harness.list[2], 1, "k", Latest::Nothing)]);
+    (0..50).find(|_| {
+        let is_proposed =
+            find(&harness.take_sent(), |message| matches!(message, Transact::Propose { .. }).then_some(()));
+        harness.pass_ms(1);
+        is_proposed.is_some()
+    })
+}
+
+#[test]
+fn a_round_waits_for_the_previous_one_only_in_a_busy_shard_and_only_briefly() {
+    assert_eq!(delay_behind_silent_door(2), Some(0));
+    let delay_ms = delay_behind_silent_door(20);
+    assert!(matches!(delay_ms, Some(5..=15)), "{delay_ms:?}");
 }
 
 #[test]
 fn each_key_is_compared_with_the_copy_of_its_own_door() {
     let harness = primary();
-    append_from(&harness, harness.list[1], 1, "first", Latest::Nothing);
-    append_from(&harness, harness.list[1], 2, "a", Latest::Nothing);
-    append_from(&harness, harness.list[2], 3, "b", Latest::Write(Dot::new(Incarnation(7), 1)));
-    harness.take_sent();
-    harness.pass_ms(20);
+    let unknown_write = Latest::Write(Dot::new(Incarnation(7), 1));
+    harness.receive_together([
+        append_from(harness.list[1], 1, "a", Latest::Nothing),
+        append_from(harness.list[2], 2, "b", unknown_write),
+    ]);
     let read = |one: &Sent| {
         if let Body::Request(PeerRequest::Read { key, .. }) = &one.body { Some(key.clone()) } else { None }
     };
     let sent = harness.take_sent();
     assert!(checked(&sent).is_empty());
-    assert_eq!(
-        sent.iter().filter_map(read).collect::<std::collections::BTreeSet<_>>(),
-        [redis_key("b")].into()
-    );
+    assert_eq!(sent.iter().filter_map(read).collect::<BTreeSet<_>>(), [redis_key("b")].into());
 }

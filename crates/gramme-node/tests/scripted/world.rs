@@ -233,13 +233,25 @@ impl Harness {
     }
 
     pub fn call(&self, call: Call) -> Pending {
+        let pending = self.spawn_call(call);
+        self.world.run();
+        pending
+    }
+
+    /// Sends client requests that the node finds at one wake-up.
+    pub fn request_together<const N: usize>(&self, requests: [Request; N]) -> [Pending; N] {
+        let pending = requests.map(|request| self.spawn_call(Call::new(1000, request)));
+        self.world.run();
+        pending
+    }
+
+    fn spawn_call(&self, call: Call) -> Pending {
         let slot = Rc::new(RefCell::new(None));
         let (node, result) = (self.node.clone(), slot.clone());
         self.world.spawn(Box::pin(async move {
             let response = node.call(call).await;
             *result.borrow_mut() = Some(response);
         }));
-        self.world.run();
         Pending(slot)
     }
 
@@ -325,6 +337,17 @@ impl Harness {
         let body = body.into();
         let message = Message { correlation, partition: PARTITION, remaining_us, sent_ns, body };
         self.post(Event::Message { from, connection: 1, message });
+    }
+
+    /// Delivers requests of peers that the node finds at one wake-up. Each comes with its sender and correlation id.
+    pub fn receive_together(&self, requests: impl IntoIterator<Item = (NodeId, u64, PeerRequest)>) {
+        for (from, correlation, request) in requests {
+            let (sent_ns, body) = (self.world.peers_now(), request.into());
+            let message =
+                Message { correlation, partition: PARTITION, remaining_us: 5_000_000, sent_ns, body };
+            self.world.post(Event::Message { from, connection: 1, message });
+        }
+        self.world.run();
     }
 
     /// Delivers an event, and runs the node until it is idle.

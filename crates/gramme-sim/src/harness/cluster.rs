@@ -200,7 +200,7 @@ impl Cluster {
                     page_records_max: self.0.options.flush.map_or(usize::MAX, |flush| flush.page_records_max),
                 },
                 exchange: self.0.options.healer == Healer::Exchange,
-                mixes_paths: true,
+                mixes_paths: !self.0.options.usual_paths,
             };
             let cluster = self.clone();
             world.spawn(env.owner(), "shard", async move {

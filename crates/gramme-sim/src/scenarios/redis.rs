@@ -15,7 +15,7 @@ use gramme_check::redis::Mix;
 
 pub(super) const HEALTHY: Scenario = Scenario {
     set: |options, rng| healthy(options, rng, 2_000, 250),
-    must_cover: &["round wounded", "round ran again"],
+    must_cover: &["round wounded", "round ran again", "round coalesced"],
     ..scenario("redis-healthy", "Redis clients at all nodes race for a few keys", hiccups)
 };
 

@@ -65,6 +65,7 @@ fn count(command: &'static str, nodes: usize, clients: usize, delay_us: u64) -> 
     let (world, cluster) = start_cluster(|options| {
         (options.hosts, options.n, options.newest_formats, options.cache_bytes) =
             (nodes, nodes, true, 16 << 20);
+        options.usual_paths = true;
         (options.wall_offset_ms, options.drift_ppm) = (vec![0; nodes], vec![0; nodes]);
         (options.net.base_us, options.net.jitter_us, options.net.straggler_permille) = (delay_us, 50, 0);
         (options.disk.sync_us, options.disk.is_log, options.disk.has_index) = (500, true, true);
@@ -135,8 +136,8 @@ fn request(command: &str, name: String) -> Request {
 }
 
 const COMMANDS: [&str; 5] = ["GET", "SET", "INCR", "HSET", "SET NX"];
-const CLIENTS: [usize; 2] = [1, 33];
-const KEYS: usize = 660;
+const CLIENTS: [usize; 3] = [1, 33, 129];
+const KEYS: usize = 1290;
 const LIMIT_NS: u64 = 600_000_000_000;
 
 #[cfg(test)]
@@ -150,9 +151,9 @@ mod tests {
             ("GET", 1, 2.1, 0.1),
             ("SET", 1, 5.5, 3.1),
             ("INCR", 1, 7.5, 3.1),
-            ("INCR", 33, 5.5, 0.6),
-            ("HSET", 33, 5.5, 0.6),
-            ("SET NX", 33, 5.5, 0.6),
+            ("INCR", 129, 3.0, 0.3),
+            ("HSET", 129, 3.0, 0.3),
+            ("SET NX", 129, 3.0, 0.3),
         ];
         for (command, clients, messages, syncs) in limits {
             let counts = count(command, 3, clients, 200);
@@ -162,7 +163,7 @@ mod tests {
 
     #[test]
     fn five_copies_are_replicated_in_batches_too() {
-        let [alone, together] = [1, 55].map(|clients| count("INCR", 5, clients, 200).messages);
+        let [alone, together] = [1, 215].map(|clients| count("INCR", 5, clients, 200).messages);
         assert!(together < 0.7 * alone, "{together} messages, and {alone} with one client");
     }
 }

@@ -142,6 +142,9 @@ pub struct RunOptions {
     /// Otherwise, the level of the release that created the cluster. It stays at that level until an administrator upgrades it.
     #[serde(default)]
     pub older_level: u32,
+    /// Whether requests take the paths that they would take in production. Otherwise nodes also choose rare paths at random.
+    #[serde(default)]
+    pub usual_paths: bool,
     /// The regions, which only scenarios have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<RegionOptions>,
@@ -324,6 +327,7 @@ impl RunOptions {
             cache: None,
             flush: None,
             newest_formats: Rng::stream(seed, "formats", 0).chance(NEWEST_FORMATS_PERMILLE),
+            usual_paths: false,
             older_level: Rng::stream(seed, "older level", 0).below(LEVEL.into()) as u32,
             regions: None,
         };
