@@ -34,6 +34,7 @@ use gramme_storage::EngineError;
 use gramme_wire::transact::{Ran, Run};
 use gramme_wire::{Failure, PeerReply, Put};
 use std::pin::Pin;
+use std::time::Duration;
 
 /// A boxed future. Boxing ensures that the code behind it is compiled once with this crate, not again in every crate that awaits it.
 pub(crate) type Pending<T> = Pin<Box<dyn Future<Output = T>>>;
@@ -104,11 +105,15 @@ impl Node {
     }
 
     async fn dispatch_call(&self, call: Call) -> Result<Response, Failure> {
+        let arrival = Arrival::from_client(self.0.env.now(), call.emptied);
+        let timeout = self.timeouts().scale_request(call.timeout_ms);
+        let mut deadline = arrival.at + timeout;
+        if self.is_busy() {
+            deadline = Box::pin(self.queue_call(&call.request, deadline, timeout)).await?;
+        }
         if call.request.accesses_data() {
             self.admit().map_err(Failure::not_applied)?;
         }
-        let arrival = Arrival::from_client(self.0.env.now(), call.emptied);
-        let deadline = arrival.at + self.timeouts().scale_request(call.timeout_ms);
         let is_write = matches!(
             call.request,
             Request::Put(_) | Request::SetString(_) | Request::Restore(_) | Request::RestoreNew(_)
@@ -283,12 +288,39 @@ impl Node {
         })
     }
 
+    /// Makes a request for one key wait for its turn, and returns its deadline.
+    async fn queue_call(
+        &self,
+        request: &Request,
+        deadline: Mono,
+        timeout: Duration,
+    ) -> Result<Mono, Failure> {
+        match request {
+            Request::Get(_) | Request::Put(_) => {
+                self.wait_for_intake().await.map_err(Failure::not_applied)?;
+                // A request that will probably time out is refused while that is still cheap, and its outcome certain.
+                let is_late = self.0.env.now() + timeout / 2 > deadline;
+                if is_late { Err(Failure::not_applied(self.shed())) } else { Ok(deadline) }
+            }
+            // Redis clients set no deadline. They expect a busy server to be slow, not to fail.
+            Request::GetString(_) | Request::SetString(_) => {
+                self.wait_for_intake().await.map_err(Failure::not_applied)?;
+                Ok(self.0.env.now() + timeout)
+            }
+            _ => Ok(deadline),
+        }
+    }
+
     /// Submits a run of Redis commands for a client of this shard. For `emptied` see [`Call::emptied`].
     pub fn submit(&self, run: Run, emptied: Option<Mono>) -> Pending<Result<Ran, Failure>> {
         let node = self.clone();
         Box::pin(async move {
+            let arrival = Arrival::from_client(node.0.env.now(), emptied);
+            if node.is_busy() {
+                node.wait_for_intake().await.map_err(Failure::not_applied)?;
+            }
             node.admit().map_err(Failure::not_applied)?;
-            transact::submit(&node, run, Arrival::from_client(node.0.env.now(), emptied), None).await
+            transact::submit(&node, run, arrival, None).await
         })
     }
 

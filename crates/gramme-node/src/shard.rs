@@ -12,6 +12,7 @@
 //! relays     searches for a path around a broken link
 //! remote     sends requests to other regions
 //! tasks      spawns the shard's tasks, and counts the work in flight
+//! intake     queues new client requests while the shard is overloaded
 //! monitor    detects silent peers, and stalls of the disk or the event loop
 //! time       asks the peers for their clocks
 //! sharing    lets shard 0 do both for the whole node, in a large cluster
@@ -25,6 +26,7 @@ mod accessors;
 mod eviction;
 pub(crate) mod fetch;
 pub(crate) mod former;
+mod intake;
 pub(crate) mod load;
 pub(crate) mod local;
 pub(crate) mod merge_batch;
@@ -132,6 +134,7 @@ pub(crate) struct Inner {
     admission: Rc<Admission>,
     pub(crate) disk_stalls: Cell<bool>,
     pub(crate) in_flight: Cell<usize>,
+    intake: intake::Intake,
     late: Cell<usize>,
     /// The number of peers' requests that wait for the disk.
     pub(crate) served: Cell<usize>,

@@ -156,6 +156,7 @@ impl Node {
             admission,
             disk_stalls: Cell::new(false),
             in_flight: Cell::new(0),
+            intake: Default::default(),
             late: Cell::new(0),
             served: Cell::new(0),
             draining: Cell::new(false),

@@ -30,8 +30,7 @@ impl Node {
             return Err(Reason::Unsuitable);
         }
         if self.0.in_flight.get() >= IN_FLIGHT_MAX {
-            self.0.env.probe(Probe::Shed);
-            return Err(Reason::Overloaded);
+            return Err(self.shed());
         }
         Ok(())
     }
@@ -119,6 +118,7 @@ impl Node {
 
     pub(crate) fn leave(&self) {
         self.0.in_flight.set(self.0.in_flight.get() - 1);
+        self.0.intake.completed(self.0.in_flight.get());
         if self.0.in_flight.get() == 0 {
             self.0.idle.notify();
         }

@@ -26,6 +26,7 @@ mod lists;
 mod losses;
 mod memory;
 mod new_keys;
+mod overload;
 mod peers;
 #[cfg(planted)]
 mod planted;
