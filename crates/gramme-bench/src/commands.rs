@@ -63,7 +63,8 @@ impl Load {
             for (number, client) in clients.iter_mut().enumerate() {
                 if client.began.is_none() && operations_left > 0 && began.elapsed() < self.duration {
                     operations_left -= 1;
-                    client.remaining = workload.operation(number, &self.workload, &mut rng).into_iter();
+                    let operation = workload.operation(number, &self.workload, &mut rng);
+                    client.remaining = self.with_wait(operation).into_iter();
                     client.began = Some(Instant::now());
                     client.send_next()?;
                 }
@@ -94,6 +95,16 @@ impl Load {
             failed,
             first_error,
         })
+    }
+
+    /// Ends an operation that writes with WAIT or WAITAOF, if the load asks for that. They have no timeout, so a reply is a confirmation.
+    fn with_wait(&self, mut operation: Vec<Request>) -> Vec<Request> {
+        let writes = operation.iter().any(|request| !matches!(&*request[0], "GET" | "MGET" | "HGETALL"));
+        if let Some(replicas) = self.wait.filter(|_| writes) {
+            let command = if self.waits_for_disk { "WAITAOF 1" } else { "WAIT" };
+            operation.push(format!("{command} {replicas} 0").split(' ').map(str::to_owned).collect());
+        }
+        operation
     }
 
     fn connect(&self, node: SocketAddr) -> Result<Client, String> {

@@ -65,7 +65,7 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "A|B|C|D|F", conflicts_with_all = ["reads", "spread"], value_parser = ycsb)]
     ycsb: Option<char>,
     /// Measure these workloads of Redis commands instead, one after the other
-    #[arg(long, value_name = "WORKLOAD", value_delimiter = ',', value_parser = commands::workload_parser(), conflicts_with_all = ["http", "pipeline", "rate", "reads", "spread", "ycsb", "no_fill", "check", "wait", "patience_ms", "svg"])]
+    #[arg(long, value_name = "WORKLOAD", value_delimiter = ',', value_parser = commands::workload_parser(), conflicts_with_all = ["http", "pipeline", "rate", "reads", "spread", "ycsb", "no_fill", "check", "patience_ms", "svg"])]
     commands: Vec<CommandWorkload>,
     /// Do not write every key first
     #[arg(long)]
