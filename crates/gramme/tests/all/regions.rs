@@ -23,6 +23,7 @@ pub(crate) fn wait_for(expected: &[&str], mut observe: impl FnMut() -> String) {
 /// Runs a command against the node with this HTTP port, and returns all its output.
 fn run(port: u16, line: &str) -> String {
     let mut command = gramme(&line.split(' ').collect::<Vec<_>>());
+    command.env("GRAMME_TIMEOUT_FACTOR", gramme_testing::TIMEOUT_FACTOR);
     output_text(&command.env("GRAMME_NODE", format!("http://127.0.0.1:{port}")).output().unwrap())
 }
 
