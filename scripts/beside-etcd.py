@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures three etcd nodes on this machine: durable writes, and reads that see every write before them.
 
-    scripts/beside-etcd.py [--clients 32] [--seconds 8] [--keys 100000] [--size 100] [--reads 50]
+    scripts/beside-etcd.py [--clients 32] [--seconds 8] [--keys 100000] [--size 100] [--reads 50] [--read-first]
 
 Needs the program etcd (Debian: etcd-server) and the Python package grpcio. Python is slow, so the operations per second say little
 about etcd; the processor time that its nodes use for each operation does.
@@ -94,7 +94,11 @@ async def measure(options, nodes, addresses):
     async def work(client):
         while time.monotonic() < began + options.seconds:
             is_read, at = random.randrange(100) < options.reads, time.monotonic()
-            await (client.get(key()) if is_read else client.put(key(), value))
+            chosen = key()
+            if is_read or options.read_first:
+                await client.get(chosen)
+            if not is_read:
+                await client.put(chosen, value)
             (reads if is_read else writes).append(time.monotonic() - at)
 
     await asyncio.gather(*(work(client) for client in clients))
@@ -109,6 +113,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     for name, default in (("clients", 32), ("seconds", 8), ("keys", 100_000), ("size", 100), ("reads", 50)):
         parser.add_argument(f"--{name}", type=int, default=default)
+    parser.add_argument("--read-first", action="store_true", help="read a key before each write, as in YCSB F")
     options = parser.parse_args()
     if not shutil.which("etcd"):
         sys.exit("etcd is missing: install it (Debian: apt install etcd-server)")
