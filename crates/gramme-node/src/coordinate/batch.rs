@@ -12,6 +12,11 @@ use gramme_core::{NodeId, PartitionId};
 use gramme_wire::{PeerReply, PeerRequest, Replicated};
 use std::collections::BTreeMap;
 
+/// Whether this shard's partitions belong to several shards at some peer.
+pub(super) fn must_split(node: &Node) -> bool {
+    !node.0.options.shards.is_multiple_of(node.0.env.shard_stride())
+}
+
 /// Splits items of this shard into groups that belong to one shard at every peer too. There is only one, unless some peer has another
 /// number of shards.
 pub(super) fn split_for_peers<T>(
@@ -19,10 +24,10 @@ pub(super) fn split_for_peers<T>(
     items: Vec<T>,
     partition_of: impl Fn(&T) -> PartitionId,
 ) -> Vec<Vec<T>> {
-    let stride = node.0.env.shard_stride();
-    if node.0.options.shards.is_multiple_of(stride) {
+    if !must_split(node) {
         return Vec::from_iter((!items.is_empty()).then_some(items));
     }
+    let stride = node.0.env.shard_stride();
     let mut groups: BTreeMap<usize, Vec<T>> = BTreeMap::new();
     for item in items {
         groups.entry(usize::from(partition_of(&item).0) % stride).or_default().push(item);

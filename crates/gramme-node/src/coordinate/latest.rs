@@ -1,6 +1,6 @@
 //! Asks homes for their latest writes of some keys, with one message to each home, and replies to such a `Check`.
 
-use super::batch::split_for_peers;
+use super::batch::{must_split, split_for_peers};
 use crate::request::Health;
 use crate::shard::Node;
 use bytes::Bytes;
@@ -94,7 +94,7 @@ pub(crate) async fn ask_latest(
         Some(PeerReply::Checked { latest }) => latest,
         _ => Vec::new(),
     };
-    if node.0.options.shards.is_multiple_of(node.0.env.shard_stride()) {
+    if !must_split(node) {
         return ask(partition, keys).await;
     }
     let groups =
