@@ -1,6 +1,6 @@
 //! Handles `Lock` at the primary: takes over the partitions if necessary, waits for the locks, and replies with the keys' values.
 
-use super::read::{self, QuorumCheck};
+use super::read::{self, QuorumCheck, ReadResult};
 use super::takeover::{self, Role};
 use super::watch::TICK;
 use super::{send, send_local, split_by_shard};
@@ -8,10 +8,12 @@ use crate::coordinate::within;
 use crate::env::Mono;
 use crate::shard::Node;
 use crate::shard::state::Tenure;
+use crate::store::BatchId;
 use gramme_core::limits::{BLOCKED_MS, COMMIT_WAIT_MS, GRANTED_BYTES, SILENCE_MS};
 use gramme_core::locks::{Address, Owner};
-use gramme_core::{Content, Key, NodeId, PartitionId};
-use gramme_wire::transact::{Granted, Insist, Lock, Transact, Wanted};
+use gramme_core::{Content, Key, NodeId, PartitionId, Sibling};
+use gramme_wire::Failure;
+use gramme_wire::transact::{Grant, Granted, Insist, Lock, Transact, Wanted};
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
 use std::time::Duration;
@@ -186,38 +188,99 @@ async fn read_values(
     keys: &[(PartitionId, Wanted)],
     quorum_check: &QuorumCheck,
 ) -> Vec<Granted> {
-    let (mut messages, mut grants) = (Vec::new(), Vec::with_capacity(keys.len()));
-    let (mut batch, mut bytes, mut sent_bytes) = (0, 0, 0);
-    let message = |grants, batch, is_too_large| {
-        let now_ms = node.reading_ms();
-        let clock = node.0.hlc.borrow().last();
-        Granted { owner: lock.owner, clock, now_ms, batch, is_too_large, grants }
-    };
+    let (mut reply, mut slow) = (GrantMessages::new(node, lock, keys.len()), Vec::new());
     for first in (0..keys.len()).step_by(READ_CONCURRENCY) {
-        for (key, result) in
-            read::read(node, lock, keys, first..keys.len().min(first + READ_CONCURRENCY), quorum_check).await
-        {
-            if let Ok((grant, unsynced)) = &result {
-                batch = batch.max(*unsynced);
-                bytes += grant.value.as_ref().map_or(0, |value| {
-                    if let Content::Value(text) = &value.content { text.len() } else { 0 }
-                });
-            }
-            if bytes as u64 > lock.bytes_max && keys.len() > 1 {
-                return vec![message(Vec::new(), 0, true)];
-            }
-            grants.push((key, result.map(|(grant, _)| grant)));
-            if bytes - sent_bytes >= GRANTED_BYTES {
-                sent_bytes = bytes;
-                messages.push(message(std::mem::take(&mut grants), batch, false));
-            }
+        let positions = first..keys.len().min(first + READ_CONCURRENCY);
+        let (results, others) = read::read_quickly(node, lock, keys, positions, quorum_check);
+        if !reply.add(results) {
+            return reply.too_large();
         }
+        slow.extend(others);
     }
-    messages.extend((!grants.is_empty()).then(|| message(grants, batch, false)));
-    messages
+    // Every home may reply with its copy, and nobody knows the sizes beforehand. So the records read so far decide how many follow at once.
+    let (mut unread, mut concurrency) = (&slow[..], FIRST_READ_CONCURRENCY);
+    while !unread.is_empty() {
+        if !node.0.locks.has(lock.owner) {
+            return Vec::new();
+        }
+        let positions;
+        (positions, unread) = unread.split_at(concurrency.min(unread.len()));
+        let (results, largest_bytes) = read::read_slowly(node, lock, keys, positions, quorum_check).await;
+        if !reply.add(results) {
+            return reply.too_large();
+        }
+        concurrency = (GRANTED_BYTES / largest_bytes.max(1)).clamp(1, READ_CONCURRENCY);
+    }
+    reply.finish()
 }
 
-/// How many keys are read concurrently from the disk or from other homes.
+/// Collects the grants of one `Lock` in messages of about [`GRANTED_BYTES`].
+struct GrantMessages<'a> {
+    node: &'a Node,
+    lock: &'a Lock,
+    bytes_max: u64,
+    messages: Vec<Granted>,
+    /// The grants of the next message.
+    grants: Vec<(Key, Result<Grant, Box<Failure>>)>,
+    batch: BatchId,
+    bytes: usize,
+    /// The part of `bytes` that is in `messages`.
+    packed_bytes: usize,
+}
+
+impl<'a> GrantMessages<'a> {
+    fn new(node: &'a Node, lock: &'a Lock, keys: usize) -> GrantMessages<'a> {
+        let bytes_max = if keys > 1 { lock.bytes_max } else { u64::MAX };
+        let (messages, grants) = (Vec::new(), Vec::with_capacity(keys));
+        GrantMessages { node, lock, bytes_max, messages, grants, batch: 0, bytes: 0, packed_bytes: 0 }
+    }
+
+    /// Returns `false` once the values exceed the round's limit.
+    fn add(&mut self, results: Vec<(Key, ReadResult)>) -> bool {
+        for (key, result) in results {
+            if let Ok((grant, unsynced)) = &result {
+                self.batch = self.batch.max(*unsynced);
+                if let Some(Sibling { content: Content::Value(text), .. }) = &grant.value {
+                    self.bytes += text.len();
+                }
+            }
+            if self.bytes as u64 > self.bytes_max {
+                return false;
+            }
+            self.grants.push((key, result.map(|(grant, _)| grant)));
+            if self.bytes - self.packed_bytes >= GRANTED_BYTES {
+                self.pack();
+            }
+        }
+        true
+    }
+
+    fn pack(&mut self) {
+        self.packed_bytes = self.bytes;
+        let grants = std::mem::take(&mut self.grants);
+        self.messages.push(Granted { grants, batch: self.batch, ..self.empty_message() });
+    }
+
+    fn finish(mut self) -> Vec<Granted> {
+        if !self.grants.is_empty() {
+            self.pack();
+        }
+        self.messages
+    }
+
+    fn too_large(&self) -> Vec<Granted> {
+        vec![Granted { is_too_large: true, ..self.empty_message() }]
+    }
+
+    fn empty_message(&self) -> Granted {
+        let (now_ms, owner) = (self.node.reading_ms(), self.lock.owner);
+        let clock = self.node.0.hlc.borrow().last();
+        Granted { owner, clock, now_ms, batch: 0, is_too_large: false, grants: Vec::new() }
+    }
+}
+
+/// How many keys are read concurrently from the disk or from other homes: at first, and at most.
+const FIRST_READ_CONCURRENCY: usize = 4;
 const READ_CONCURRENCY: usize = 32;
 /// How often a primary repeats `Blocked`. It repeats its wounds too, in case one was lost.
 const BLOCKED_INTERVAL: Duration = Duration::from_millis(50);

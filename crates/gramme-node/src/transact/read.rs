@@ -25,6 +25,7 @@ use gramme_core::record::tag_of;
 use gramme_core::{Clock, Content, Context, Dot, Key, NodeId, PartitionId, Record, Sibling};
 use gramme_wire::transact::{Grant, Latest, Lock, Read, Wanted};
 use gramme_wire::{Failure, Reason};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
@@ -133,20 +134,17 @@ pub(super) fn latest_for_primary(node: &Node, primary: NodeId, partition: Partit
 }
 
 /// A key's value, with the batch that must be durable before a reply shows it.
-type ReadResult = Result<(Grant, BatchId), Box<Failure>>;
+pub(super) type ReadResult = Result<(Grant, BatchId), Box<Failure>>;
 
-/// Reads the keys at these positions.
-pub(super) async fn read(
-    node: &Node,
-    lock: &Lock,
-    keys: &[(PartitionId, Wanted)],
-    positions: Range<usize>,
-    quorum_check: &QuorumCheck,
-) -> Vec<(Key, ReadResult)> {
-    let now_ms = node.reading_ms();
+/// Returns a function that completes the grant of the key at a position, with what only the round's executor needs.
+fn finisher<'a>(
+    node: &'a Node,
+    lock: &'a Lock,
+    keys: &'a [(PartitionId, Wanted)],
+) -> impl Fn(usize, Grant, BatchId) -> (Grant, BatchId) {
     let gives_ids = lock.exclusive && node.has_failover(lock.owner.executor.node);
     let refusals = lock.exclusive.then(|| Refusals::new(node, lock));
-    let finish = |at: usize, mut grant: Grant, batch| {
+    move |at, mut grant, batch| {
         let (partition, wanted) = &keys[at];
         if gives_ids && wanted.read != Read::Nothing {
             grant.id = change_id::assign(node, *partition, &wanted.key, &grant);
@@ -159,7 +157,18 @@ pub(super) async fn read(
             grant.changes = share_elements(node, *partition, wanted, &grant);
         }
         (grant, if batch > 0 && node.settings(wanted.key.bucket()).buffered { 0 } else { batch })
-    };
+    }
+}
+
+/// Reads the keys at these positions that are in memory and confirmed. Also returns the positions of the others, for [`read_slowly`].
+pub(super) fn read_quickly(
+    node: &Node,
+    lock: &Lock,
+    keys: &[(PartitionId, Wanted)],
+    positions: Range<usize>,
+    quorum_check: &QuorumCheck,
+) -> (Vec<(Key, ReadResult)>, Vec<usize>) {
+    let (now_ms, finish) = (node.reading_ms(), finisher(node, lock, keys));
     let (mut results, mut slow) = (Vec::with_capacity(positions.len()), Vec::new());
     let upcoming = keys[positions.clone()].iter().map(|(partition, wanted)| (*partition, &wanted.key));
     node.0.store.prefetch(upcoming);
@@ -172,23 +181,28 @@ pub(super) async fn read(
             }
         }
     });
-    let read_slowly = async |at: usize| {
-        let result = read_with_quorum(node, lock, at, &keys[at], quorum_check).await;
-        if let Ok((record, _)) = &result {
-            keep_snapshot(node, lock, &keys[at].1, record, || Rc::new(StoredRecord::new(record)));
-        }
-        let Wanted { key, read, .. } = &keys[at].1;
-        (
-            key.clone(),
-            result.map(|(record, batch)| {
-                finish(at, grant_with_metadata(node, key, &record, *read, now_ms), batch)
-            }),
-        )
+    (results, slow)
+}
+
+/// Reads the keys at these positions concurrently, from the disk or from other homes. Also returns the size of the largest record.
+pub(super) async fn read_slowly(
+    node: &Node,
+    lock: &Lock,
+    keys: &[(PartitionId, Wanted)],
+    positions: &[usize],
+    quorum_check: &QuorumCheck,
+) -> (Vec<(Key, ReadResult)>, usize) {
+    let (now_ms, finish, largest_bytes) = (node.reading_ms(), finisher(node, lock, keys), Cell::new(0));
+    let read_key = async |&at: &usize| {
+        let (result, wanted) = (read_with_quorum(node, lock, at, &keys[at], quorum_check).await, &keys[at].1);
+        let grant = result.map(|(record, batch)| {
+            largest_bytes.set(largest_bytes.get().max(record.content_bytes()));
+            keep_snapshot(node, lock, wanted, &record, || Rc::new(StoredRecord::new(&record)));
+            finish(at, grant_with_metadata(node, &wanted.key, &record, wanted.read, now_ms), batch)
+        });
+        (wanted.key.clone(), grant)
     };
-    if !slow.is_empty() {
-        results.extend(join_all(slow.into_iter().map(read_slowly)).await);
-    }
-    results
+    (join_all(positions.iter().map(read_key)).await, largest_bytes.get())
 }
 
 /// Builds the grant of a key whose record is in memory, if the other homes have confirmed that record.

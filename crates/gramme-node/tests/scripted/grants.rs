@@ -8,8 +8,9 @@ use gramme_core::{Frontier, Key, NodeId, Record, Stamp};
 use gramme_node::env::Event;
 use gramme_node::request::Request;
 use gramme_wire::hello::FEATURES;
-use gramme_wire::transact::{DoorCopy, Latest, Lock, Read, Transact};
+use gramme_wire::transact::{DoorCopy, Latest, Lock, Read, Transact, Wanted};
 use gramme_wire::{Body, PeerReply, PeerRequest};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 fn redis_key() -> Key {
@@ -138,6 +139,37 @@ fn a_value_that_a_slow_primary_has_not_synced_is_shown_once_another_home_has() {
     };
     assert!(has_replied(&record));
     assert!(!has_replied(&Record::new()));
+}
+
+/// Has a primary lock 40 keys whose check times out, and answers its reads with this value. Returns how many keys it reads in each step.
+fn read_steps(value: &'static str) -> Vec<usize> {
+    let harness = primary();
+    let owner = Owner { round: 2, ..round(&harness) };
+    let with_key =
+        |n| Wanted { key: key(&format!("k{n}")), ..wanted(Read::Value, Latest::Unknown).remove(0) };
+    let lock =
+        Lock { keys: (0..40).map(with_key).collect(), bytes_max: 2 << 20, ..shared_lock(owner, Read::Value) };
+    deliver(&harness, owner.executor.node, Transact::Lock(lock));
+    let mut steps = Vec::new();
+    for _ in 0..500 {
+        harness.pass_ms(1);
+        let mut keys = BTreeSet::new();
+        for sent in harness.take_sent() {
+            if let Body::Request(PeerRequest::Read { key, .. }) = &sent.body {
+                keys.insert(key.clone());
+                harness.reply(&sent, read_reply(&foreign(7, 1, value)));
+            }
+        }
+        steps.extend((!keys.is_empty()).then_some(keys.len()));
+    }
+    steps
+}
+
+/// The replies to 32 concurrent reads used to exhaust the memory of a full node, which then refused even deletes.
+#[test]
+fn a_primary_reads_large_values_from_other_homes_a_few_at_a_time_and_stops_at_the_limit() {
+    assert_eq!(read_steps("small"), [4, 32, 4]);
+    assert_eq!(read_steps("x".repeat(300_000).leak()), [4, 3]);
 }
 
 /// A short command can have a commit that takes longer than its deadline allows for. Its locks used to end in the middle of it.
