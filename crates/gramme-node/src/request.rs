@@ -206,8 +206,8 @@ pub enum Response {
     Watched(u64),
     /// For `Restore`: the number of nodes that have the record.
     Restored(Acks),
-    /// For `RestoreNew`: whether each record is stored. The caller sends the others one by one.
-    RestoredNew(Vec<bool>),
+    /// For `RestoreNew`: the outcome of each record. The caller sends those that are not applied one by one.
+    RestoredNew(Vec<Outcome>),
     /// For `Locate`.
     Located(Located),
     /// For `Buckets`, sorted by name.

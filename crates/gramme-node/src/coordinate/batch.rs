@@ -53,7 +53,6 @@ impl Batch {
         let mut messages: BTreeMap<NodeId, Vec<Replicated>> = BTreeMap::new();
         records.for_each(|(home, record)| messages.entry(home).or_default().push(record));
         let (gather, own) = (node.0.routes.open(partition, deadline), messages.remove(&node.id()));
-        gather.watch_silence(true);
         for (peer, records) in messages {
             gather.ask(peer, PeerRequest::MergeBatch { fence, records });
         }

@@ -113,9 +113,9 @@ pub(crate) async fn restore_batch<'r>(
     dissolved.into_iter().flatten().chain(singles).map(|(_, pulled)| pulled).collect()
 }
 
-/// Restores a backup's records in a batch, as far as no home has a record of their keys. Returns for each whether it is stored now. The
-/// caller [restores](restore) the others one by one.
-pub(crate) async fn restore_new(node: &Node, records: Vec<Pulled>, deadline: Mono) -> Vec<bool> {
+/// Restores a backup's records in a batch, as far as no home has a record of their keys. The caller [restores](restore) those that
+/// are not `Applied` one by one. `MaybeApplied` means that the key was new, but some homes may have its record by now.
+pub(crate) async fn restore_new(node: &Node, records: Vec<Pulled>, deadline: Mono) -> Vec<Outcome> {
     let new: Vec<Pulled> = with_absence(node, &records)
         .await
         .filter_map(|(pulled, is_absent)| is_absent.then_some(pulled))
@@ -129,7 +129,12 @@ pub(crate) async fn restore_new(node: &Node, records: Vec<Pulled>, deadline: Mon
         .await
         .filter_map(|(pulled, is_absent)| (!is_absent).then_some((&pulled.key, &pulled.record)))
         .collect();
-    records.iter().map(|pulled| stored.contains(&(&pulled.key, &pulled.record))).collect()
+    let outcome = |pulled: &Pulled| match stored.contains(&(&pulled.key, &pulled.record)) {
+        true => Outcome::Applied,
+        false if singles.contains(&pulled.key) => Outcome::MaybeApplied,
+        false => Outcome::NotApplied,
+    };
+    records.iter().map(outcome).collect()
 }
 
 /// Pairs each record with whether all homes say that they have no record of its key.

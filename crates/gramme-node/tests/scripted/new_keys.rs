@@ -84,9 +84,9 @@ fn restore(harness: &Harness, names: &[&str]) -> Pending {
     harness.request(Request::RestoreNew(names.iter().zip(1..).map(pulled).collect()))
 }
 
-fn are_stored(pending: &Pending) -> Vec<bool> {
-    let Response::RestoredNew(are_stored) = pending.response() else { panic!("it should list the results") };
-    are_stored
+fn restore_outcomes(pending: &Pending) -> Vec<Outcome> {
+    let Response::RestoredNew(outcomes) = pending.response() else { panic!("it should list the results") };
+    outcomes
 }
 
 #[test]
@@ -100,11 +100,12 @@ fn a_backups_records_of_new_keys_go_into_one_batch_that_all_homes_acknowledge() 
     assert!(batches.len() == 2 && restored.is_pending());
     harness.reply(&batches[1], PeerReply::Merge);
     answer_checks(&harness, [vec![write; 2], vec![write; 2]]);
-    assert_eq!(are_stored(&restored), [true, false, true]);
+    assert_eq!(restore_outcomes(&restored), [Applied, NotApplied, Applied]);
     assert_eq!(values_of(&harness.peer_read("a").1), ["old"]);
     assert!(harness.peer_read("there").1.is_empty());
 }
 
+/// The caller then finds the records stored. It used to count them as unchanged, and to report that their values were not restored.
 #[test]
 fn a_backups_records_are_left_to_the_caller_if_a_home_does_not_acknowledge_them() {
     let harness = Harness::at_home().upgraded();
@@ -112,5 +113,5 @@ fn a_backups_records_are_left_to_the_caller_if_a_home_does_not_acknowledge_them(
     answer_checks(&harness, [vec![Latest::Nothing; 2], vec![Latest::Nothing; 2]]);
     harness.reply(&take(&harness, "merge batch")[0], PeerReply::Merge);
     harness.pass_ms(2_000);
-    assert_eq!(are_stored(&restored), [false, false]);
+    assert_eq!(restore_outcomes(&restored), [MaybeApplied, MaybeApplied]);
 }

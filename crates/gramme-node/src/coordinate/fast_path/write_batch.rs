@@ -106,6 +106,7 @@ impl WriteBatch {
             .flat_map(|write| write.put.asked.iter().flatten().map(|asked| (asked.peer, &write.put)));
         let records = copies.map(|(peer, put)| (peer, replicated(put)));
         let batch = Batch::send(node, (first.partition, first.live.fence()), records, deadline);
+        batch.gather.watch_silence(true);
         // Leaving early helps only if some node could be a fallback.
         let timeout = match first.live.members().len() > first.live.reads().n() {
             true => batch

@@ -64,6 +64,14 @@ enum RowResult {
     Kept,
 }
 
+/// What is known about a row's key before the restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum KeyState {
+    Unknown,
+    /// No home had a record of it. A read would no longer show that, because a batch may have stored the row.
+    New,
+}
+
 /// Restores the rows in the body. Returns how many keys have changed, and why some rows could not be stored.
 pub(crate) async fn post(
     State(service): State<Arc<Service>>,
@@ -82,7 +90,7 @@ pub(crate) async fn post(
     let restore_row = |row: Row| async move {
         let key = row.key.clone();
         let result = match mode {
-            RestoreMode::Join => join(service, row).await,
+            RestoreMode::Join => join(service, row, KeyState::Unknown).await,
             RestoreMode::Anew => write_anew(service, &row, run).await,
             RestoreMode::Overwrite | RestoreMode::DryRun => {
                 overwrite(service, &row, run, mode == RestoreMode::Overwrite).await
@@ -141,7 +149,7 @@ fn parse_mode(query: &[(String, Vec<u8>)]) -> Result<RestoreMode, Problem> {
 }
 
 /// Merges a row's record unchanged, in join mode. If the key cannot be read before or after the merge, it counts as changed.
-async fn join(service: &Service, row: Row) -> Result<RowResult, Problem> {
+async fn join(service: &Service, row: Row, state: KeyState) -> Result<RowResult, Problem> {
     let (key, record, timeout_ms) = (row.key.clone(), decoded(service, &row).await?, timeout_for(&row));
     if hyperloglog::siblings::has_additions(&record) && !service.reaches_level(HYPERLOGLOGS_FROM).await {
         return Err(Problem::bad_request(
@@ -153,7 +161,12 @@ async fn join(service: &Service, row: Row) -> Result<RowResult, Problem> {
             "older releases cannot merge this value: once all nodes are up and run this release, run `gramme cluster upgrade`, or restore with --anew",
         ));
     }
-    let before = peek(service, &key, timeout_ms).await.ok();
+    let before = match state {
+        KeyState::New => Some((Record::new(), service.cluster.time_ms())),
+        KeyState::Unknown => {
+            peek(service, &key, timeout_ms).await.ok().map(|read| (read.record, read.now_ms))
+        }
+    };
     let call = Call::new(
         timeout_ms,
         request::Request::Restore(Box::new(Restore { key: key.clone(), record: record.clone() })),
@@ -162,10 +175,10 @@ async fn join(service: &Service, row: Row) -> Result<RowResult, Problem> {
         request::Response::Restored(_) => {}
         other => return Err(failed(other)),
     }
-    let Some(before) = before else { return Ok(RowResult::Changed) };
-    let live = |record: &Record| -> Vec<Dot> { record.values(before.now_ms).map(|s| s.dot).collect() };
-    let was = live(&before.record);
-    if live(&before.record.join(&record)) == was {
+    let Some((before, now_ms)) = before else { return Ok(RowResult::Changed) };
+    let live = |record: &Record| -> Vec<Dot> { record.values(now_ms).map(|s| s.dot).collect() };
+    let was = live(&before);
+    if live(&before.join(&record)) == was {
         return Ok(RowResult::Same);
     }
     // Read the key again, because the homes may have rejected the row: they may know more of the key's history than its record shows.

@@ -1,7 +1,7 @@
 //! Writes the rows of a restore or an import in batches, as far as their keys are new to the cluster. In an empty cluster that is nearly all
 //! of them.
 
-use super::{RestoreMode, Row, RowResult, build_put, decoded, follower_request, timeout_for};
+use super::{KeyState, RestoreMode, Row, RowResult, build_put, decoded, follower_request, join, timeout_for};
 use crate::doors::http::problem::Problem;
 use crate::keys;
 use crate::service::Service;
@@ -64,13 +64,17 @@ async fn merge(service: &Service, rows: Vec<Row>) -> (Vec<Written>, Vec<Row>) {
     }
     let (batches, mut remaining) = into_batches(service, rows, records);
     let sent = stream::iter(batches).map(|batch| batch.merge(service)).buffer_unordered(CONCURRENT_BATCHES);
-    let mut written = Vec::new();
-    for (row, is_stored) in sent.concat().await {
-        match is_stored {
-            true => written.push((row.key, Ok(RowResult::Changed))),
-            false => remaining.push(row),
+    let (mut written, mut unsure) = (Vec::new(), Vec::new());
+    for (row, outcome) in sent.concat().await {
+        match outcome {
+            Outcome::Applied => written.push((row.key, Ok(RowResult::Changed))),
+            Outcome::NotApplied => remaining.push(row),
+            Outcome::MaybeApplied => unsure.push(row),
         }
     }
+    let join_new = async |row: Row| (row.key.clone(), join(service, row, KeyState::New).await);
+    let joined = stream::iter(unsure).map(join_new).buffer_unordered(super::CONCURRENCY);
+    written.extend(joined.collect::<Vec<_>>().await);
     (written, remaining)
 }
 
@@ -153,12 +157,12 @@ impl Batch<Put> {
 }
 
 impl Batch<Pulled> {
-    async fn merge(self, service: &Service) -> Vec<(Row, bool)> {
-        let are_stored = match service.call(restore_ms(self.bytes), Request::RestoreNew(self.writes)).await {
-            Response::RestoredNew(are_stored) => are_stored,
-            _ => vec![false; self.rows.len()],
+    async fn merge(self, service: &Service) -> Vec<(Row, Outcome)> {
+        let outcomes = match service.call(restore_ms(self.bytes), Request::RestoreNew(self.writes)).await {
+            Response::RestoredNew(outcomes) => outcomes,
+            _ => vec![Outcome::NotApplied; self.rows.len()],
         };
-        self.rows.into_iter().zip(are_stored).collect()
+        self.rows.into_iter().zip(outcomes).collect()
     }
 }
 
