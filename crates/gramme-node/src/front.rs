@@ -29,7 +29,7 @@ use crate::ring::{self, bucket_gossip, cluster_gossip, commit, install, leave, s
 use crate::ring::{notifications, upgrade, users};
 use crate::shard::{Node, Options};
 use crate::transact::{self, Popped};
-use gramme_core::{Frontier, PartitionId};
+use gramme_core::{Frontier, Key, PartitionId};
 use gramme_storage::EngineError;
 use gramme_wire::transact::{Ran, Run};
 use gramme_wire::{Failure, PeerReply, Put};
@@ -204,6 +204,7 @@ impl Node {
                 Response::Watched(coordinate::watch(self, partition, &key, tag, deadline).await)
             }
             Request::Restore(restore) => {
+                self.note_restore(&restore.key);
                 let restored = async move |node: &Node| {
                     coordinate::restore(
                         node,
@@ -217,6 +218,7 @@ impl Node {
                 Response::Restored(self.task("restore", restored).await?)
             }
             Request::RestoreNew(records) => {
+                records.iter().for_each(|pulled| self.note_restore(&pulled.key));
                 let restore =
                     async move |node: &Node| Ok(coordinate::restore_new(node, records, deadline).await);
                 Response::RestoredNew(self.task("restore", restore).await?)
@@ -286,6 +288,10 @@ impl Node {
             Request::RepairNow => Response::Repair(Box::new(repair::now(self))),
             Request::Verify(bucket) => Response::Repair(Box::new(repair::verify(self, bucket)?)),
         })
+    }
+
+    fn note_restore(&self, key: &Key) {
+        self.0.holes.note_restore(self.partition_of(key), self.0.env.now());
     }
 
     /// Makes a request for one key wait for its turn, and returns its deadline.

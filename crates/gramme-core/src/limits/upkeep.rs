@@ -58,6 +58,10 @@ pub const RECLAIM_SLICE_BYTES: u64 = 256 << 10;
 /// The interval at which a home checks dead incarnations for holes (gaps in their sequence numbers), with up to 25 % jitter. It acts on a
 /// hole only if the hole is unchanged at the next check.
 pub const CLOSING_MS: u64 = 4000;
+
+/// How long a partition's holes stay open after the last record that a restore has brought. Closing them would declare the rest of the
+/// backup lost.
+pub const RESTORE_PAUSE_MS: u64 = 120_000;
 /// Dead incarnations in one survey, the request that asks other nodes which writes of those incarnations they have seen.
 pub const SURVEY_MAX: usize = 256;
 /// The timeout for a survey, in milliseconds.

@@ -2,12 +2,13 @@
 
 use crate::world::*;
 use gramme_core::closed::{Closed, End};
-use gramme_core::limits::CLOSING_MS;
+use gramme_core::limits::{CLOSING_MS, RESTORE_PAUSE_MS};
 use gramme_core::seen::SeenRow;
 use gramme_core::{Context, Incarnation, NodeId, Seen};
 use gramme_node::DataState;
 use gramme_node::env::Event;
 use gramme_node::probe::Probe;
+use gramme_node::request::{Request, Response, Restore};
 use gramme_wire::{Body, Generation, PeerReply, PeerRequest, Put, Reason};
 
 /// A dead incarnation, whose first dot never became durable anywhere.
@@ -95,6 +96,27 @@ fn a_tombstone_that_waits_under_a_hole_goes_once_that_is_closed() {
     assert_eq!(sent.iter().map(|sent| kind_of(&sent.body)).collect::<Vec<_>>(), ["ends", "refused"]);
     let Body::Reply(PeerReply::Refused { failure }) = &sent[1].body else { panic!("{sent:?}") };
     assert_eq!(failure.reason, Reason::Void);
+}
+
+/// A slow restore onto empty disks used to have its own holes closed, and then failed with "this cluster has declared lost".
+#[test]
+fn holes_stay_open_while_a_restore_may_still_fill_them() {
+    let harness = Harness::at_home();
+    let restore = |name, n| {
+        let restore = Restore { key: key(name), record: foreign(DEAD.0, n, "v") };
+        let pending = harness.request(Request::Restore(Box::new(restore)));
+        for sent in harness.take_sent().iter().filter(|sent| kind_of(&sent.body) == "merge") {
+            harness.reply(sent, PeerReply::Merge);
+        }
+        assert!(matches!(pending.response(), Response::Restored(_)));
+    };
+    delete_above_hole(&harness);
+    restore("k", 2);
+    assert!(run_closing(&harness, &[]).iter().all(|(_, kind)| *kind == "survey"));
+    for _ in 0..RESTORE_PAUSE_MS / (4 * CLOSING_MS) + 1 {
+        run_closing(&harness, &[]);
+    }
+    assert_eq!(harness.world.probed(Probe::IncarnationClosed), 1, "once the restore has ended");
 }
 
 #[test]

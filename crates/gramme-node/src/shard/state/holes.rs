@@ -1,9 +1,11 @@
 //! Tracks the holes that a shard has found in the seen clocks of its replicas.
 
-use gramme_core::limits::SURVEY_MAX;
+use crate::env::Mono;
+use gramme_core::limits::{RESTORE_PAUSE_MS, SURVEY_MAX};
 use gramme_core::{Incarnation, NodeId, PartitionId};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// The holes in all partitions of a shard, and the unresponsive nodes that prevent closing them.
 #[derive(Debug, Default)]
@@ -11,6 +13,8 @@ pub(crate) struct Holes {
     holes: RefCell<BTreeMap<PartitionId, BTreeMap<Incarnation, Hole>>>,
     /// The nodes that did not reply when this home last tried to close the holes of a partition.
     waits_for: RefCell<BTreeMap<PartitionId, BTreeSet<NodeId>>>,
+    /// When this node last sent a backup's record to each partition's homes.
+    restored_at: RefCell<BTreeMap<PartitionId, Mono>>,
 }
 
 /// A hole in the dots of one incarnation, as the last round found it.
@@ -40,6 +44,16 @@ impl Holes {
     /// The nodes that did not reply when this home last tried to close the partition's holes.
     pub(crate) fn waits_for(&self, partition: PartitionId) -> BTreeSet<NodeId> {
         self.waits_for.borrow().get(&partition).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn note_restore(&self, partition: PartitionId, now: Mono) {
+        self.restored_at.borrow_mut().insert(partition, now);
+    }
+
+    /// Whether this node is restoring a backup into a partition, so that its holes may be writes that are still to come.
+    pub(crate) fn is_restoring(&self, partition: PartitionId, now: Mono) -> bool {
+        let is_recent = |&at: &Mono| now.since(at) < Duration::from_millis(RESTORE_PAUSE_MS);
+        self.restored_at.borrow().get(&partition).is_some_and(is_recent)
     }
 
     /// Records the current holes of a partition. Returns those that have been unchanged for `min_age` rounds.
