@@ -43,6 +43,17 @@ impl Context {
         Context { clock: Context::clock_of(record), preferred, requests: record.requests_seen() }
     }
 
+    /// Like [`Context::from_record`], but also covers values that the client has seen to be gone, as far as they fit into a token.
+    pub fn with_removed(record: &Record, removed: &[Dot], preferred: Option<NodeId>) -> Context {
+        let mut context = Context::from_record(record, preferred);
+        if !removed.is_empty() && !record.is_empty() {
+            let mut clock = record.clock.clone();
+            removed.iter().for_each(|&dot| clock.add_dot(dot));
+            context.clock = bounded(&clock, record.siblings().iter().map(|s| s.dot));
+        }
+        context
+    }
+
     /// Returns only the clock of the context that `from_record` would return.
     pub fn clock_of(record: &Record) -> Clock {
         bounded(&record.clock, record.siblings().iter().map(|s| s.dot))

@@ -85,6 +85,16 @@ impl Reading {
         }
     }
 
+    /// Returns the values that a reply has and the read omits, because another home has flushed or reclaimed them. The context must cover
+    /// them, or they would outlive a delete at the homes that a flush has not reached yet.
+    pub(super) fn removed_values(&self) -> Vec<Dot> {
+        let is_removed = |&dot: &Dot| {
+            !self.merged.clock.covers(dot) && self.replies.iter().any(|reply| reply.frontier.covers(dot))
+        };
+        let siblings = self.replies.iter().flat_map(|reply| reply.record.siblings());
+        siblings.map(|sibling| sibling.dot).filter(is_removed).collect()
+    }
+
     /// If this home was absent while the others flushed the key's bucket or removed tombstones of its cache, removes its stale values. The next write would
     /// otherwise build on them.
     pub(super) async fn purge_own_copy(&self) -> Result<(), Failure> {
