@@ -185,7 +185,7 @@ impl Replica {
         match cache::stale(local.record(), theirs, &frontier, self.env.time_ms()) {
             Stale::Nothing => return Ok(()),
             stale => {
-                self.record_purge(key.bucket()).map_err(disk)?;
+                self.record_purge(key.bucket(), &cache.frontier).map_err(disk)?;
                 self.remove_stale(row, &local, stale)?
             }
         }

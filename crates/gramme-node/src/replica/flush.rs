@@ -117,9 +117,17 @@ impl Replica {
 
     /// Called before a purge removes a value. If the purge then breaks off, this home may end up with the frontier of a home that still has
     /// the value, because its flush has broken off too. Without a new dot, the value would look lost here, and be repaired.
-    pub(super) fn record_purge(&self, bucket: &str) -> Result<(), EngineError> {
-        let may_be_flushed = self.env.level() >= BULK_WRITES_FROM && !self.frontier_in(bucket).is_crowded();
-        if may_be_flushed { self.record_flush(bucket, &Frontier::none()) } else { Ok(()) }
+    ///
+    /// It also adopts the `source` frontier as far as it has seen the writes below it. So the other homes can purge the value against this
+    /// one, even if the source loses its disk.
+    pub(super) fn record_purge(&self, bucket: &str, source: &Frontier) -> Result<(), EngineError> {
+        let own = self.frontier_in(bucket);
+        if self.env.level() < BULK_WRITES_FROM || own.is_crowded() {
+            return Ok(());
+        }
+        let seen = source.meet(&self.bases_of(&self.seen()));
+        let may_adopt = !self.is_incomplete() && !own.join(&seen).is_crowded();
+        self.record_flush(bucket, &if may_adopt { seen } else { Frontier::none() })
     }
 
     /// Takes a new dot, and advances the bucket's cache frontier to that dot and to `below`. The dot is stored first: a frontier that
