@@ -196,7 +196,7 @@ impl Reading {
         let result = self.until_complete().await;
         node.coordinated(Operation::Get, node.0.env.now().since(began), result.is_ok());
         let got = result.map(|fastest| Got {
-            context: Context::with_removed(&self.merged, &self.removed_values(), fastest),
+            context: Context::with_removed(&self.merged, &self.flushed_values(), fastest),
             record: self.merged.clone(),
             mode: self.mode,
             now_ms: node.reading_ms(),

@@ -4,7 +4,7 @@ use super::{Reading, ReplicaReply};
 use crate::peers::PeerOutcome;
 use crate::probe::Probe;
 use bytes::Bytes;
-use gramme_core::cache::{CacheFrontier, Outline};
+use gramme_core::cache::{self, CacheFrontier, Outline};
 use gramme_core::codec::decode_record;
 use gramme_core::reclaim::{self, Reply};
 use gramme_core::{Dot, Frontier, NodeId, Record};
@@ -85,12 +85,14 @@ impl Reading {
         }
     }
 
-    /// Returns the values that a reply has and the read omits, because another home has flushed or reclaimed them. The context must cover
-    /// them, or they would outlive a delete at the homes that a flush has not reached yet.
-    pub(super) fn removed_values(&self) -> Vec<Dot> {
-        let is_removed = |&dot: &Dot| {
-            !self.merged.clock.covers(dot) && self.replies.iter().any(|reply| reply.frontier.covers(dot))
-        };
+    /// Returns the values that a reply has and the read omits, because another home has flushed them. The context must cover them, or
+    /// they would outlive a delete at the homes that the flush has not reached yet.
+    pub(super) fn flushed_values(&self) -> Vec<Dot> {
+        let frontiers = || self.replies.iter().map(|reply| &reply.frontier);
+        let flushes =
+            || frontiers().filter(|frontier| cache::is_joined(frontier) && !cache::has_cutoff(frontier));
+        let is_removed =
+            |&dot: &Dot| !self.merged.clock.covers(dot) && flushes().any(|flush| flush.covers(dot));
         let siblings = self.replies.iter().flat_map(|reply| reply.record.siblings());
         siblings.map(|sibling| sibling.dot).filter(is_removed).collect()
     }
