@@ -27,6 +27,8 @@ pub(super) struct Caches {
     purges: Vec<Weak<PurgeGuard>>,
     /// Below this, a purge may have removed values whose frontier this home has not adopted yet.
     pub(super) purged: Frontier,
+    /// No value that a flush has removed was written later than this.
+    pub(super) flushed_until: Stamp,
 }
 
 /// A pull session that purges this home. It ends when the guard is dropped.
@@ -116,6 +118,7 @@ impl Replica {
         let mut frontiers = self.cache_frontiers().clone();
         frontiers.join(theirs);
         self.store_cache_frontiers(frontiers)?;
+        self.note_unknown_flush();
         self.due.request_recheck();
         Ok(())
     }
@@ -186,6 +189,7 @@ impl Replica {
             Stale::Nothing => return Ok(()),
             stale => {
                 self.record_purge(key.bucket(), &cache.frontier).map_err(disk)?;
+                self.note_flushed(local.record(), &cache.frontier);
                 self.remove_stale(row, &local, stale)?
             }
         }

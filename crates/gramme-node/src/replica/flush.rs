@@ -12,7 +12,7 @@ use gramme_core::cache::{self, CacheFrontier, Outline};
 use gramme_core::codec::decode_record;
 use gramme_core::gossip::level::BULK_WRITES_FROM;
 use gramme_core::limits::LIST_PAGE_BYTES_MAX;
-use gramme_core::{Frontier, Key};
+use gramme_core::{Frontier, Key, Record, Stamp};
 use gramme_storage::{EngineError, Scan};
 use gramme_wire::Reason;
 
@@ -100,6 +100,7 @@ impl Replica {
         let (now_ms, mut keys) = (self.env.time_ms(), 0);
         for (row, stored) in records {
             let record = stored.record();
+            self.note_flushed(record, below);
             if record.is_empty() || !below.covers_clock(&record.clock) {
                 self.remove_stale(row.clone(), stored, cache::stale(record, &Outline::default(), below, 0))?;
                 continue;
@@ -113,6 +114,28 @@ impl Replica {
             keys += u32::from(record.values(now_ms).next().is_some());
         }
         Ok(keys)
+    }
+
+    /// Whether a recent flush may have removed a write with this timestamp. It leaves no tombstone by which to recognise a delayed copy.
+    pub(crate) fn may_have_flushed(&self, bucket: &str, stamp: Stamp) -> bool {
+        let caches = self.caches.borrow();
+        stamp <= caches.flushed_until
+            && caches.frontiers.get(bucket).is_some_and(|cache| cache.cutoff_ms == 0)
+    }
+
+    /// Notes that the values of a record that lie `below` a frontier are about to be removed.
+    pub(super) fn note_flushed(&self, record: &Record, below: &Frontier) {
+        let removed = record.siblings().iter().filter(|sibling| below.covers(sibling.dot));
+        let until = &mut self.caches.borrow_mut().flushed_until;
+        *until = removed.map(|sibling| sibling.stamp).fold(*until, Stamp::max);
+    }
+
+    /// Notes that a flush may have removed any earlier write: before this node has started, or at other homes.
+    pub(super) fn note_unknown_flush(&self) {
+        let caches = &mut *self.caches.borrow_mut();
+        if !caches.frontiers.is_empty() {
+            caches.flushed_until = caches.flushed_until.max(Stamp::from_ms(self.env.time_ms()));
+        }
     }
 
     /// Called before a purge removes a value. If the purge then breaks off, this home may end up with the frontier of a home that still has

@@ -51,6 +51,7 @@ impl Replica {
         *replica.members.borrow_mut() = members;
         replica.reclaim.set(frontier.unwrap_or_default());
         replica.caches.borrow_mut().frontiers = caches.unwrap_or_default();
+        replica.note_unknown_flush();
         if has_lost {
             replica.store.change_raw(corrupt.into_iter().map(|row| (row, None)))?;
             replica.begin_refill(0)?;

@@ -78,6 +78,10 @@ pub(super) async fn fence<'n>(
     if node.0.env.now() >= deadline {
         return Err(too_late());
     }
+    // The key may look as the round saw it only because a flush has removed this very change.
+    if home.as_ref().is_some_and(|home| home.may_have_flushed(key.bucket(), commit.stamp)) {
+        return Err(conflict());
+    }
     // An id implies all earlier changes of its series.
     decided.id = change
         .id
