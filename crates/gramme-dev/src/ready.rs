@@ -54,17 +54,41 @@ pub(super) fn client(nodes: &[String]) -> Result<Client, gramme_client::Error> {
 }
 
 async fn check_ready(http: &str) -> std::io::Result<bool> {
-    let mut stream = TcpStream::connect(http).await?;
-    stream
-        .write_all(format!("GET /readyz HTTP/1.1\r\nhost: {http}\r\nconnection: close\r\n\r\n").as_bytes())
-        .await?;
     let mut status = [0; 12];
-    stream.read_exact(&mut status).await?;
+    send_get(http, "/readyz").await?.read_exact(&mut status).await?;
     Ok(&status[9..] == b"200")
+}
+
+/// Waits until the node has lacked a quorum for a while. Returns its explanation.
+pub(super) async fn lacking_quorum(http: &str) -> String {
+    let mut has_lacked = false;
+    loop {
+        let shortage = timeout(RESPONSE_TIMEOUT, quorum_shortage(http)).await.ok().flatten();
+        match shortage {
+            Some(explanation) if has_lacked => return explanation,
+            _ => has_lacked = shortage.is_some(),
+        }
+        sleep(QUORUM_POLL_INTERVAL).await;
+    }
+}
+
+async fn quorum_shortage(http: &str) -> Option<String> {
+    let mut response = String::new();
+    send_get(http, "/readyz?verbose=1").await.ok()?.read_to_string(&mut response).await.ok()?;
+    response.lines().find_map(|line| line.strip_prefix("[-] quorum: ")).map(str::to_owned)
+}
+
+async fn send_get(http: &str, path: &str) -> std::io::Result<TcpStream> {
+    let mut stream = TcpStream::connect(http).await?;
+    let request = format!("GET {path} HTTP/1.1\r\nhost: {http}\r\nconnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await?;
+    Ok(stream)
 }
 
 /// Generous, because many nodes that start together on few cores respond slowly.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than a node takes to connect to the members that run, or to notice that none does.
+const QUORUM_POLL_INTERVAL: Duration = Duration::from_secs(4);
 const READY_POLL_MIN: Duration = Duration::from_millis(10);
 const READY_POLL_MAX: Duration = Duration::from_millis(500);
 /// Longer than `READY_POLL_MAX`, because a layout change takes longer than a start.

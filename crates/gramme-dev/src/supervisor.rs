@@ -10,7 +10,7 @@ use super::control::listen;
 use super::directory::{DevCluster, DirectoryLock};
 use super::link::Link;
 use super::process::{LOG, Process, last_words};
-use super::ready::{gone, ready_or_joining};
+use super::ready::{gone, lacking_quorum, ready_or_joining};
 use gramme_cli::failure::Failure;
 use gramme_cli::output::{print_line, print_text, remark};
 use rustix::process::Signal;
@@ -27,6 +27,8 @@ enum Event {
     Exited(usize, u64, ExitStatus),
     /// The node serves requests, or is asking to join.
     Ready(usize, u64),
+    /// The node runs, but cannot serve until more members do. It comes with the node's explanation.
+    LacksQuorum(usize, u64, String),
     /// The node was removed from the cluster, and has handed over all its data.
     Gone(usize, u64),
 }
@@ -135,8 +137,14 @@ impl Supervisor {
         self.nodes[node].state = State::Starting;
         let (events, http) = (self.events.clone(), self.cluster.http(node));
         tokio::spawn(async move {
+            let report_lack = async {
+                let _sent =
+                    events.send(Event::LacksQuorum(node, generation, lacking_quorum(&http).await)).await;
+                std::future::pending().await
+            };
             let exit = tokio::select! {
                 exit = child.wait() => exit,
+                exit = report_lack => exit,
                 () = ready_or_joining(&http) => {
                     // Sending fails only if the loop has ended, and then nobody needs the event.
                     let _sent = events.send(Event::Ready(node, generation)).await;
@@ -165,6 +173,18 @@ impl Supervisor {
                 self.describe(node, &mut ready);
                 self.reply(node, ready);
             }
+            // The user may be about to start the other nodes, one command after another.
+            Event::LacksQuorum(node, generation, explanation)
+                if generation == self.nodes[node].generation
+                    && self.nodes[node].state == State::Starting
+                    && self.nodes.iter().any(|other| matches!(other.state, State::Killed | State::Dead)) =>
+            {
+                let message =
+                    format!("node {node} has started, but serves only once more nodes run: {explanation}");
+                let mut started = json!({ "ok": message });
+                self.describe(node, &mut started);
+                self.reply(node, started);
+            }
             Event::Gone(node, generation) if generation == self.nodes[node].generation => self.gone(node),
             Event::Exited(node, generation, status) if generation == self.nodes[node].generation => {
                 self.nodes[node].process = None;
@@ -180,7 +200,7 @@ impl Supervisor {
                 self.nodes[node].state = State::Dead;
                 return self.died(node, status, announced);
             }
-            Event::Ready(..) | Event::Exited(..) | Event::Gone(..) => {}
+            Event::Ready(..) | Event::LacksQuorum(..) | Event::Exited(..) | Event::Gone(..) => {}
         }
         Ok(())
     }
