@@ -13,6 +13,7 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -44,13 +45,39 @@ def synced_redis(directory: Path) -> Iterator[str]:
         yield f"--redis 127.0.0.1:{ports[0]} --wait 1 --aof " + " ".join(f"--pid {pid}" for pid in pids)
 
 
+@contextlib.contextmanager
+def prompting_replicas(port: int) -> Iterator[None]:
+    """Has a master ask its replicas for their progress every few milliseconds.
+
+    A replica may reply to WAITAOF's request before it has synced, and unasked it reports only once a second. So the last writes of a round
+    would wait that long.
+    """
+    master, is_done = Redis(port), threading.Event()
+
+    def prompt() -> None:
+        while not is_done.wait(0.005):
+            master.ask("WAITAOF", 0, 3, 1)
+
+    thread = threading.Thread(target=prompt)
+    thread.start()
+    try:
+        yield
+    finally:
+        is_done.set()
+        thread.join()
+
+
 class Store:
     def __init__(self, cluster: Local, flags: str, options: argparse.Namespace) -> None:
         self.cluster, self.flags, self.seconds = cluster, f"{flags} --keys {options.keys} --json", options.seconds
 
     def bench(self, flags: str, clients: int = 33, seconds: int | None = None) -> Report:
         words = f"bench {self.flags} {flags} --clients {clients} --seconds {seconds or self.seconds}".split()
-        output = self.cluster.order(*words) if "--redis" not in words else run(self.cluster.gramme, words)
+        if "--redis" in words:
+            with prompting_replicas(int(words[words.index("--redis") + 1].rpartition(":")[2])):
+                output = run(self.cluster.gramme, words)
+        else:
+            output = self.cluster.order(*words)
         report = json.loads(output)
         result: Report = report[0] if isinstance(report, list) else report
         latencies = [result[kind] for kind in ("latency", "reads", "writes") if kind in result]
