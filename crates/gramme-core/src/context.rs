@@ -46,7 +46,7 @@ impl Context {
     /// Like [`Context::from_record`], but also covers values that the client has seen to be gone, as far as they fit into a token.
     pub fn with_removed(record: &Record, removed: &[Dot], preferred: Option<NodeId>) -> Context {
         let mut context = Context::from_record(record, preferred);
-        if !removed.is_empty() && !record.is_empty() {
+        if !removed.is_empty() {
             let mut clock = record.clock.clone();
             removed.iter().for_each(|&dot| clock.add_dot(dot));
             context.clock = bounded(&clock, record.siblings().iter().map(|s| s.dot));
