@@ -22,7 +22,7 @@ impl Reading {
                 self.take_record(from, true, record, &changes, frontier)
             }
             PeerOutcome::Replied(PeerReply::Same) if !self.have.is_empty() => {
-                self.take_record(from, true, self.have.clone(), &[], Frontier::none());
+                self.take_record(from, true, self.have.clone(), &[], self.frontier_for_same());
             }
             PeerOutcome::Replied(PeerReply::Refused { failure }) => {
                 self.damaged |= failure.reason == Reason::Damaged;
@@ -34,6 +34,18 @@ impl Reading {
             }
             other => self.fail(from, &other.to_string()),
         }
+    }
+
+    /// Returns the frontier for a reply of `Same`, which has none. During a flush it is this home's, as long as this home still has that
+    /// record. Otherwise a read that does not wait for this home's own reply would keep the flushed values of a third home.
+    fn frontier_for_same(&self) -> Frontier {
+        let (node, key) = (&self.node, &self.get.key);
+        let is_unchanged = || {
+            node.0.store.cached_bytes_for_read(self.partition, key).is_some_and(|(own, _)| own == self.have)
+        };
+        let home = node.home(self.partition).filter(|home| node.is_complete(home));
+        let frontier = home.map(|home| home.frontier_in(key.bucket()));
+        frontier.filter(|frontier| cache::is_joined(frontier) && is_unchanged()).unwrap_or_default()
     }
 
     fn take_record(
