@@ -89,7 +89,8 @@ def run(program: str, words: list[str]) -> str:
 
 
 def medians(reports: list[Report], *figures: str) -> list[float]:
-    return [statistics.median(report[figure] for report in reports) for figure in figures]
+    """A round has no CPU figure if one of its processes has ended, as when Redis rewrites its log."""
+    return [statistics.median(report[figure] for report in reports if report[figure] is not None) for figure in figures]
 
 
 def take_turns(stores: dict[str, Store], flags: dict[str, str], rounds: int) -> dict[str, list[Report]]:
