@@ -22,7 +22,7 @@ use crate::data_state::DataState;
 use crate::env::{Env, Mono};
 use crate::heal::regions::requests;
 use crate::heal::trees::{self, repair};
-use crate::heal::{closing, exchange, handoff, merge_siblings, reclaim, repair_row};
+use crate::heal::{closing, exchange, handoff, hint_holders, merge_siblings, reclaim, repair_row};
 use crate::peers::Arrival;
 use crate::request::{Call, Request, Response};
 use crate::ring::{self, bucket_gossip, cluster_gossip, commit, install, leave, stage, steps, transfers};
@@ -78,6 +78,7 @@ impl Node {
         }
         self.0.env.spawn("reclaim", reclaim::run_loop(self.clone()));
         self.0.env.spawn("merge siblings", merge_siblings::run_loop(self.clone()));
+        self.0.env.spawn("hint holders", hint_holders::run_loop(self.clone()));
         self.0.env.spawn("closing", closing::run_loop(self.clone()));
         if self.0.options.shard == 0 {
             self.0.env.spawn("cluster gossip", cluster_gossip::run_loop(self.clone()));

@@ -3,6 +3,7 @@
 //! ```text
 //! exchange        anti-entropy: homes compare seen clocks, and pull the writes that they lack
 //! handoff         hinted handoff: a fallback delivers its hints to the homes
+//! hint_holders    homes find out which fallbacks still have hints, which block reclaiming
 //! trees           homes compare Merkle trees, and scrub their rows
 //! repair_row      repairs unreadable rows from the other nodes
 //! reclaim         removes tombstones and expired values that every home has seen
@@ -19,6 +20,7 @@ pub(crate) mod evict;
 pub(crate) mod exchange;
 pub(crate) mod expiry;
 pub(crate) mod handoff;
+pub(crate) mod hint_holders;
 pub(crate) mod merge_siblings;
 pub(crate) mod reclaim;
 pub(crate) mod regions;

@@ -36,6 +36,7 @@ mod due;
 mod ended;
 mod evictable;
 mod flush;
+mod hint_holders;
 mod hint_store;
 mod hints;
 mod load;
@@ -84,7 +85,7 @@ use gramme_storage::{EngineError, Scan};
 use gramme_wire::Reason;
 use members::Members;
 use reclaim::Reclaim;
-use std::cell::{Cell, OnceCell, Ref, RefCell};
+use std::cell::{Cell, OnceCell, Ref, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -132,6 +133,7 @@ pub(crate) struct Replica {
     copy: RefCell<HomeCopy>,
     verification: RefCell<Verification>,
     members: RefCell<Members>,
+    hint_holders: RefCell<hint_holders::HintHolders>,
     ended: Rc<EndedIncarnations>,
     /// For a fallback: how many hints it stores, how many bytes they take, and how often they have changed.
     usage: Cell<HintUsage>,
@@ -170,6 +172,7 @@ impl Replica {
             copy: RefCell::new(HomeCopy::begin(born, DataState::Complete)),
             verification: RefCell::new(Verification::begin(env.now())),
             members: RefCell::default(),
+            hint_holders: RefCell::default(),
             usage: Cell::default(),
             trees: OnceCell::new(),
             reclaim: Reclaim::default(),
@@ -193,6 +196,7 @@ impl Replica {
     pub(crate) fn follow_layouts(&self, live: &LiveLayouts) {
         self.alone.set(live.reads().homes(self.partition) == [self.node]);
         self.has_regions.set(!live.newest().regions().is_empty());
+        self.hint_holders.borrow_mut().fallbacks = live.fallbacks(self.partition).to_vec();
     }
 
     /// Replaces the replica's incarnation with a new random one, and starts its counter of writes at 0.
@@ -229,6 +233,10 @@ impl Replica {
     /// For each other home, the writes that it has reported as durably seen.
     pub(crate) fn members(&self) -> Ref<'_, Members> {
         self.members.borrow()
+    }
+
+    pub(crate) fn members_mut(&self) -> RefMut<'_, Members> {
+        self.members.borrow_mut()
     }
 
     /// The reclaim frontier: the writes that all homes have durably seen, as far as this replica knows.

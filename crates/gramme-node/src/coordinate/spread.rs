@@ -335,6 +335,9 @@ impl Spread {
             let best = responsive.or_else(|| candidates.min_by_key(state));
             let Some(fallback) = best else { return };
             self.node.0.env.probe(Probe::HintAsked);
+            if let Some(replica) = self.node.home(self.partition) {
+                replica.note_hint_holders(&[fallback]);
+            }
             self.seats.ask_fallback(home, fallback, self.fallback_deadline(fallback));
             self.quorum.asked(fallback);
             self.gather.ask(fallback, self.merge(Some(home), Frontier::none()));

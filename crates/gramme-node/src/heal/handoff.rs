@@ -144,6 +144,9 @@ pub(crate) async fn on_offer(
     source: PullSource,
 ) -> Result<PeerReply, Reason> {
     let replica = node.home(partition).ok_or(Reason::Unsuitable)?;
+    if source == PullSource::Hints {
+        replica.note_hint_holders(&[from]);
+    }
     if replica.durably_seen(node.0.directory.get()).await.map_err(disk)?.1.contains(theirs) {
         return Ok(PeerReply::Offer { covered: true });
     }

@@ -14,9 +14,9 @@
 //!
 //! In a cluster with [regions], "every home" includes the homes of all linked regions.
 //!
-//! While a home is down or refilling, the frontier of its partitions does not advance, and `gramme status` names the home. Only caches
-//! [go on without it](gramme_core::cache). Nothing is reclaimed while a pull session reads from this home: the receiver would miss a removed
-//! record, but still count its writes as seen.
+//! While a home is down or refilling, or a fallback has hints, the frontier of the partition does not advance, and `gramme status` names the
+//! node. Only caches [go on without it](gramme_core::cache). Nothing is reclaimed while a pull session reads from this home: the receiver
+//! would miss a removed record, but still count its writes as seen.
 
 use crate::caches;
 use crate::heal::{closing, exchange, expiry, regions};
@@ -31,6 +31,7 @@ use gramme_core::limits::{
     COLLECTION_IDLE_MS, RECLAIM_MS, RECLAIM_QUIET_ROUNDS, RECLAIM_SLICE_BYTES, RECLAIM_URGENT_MS,
     ROW_COST_BYTES,
 };
+use gramme_core::reclaim::stable;
 use gramme_core::region::rules::Report;
 use gramme_core::{Frontier, NodeId, PartitionId, Seen};
 use gramme_storage::EngineError;
@@ -86,6 +87,7 @@ async fn hurry_while_needed(node: &Node) {
 ///
 /// - a home that is disconnected, or has not reported in its current generation;
 /// - this node, while its replica is incomplete;
+/// - a disconnected fallback that may have hints;
 /// - a node that must reply before a hole can be closed.
 pub(crate) fn blocked_by(node: &Node, partition: PartitionId, replica: &Replica) -> Vec<NodeId> {
     if replica.due().tombstones() == 0 {
@@ -99,6 +101,8 @@ pub(crate) fn blocked_by(node: &Node, partition: PartitionId, replica: &Replica)
     if !node.is_complete(replica) {
         blocking.push(node.id());
     }
+    let holders = replica.hint_holders().into_iter().map(|(holder, _)| holder);
+    blocking.extend(holders.filter(|&holder| !node.0.detector.borrow().is_connected(holder)));
     blocking.extend(closing::waits_for(node, partition));
     blocking
 }
@@ -133,7 +137,11 @@ fn update_absence(node: &Node, replica: &Replica, seen: &Seen) {
         Some(Report { all: bases.clone(), any: bases })
     };
     let homes = node.co_homes(partition).into_iter().map(report_of);
-    let others = Vec::from_iter(homes.chain(regions::current_reports(node, partition)));
+    // A cache does not wait for the holders of hints either.
+    let awaits_handoff = |home: NodeId| replica.members().awaits_handoff(home);
+    let holders = (replica.awaits_handoff() || node.co_homes(partition).into_iter().any(awaits_handoff))
+        .then_some(None);
+    let others = Vec::from_iter(homes.chain(regions::current_reports(node, partition)).chain(holders));
     let keys = replica.with_lru(|lru| lru.evictable().keys).unwrap_or(0);
     let is_short =
         node.is_short_of_space() && replica.tombstones() > keys / caches::KEYS_PER_WAITING_TOMBSTONE;
@@ -143,11 +151,15 @@ fn update_absence(node: &Node, replica: &Replica, seen: &Seen) {
 /// Combines what this home has `seen` with the reports of the partition's other homes in this region.
 pub(super) fn report_of_homes(node: &Node, replica: &Replica, seen: &Seen) -> Report {
     let (own, partition) = (replica.bases_of(seen), replica.partition());
-    let members = replica.members();
-    let reported =
-        node.co_homes(partition).into_iter().map(|home| members.get(home).map(|known| &known.bases));
-    let reports: Vec<_> = [Some(&own)].into_iter().chain(reported).collect();
-    Report::of_homes(&reports)
+    if !replica.awaits_handoff() {
+        replica.members_mut().release_own(node.id(), own.clone());
+    }
+    let (members, co_homes) = (replica.members(), node.co_homes(partition));
+    let reported = co_homes.iter().map(|&home| members.get(home).map(|known| &known.bases));
+    let Report { all, any } = Report::of_homes(&Vec::from_iter(reported.chain([Some(&own)])));
+    let released = stable(co_homes.into_iter().chain([node.id()]).map(|home| members.released(home)));
+    // What lies below the frontier was released before, perhaps before a restart.
+    Report { all: all.meet(&released.join(&replica.frontier())), any }
 }
 
 /// Checks a partition's records that are due for reclaiming. If none is due, the frontier advances only if `even_if_quiet` is set.

@@ -9,8 +9,10 @@ use crate::data_state::HomeCopy;
 use crate::env::Env;
 use crate::probe::Probe;
 use crate::replica::Members;
+use crate::replica::hint_holders::HintHolders;
 use crate::store::rows::{
-    self, KIND_CACHE_FRONTIERS, KIND_DUE, KIND_FRONTIER, KIND_MEMBERS, KIND_REPLICA, KIND_SEEN,
+    self, KIND_CACHE_FRONTIERS, KIND_DUE, KIND_FRONTIER, KIND_HINT_HOLDERS, KIND_MEMBERS, KIND_REPLICA,
+    KIND_SEEN,
 };
 use crate::store::{Pages, loss};
 use bytes::Bytes;
@@ -25,9 +27,11 @@ impl Replica {
         let (seen, last_stamp, corrupt) = load_seen(env, partition).await?;
         let row = load_row(env, partition).await?;
         let members = load_members(env, partition).await?;
-        let frontier = load_frontier(env, partition, KIND_FRONTIER, rows::decode_frontier).await?;
+        let frontier = load_optional(env, partition, KIND_FRONTIER, rows::decode_frontier).await?;
         let caches =
-            load_frontier(env, partition, KIND_CACHE_FRONTIERS, rows::decode_cache_frontiers).await?;
+            load_optional(env, partition, KIND_CACHE_FRONTIERS, rows::decode_cache_frontiers).await?;
+        let holders = load_optional(env, partition, KIND_HINT_HOLDERS, rows::decode_hint_holders).await?;
+        // Without its frontiers, the replica would accept late copies of values that it has already reclaimed.
         let lost_frontier = frontier.is_none() || caches.is_none();
         let loss = loss::unhandled(env, partition.0).await?;
         // The hybrid clock continues from the last stored stamp, unless that stamp is too far ahead.
@@ -49,6 +53,7 @@ impl Replica {
         }
         *replica.seen.borrow_mut() = seen;
         *replica.members.borrow_mut() = members;
+        *replica.hint_holders.borrow_mut() = HintHolders::loaded(holders.unwrap_or_default(), env.now());
         replica.reclaim.set(frontier.unwrap_or_default());
         replica.caches.borrow_mut().frontiers = caches.unwrap_or_default();
         replica.note_unknown_flush();
@@ -135,9 +140,8 @@ async fn load_members(env: &Env, partition: PartitionId) -> Result<Members, Engi
     }
 }
 
-/// Reads the stored reclaim frontier or cache frontiers, or returns `None` if the row is corrupt. The replica is then refilled, because it
-/// could otherwise accept late copies of values that it has already reclaimed.
-async fn load_frontier<T: Default>(
+/// Reads a row that a replica need not have. Returns `None` if the row is corrupt.
+async fn load_optional<T: Default>(
     env: &Env,
     partition: PartitionId,
     kind: u8,

@@ -8,20 +8,24 @@ use crate::store::rows;
 use bytes::Bytes;
 use gramme_core::{Frontier, NodeId};
 use gramme_wire::{Generation, Remembered};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What a home remembers of the other homes of its partition.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     known: BTreeMap<NodeId, Remembered>,
     unsaved: bool,
+    /// What each home, this one included, had seen when it last awaited no [handoff](super::hint_holders). Kept only in memory.
+    released: BTreeMap<NodeId, Frontier>,
+    /// The homes that awaited a handoff in their last report.
+    awaiting: BTreeSet<NodeId>,
 }
 
 impl Members {
     /// Decodes the stored reports. Starts empty if the row is corrupt.
     pub(crate) fn read(row: Option<&Bytes>) -> Members {
         let known = row.and_then(|row| rows::decode_members(row).ok()).unwrap_or_default();
-        Members { known, unsaved: false }
+        Members { known, ..Members::default() }
     }
 
     /// Records what another home has reported as durably seen. If that home's replica is incomplete, only its generation is recorded,
@@ -32,10 +36,43 @@ impl Members {
         let before = known.clone();
         if generation.number > known.generation {
             *known = Remembered { generation: generation.number, bases };
+            self.released.remove(&member);
         } else if generation.number == known.generation {
             known.bases = known.bases.join(&bases);
         }
         self.unsaved |= *known != before;
+    }
+
+    /// Like [`Members::note`], for a report that also says whether that home awaits a handoff. Only these count for the frontier.
+    pub(crate) fn note_digest(
+        &mut self,
+        member: NodeId,
+        generation: Generation,
+        awaits_handoff: bool,
+        seen: Frontier,
+    ) {
+        self.note(member, generation, seen.clone());
+        if awaits_handoff {
+            self.awaiting.insert(member);
+        } else if generation.complete && self.known[&member].generation == generation.number {
+            self.awaiting.remove(&member);
+            let released = self.released.entry(member).or_default();
+            *released = released.join(&seen);
+        }
+    }
+
+    /// Records what this home has seen, at a time when it awaits no handoff.
+    pub(crate) fn release_own(&mut self, node: NodeId, seen: Frontier) {
+        self.released.insert(node, seen);
+    }
+
+    /// What a home had seen when it last awaited no handoff.
+    pub(crate) fn released(&self, member: NodeId) -> Option<&Frontier> {
+        self.released.get(&member)
+    }
+
+    pub(crate) fn awaits_handoff(&self, member: NodeId) -> bool {
+        self.awaiting.contains(&member)
     }
 
     /// The generation and the bases that another home has reported, if it has reported any.
@@ -92,6 +129,19 @@ mod tests {
         let mut members = Members::default();
         members.note(PEER, Generation { number: 5, complete: false }, base(9));
         assert_eq!(members.get(PEER), Some(&Remembered { generation: 5, bases: Frontier::none() }));
+    }
+
+    #[test]
+    fn a_report_counts_for_the_frontier_only_if_its_home_awaits_no_handoff() {
+        let mut members = Members::default();
+        members.note_digest(PEER, generation(5), false, base(3));
+        members.note_digest(PEER, generation(5), true, base(9));
+        members.note(PEER, generation(5), base(12));
+        assert_eq!((members.released(PEER), members.awaits_handoff(PEER)), (Some(&base(3)), true));
+        members.note_digest(PEER, generation(5), false, base(12));
+        assert_eq!((members.released(PEER), members.awaits_handoff(PEER)), (Some(&base(12)), false));
+        members.note(PEER, generation(6), base(1));
+        assert_eq!(members.released(PEER), None, "the home has lost data");
     }
 
     #[test]

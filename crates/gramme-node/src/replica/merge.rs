@@ -85,6 +85,7 @@ impl Replica {
         }
         let homes = union_of_homes(&local.hint_for, hint_for);
         self.counter.set(event.map_or(self.counter.get(), |dot| dot.n));
+        self.note_fallback_writes(&admitted);
         let dots = || incoming.record().siblings().iter().map(|sibling| sibling.dot).chain(event);
         let fresh = self.note_seen(dots());
         // This replica's earlier dots were logged when it wrote them. Logged again, they would be pushed to other regions again.

@@ -234,11 +234,6 @@ impl Replica {
         Ok(snapshot)
     }
 
-    /// Notes what another home has reported as durably seen.
-    pub(crate) fn note_member(&self, member: NodeId, generation: Generation, seen: Frontier) {
-        self.members.borrow_mut().note(member, generation, seen);
-    }
-
     /// Returns the row that stores what the other homes have reported, if that has changed since the last call.
     pub(crate) fn members_to_save(&self) -> Option<(Bytes, Bytes)> {
         let value = self.members.borrow_mut().take_unsaved()?;

@@ -19,8 +19,8 @@ use crate::shard::Node;
 use crate::shard::former::{is_former_home, remove_rows, scan_former_home};
 use crate::shard::state::FormerHome;
 use crate::store::rows::{
-    self, KIND_CACHE_FRONTIERS, KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_FRONTIER, KIND_MEMBERS, KIND_REPLICA,
-    KIND_SEEN, KIND_SIZES, KIND_TREE,
+    self, KIND_CACHE_FRONTIERS, KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_FRONTIER, KIND_HINT_HOLDERS,
+    KIND_MEMBERS, KIND_REPLICA, KIND_SEEN, KIND_SIZES, KIND_TREE,
 };
 use bytes::Bytes;
 use gramme_core::limits::{HANDOFF_MS, OFFER_MS};
@@ -124,7 +124,9 @@ async fn wipe(node: &Node, partition: PartitionId, replica: &Replica) -> Result<
     let row = |kind| rows::row(partition.0, kind, &[]);
     let seen: Vec<Bytes> =
         replica.seen().rows().map(|(incarnation, _)| replica.seen_row_key(incarnation)).collect();
-    let claims = [KIND_MEMBERS, KIND_FRONTIER, KIND_CACHE_FRONTIERS, KIND_TREE, KIND_SIZES].map(row);
+    let claims =
+        [KIND_MEMBERS, KIND_HINT_HOLDERS, KIND_FRONTIER, KIND_CACHE_FRONTIERS, KIND_TREE, KIND_SIZES]
+            .map(row);
     store.change_raw(claims.into_iter().chain(seen).map(|row| (row, None)))?;
     store.wait_all().await?;
     for kind in [KIND_SEEN, KIND_DUE, KIND_DATA, KIND_ELEMENT] {

@@ -69,6 +69,8 @@ pub const KIND_HINT_ELEMENT: u8 = 0x23;
 pub const KIND_SIZES: u8 = 0x24;
 /// A home's cache frontiers, if it has any: `rest` empty.
 pub const KIND_CACHE_FRONTIERS: u8 = 0x25;
+/// The fallbacks that may have hints of a home's partition, if there are any: `rest` empty.
+pub const KIND_HINT_HOLDERS: u8 = 0x26;
 
 /// The row key of an element of the record in `row`.
 pub fn element_row(row: &[u8], name: &[u8]) -> Bytes {
@@ -343,6 +345,21 @@ pub fn decode_hint(bytes: &Bytes) -> Result<(Vec<NodeId>, Record, Bytes), BadByt
     }
     let encoded = bytes.slice(r.position()..);
     Ok((homes, decode_record(&encoded)?, encoded))
+}
+
+/// Encodes the fallbacks that may have hints of a partition.
+pub fn encode_hint_holders(holders: &[NodeId]) -> Bytes {
+    encode_sealed(|w| {
+        w.varint(holders.len() as u64);
+        holders.iter().for_each(|holder| w.u64(holder.0));
+    })
+}
+
+/// Decodes the output of [`encode_hint_holders`].
+pub fn decode_hint_holders(bytes: &[u8]) -> Result<Vec<NodeId>, BadBytes> {
+    decode_sealed(bytes, |r| {
+        (0..r.count(gramme_core::limits::MEMBERS_MAX)?).map(|_| r.u64().map(NodeId)).collect()
+    })
 }
 
 /// Encodes the checkpoint of a partition's Merkle tree.

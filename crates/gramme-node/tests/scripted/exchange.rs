@@ -36,7 +36,12 @@ fn difference_reply(sent: &Sent, seen: Seen, remembered: Option<Remembered>) -> 
     };
     let difference = Some(Difference { seen, closed: 0, remembered });
     PeerReply::Digests {
-        compared: vec![Compared { partition: digests[0].partition, generation: generation(5), difference }],
+        compared: vec![Compared {
+            partition: digests[0].partition,
+            awaits_handoff: false,
+            generation: generation(5),
+            difference,
+        }],
     }
 }
 
@@ -337,7 +342,12 @@ fn equal_digests_are_answered_as_equal_and_others_with_the_clock_that_differs() 
     harness.receive(harness.list[1], 5, 500_000, merge);
     harness.take_sent();
     let compare = |seen: u64| {
-        let digests = vec![gramme_wire::Digest { partition: PARTITION, generation: generation(5), seen }];
+        let digests = vec![gramme_wire::Digest {
+            partition: PARTITION,
+            awaits_handoff: false,
+            generation: generation(5),
+            seen,
+        }];
         harness.receive(harness.list[1], 60, 500_000, PeerRequest::Digests { digests });
         match only(&harness, "digests reply").body {
             Body::Reply(PeerReply::Digests { mut compared }) => compared.remove(0).difference,

@@ -156,7 +156,12 @@ fn pull_after_digests(harness: &Harness, seen: &Seen) -> Option<Sent> {
         harness.pass_ms(EXCHANGE_MS * 5 / 4);
         let digests = harness.digests_to(harness.list[1]).unwrap();
         let difference = Some(Difference { seen: seen.clone(), closed: 0, remembered: None });
-        let compared = vec![Compared { partition: PARTITION, generation: GENERATION, difference }];
+        let compared = vec![Compared {
+            partition: PARTITION,
+            awaits_handoff: false,
+            generation: GENERATION,
+            difference,
+        }];
         harness.reply(&digests, PeerReply::Digests { compared });
         harness.take_sent().into_iter().find(|sent| kind_of(&sent.body) == "pull")
     })

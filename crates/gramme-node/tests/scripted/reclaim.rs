@@ -5,7 +5,7 @@ use gramme_core::bucket::Level;
 use gramme_core::limits::{
     CLOCK_INTERVALS_KEPT, FRONTIER_ENTRIES_MAX, RECLAIM_AGAIN_MS, RECLAIM_MS, RECLAIM_QUIET_ROUNDS,
 };
-use gramme_core::{Context, Frontier, Outcome, Record};
+use gramme_core::{Context, Frontier, Incarnation, Outcome, Record, Seen, Sibling};
 use gramme_node::probe::Probe;
 use gramme_node::request::{Get, Request, Status};
 use gramme_storage::EngineError;
@@ -120,6 +120,58 @@ fn while_a_home_says_nothing_the_tombstone_waits_and_the_status_names_it() {
     assert_eq!(harness.world.probed(Probe::Reclaimed), 0);
     assert_eq!(status(&harness).tombstones, 1);
     assert!(status(&harness).reclaim_blocked_by.contains(&silent));
+}
+
+/// Lets the other homes agree for a while. A fallback that is asked replies whether it has hints.
+fn agree_while_fallbacks(harness: &Harness, have_hints: bool) {
+    for _ in 0..24 {
+        harness.pass_ms(RECLAIM_MS / 4);
+        harness.agree();
+        for sent in harness.take_sent() {
+            if let Body::Request(PeerRequest::Survey { .. }) = sent.body {
+                let (live, seen) = (have_hints.then_some(Incarnation(99)), Seen::new());
+                harness.reply(&sent, PeerReply::Survey { home: None, live, seen, ends: Default::default() });
+            }
+        }
+    }
+}
+
+/// Regression test: the fallback was cut off, changed a hash of which it had a hint, and brought the deleted fields back.
+#[test]
+fn a_tombstone_waits_for_the_fallback_that_was_given_a_hint_even_after_a_restart() {
+    let harness = Harness::at_home().upgraded();
+    let (home, fallback) = (harness.list[2], harness.list[3]);
+    harness.lose(&[home]);
+    deleted(&harness);
+    let harness = harness.restarted().upgraded();
+    harness.lose(&[fallback]);
+    agree_while_fallbacks(&harness, false);
+    assert_eq!(status(&harness).tombstones, 1);
+    assert!(status(&harness).reclaim_blocked_by.contains(&fallback));
+    assert!(harness.compared().awaits_handoff, "the other homes must wait too");
+
+    harness.world.unreachable.borrow_mut().clear();
+    harness.post(gramme_node::env::Event::PeerUp(fallback));
+    agree_while_fallbacks(&harness, true);
+    assert_eq!(status(&harness).tombstones, 1);
+    agree_while_fallbacks(&harness, false);
+    assert_eq!((status(&harness).tombstones, harness.compared().awaits_handoff), (0, false));
+}
+
+#[test]
+fn after_a_write_that_a_fallback_has_coordinated_a_tombstone_waits_for_all_fallbacks() {
+    let harness = Harness::at_home().upgraded();
+    let written = Sibling { author: harness.list[3], ..foreign(99, 1, "v").siblings()[0].clone() };
+    let written = Record::with_only(written);
+    harness.receive(harness.list[1], 78, 1_000_000, merge_of(&written, Frontier::none()));
+    harness.take_sent();
+    settled(&harness, Put { context: Some(Context::from_record(&written, None)), ..delete("k", 2) });
+    harness.lose(&harness.list[4..]);
+    agree_while_fallbacks(&harness, false);
+    assert_eq!(
+        (status(&harness).tombstones, status(&harness).reclaim_blocked_by),
+        (1, vec![harness.list[4]])
+    );
 }
 
 #[test]

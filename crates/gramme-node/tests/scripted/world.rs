@@ -203,6 +203,7 @@ impl Harness {
             let Body::Request(PeerRequest::Digests { digests }) = &sent.body else { continue };
             let equal = |digest: &Digest| Compared {
                 partition: digest.partition,
+                awaits_handoff: false,
                 generation: Generation { number: 5, complete: true },
                 difference: None,
             };
@@ -298,15 +299,21 @@ impl Harness {
 
     /// The generation and durable seen clock that the node reports to its peers.
     pub fn seen(&self) -> (Generation, Seen) {
+        let Compared { generation, difference, .. } = self.compared();
+        (generation, difference.expect("nobody has seen what the asker claims").seen)
+    }
+
+    /// The node's reply to a digest that differs from its own.
+    pub fn compared(&self) -> Compared {
         let nobody = Generation { number: 0, complete: true };
-        let digest = Digest { partition: PARTITION, generation: nobody, seen: u64::MAX };
+        let digest =
+            Digest { partition: PARTITION, awaits_handoff: false, generation: nobody, seen: u64::MAX };
         self.receive(self.list[1], 77, 500_000, PeerRequest::Digests { digests: vec![digest] });
         let sent = self.take_sent().into_iter().rfind(|sent| sent.correlation == 77);
         let Some(Body::Reply(PeerReply::Digests { mut compared })) = sent.map(|sent| sent.body) else {
             panic!("it should say what it has seen");
         };
-        let Compared { generation, difference, .. } = compared.remove(0);
-        (generation, difference.expect("nobody has seen what the asker claims").seen)
+        compared.remove(0)
     }
 
     /// Reads a key as a peer would. Returns whether the node's copy is complete, and the record.

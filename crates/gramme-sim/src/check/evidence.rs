@@ -18,7 +18,7 @@ use gramme_core::seen::Seen;
 use gramme_core::{Dot, Incarnation, Key, Layout, LayoutHash, NodeId, PartitionId, Record, RequestId};
 use gramme_node::rows::{
     self, KIND_CACHE_FRONTIERS, KIND_CLUSTER, KIND_DATA, KIND_ELEMENT, KIND_END, KIND_FRONTIER, KIND_HINT,
-    KIND_HINT_ELEMENT, KIND_MEMBERS, KIND_REPLICA, KIND_SEEN, KIND_TREE, decode_gossip,
+    KIND_HINT_ELEMENT, KIND_HINT_HOLDERS, KIND_MEMBERS, KIND_REPLICA, KIND_SEEN, KIND_TREE, decode_gossip,
 };
 use gramme_storage::NODE_ROWS;
 use std::cell::OnceCell;
@@ -305,6 +305,7 @@ impl Dump {
                 KIND_SEEN,
                 KIND_REPLICA,
                 KIND_MEMBERS,
+                KIND_HINT_HOLDERS,
                 KIND_TREE,
                 KIND_FRONTIER,
                 KIND_CACHE_FRONTIERS,

@@ -21,6 +21,8 @@ pub struct Digest {
     pub partition: PartitionId,
     /// The generation of the home's copy.
     pub generation: Generation,
+    /// Whether a fallback may still have hints from this home. Its seen clock then does not count for the frontier. Needs format level 4.
+    pub awaits_handoff: bool,
     /// The XOR of two hashes: [`Seen::digest`] of the home's durable seen clock, and [`gramme_core::closed::Closed::digest`] of the
     /// incarnations that the home knows to be closed.
     pub seen: u64,
@@ -41,6 +43,8 @@ pub struct Compared {
     pub partition: PartitionId,
     /// The generation of the receiver's copy.
     pub generation: Generation,
+    /// As in [`Digest`].
+    pub awaits_handoff: bool,
     /// `None` if both homes have durably seen the same writes, and the receiver does not remember the sender ever reporting more.
     pub difference: Option<Difference>,
 }

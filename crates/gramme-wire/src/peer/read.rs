@@ -115,7 +115,9 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
         DIGESTS => {
             let count = r.r.count(PARTITIONS_MAX)?;
             let digests = (0..count).map(|_| {
-                Ok(Digest { partition: PartitionId(r.u16()?), generation: r.generation()?, seen: r.r.u64()? })
+                let (partition, (generation, awaits_handoff)) =
+                    (PartitionId(r.u16()?), r.reported_generation()?);
+                Ok(Digest { partition, generation, awaits_handoff, seen: r.r.u64()? })
             });
             PeerRequest::Digests { digests: digests.collect::<Result<_, BadBytes>>()? }
         }
@@ -239,7 +241,7 @@ fn read_page(r: &mut Source<'_>) -> Result<(bool, Vec<Entry>, bool, Frontier), W
 }
 
 fn read_compared(r: &mut Source<'_>) -> Result<Compared, BadBytes> {
-    let (partition, generation) = (PartitionId(r.u16()?), r.generation()?);
+    let (partition, (generation, awaits_handoff)) = (PartitionId(r.u16()?), r.reported_generation()?);
     let difference = if r.flag()? {
         let (seen, closed) = (r.seen()?, r.r.u64()?);
         let remembered =
@@ -248,7 +250,7 @@ fn read_compared(r: &mut Source<'_>) -> Result<Compared, BadBytes> {
     } else {
         None
     };
-    Ok(Compared { partition, generation, difference })
+    Ok(Compared { partition, generation, awaits_handoff, difference })
 }
 
 fn read_pull_reply(r: &mut Source<'_>) -> Result<PeerReply, WireError> {

@@ -65,6 +65,14 @@ impl Source<'_> {
         Ok(Generation { number: self.r.u64()?, complete: self.complete()? })
     }
 
+    /// Reads the generation in a digest or in its reply, and whether that home awaits a handoff.
+    pub(super) fn reported_generation(&mut self) -> Result<(Generation, bool), BadBytes> {
+        match (self.r.u64()?, self.r.u8()?) {
+            (number, flags @ 0..4) => Ok((Generation { number, complete: flags & 1 == 0 }, flags & 2 != 0)),
+            _ => Err(BadBytes::Malformed),
+        }
+    }
+
     pub(super) fn acks(&mut self) -> Result<Acks, BadBytes> {
         Ok(Acks { homes: self.r.u8()?, fallbacks: self.r.u8()? })
     }

@@ -225,7 +225,7 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             w.varint(digests.len() as u64);
             for digest in digests {
                 w.u16(digest.partition.0);
-                write_generation(w, digest.generation);
+                write_reported_generation(w, digest.generation, digest.awaits_handoff);
                 w.u64(digest.seen);
             }
         }
@@ -409,13 +409,17 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
 }
 
 fn write_generation(w: &mut FrameWriter<'_>, generation: Generation) {
+    write_reported_generation(w, generation, false);
+}
+
+fn write_reported_generation(w: &mut FrameWriter<'_>, generation: Generation, awaits_handoff: bool) {
     w.u64(generation.number);
-    w.u8((!generation.complete).into());
+    w.u8(u8::from(!generation.complete) | u8::from(awaits_handoff) << 1);
 }
 
 fn write_compared(w: &mut FrameWriter<'_>, compared: &Compared) {
     w.u16(compared.partition.0);
-    write_generation(w, compared.generation);
+    write_reported_generation(w, compared.generation, compared.awaits_handoff);
     w.u8(compared.difference.is_some().into());
     let Some(Difference { seen, closed, remembered }) = &compared.difference else { return };
     w.core(|w| write_seen(w, seen));

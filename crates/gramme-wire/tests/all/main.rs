@@ -8,6 +8,7 @@ mod caches;
 mod common;
 mod damaged;
 mod frames;
+mod handoff;
 mod handshake;
 mod messages;
 mod operations;

@@ -282,8 +282,14 @@ fn a_request_goes_to_the_shard_of_its_partition_and_a_reply_to_the_shard_that_as
 #[test]
 fn in_sync_a_peer_costs_nineteen_bytes_a_partition_and_its_answer_twelve() {
     let generation = Generation { number: 1 << 60, complete: true };
-    let digest = |p: u16| Digest { partition: PartitionId(p), generation, seen: u64::MAX - u64::from(p) };
-    let compared = |p: u16| Compared { partition: PartitionId(p), generation, difference: None };
+    let digest = |p: u16| Digest {
+        partition: PartitionId(p),
+        awaits_handoff: false,
+        generation,
+        seen: u64::MAX - u64::from(p),
+    };
+    let compared =
+        |p: u16| Compared { partition: PartitionId(p), awaits_handoff: false, generation, difference: None };
     let asked = framed(&without_partition(Body::Request(PeerRequest::Digests {
         digests: (0..77).map(digest).collect(),
     })))

@@ -26,8 +26,8 @@ pub(crate) async fn compare(node: &Node, peers: &[NodeId], purpose: Purpose) {
         .into_iter()
         .map(|(partition, replica)| {
             let generation = node.generation_of(&replica);
-            let seen = replica.compared_digest();
-            (Digest { partition, generation, seen }, replica.bases_of(&replica.seen()))
+            let (seen, awaits_handoff) = (replica.compared_digest(), replica.awaits_handoff());
+            (Digest { partition, generation, awaits_handoff, seen }, replica.bases_of(&replica.seen()))
         })
         .collect();
     let should_skip = node.0.store.check().is_err() || node.0.served.get() >= SERVED_MAX;
@@ -79,7 +79,7 @@ pub(crate) fn on_digests(node: &Node, from: NodeId, correlation: u64, digests: &
 }
 
 fn compare_digest(node: &Node, from: NodeId, digest: Digest) -> Option<Compared> {
-    let Digest { partition, generation: theirs, seen } = digest;
+    let Digest { partition, generation: theirs, awaits_handoff, seen } = digest;
     let replica = co_home(node, partition, from)?;
     let generation = node.generation_of(&replica);
     let mine = replica.seen();
@@ -93,8 +93,8 @@ fn compare_digest(node: &Node, from: NodeId, digest: Digest) -> Option<Compared>
         (!equal || forgot).then(|| Difference { seen: mine.clone(), closed, remembered: remembered() });
     drop((members, mine));
     let bases = if equal { bases } else { Frontier::none() };
-    replica.note_member(from, theirs, bases);
-    Some(Compared { partition, generation, difference })
+    replica.members_mut().note_digest(from, theirs, awaits_handoff, bases);
+    Some(Compared { partition, generation, awaits_handoff: replica.awaits_handoff(), difference })
 }
 
 /// Handles a peer's reply to this shard's digests: records what the peer has seen, and pulls what is missing here. Starts a refill if the
@@ -104,7 +104,7 @@ pub(crate) fn on_reply(node: &Node, from: NodeId, correlation: u64, compared: Ve
     let Some((purpose, mut sent)) = exchange.match_reply(from, correlation, &compared) else { return };
     exchange.note_generations(from, compared.iter().map(|compared| compared.generation));
     let mut has_lost = false;
-    for Compared { partition, generation, difference } in compared {
+    for Compared { partition, generation, awaits_handoff, difference } in compared {
         let Some((my_generation, bases)) = sent.remove(&partition) else { continue };
         let Some(replica) = co_home(node, partition, from) else { continue };
         if node.generation_of(&replica).number != my_generation {
@@ -113,7 +113,7 @@ pub(crate) fn on_reply(node: &Node, from: NodeId, correlation: u64, compared: Ve
         let mut is_conclusive = true;
         match difference {
             None => {
-                replica.note_member(from, generation, bases);
+                replica.members_mut().note_digest(from, generation, awaits_handoff, bases);
                 exchange.mark_in_sync(partition, from);
             }
             Some(difference) => {
@@ -127,7 +127,8 @@ pub(crate) fn on_reply(node: &Node, from: NodeId, correlation: u64, compared: Ve
                     let _ = replica.begin_refill(remembered.generation);
                     has_lost = true;
                 }
-                replica.note_member(from, generation, replica.bases_of(&difference.seen));
+                let bases = replica.bases_of(&difference.seen);
+                replica.members_mut().note_digest(from, generation, awaits_handoff, bases);
                 if difference.closed != replica.ended().closed().digest() {
                     learn(node, partition, from);
                 }

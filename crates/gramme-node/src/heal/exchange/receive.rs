@@ -158,7 +158,8 @@ async fn run(
         if let Some(sender_seen) = page.sender_seen.take() {
             receiver.sender_seen = *sender_seen;
             if source == PullSource::Home {
-                replica.note_member(peer, page.generation, replica.bases_of(&receiver.sender_seen));
+                let bases = replica.bases_of(&receiver.sender_seen);
+                replica.members_mut().note(peer, page.generation, bases);
             }
         }
         receiver.has_unreadable |= page.unreadable > 0;

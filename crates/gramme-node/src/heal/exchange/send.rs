@@ -74,7 +74,8 @@ pub(crate) async fn begin(
     let number = node.0.env.random();
     replica.serve_session(number, now, LEASE);
     if is_home {
-        replica.note_member(from, theirs, replica.bases_of(&seen));
+        let bases = replica.bases_of(&seen);
+        replica.members_mut().note(from, theirs, bases);
     }
     let frontier = match source {
         PullSource::Home if is_home => node.vouched_frontier(&replica),

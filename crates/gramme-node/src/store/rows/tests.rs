@@ -19,6 +19,7 @@ const ELEMENT: &str = "01 01 efcdab8967452301 ac02 0700000000000000 01 02 2d35 C
 const ELEMENT_OF_SIBLINGS: &str = "01 00 01 efcdab8967452301 ac02 0700000000000000 01 02 2d35 CHECKSUM";
 const SIZES: &str = "01 07000000000000000000000000000000 02 01 62 01 00 04 05 6361727473 02 01 ac02 CHECKSUM";
 const CACHE_FRONTIERS: &str = "01 01 05 7061676573 e807 01 efcdab8967452301 ac02 CHECKSUM";
+const HINT_HOLDERS: &str = "01 02 0400000000000000 0500000000000000 CHECKSUM";
 const INCARNATION: &str = "01 efcdab8967452301 CHECKSUM";
 
 fn golden(text: &str, sum: &str) -> Bytes {
@@ -62,6 +63,14 @@ fn stored_sizes_open_for_ever() {
     sizes.change(b"\x01bk", Size::default(), Size { keys: 1, deleted_last: 0, bytes: 4 });
     assert_eq!(encode_sizes(7, &sizes), golden(SIZES, SIZES_SUM));
     assert_eq!(decode_sizes(&golden(SIZES, SIZES_SUM)), Ok((7, sizes)));
+}
+
+#[test]
+fn stored_hint_holders_keep_their_bytes() {
+    let (stored, holders) = (golden(HINT_HOLDERS, HINT_HOLDERS_SUM), vec![NodeId(4), NodeId(5)]);
+    assert_eq!(encode_hint_holders(&holders), stored);
+    assert_eq!(decode_hint_holders(&stored), Ok(holders));
+    damage(stored, |b| decode_hint_holders(b), |holders| encode_hint_holders(holders));
 }
 
 #[test]
@@ -270,6 +279,7 @@ fn tree_with_flags(tree: &Tree, flags: u8) -> Bytes {
 }
 
 const CACHE_FRONTIERS_SUM: &str = "8a431cd1";
+const HINT_HOLDERS_SUM: &str = "00000000";
 const SIZES_SUM: &str = "9f72f40e";
 const SEEN_SUM: &str = "75936371";
 const GOSSIP_SUM: &str = "262b9aeb";

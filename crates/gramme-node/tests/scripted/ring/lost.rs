@@ -44,7 +44,8 @@ fn a_lost_node_cannot_pull() {
 #[test]
 fn a_lost_node_does_not_learn_what_the_homes_have_seen() {
     let (harness, lost) = home_and_lost_node();
-    let digests = vec![Digest { partition: PARTITION, generation: GENERATION, seen: u64::MAX }];
+    let digests =
+        vec![Digest { partition: PARTITION, awaits_handoff: false, generation: GENERATION, seen: u64::MAX }];
     let compare = || PeerRequest::Digests { digests: digests.clone() };
     assert_eq!(reply_to(&harness, harness.list[1], compare()), Some("digests reply"));
     assert_eq!(reply_to(&harness, lost, compare()), None);

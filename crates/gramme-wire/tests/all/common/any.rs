@@ -167,15 +167,21 @@ fn reconcile() -> impl Strategy<Value = Reconcile> {
 }
 
 fn exchange() -> impl Strategy<Value = Body> {
-    let digest = (any::<u16>(), generation(), any::<u64>()).prop_map(|(partition, generation, seen)| {
-        Digest { partition: PartitionId(partition), generation, seen }
-    });
+    let digest = (any::<(u16, bool, u64)>(), generation()).prop_map(
+        |((partition, awaits_handoff, seen), generation)| Digest {
+            partition: PartitionId(partition),
+            generation,
+            awaits_handoff,
+            seen,
+        },
+    );
     let remembered =
         (any::<u64>(), frontier()).prop_map(|(generation, bases)| Remembered { generation, bases });
     let difference = (seen(), any::<u64>(), option::of(remembered))
         .prop_map(|(seen, closed, remembered)| Difference { seen, closed, remembered });
-    let compared = (any::<u16>(), generation(), option::of(difference)).prop_map(
-        |(partition, generation, difference)| Compared {
+    let compared = (any::<(u16, bool)>(), generation(), option::of(difference)).prop_map(
+        |((partition, awaits_handoff), generation, difference)| Compared {
+            awaits_handoff,
             partition: PartitionId(partition),
             generation,
             difference,

@@ -231,8 +231,18 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             "digests",
             Body::Request(PeerRequest::Digests {
                 digests: vec![
-                    Digest { partition: PartitionId(7), generation, seen: 0xfeed_beef },
-                    Digest { partition: PartitionId(300), generation: unproven, seen: 1 },
+                    Digest {
+                        partition: PartitionId(7),
+                        awaits_handoff: false,
+                        generation,
+                        seen: 0xfeed_beef,
+                    },
+                    Digest {
+                        partition: PartitionId(300),
+                        awaits_handoff: false,
+                        generation: unproven,
+                        seen: 1,
+                    },
                 ],
             }),
         ),
@@ -240,14 +250,21 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             "digests_reply",
             Body::Reply(PeerReply::Digests {
                 compared: vec![
-                    Compared { partition: PartitionId(7), generation, difference: None },
+                    Compared {
+                        partition: PartitionId(7),
+                        awaits_handoff: false,
+                        generation,
+                        difference: None,
+                    },
                     Compared {
                         partition: PartitionId(8),
+                        awaits_handoff: false,
                         generation: unproven,
                         difference: Some(Difference { seen: seen.clone(), closed: 0, remembered: None }),
                     },
                     Compared {
                         partition: PartitionId(300),
+                        awaits_handoff: false,
                         generation,
                         difference: Some(Difference {
                             seen: Seen::new(),
