@@ -14,6 +14,7 @@ pub async fn check_all<E: Engine>(fresh: impl AsyncFn() -> E, seed: u64) {
     check_empty(&fresh().await).await;
     check_order(&fresh().await).await;
     check_last_change_of_a_batch_wins(&fresh().await).await;
+    check_get_many(&fresh().await).await;
     check_page_bounds(&fresh().await).await;
     check_edge_keys(&fresh().await).await;
     check_sizes(&fresh().await).await;
@@ -41,6 +42,17 @@ pub async fn check_order<E: Engine>(engine: &E) {
     assert_eq!(engine.commit(Batch::new()).await, Ok(()), "an empty batch waits for those before it");
     let read = engine.get(b"\0\x01k").await;
     assert_eq!(read, Ok(Some(Bytes::from_static(b"dropped"))), "a dropped future abandons nothing");
+}
+
+/// A read of many keys returns their values in order, and ends with the value that reaches its limit.
+pub async fn check_get_many<E: Engine>(engine: &E) {
+    let keys = [&b"\0\x02b"[..], b"\0\x01missing", b"\0\x01a"].map(Bytes::from_static);
+    let values = [Some(Bytes::from_static(b"two")), None, Some(Bytes::from_static(b"one"))];
+    assert_eq!(engine.commit(single_set(&keys[0], b"two")).await, Ok(()));
+    assert_eq!(engine.commit(single_set(&keys[2], b"one")).await, Ok(()));
+    assert_eq!(engine.get_many(&keys, 4).await, Ok(values.to_vec()));
+    assert_eq!(engine.get_many(&keys, 3).await, Ok(values[..1].to_vec()));
+    assert_eq!(engine.get_many(&[], 3).await, Ok(Vec::new()));
 }
 
 /// If a batch changes a key twice, the later change wins, whether it is a set or a remove.

@@ -107,6 +107,24 @@ pub struct Page {
     pub damaged_keys: Vec<Bytes>,
 }
 
+/// The values of several keys, with `None` for a key that has none.
+pub type Values = Vec<Option<Bytes>>;
+
+/// Implements [`Engine::get_many`] with a function that reads one key.
+pub fn get_each(
+    keys: &[Bytes],
+    bytes_max: usize,
+    mut get: impl FnMut(&[u8]) -> Result<Option<Bytes>, EngineError>,
+) -> Result<Values, EngineError> {
+    let (mut values, mut bytes) = (Values::with_capacity(keys.len()), 0);
+    while let Some(key) = keys.get(values.len()).filter(|_| bytes < bytes_max) {
+        let value = get(key)?;
+        bytes += value.as_ref().map_or(0, Bytes::len);
+        values.push(value);
+    }
+    Ok(values)
+}
+
 /// An engine's statistics, for metrics and `gramme status`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
@@ -183,6 +201,24 @@ pub trait Engine: Clone + 'static {
     /// resolved, and perhaps later ones.
     fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Bytes>, EngineError>>;
 
+    /// Reads these keys in order, at the cost of one trip to the disk's threads. Stops once the values reach `bytes_max`, so the result
+    /// may be shorter than `keys`. Fails as a whole.
+    fn get_many(
+        &self,
+        keys: &[Bytes],
+        bytes_max: usize,
+    ) -> impl Future<Output = Result<Values, EngineError>> {
+        async move {
+            let (mut values, mut bytes) = (Values::new(), 0);
+            while let Some(key) = keys.get(values.len()).filter(|_| bytes < bytes_max) {
+                let value = self.get(key).await?;
+                bytes += value.as_ref().map_or(0, Bytes::len);
+                values.push(value);
+            }
+            Ok(values)
+        }
+    }
+
     /// Returns what [`Engine::get`] would, if the engine has it in memory; `None` if it may have to read the disk.
     fn get_cached(&self, _key: &[u8]) -> Option<Option<Bytes>> {
         None
@@ -225,6 +261,9 @@ pub trait AnyEngine {
     /// See [`Engine::get`].
     fn get<'a>(&'a self, key: &'a [u8]) -> Pending<'a, Option<Bytes>>;
 
+    /// See [`Engine::get_many`].
+    fn get_many<'a>(&'a self, keys: &'a [Bytes], bytes_max: usize) -> Pending<'a, Values>;
+
     /// See [`Engine::get_cached`].
     fn get_cached(&self, key: &[u8]) -> Option<Option<Bytes>>;
 
@@ -253,6 +292,10 @@ pub trait AnyEngine {
 impl<E: Engine> AnyEngine for E {
     fn get<'a>(&'a self, key: &'a [u8]) -> Pending<'a, Option<Bytes>> {
         Box::pin(Engine::get(self, key))
+    }
+
+    fn get_many<'a>(&'a self, keys: &'a [Bytes], bytes_max: usize) -> Pending<'a, Values> {
+        Box::pin(Engine::get_many(self, keys, bytes_max))
     }
 
     fn get_cached(&self, key: &[u8]) -> Option<Option<Bytes>> {

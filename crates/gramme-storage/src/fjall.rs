@@ -22,7 +22,7 @@ mod writer;
 use crate::committer::{Bounds, Committer};
 use crate::directory::{Directory, Kind, sync_directories, sync_directory};
 pub use crate::directory::{FORMAT_VERSION, OpenError};
-use crate::engine::{Batch, Engine, EngineError, Page, Scan, Stats};
+use crate::engine::{Batch, Engine, EngineError, Page, Scan, Stats, Values};
 pub use crate::fjall::compaction::COMPACTION_DEFERRED;
 use crate::fjall::compaction::{COMPACTION_THREAD, Compaction, Compactor};
 pub use crate::fjall::journal::JournalCheck;
@@ -187,6 +187,14 @@ impl Engine for FjallEngine {
     fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Bytes>, EngineError>> {
         let request = self.store.reads.get(key);
         async move { request?.await.unwrap_or(Err(EngineError::Closed)) }
+    }
+
+    fn get_many(
+        &self,
+        keys: &[Bytes],
+        bytes_max: usize,
+    ) -> impl Future<Output = Result<Values, EngineError>> {
+        self.store.reads.get_many(keys, bytes_max)
     }
 
     fn commit(&self, batch: Batch) -> impl Future<Output = Result<(), EngineError>> + 'static {

@@ -27,5 +27,6 @@ mod read_pool;
 #[cfg(feature = "log")]
 pub use committer::delay_syncs;
 pub use engine::{
-    AnyEngine, Batch, Change, Engine, EngineError, LOSS_ROW, NODE_ROWS, Page, Pending, Scan, Stats,
+    AnyEngine, Batch, Change, Engine, EngineError, LOSS_ROW, NODE_ROWS, Page, Pending, Scan, Stats, Values,
+    get_each,
 };

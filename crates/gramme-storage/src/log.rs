@@ -43,7 +43,7 @@ mod writer;
 use crate::committer::{Bounds, Committer, Fault};
 pub use crate::directory::OpenError;
 use crate::directory::{Directory, Kind, io_error, sync_directory};
-use crate::engine::{Batch, Engine, EngineError, Page, Scan, Stats};
+use crate::engine::{Batch, Engine, EngineError, Page, Scan, Stats, Values};
 use crate::read_pool::ReadPool;
 #[cfg(any(test, feature = "brittle"))]
 pub use brittle::BrittleLog;
@@ -281,6 +281,14 @@ impl Engine for LogEngine {
                 (None, None) => Err(EngineError::Closed),
             }
         }
+    }
+
+    fn get_many(
+        &self,
+        keys: &[Bytes],
+        bytes_max: usize,
+    ) -> impl Future<Output = Result<Values, EngineError>> {
+        self.store.reads.get_many(keys, bytes_max)
     }
 
     /// Answers only for absent keys, which the index knows. Values are left to [`Engine::get`], whose callers cache them.

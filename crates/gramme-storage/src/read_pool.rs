@@ -3,7 +3,7 @@
 //! It keeps a shard's thread from blocking on the disk. The pool refuses reads when its queue is full, and skips reads whose caller has
 //! dropped the future. If the database panics on damaged bytes, the caller gets an error.
 
-use crate::engine::{EngineError, Page, Scan};
+use crate::engine::{EngineError, Page, Scan, Values, get_each};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -33,6 +33,7 @@ type ResultSender<T> = oneshot::Sender<Result<T, EngineError>>;
 
 enum Read {
     Get(Bytes, ResultSender<Option<Bytes>>),
+    GetMany(Vec<Bytes>, usize, ResultSender<Values>),
     Scan(Scan, ResultSender<Page>),
 }
 
@@ -47,6 +48,12 @@ impl ReadPool {
         let (sender, receiver) = oneshot::channel();
         self.submit(Read::Get(Bytes::copy_from_slice(key), sender))?;
         Ok(receiver)
+    }
+
+    pub(crate) async fn get_many(&self, keys: &[Bytes], bytes_max: usize) -> Result<Values, EngineError> {
+        let (sender, receiver) = oneshot::channel();
+        self.submit(Read::GetMany(keys.to_vec(), bytes_max, sender))?;
+        receiver.await.unwrap_or(Err(EngineError::Closed))
     }
 
     pub(crate) fn scan(&self, scan: Scan) -> Submitted<Page> {
@@ -68,8 +75,12 @@ impl ReadPool {
             // harmless.
             match read {
                 Read::Get(_, sender) if sender.is_closed() => {}
+                Read::GetMany(.., sender) if sender.is_closed() => {}
                 Read::Scan(_, sender) if sender.is_closed() => {}
                 Read::Get(key, sender) => _ = sender.send(guarded(|| tables.get(&key))),
+                Read::GetMany(keys, bytes_max, sender) => {
+                    _ = sender.send(guarded(|| get_each(&keys, bytes_max, |key| tables.get(key))))
+                }
                 Read::Scan(scan, sender) => _ = sender.send(guarded(|| tables.scan(&scan))),
             }
         }

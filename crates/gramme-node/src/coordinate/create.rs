@@ -5,7 +5,7 @@
 //! puts one by one, as [conditional writes](super::condition) with the same request ids.
 
 use crate::coordinate::batch::split_for_peers;
-use crate::coordinate::latest::{are_absent, load};
+use crate::coordinate::latest::are_absent;
 use crate::coordinate::{BatchBuilder, Origin, WriteBatch};
 use crate::env::Mono;
 use crate::peers::Arrival;
@@ -75,7 +75,7 @@ pub(crate) async fn create_here(node: &Node, puts: &[Put], arrival: Arrival, dea
     let all = puts.iter().take(CREATE_PUTS_MAX).enumerate();
     let all = all.map(|(position, put)| Candidate { position, partition: node.partition_of(&put.key), put });
     let mut candidates: Vec<Candidate<'_>> = all.collect();
-    load(node, candidates.iter().map(|candidate| (candidate.partition, &candidate.put.key))).await;
+    node.0.store.preload(candidates.iter().map(|candidate| (candidate.partition, &candidate.put.key))).await;
     candidates.retain(|candidate| candidate.is_new_here(node));
     let candidates = absent_at_other_homes(node, candidates).await;
     let mut outcomes = vec![Outcome::NotApplied; puts.len()];

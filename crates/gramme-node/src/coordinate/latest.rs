@@ -3,7 +3,6 @@
 use super::batch::{must_split, split_for_peers};
 use crate::request::Health;
 use crate::shard::Node;
-use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_core::codec::mark_of;
 use gramme_core::{Key, NodeId, PartitionId};
@@ -21,16 +20,8 @@ pub(crate) async fn latest(node: &Node, primary: NodeId, keys: &[Key]) -> Vec<La
     if !latest.contains(&Latest::Unknown) {
         return latest;
     }
-    Box::pin(load(node, keys.iter().copied())).await;
+    Box::pin(node.0.store.preload(keys.iter().copied())).await;
     keys.iter().map(from_memory).collect()
-}
-
-/// Reads this home's records of these keys into the cache.
-pub(super) async fn load(node: &Node, keys: impl Iterator<Item = (PartitionId, &Key)>) {
-    let rows: Vec<Bytes> = keys.filter_map(|(partition, key)| Some(node.home(partition)?.row(key))).collect();
-    for rows in rows.chunks(LOADED_TOGETHER) {
-        join_all(rows.iter().map(|row| node.0.store.load_small(row))).await;
-    }
 }
 
 /// A primary that may have stale values of a cache must read the key, since only this home's frontier reveals them.
@@ -111,5 +102,3 @@ pub(crate) async fn ask_latest(
     }
     latest
 }
-
-const LOADED_TOGETHER: usize = 64;

@@ -1,8 +1,9 @@
 //! Stores the records of a `MergeBatch`, and replies once for all of them.
 
-use super::Node;
 use super::local::{buffer, merge_here, take_over};
+use super::{Node, now_or_later};
 use crate::peers::merge_reply;
+use crate::store::BatchId;
 use bytes::Bytes;
 use gramme_core::NodeId;
 use gramme_wire::{PeerReply, PeerRequest, Replicated};
@@ -17,6 +18,21 @@ pub(crate) fn merge_batch(
     mut records: Vec<Replicated>,
     respond: impl FnOnce(PeerReply) + 'static,
 ) {
+    let last_batch = overwrite_all(node, &mut records);
+    if records.len() < 2 {
+        return merge_each(node, from, fence, records, last_batch, respond);
+    }
+    now_or_later(node, "merge a batch", async move |node| {
+        node.0.store.preload(records.iter().map(|record| (record.partition, &record.key))).await;
+        // If this node has adopted a layout meanwhile, the merges refuse the records.
+        let is_stale = fence > 0 && fence < node.live().fence();
+        let last_batch = last_batch.max(if is_stale { 0 } else { overwrite_all(&node, &mut records) });
+        merge_each(&node, from, fence, records, last_batch, respond);
+    });
+}
+
+/// Stores the records that need neither a join nor a disk read, and removes them from the list. Returns the batch to wait for.
+fn overwrite_all(node: &Node, records: &mut Vec<Replicated>) -> BatchId {
     let mut last_batch = 0;
     node.0.store.prefetch(records.iter().map(|record| (record.partition, &record.key)));
     node.0.env.with_one_clock_reading(|| {
@@ -29,7 +45,17 @@ pub(crate) fn merge_batch(
             false
         })
     });
-    // The remaining records need a join or a disk read.
+    last_batch
+}
+
+fn merge_each(
+    node: &Node,
+    from: NodeId,
+    fence: u64,
+    records: Vec<Replicated>,
+    last_batch: BatchId,
+    respond: impl FnOnce(PeerReply) + 'static,
+) {
     let joint =
         Rc::new(JointReply { missing: Cell::new(1 + records.len()), respond: Cell::new(Some(respond)) });
     for Replicated { partition, key, record, sender_frontier, buffered, after } in records {

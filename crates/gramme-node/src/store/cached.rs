@@ -1,7 +1,9 @@
-//! Looks up records in memory, for requests that must not wait.
+//! Looks up records in memory, for requests that must not wait, and loads the records of many keys ahead of such requests.
 
 use super::large::has_summary;
-use super::{BatchId, Store, StoredRecord, rows};
+use super::rows::{self, KIND_DATA};
+use super::watched::Watcher;
+use super::{BatchId, Store, StoredRecord};
 use bytes::Bytes;
 use gramme_core::codec::{RecordPeek, peek_verified};
 use gramme_core::{Key, PartitionId, SmallBytes};
@@ -23,22 +25,47 @@ impl Store {
         }
     }
 
-    /// Reads a row into the cache, unless it is in memory or has a large collection. After an error it stays on disk.
-    pub(crate) async fn load_small(self: &Rc<Self>, row: &Bytes) {
-        let is_in_memory = || self.cached(row).is_some() || self.env.engine().get_cached(row).is_some();
-        if !self.state.borrow().cache.is_enabled() || is_in_memory() {
+    /// Reads the records that are not in memory into the cache, so that a pass over their keys need not wait for each. Stops after about
+    /// [`PRELOAD_BYTES_MAX`], and at an error. Large collections stay on disk.
+    pub(crate) async fn preload<'k>(self: &Rc<Self>, keys: impl Iterator<Item = (PartitionId, &'k Key)>) {
+        if !self.state.borrow().cache.is_enabled() {
             return;
         }
-        let watcher = self.watch(row);
-        let stored = match self.read(row).await {
-            Ok(None) => Some(StoredRecord::default()),
-            Ok(Some(bytes)) if !has_summary(&bytes) => self.decode(row, bytes).ok(),
-            _ => None,
-        };
-        if let Some(stored) = stored.filter(|_| !watcher.has_changed()) {
-            let cost = stored.cost_bytes(row);
-            self.state.borrow_mut().cache.insert(row, Rc::new(stored), cost);
+        let is_on_disk =
+            |row: &Bytes| self.cached(row).is_none() && self.env.engine().get_cached(row).is_none();
+        let mut unread =
+            keys.map(|(partition, key)| rows::key_row(partition, KIND_DATA, key)).filter(is_on_disk);
+        let mut bytes_left = PRELOAD_BYTES_MAX;
+        while bytes_left > 0 {
+            let rows: Vec<Bytes> = unread.by_ref().take(PRELOADED_TOGETHER).collect();
+            let Some(bytes) = self.read_into_cache(&rows, bytes_left).await else { return };
+            bytes_left = bytes_left.saturating_sub(bytes);
         }
+    }
+
+    /// Returns how many bytes were read, or `None` if there is no row or the read fails.
+    async fn read_into_cache(self: &Rc<Self>, rows: &[Bytes], bytes_max: usize) -> Option<usize> {
+        rows.first()?;
+        let watchers: Vec<Watcher> = rows.iter().map(|row| self.watch(row)).collect();
+        // A broken store may have rows that a crash would undo.
+        let values =
+            self.env.engine().get_many(rows, bytes_max).await.ok().filter(|_| self.broken().is_none())?;
+        let bytes = values.iter().flatten().map(Bytes::len).sum();
+        for ((row, value), _) in
+            rows.iter().zip(values).zip(watchers).filter(|(_, watcher)| !watcher.has_changed())
+        {
+            let stored = match value {
+                None => Some(StoredRecord::default()),
+                Some(bytes) if is_valid_string(&bytes) => Some(StoredRecord::from_valid_bytes(bytes)),
+                Some(bytes) if has_summary(&bytes) => None,
+                Some(bytes) => self.decode(row, bytes).ok(),
+            };
+            if let Some(stored) = stored {
+                let cost = stored.cost_bytes(row);
+                self.state.borrow_mut().cache.insert(row, Rc::new(stored), cost);
+            }
+        }
+        Some(bytes)
     }
 
     /// Whether a task holds the lock of a row.
@@ -105,3 +132,7 @@ impl Store {
 fn is_valid_string(bytes: &Bytes) -> bool {
     RecordPeek::parse(bytes).is_some_and(|peek| peek.is_bare_string()) && peek_verified(bytes).is_some()
 }
+
+const PRELOAD_BYTES_MAX: usize = 1 << 20;
+/// How many rows one thread of the engine reads at a time. Other reads may have to wait for it.
+const PRELOADED_TOGETHER: usize = 128;

@@ -189,9 +189,25 @@ async fn read_values(
     quorum_check: &QuorumCheck,
 ) -> Vec<Granted> {
     let (mut reply, mut slow) = (GrantMessages::new(node, lock, keys.len()), Vec::new());
+    let mut may_preload = keys.len() > 1;
     for first in (0..keys.len()).step_by(READ_CONCURRENCY) {
         let positions = first..keys.len().min(first + READ_CONCURRENCY);
-        let (results, others) = read::read_quickly(node, lock, keys, positions, quorum_check);
+        let (mut results, mut others) = read::read_quickly(node, lock, keys, positions, quorum_check);
+        if may_preload && !others.is_empty() {
+            may_preload = false;
+            Box::pin(
+                node.0
+                    .store
+                    .preload(keys[first..].iter().map(|(partition, wanted)| (*partition, &wanted.key))),
+            )
+            .await;
+            if !node.0.locks.has(lock.owner) {
+                return Vec::new();
+            }
+            let preloaded;
+            (preloaded, others) = read::read_quickly(node, lock, keys, others.into_iter(), quorum_check);
+            results.extend(preloaded);
+        }
         if !reply.add(results) {
             return reply.too_large();
         }

@@ -27,7 +27,6 @@ use gramme_wire::transact::{Grant, Latest, Lock, Read, Wanted};
 use gramme_wire::{Failure, Reason};
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -165,12 +164,12 @@ pub(super) fn read_quickly(
     node: &Node,
     lock: &Lock,
     keys: &[(PartitionId, Wanted)],
-    positions: Range<usize>,
+    positions: impl ExactSizeIterator<Item = usize> + Clone,
     quorum_check: &QuorumCheck,
 ) -> (Vec<(Key, ReadResult)>, Vec<usize>) {
     let (now_ms, finish) = (node.reading_ms(), finisher(node, lock, keys));
     let (mut results, mut slow) = (Vec::with_capacity(positions.len()), Vec::new());
-    let upcoming = keys[positions.clone()].iter().map(|(partition, wanted)| (*partition, &wanted.key));
+    let upcoming = positions.clone().map(|at| (keys[at].0, &keys[at].1.key));
     node.0.store.prefetch(upcoming);
     node.0.env.with_one_clock_reading(|| {
         for at in positions {

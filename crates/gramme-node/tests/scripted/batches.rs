@@ -144,6 +144,24 @@ fn a_home_replies_to_a_batch_once_it_has_synced_all_records_also_those_that_it_h
 }
 
 #[test]
+fn a_home_reads_the_records_of_a_batch_together_and_keeps_a_write_that_lands_meanwhile() {
+    let harness = Harness::at_home();
+    let batch = |records| PeerRequest::MergeBatch { fence: 0, records };
+    harness.receive(harness.list[1], 1, 500_000, merge("a", encode_record(&foreign(7, 1, "first"))));
+    let harness = harness.restarted();
+    harness.world.disk.hold_reads(true);
+    harness.receive(harness.list[2], 2, 500_000, merge("a", encode_record(&foreign(9, 1, "meanwhile"))));
+    let records = vec![replicated("b", 8, 1, "new"), replicated("a", 8, 2, "batched")];
+    harness.receive(harness.list[1], 3, 500_000, batch(records));
+    assert_eq!(harness.take_kinds(), []);
+    harness.world.disk.hold_reads(false);
+    harness.world.run();
+    assert_eq!(harness.take_kinds().iter().filter(|(_, kind)| *kind == "merge reply").count(), 2);
+    assert_eq!(values_of(&harness.peer_read("a").1), ["batched", "first", "meanwhile"]);
+    assert_eq!(values_of(&harness.peer_read("b").1), ["new"]);
+}
+
+#[test]
 fn a_node_that_is_no_home_refuses_a_batch() {
     let harness = Harness::at_fallback();
     let records = vec![replicated("a", 7, 1, "v"), replicated("b", 7, 2, "v")];

@@ -8,7 +8,7 @@ use gramme_storage::directory::Kind;
 use gramme_storage::fjall::{FjallEngine, FjallOptions, OpenError};
 use gramme_storage::log::{LogEngine, LogOptions};
 use gramme_storage::memory::MemoryEngine;
-use gramme_storage::{Batch, Engine, EngineError, Page, Scan, Stats};
+use gramme_storage::{Batch, Engine, EngineError, Page, Scan, Stats, Values};
 use std::future::Future;
 
 /// A handle to this process's store. Clones share the store, on any thread.
@@ -113,6 +113,14 @@ impl Engine for Store {
             Store::Fjall(engine) => Either::Left(engine.get(key)),
             Store::Log(engine) => Either::Right(Either::Left(engine.get(key))),
             Store::Memory(engine) => Either::Right(Either::Right(engine.get(key))),
+        }
+    }
+
+    async fn get_many(&self, keys: &[Bytes], bytes_max: usize) -> Result<Values, EngineError> {
+        match self {
+            Store::Fjall(engine) => engine.get_many(keys, bytes_max).await,
+            Store::Log(engine) => engine.get_many(keys, bytes_max).await,
+            Store::Memory(engine) => engine.get_many(keys, bytes_max).await,
         }
     }
 

@@ -5,7 +5,7 @@ use crate::world::World;
 use crate::world::executor::Owner;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
-use gramme_storage::{Batch, Engine, EngineError, Page, Scan, Stats};
+use gramme_storage::{Batch, Engine, EngineError, Page, Scan, Stats, Values, get_each};
 use std::future::Future;
 use std::rc::Rc;
 use tokio::sync::oneshot;
@@ -65,6 +65,10 @@ impl SimEngine {
 impl Engine for SimEngine {
     async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.read(|disk| disk.get(key)).await
+    }
+
+    async fn get_many(&self, keys: &[Bytes], bytes_max: usize) -> Result<Values, EngineError> {
+        self.read(|disk| get_each(keys, bytes_max, |key| disk.get(key))).await
     }
 
     fn get_cached(&self, key: &[u8]) -> Option<Option<Bytes>> {

@@ -136,12 +136,7 @@ impl<'a> PullReceiver<'a> {
             if unpaid_bytes >= SLICE_BYTES {
                 self.charge(std::mem::take(&mut unpaid_bytes)).await;
             }
-            // A purge needs all records decoded.
-            let are_stored = if self.purge.is_none() {
-                self.replica.store_absent(chunk, frontier)
-            } else {
-                vec![false; chunk.len()]
-            };
+            let are_stored = self.store_absent(chunk, frontier).await;
             for (Pulled { key, record }, is_stored) in chunk.iter().zip(are_stored) {
                 if is_stored {
                     self.stats.records += 1;
@@ -154,6 +149,21 @@ impl<'a> PullReceiver<'a> {
         }
         self.stored.sort_unstable();
         Ok(records)
+    }
+
+    /// Stores the strings whose keys have no record here, and reads the local records of the others. Returns for each whether it was stored.
+    async fn store_absent(&self, pulled: &[Pulled], frontier: &Frontier) -> Vec<bool> {
+        // A purge needs all records decoded.
+        let store = || match self.purge {
+            None => self.replica.store_absent(pulled, frontier),
+            Some(_) => vec![false; pulled.len()],
+        };
+        let are_stored = store();
+        if are_stored.iter().filter(|&&is_stored| !is_stored).count() < 2 {
+            return are_stored;
+        }
+        self.node.0.store.preload(pulled.iter().map(|pulled| (self.partition, &pulled.key))).await;
+        are_stored.into_iter().zip(store()).map(|(at_first, now)| at_first || now).collect()
     }
 
     /// Merges one record, and returns it decoded. An error ends the session.
