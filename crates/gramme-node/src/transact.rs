@@ -11,6 +11,7 @@
 //! as an executor   queue     gathers runs for the next round
 //!                  coalesce  lets runs on different keys share a round
 //!                  round     locks keys, runs commands, commits their changes
+//!                  execute   runs commands once (`thread`: on a thread of their own)
 //!                  committer waits for the changes, and resends them if a primary is lost
 //! as a primary     grant     grants locks, with the values under them
 //!                  read      reads these values, and checks them with other homes
@@ -36,6 +37,7 @@ mod delivery;
 mod deposed;
 mod door;
 mod evict;
+mod execute;
 mod expire;
 mod fence;
 mod finish;
@@ -49,6 +51,7 @@ pub(crate) mod regions;
 mod round;
 mod strings;
 mod takeover;
+pub(crate) mod thread;
 mod votes;
 mod watch;
 

@@ -19,7 +19,6 @@ use gramme_core::limits::{
     COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
 };
 use gramme_core::notifications::Event;
-use gramme_core::record::checksum;
 use gramme_core::{Content, Context, Dot, Key, NodeId, Record, RequestId, Sibling, Stamp};
 use gramme_core::{counter, lww};
 use gramme_storage::EngineError;
@@ -320,19 +319,7 @@ impl Replica {
     }
 
     pub(super) fn sibling(&self, put: &Put, settings: &BucketSettings, stamp: Stamp) -> Sibling {
-        let content = put.op.content();
-        let until = |at: u64| at.saturating_sub(stamp.ms()).max(1);
-        Sibling {
-            dot: self.next_dot(),
-            checksum: checksum(&content),
-            content,
-            stamp,
-            request: put.request,
-            author: self.node,
-            ttl_ms: put.expires_ms.map(until).or(put.ttl_ms).unwrap_or(settings.ttl_ms),
-            content_type: put.content_type.clone(),
-            meta: put.meta.clone(),
-        }
+        apply::new_sibling(put, settings, (self.next_dot(), stamp, self.node))
     }
 }
 

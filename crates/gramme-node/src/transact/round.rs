@@ -14,6 +14,7 @@ mod reply;
 mod thread;
 
 use super::avoided::Avoided;
+use super::execute::GUESSING_EXECUTIONS_MAX;
 use super::{coalesce, queue, send};
 use crate::env::Mono;
 use crate::probe::Probe;
@@ -387,8 +388,6 @@ impl Round {
     }
 }
 
-/// After this many executions with wrong guesses, a script waits for the lock of each new key.
-const GUESSING_EXECUTIONS_MAX: usize = 3;
 /// How long a round retries while a command is briefly unavailable, and the pause between retries.
 const UNAVAILABLE_RETRY: Duration = Duration::from_secs(3);
 const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(50);

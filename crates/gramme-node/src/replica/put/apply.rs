@@ -5,7 +5,8 @@ use crate::store::Standing;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::collection::{self, Edit, EditError, EditOp, Edits, Retention};
 use gramme_core::lww::{self, Operation};
-use gramme_core::{Content, Context, Dot, Record, Sibling, Stamp};
+use gramme_core::record::checksum;
+use gramme_core::{Content, Context, Dot, NodeId, Record, Sibling, Stamp};
 use gramme_wire::{Op, Put, Reason};
 
 /// A write that has passed its checks, but is not stored yet.
@@ -77,6 +78,27 @@ impl<'w> PendingWrite<'w> {
     fn expiry_from(&self, from_ms: u64) -> u64 {
         let ttl_ms = self.sibling.ttl_ms;
         self.put.expires_ms.unwrap_or(if ttl_ms == 0 { 0 } else { from_ms.saturating_add(ttl_ms) })
+    }
+}
+
+/// Returns a sibling with the put's own content and time to live.
+pub(super) fn new_sibling(
+    put: &Put,
+    settings: &BucketSettings,
+    (dot, stamp, author): (Dot, Stamp, NodeId),
+) -> Sibling {
+    let content = put.op.content();
+    let until = |at: u64| at.saturating_sub(stamp.ms()).max(1);
+    Sibling {
+        dot,
+        checksum: checksum(&content),
+        content,
+        stamp,
+        request: put.request,
+        author,
+        ttl_ms: put.expires_ms.map(until).or(put.ttl_ms).unwrap_or(settings.ttl_ms),
+        content_type: put.content_type.clone(),
+        meta: put.meta.clone(),
     }
 }
 
