@@ -279,7 +279,7 @@ fn tree_with_flags(tree: &Tree, flags: u8) -> Bytes {
 }
 
 const CACHE_FRONTIERS_SUM: &str = "8a431cd1";
-const HINT_HOLDERS_SUM: &str = "00000000";
+const HINT_HOLDERS_SUM: &str = "21091c19";
 const SIZES_SUM: &str = "9f72f40e";
 const SEEN_SUM: &str = "75936371";
 const GOSSIP_SUM: &str = "262b9aeb";
