@@ -3,10 +3,13 @@
 //! compares only dots, so the rule also holds where clocks were pruned.
 //!
 //! If a home is declared lost, writes that only it acknowledged are lost too, and what they had replaced may reappear.
+//!
+//! A record with only tombstones may return if its clock covers a write that the replacing one did not know. Homes store such a record on
+//! purpose, since that write may still arrive ([`gramme_core::reclaim::admit`]).
 
 use crate::check::evidence::{Evidence, Violation, describe};
 use crate::check::{Writes, replaced_by};
-use gramme_core::{Key, Record};
+use gramme_core::{Content, Key, Record};
 
 pub const RULE: &str = "resurrection";
 
@@ -38,13 +41,22 @@ fn judge(
     key: &Key,
     record: &Record,
 ) -> Option<Violation> {
+    let has_value = record.siblings().iter().any(|sibling| sibling.content != Content::Tombstone);
     for sibling in record.siblings().iter().filter(|sibling| evidence.claims.forbids_return_of(sibling)) {
         let replaced = |op: &&&_| {
             let op: &crate::check::history::PutOp = op;
             let at_one_home = op.done.as_ref().is_some_and(|done| done.acks.homes < 2);
             let is_lost =
                 evidence.lost_in_memory.contains(&op.request) || evidence.claims.node_lost && at_one_home;
-            op.request != sibling.request && !is_lost && replaced_by(op, sibling.dot)
+            let knew_all = op
+                .sent
+                .iter()
+                .chain(op.done.as_ref().map(|done| &done.clock))
+                .any(|known| known.contains(&record.clock));
+            op.request != sibling.request
+                && !is_lost
+                && replaced_by(op, sibling.dot)
+                && (has_value || knew_all)
         };
         if let Some(op) = writes.for_key(key).iter().find(replaced) {
             let text = format!(
