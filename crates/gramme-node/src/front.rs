@@ -28,6 +28,7 @@ use crate::request::{Call, Request, Response};
 use crate::ring::{self, bucket_gossip, cluster_gossip, commit, install, leave, stage, steps, transfers};
 use crate::ring::{notifications, upgrade, users};
 use crate::shard::{Node, Options};
+use crate::strict;
 use crate::transact::{self, Popped};
 use gramme_core::{Frontier, Key, PartitionId};
 use gramme_storage::EngineError;
@@ -85,6 +86,7 @@ impl Node {
             self.0.env.spawn("cluster news", cluster_gossip::apply_loop(self.clone()));
             self.0.env.spawn("vote again", commit::recover_loop(self.clone()));
         }
+        strict::start(&self);
         trees::begin(&self);
         let mut events = Vec::new();
         loop {
@@ -114,6 +116,9 @@ impl Node {
         }
         if call.request.accesses_data() {
             self.admit().map_err(Failure::not_applied)?;
+        }
+        if let Some(partition) = strict::partition_of_string(self, &call.request) {
+            return Box::pin(strict::call_string(self, partition, call.request, arrival)).await;
         }
         let is_write = matches!(
             call.request,
@@ -327,7 +332,10 @@ impl Node {
                 node.wait_for_intake().await.map_err(Failure::not_applied)?;
             }
             node.admit().map_err(Failure::not_applied)?;
-            transact::submit(&node, run, arrival, None).await
+            match strict::partition_of(&node, &run) {
+                Some(partition) => strict::submit(&node, partition, run, arrival).await,
+                None => transact::submit(&node, run, arrival, None).await,
+            }
         })
     }
 
@@ -383,6 +391,7 @@ impl Node {
 
     async fn finish(&self) {
         self.finish_calls().await;
+        strict::hand_over_all(self).await;
         transact::finish_deliveries(self).await;
         transact::finish_locks(self).await;
         self.finish_calls().await;

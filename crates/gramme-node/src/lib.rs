@@ -4,6 +4,7 @@
 //! front       opens a shard, and dispatches client calls and peer requests
 //! ring        ring changes, and gossip about nodes and bucket settings
 //! heal        background repair and cleanup
+//! strict      strict buckets, on Raft
 //! transact    runs Redis commands in rounds, with locks
 //! coordinate  runs a get, put or listing across the replicas
 //! shard       the state of one shard, including that of its background tasks
@@ -39,6 +40,7 @@ mod ring;
 mod shard;
 mod signal;
 mod store;
+mod strict;
 mod timeouts;
 mod transact;
 mod transit;
@@ -51,7 +53,7 @@ pub use memory::{Memory, MemoryLimits, Pressure};
 pub use observations::Observations;
 pub use probe::{Operation, Probe};
 pub use request::{Call, Request, Response};
-pub use shard::{Node, Options, Upkeep};
+pub use shard::{Node, Options, StrictBucket, Upkeep};
 pub use store::rows;
 pub use timeouts::Timeouts;
 pub use transact::{Delivery, Popped};

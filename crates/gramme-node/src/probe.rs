@@ -289,6 +289,22 @@ pub enum Probe {
     Deposed,
     /// The direct link to a peer is broken, and this shard has begun to send through a third node.
     RelayChosen,
+    /// A round of a strict bucket has not taken effect, because another entry or leader came first.
+    StrictRoundFailed,
+    /// The leader of a strict bucket has answered a resent run with its stored result.
+    StrictRunResent,
+    /// A replica of a strict bucket has passed a run on to the leader.
+    StrictRunRelayed,
+    /// A replica of a strict bucket has received a complete copy of the rows.
+    StrictCopied,
+    /// The leader of a strict bucket has changed the voters.
+    StrictVotersChanged,
+    /// This node deletes its replica of a strict bucket, because the group has removed it or it is damaged.
+    StrictReplicaDeleted,
+    /// A replica of a strict bucket has replaced a page of rows with those of another, because some were damaged.
+    StrictRowsRepaired,
+    /// The leader of a strict bucket has handed over to another replica.
+    StrictHandedOver,
 }
 
 /// The kind of request that a coordinator runs.

@@ -61,7 +61,7 @@ pub(crate) use hint_store::{HintGuard, HintStore};
 pub(crate) use hints::HintStores;
 pub(crate) use lru::{Lru, Policies, Rows};
 pub(crate) use merge::{Merged, receive};
-pub(crate) use put::{Decided, Minted};
+pub(crate) use put::{Decided, Minted, overwrite_alone};
 pub(crate) use reclaim::EntryOutcome;
 pub(crate) use sent::Sent;
 pub(crate) use snapshots::SnapshotGuard;

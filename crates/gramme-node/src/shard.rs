@@ -38,10 +38,12 @@ mod relays;
 mod remote;
 mod sharing;
 pub(crate) mod state;
+mod strict_bucket;
 mod tasks;
 mod time;
 
 pub use options::{Options, Upkeep};
+pub use strict_bucket::StrictBucket;
 pub(crate) use tasks::now_or_later;
 
 use crate::admission::Admission;
@@ -62,9 +64,10 @@ use crate::timeouts::Timeouts;
 use crate::transit::Transit;
 use gramme_core::bucket::Buckets;
 use gramme_core::{Hlc, NodeId, PartitionId};
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 /// A handle to one shard; clones share it.
 pub struct Node(pub(crate) Rc<Inner>);
@@ -103,6 +106,8 @@ pub(crate) struct Inner {
     pub(crate) fast_path: FastPath,
     pub(crate) locks: Rc<Locks>,
     pub(crate) rounds: Rounds,
+    /// The groups of strict buckets, by partition. Their type belongs to a higher layer, and their own tasks keep them alive.
+    pub(crate) strict_groups: RefCell<BTreeMap<PartitionId, Weak<dyn Any>>>,
     pub(crate) expiring: Expiring,
     pub(crate) eviction: Eviction,
     pub(crate) capacities: RefCell<Capacities>,

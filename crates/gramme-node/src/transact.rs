@@ -58,13 +58,15 @@ mod watch;
 pub use delivery::{Delivery, Popped};
 pub(crate) use delivery::{finish_deliveries, pop_received, put_back_loop, submit_guarded};
 pub(crate) use deposed::{fence_reply, handle_deposed};
-pub(crate) use door::submit;
+pub(crate) use door::{allowed_ms, submit};
 pub(crate) use evict::evict;
+pub(crate) use execute::{GUESSING_EXECUTIONS_MAX, conditions, execute_on_shard};
 pub(crate) use expire::read_majority;
 pub(crate) use expire::watch_expiry;
 pub(crate) use forward::set_for_peer;
+pub(crate) use read::{empty_grant, grant_from_record};
 pub(crate) use refusals::report_capacity;
-pub(crate) use strings::{get, set};
+pub(crate) use strings::{get, get_in_run, set, set_in_run};
 pub(crate) use watch::{
     connected, disconnected, finish_locks, give_up_on_down_peers, replied, report_slow_disk, requested,
     stopped, tick_loop,

@@ -12,6 +12,7 @@ fn no_import_points_upward() {
         "shard",
         "coordinate",
         "transact",
+        "strict",
         "heal",
         "ring",
         "front",

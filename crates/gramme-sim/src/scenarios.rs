@@ -125,7 +125,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 105] = [
+pub const ALL: [Scenario; 115] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -457,6 +457,16 @@ pub const ALL: [Scenario; 105] = [
     redis::everyday::MUTE,
     redis::everyday::PAUSE,
     redis::FAULTS,
+    redis::strict::HEALTHY,
+    redis::strict::FAILOVER,
+    redis::strict::DISKS,
+    redis::strict::FAULTS,
+    redis::strict::ELECTIONS,
+    redis::strict::DEPOSED,
+    redis::strict::POWER,
+    redis::strict::RING,
+    redis::strict::WIPE,
+    redis::strict::ROLLBACK,
     cache::HEALTHY,
     cache::RING,
     cache::FAULTS,

@@ -14,6 +14,7 @@ pub mod peer;
 pub mod pubsub;
 pub mod refusal;
 pub mod resp;
+pub mod strict;
 pub mod transact;
 
 pub use frame::{Frame, FrameReader, Kind, WireError};

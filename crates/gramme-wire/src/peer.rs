@@ -14,6 +14,7 @@ mod reconcile;
 mod region;
 mod relay;
 mod source;
+mod strict;
 mod tags;
 mod transact;
 mod write;

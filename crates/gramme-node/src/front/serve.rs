@@ -14,10 +14,11 @@ use crate::ring::{bucket_gossip, cluster_gossip, commit, notifications, steps};
 use crate::shard::local::{acknowledge_merge, holds, merge_here, read, rows_here, take_over};
 use crate::shard::merge_batch::merge_batch;
 use crate::shard::{Node, fetch, now_or_later};
-use crate::transact;
+use crate::{strict, transact};
 use gramme_core::limits::SERVED_MAX;
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, PartitionId};
+use gramme_wire::strict::StrictRequest;
 use gramme_wire::transact::Transact;
 use gramme_wire::{
     Digest, Message, PeerReply, PeerRequest, PullSource, Put, Reason, RegionRequest, TreeRoot,
@@ -225,6 +226,12 @@ pub(crate) fn serve(
                 roots::keys_here(node, partition, depth, &leaves, after).await.ok_or(Reason::Unsuitable)
             })
         }
+        PeerRequest::Strict(request)
+            if matches!(*request, StrictRequest::Submit { .. }) && is_overloaded(node) =>
+        {
+            respond(refused(Reason::Overloaded))
+        }
+        PeerRequest::Strict(request) => strict::receive(node, partition, *request, deadline, respond),
         PeerRequest::Region(call) => match call.request {
             RegionRequest::IsFilled => respond(fill::answer(node, partition).unwrap_or_else(refused)),
             RegionRequest::Overwritten(_) if is_overloaded(node) => {}

@@ -5,6 +5,8 @@
 
 mod apply;
 
+pub(crate) use apply::overwrite_alone;
+
 use crate::probe::Probe;
 use crate::replica::announcements::Announcement;
 use crate::replica::committed::{has_arrived, overwritten_by};

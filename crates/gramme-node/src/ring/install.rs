@@ -11,6 +11,7 @@ use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::shard::Node;
 use crate::shard::state::FormerHome;
+use crate::strict;
 use gramme_core::PartitionId;
 use gramme_core::limits::FULL_RETRY_MS;
 use gramme_storage::EngineError;
@@ -132,8 +133,9 @@ pub(crate) fn report(node: &Node) {
             false => super::copies::unconfirmed(node, &live, partition).is_empty(),
         }
     };
-    let filled = node.homes().into_iter().all(holds_all);
-    let empty = node.0.former_homes.borrow().is_empty() && node.0.hints.is_empty();
+    let filled = node.homes().into_iter().all(holds_all) && strict::has_joined_all(node);
+    let empty =
+        node.0.former_homes.borrow().is_empty() && node.0.hints.is_empty() && strict::has_left_all(node);
     let Some(report) = switch.report(node.0.options.shard, filled, empty) else { return };
     if node.0.options.shard == 0 {
         super::steps::on_report(node, report);

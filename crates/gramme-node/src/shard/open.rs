@@ -131,6 +131,7 @@ impl Node {
             fast_path,
             locks,
             rounds,
+            strict_groups: RefCell::default(),
             expiring: Default::default(),
             eviction: Default::default(),
             capacities: Default::default(),

@@ -1,5 +1,6 @@
 //! The options with which a shard is opened.
 
+use super::StrictBucket;
 use crate::data_state::DataState;
 use crate::timeouts::Timeouts;
 use gramme_core::gossip::NodeFact;
@@ -34,6 +35,8 @@ pub struct Options {
     /// Whether to randomly force requests off the fast path, at their start or at any later point, and to coalesce rounds as
     /// if the shard were busy. Only the simulator sets this.
     pub mixes_paths: bool,
+    /// So far only the simulator has any.
+    pub strict_buckets: Vec<StrictBucket>,
 }
 
 impl Options {
@@ -60,6 +63,10 @@ pub struct Upkeep {
     pub region_bytes_per_s: u64,
     /// A further limit on the records in a page of a pull or a flush. With it, the simulator's small partitions have many pages.
     pub page_records_max: usize,
+    /// How many bytes of its log a strict bucket keeps. A replica that lags by more needs a copy of all rows.
+    pub strict_log_bytes: u64,
+    /// The leader of a strict bucket ends a session that has been idle for this long. A door replaces its own much sooner.
+    pub strict_session_ms: u64,
 }
 
 impl Default for Upkeep {
@@ -72,6 +79,8 @@ impl Default for Upkeep {
             region_audit_ms: REGION_AUDIT_MS,
             region_bytes_per_s: 0,
             page_records_max: usize::MAX,
+            strict_log_bytes: 64 << 20,
+            strict_session_ms: 600_000,
         }
     }
 }

@@ -72,6 +72,18 @@ pub const KIND_CACHE_FRONTIERS: u8 = 0x25;
 /// The fallbacks that may have hints of a home's partition, if there are any: `rest` empty.
 pub const KIND_HINT_HOLDERS: u8 = 0x26;
 
+/// The partitions from this number on belong to strict buckets, one to each. They have the kinds below, and also [`KIND_DATA`],
+/// [`KIND_ELEMENT`], [`KIND_DUE`] and [`KIND_LOSS_NOTED`].
+pub const FIRST_STRICT_PARTITION: u16 = 0x8000;
+/// The results of one session's runs in one round: `rest` = the session, and the index of the round's entry, each as u64 big-endian.
+pub const KIND_SESSION: u8 = 0x27;
+/// A Raft replica's id and vote: `rest` empty.
+pub const KIND_RAFT_REPLICA: u8 = 0x30;
+/// How far a Raft replica has applied its log: `rest` empty.
+pub const KIND_RAFT_APPLIED: u8 = 0x31;
+/// An entry of the Raft log: `rest` = its index as u64 big-endian.
+pub const KIND_RAFT_LOG: u8 = 0x32;
+
 /// The row key of an element of the record in `row`.
 pub fn element_row(row: &[u8], name: &[u8]) -> Bytes {
     let (head, key) = row.split_at(3.min(row.len()));
@@ -142,7 +154,8 @@ fn head(partition: u16, kind: u8) -> [u8; 3] {
 /// Returns the partition of a [`KIND_DATA`] row key or key prefix, and `None` for other kinds.
 pub fn partition_of_home_data(row: &[u8]) -> Option<PartitionId> {
     match row {
-        [high, low, KIND_DATA, ..] => Some(PartitionId(u16::from_be_bytes([*high, *low]))),
+        [high, low, KIND_DATA, ..] => Some(PartitionId(u16::from_be_bytes([*high, *low])))
+            .filter(|partition| partition.0 < FIRST_STRICT_PARTITION),
         _ => None,
     }
 }

@@ -87,7 +87,7 @@ pub(super) async fn submit_here(
 }
 
 /// How long a run may take until its commit begins. A script may run three times.
-pub(super) fn allowed_ms(node: &Node, route: &Route, work_ms: u64) -> u64 {
+pub(crate) fn allowed_ms(node: &Node, route: &Route, work_ms: u64) -> u64 {
     node.timeouts().scale_request(ROUND_MS).as_millis() as u64
         + 4 * work_ms
         + if route.has_scripts { 3 * SCRIPT_MS } else { 0 }

@@ -327,7 +327,7 @@ fn share_elements(node: &Node, partition: PartitionId, wanted: &Wanted, grant: &
 }
 
 /// Builds a grant from the value that is visible in a record at `now_ms`.
-pub(super) fn grant_from_record(node: &Node, key: &Key, record: &Record, read: Read, now_ms: u64) -> Grant {
+pub(crate) fn grant_from_record(node: &Node, key: &Key, record: &Record, read: Read, now_ms: u64) -> Grant {
     without_metadata(grant_with_metadata(node, key, record, read, now_ms))
 }
 
@@ -383,7 +383,7 @@ fn grant_from_string(encoded: &Bytes, read: Read, now_ms: u64) -> Option<Grant> 
     })
 }
 
-pub(super) fn empty_grant() -> Grant {
+pub(crate) fn empty_grant() -> Grant {
     let (changes, clock) = Default::default();
     Grant { read: Read::Value, value: None, changes, tag: None, clock, refusal: None, id: None }
 }

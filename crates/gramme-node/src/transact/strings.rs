@@ -15,7 +15,7 @@ use bytes::Bytes;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
 use gramme_core::{Key, Outcome, PartitionId, RequestId};
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{Command, Receipt, Run};
+use gramme_wire::transact::{Command, Ran, Receipt, Run};
 use gramme_wire::{Failure, Op, Put, Reason};
 
 pub(crate) async fn get(
@@ -46,8 +46,17 @@ pub(crate) async fn get(
             Err(_) => {}
         }
     }
-    let run = Run { r, ..single_command_run(&key, "GET", [])? };
-    Ok(Box::pin(run_alone(node, run, Arrival::from_here(node.0.env.now()))).await?.0)
+    let arrival = Arrival::from_here(node.0.env.now());
+    Box::pin(get_in_run(&key, r, async |run| submit(node, run, arrival, None).await)).await
+}
+
+pub(crate) async fn get_in_run(
+    key: &Key,
+    r: Option<Level>,
+    submit: impl AsyncFnOnce(Run) -> Result<Ran, Failure>,
+) -> Result<Reply, Failure> {
+    let run = Run { r, ..single_command_run(key, "GET", [])? };
+    Ok(only_reply(submit(run).await?)?.0)
 }
 
 pub(crate) async fn set(
@@ -77,6 +86,14 @@ pub(crate) async fn set(
         }
         Err(failure) => return Err(failure),
     };
+    let result = Box::pin(set_in_run(put, async |run| submit(node, run, arrival, None).await)).await;
+    result.map_err(|failure| Failure { outcome: failure.outcome.max(outcome), ..failure })
+}
+
+pub(crate) async fn set_in_run(
+    put: Put,
+    submit: impl AsyncFnOnce(Run) -> Result<Ran, Failure>,
+) -> Result<Option<Receipt>, Failure> {
     let Op::Set(value) = put.op else { return Err(Failure::invalid("a SET must have a value")) };
     let expiry = match (put.expires_ms, put.ttl_ms) {
         (Some(at), _) => Some(("PXAT", at)),
@@ -84,13 +101,12 @@ pub(crate) async fn set(
     };
     let options = expiry.into_iter().flat_map(|(name, ms)| [Bytes::from(name), ms.to_string().into()]);
     let run = Run { w: put.w, ..single_command_run(&put.key, "SET", [value].into_iter().chain(options))? };
-    let result = Box::pin(run_alone(node, run, arrival)).await.and_then(|(reply, receipt)| match reply {
-        Reply::Error(text) | Reply::Unsupported(text) => {
+    match only_reply(submit(run).await?)? {
+        (Reply::Error(text) | Reply::Unsupported(text), _) => {
             Err(Failure::invalid(text.trim_start_matches("ERR ")))
         }
-        _ => Ok(receipt),
-    });
-    result.map_err(|failure| Failure { outcome: failure.outcome.max(outcome), ..failure })
+        (_, receipt) => Ok(receipt),
+    }
 }
 
 /// Stores a SET at its primary, and sends it to the other homes.
@@ -126,8 +142,7 @@ fn single_command_run(
     Ok(Run::pipeline(vec![Command::new(database as u8, words)]))
 }
 
-async fn run_alone(node: &Node, run: Run, arrival: Arrival) -> Result<(Reply, Option<Receipt>), Failure> {
-    let mut ran = submit(node, run, arrival, None).await?;
+fn only_reply(mut ran: Ran) -> Result<(Reply, Option<Receipt>), Failure> {
     match ran.replies.pop() {
         Some(Reply::Failed(failure)) => Err(*failure),
         Some(reply) => Ok((reply, ran.receipts.pop())),

@@ -41,5 +41,6 @@ mod sets;
 mod sharing;
 mod silence;
 mod sizes;
+mod strict;
 mod trees;
 mod world;

@@ -16,12 +16,15 @@ pub use state::World;
 use gramme_core::codec::decode_record;
 use gramme_core::gossip::NodeFact;
 use gramme_core::layout::Member;
-use gramme_core::{Layout, NodeId, PartitionId, Record, Seen, StoreId};
+use gramme_core::{Incarnation, Layout, NodeId, PartitionId, Record, Seen, StoreId};
 use gramme_node::env::Task;
 use gramme_node::request::{Call, Request, Response};
-use gramme_node::{DataState, Env, Event, Fact, Memory, Mono, Node, Options, Probe, Runtime, Upkeep};
+use gramme_node::{
+    DataState, Env, Event, Fact, Memory, Mono, Node, Options, Probe, Runtime, StrictBucket, Upkeep,
+};
 use gramme_storage::AnyEngine;
 use gramme_storage::memory::MemoryEngine;
+use gramme_wire::strict::ReplicaId;
 use gramme_wire::transact::Transact;
 use gramme_wire::{
     Body, Compared, Digest, Done, Failure, Generation, Message, PeerReply, PeerRequest, Reconcile, TimeReport,
@@ -162,9 +165,35 @@ impl Harness {
         let list = layout.preference_list(PARTITION).to_vec();
         let world = World::new(memory, seed);
         world.disk.fill(full);
+        Harness::run(world, Harness::options(list[place], layout, directory), list, copies)
+    }
+
+    /// Opens the only home of a strict bucket on this disk, and founds the bucket if the disk is empty.
+    pub fn with_strict_bucket(name: &str, memory: MemoryEngine) -> Harness {
+        let (layout, world) = (Harness::layout(1), World::new(memory, 1));
+        let list = layout.preference_list(PARTITION).to_vec();
+        let founder = ReplicaId { node: list[0], disk: 0 };
+        let bucket = StrictBucket {
+            name: name.to_owned(),
+            number: 0,
+            incarnation: Incarnation(1),
+            founders: vec![founder],
+        };
+        if world.disk.rows(&[]).is_empty() {
+            let (row, value) = bucket.replica_row(founder);
+            world.disk.set_row(row, value);
+        }
         let options = Options {
-            fact: NodeFact { name: format!("n{}", list[place].0), ..NodeFact::default() },
-            id: list[place],
+            strict_buckets: vec![bucket],
+            ..Harness::options(list[0], layout, DataState::Complete)
+        };
+        Harness::run(world, options, list, 1)
+    }
+
+    fn options(id: NodeId, layout: Layout, directory: DataState) -> Options {
+        Options {
+            fact: NodeFact { name: format!("n{}", id.0), ..NodeFact::default() },
+            id,
             layout: Arc::new(layout),
             shard: 0,
             shards: 1,
@@ -176,8 +205,8 @@ impl Harness {
             upkeep: Upkeep::default(),
             exchange: true,
             mixes_paths: false,
-        };
-        Harness::run(world, options, list, copies)
+            strict_buckets: Vec::new(),
+        }
     }
 
     /// Opens a shard, and connects its peers.

@@ -20,7 +20,6 @@ use gramme_node::rows::{
     self, KIND_CACHE_FRONTIERS, KIND_CLUSTER, KIND_DATA, KIND_ELEMENT, KIND_END, KIND_FRONTIER, KIND_HINT,
     KIND_HINT_ELEMENT, KIND_HINT_HOLDERS, KIND_MEMBERS, KIND_REPLICA, KIND_SEEN, KIND_TREE, decode_gossip,
 };
-use gramme_storage::NODE_ROWS;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -429,7 +428,7 @@ fn incarnation_of(rest: &[u8]) -> Result<Incarnation, String> {
 /// Returns the partition of a row, or `None` for a node-wide row.
 fn partition_of(row: &[u8]) -> Option<PartitionId> {
     let partition = u16::from_be_bytes(row.get(..2)?.try_into().ok()?);
-    (partition != NODE_ROWS).then_some(PartitionId(partition))
+    (partition < rows::FIRST_STRICT_PARTITION).then_some(PartitionId(partition))
 }
 
 /// Formats a record on one line: the dot and the request id of each sibling.

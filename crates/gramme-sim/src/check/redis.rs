@@ -25,7 +25,9 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         true => [&work.operations[..], &final_reads.operations, &afterwards.operations].concat(),
         false => afterwards.operations.clone(),
     };
-    let strict = check_strict(&healthy, history.clock_error_us.unwrap_or(0));
+    // Only a strict bucket has leases while the clock error is unknown. They may then expire at any time.
+    let unknown_error_us = if history.has_strict_bucket { u64::from(u32::MAX) } else { 0 };
+    let strict = check_strict(&healthy, history.clock_error_us.unwrap_or(unknown_error_us));
     let mut violations = Vec::new();
     let mut report = |rule, text: String| violations.push(Violation::new(rule, text));
     missed::check(history).into_iter().for_each(|text| report("redis missed", text));
@@ -59,6 +61,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     }
     wrong_message(history).into_iter().for_each(|text| report("redis publish", text));
     wrong_event(history).into_iter().for_each(|text| report("redis events", text));
+    history.strict_difference.iter().for_each(|text| report("strict replicas", text.clone()));
     history.locks_left.iter().for_each(|text| report("locks left", text.clone()));
     violations
 }
@@ -74,6 +77,7 @@ fn forbidden_failure(history: &RedisHistory) -> Option<&String> {
     // Nobody can know whether an executor has published a script's messages before it died, and they must not be published twice.
     let is_publish_in_doubt = |text: &str| {
         history.promises.contains(&Promise::Atomic)
+            && !history.has_strict_bucket
             && text.contains("EVAL <announce>")
             && text.contains("maybe_applied")
     };

@@ -7,6 +7,7 @@
 
 mod calls;
 mod faults;
+mod strict;
 
 use crate::check::history::Waited;
 use crate::workload::options::{Healer, RunOptions};
@@ -20,11 +21,12 @@ use gramme_core::region::{LinkState, Region, Regions};
 use gramme_core::{Layout, Member, NodeId, RegionId, StoreId};
 use gramme_node::data_state::{DataState, Directory, Hearsay, KnownStores};
 use gramme_node::request::Response;
-use gramme_node::{Env, Event, Fact, Node, Options, Ring};
+use gramme_node::{Env, Event, Fact, Node, Options, Ring, StrictBucket};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+pub use strict::{STRICT_DATABASE, strict_founders};
 
 /// The simulated cluster. Clones share its state.
 #[derive(Clone)]
@@ -35,6 +37,7 @@ struct Inner {
     /// The first layout of each region.
     layouts: Vec<Arc<Layout>>,
     options: RunOptions,
+    strict_bucket: Option<StrictBucket>,
     hosts: RefCell<Vec<Machine>>,
     /// Each process exit: the host and the time.
     exits: RefCell<Vec<(usize, u64)>>,
@@ -95,11 +98,12 @@ impl Cluster {
                 clock.wall_ppm = 10 * clock.mono_ppm;
             });
         }
-        let options = options.clone();
+        let (options, strict_bucket) = (options.clone(), strict::found(&world, options));
         let inner = Rc::new(Inner {
             world,
             layouts,
             options,
+            strict_bucket,
             hosts: RefCell::new(hosts),
             exits: RefCell::default(),
             admin_commands: Rc::default(),
@@ -176,6 +180,7 @@ impl Cluster {
         };
         for shard in 0..self.0.options.shards {
             let env = SimEnv::new(world.clone(), host, boot, shard);
+            let strict = strict::limits(&self.0.options);
             let options = Options {
                 id: node_id(host),
                 fact: self.fact(host),
@@ -197,8 +202,17 @@ impl Cluster {
                         _ => REGION_AUDIT_MS,
                     },
                     region_bytes_per_s: 0,
-                    page_records_max: self.0.options.flush.map_or(usize::MAX, |flush| flush.page_records_max),
+                    page_records_max: self
+                        .0
+                        .options
+                        .flush
+                        .map(|flush| flush.page_records_max)
+                        .or(strict.map(|strict| strict.page_rows_max))
+                        .unwrap_or(usize::MAX),
+                    strict_log_bytes: strict.unwrap_or_default().log_bytes,
+                    strict_session_ms: strict.unwrap_or_default().session_ms,
                 },
+                strict_buckets: Vec::from_iter(self.0.strict_bucket.clone()),
                 exchange: self.0.options.healer == Healer::Exchange,
                 mixes_paths: !self.0.options.usual_paths,
             };

@@ -2,13 +2,22 @@
 //! once in a child process. The hashes of everything that happened must be equal.
 
 use crate::harness::run::Plan;
+use crate::scenarios::Scenario;
 use crate::world::log::Trace;
 use std::process::Command;
+
+/// Every fifth seed has a strict bucket, since the Raft library must be deterministic too.
+fn plan(seed: u64) -> Plan {
+    match seed % 5 {
+        4 => Scenario::find("strict-elections").expect("this scenario exists").plan(seed),
+        _ => Plan::from_seed(seed),
+    }
+}
 
 /// Returns the hash of one run. The run gets a new thread, so that thread-local state such as the seeds of hash maps is fresh. Fails if the
 /// run breaks a rule, for example by reading a real clock.
 pub fn digest(seed: u64) -> Result<u64, String> {
-    let run = move || crate::harness::batch::run_one(&Plan::from_seed(seed), Trace::Off);
+    let run = move || crate::harness::batch::run_one(&plan(seed), Trace::Off);
     let verdict = std::thread::scope(|scope| scope.spawn(run).join());
     let verdict = verdict.map_err(|_| "the run's thread panicked".to_string())?;
     match verdict.violations.first() {
@@ -19,7 +28,7 @@ pub fn digest(seed: u64) -> Result<u64, String> {
 
 /// Runs a seed twice, and returns the first line in which the two logs differ, if they do.
 pub fn divergence(seed: u64) -> Option<(String, String)> {
-    let lines = || crate::harness::batch::run_one(&Plan::from_seed(seed), Trace::Keep(Vec::new())).lines;
+    let lines = || crate::harness::batch::run_one(&plan(seed), Trace::Keep(Vec::new())).lines;
     let (first, second) = (lines(), lines());
     first.into_iter().zip(second).find(|(a, b)| a != b)
 }

@@ -135,6 +135,19 @@ pub const ALL: &[Planted] = &[
     within(Bug::CacheNotPurged, "cache-absent", 20),
     within(Bug::FlushNotRecorded, "flush-faults", 200),
     within(Bug::CreatedUnchecked, "flush-faults", 200),
+    within(Bug::ReplyBeforeCommit, "strict-elections", 200),
+    within(Bug::ReadUnconfirmed, "strict-deposed", 100),
+    within(Bug::ReplyNotStored, "strict-healthy", 50),
+    within(Bug::NoOpNotStored, "strict-elections", 200),
+    within(Bug::FloorIgnored, "strict-elections", 200),
+    within(Bug::SessionReopened, "strict-elections", 100),
+    within(Bug::RefusalTrusted, "strict-elections", 200),
+    within(Bug::PageKeepsRows, "strict-elections", 50),
+    within(Bug::IdReused, "strict-wipe", 50),
+    within(Bug::NoStartupCheck, "strict-rollback", 50),
+    within(Bug::AppendUnsynced, "strict-power", 50),
+    within(Bug::StaleFollowerCache, "strict-elections", 50),
+    within(Bug::RepairFromBehind, "strict-disks", 50),
 ];
 
 const fn of(bug: Bug, budget: u64) -> Planted {

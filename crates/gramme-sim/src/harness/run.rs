@@ -171,7 +171,9 @@ impl Plan {
         let ring = ring + options.regions.map_or(0, |_| 4 * POLLS_MAX);
         let redis = options.redis.as_ref().map_or(0, |redis| redis.requests_max() * PER_REDIS_REQUEST_MAX);
         let cache = options.cache.as_ref().map_or(0, |cache| (cache.clients * cache.requests) as u64);
-        let redis = redis + cache * PER_REDIS_REQUEST_MAX;
+        let is_strict = options.redis.as_ref().is_some_and(|redis| redis.strict.is_some());
+        let heartbeats = if is_strict { world.now() / 1_000_000_000 * PER_STRICT_SECOND_MAX } else { 0 };
+        let redis = redis + cache * PER_REDIS_REQUEST_MAX + heartbeats;
         let edits =
             ended.as_ref().map_or(0, |(evidence, _)| evidence.history.fields.len() as u64) * PER_EDIT_MAX;
         let steps = self.clients.iter().map(Vec::len).sum::<usize>().saturating_sub(ORDINARY_STEPS) as u64;
@@ -250,6 +252,8 @@ pub const EVENTS_MAX: u64 = 150_000;
 pub const PER_SECOND_MAX: u64 = 1_000;
 /// How many more polls and events are allowed for each request of a Redis client.
 const PER_REDIS_REQUEST_MAX: u64 = 300;
+/// The same for each second that a run with a strict bucket has lasted. Its leader sends 20 heartbeats a second to each follower.
+const PER_STRICT_SECOND_MAX: u64 = 2_000;
 /// The same for each change of the hash, whose clients work for the whole run.
 const PER_EDIT_MAX: u64 = 100;
 /// The same for each step of the other clients, beyond the steps of an ordinary run.

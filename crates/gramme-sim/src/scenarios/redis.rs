@@ -2,6 +2,7 @@
 //! throughout.
 
 pub(super) mod everyday;
+pub(super) mod strict;
 
 use super::{BEGIN_MS, Scenario, scenario};
 use crate::scenarios::faults::Script;

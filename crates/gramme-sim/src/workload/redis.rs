@@ -49,6 +49,18 @@ pub struct RedisOptions {
     /// Whether the cluster sends keyspace notifications.
     #[serde(default)]
     pub notifies: bool,
+    /// If set, the clients use a strict bucket.
+    #[serde(default)]
+    pub strict: Option<StrictOptions>,
+}
+
+/// The limits of a strict bucket, which are low so that short runs reach them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StrictOptions {
+    pub log_bytes: u64,
+    pub session_ms: u64,
+    /// How many rows a page of a copy has at most.
+    pub page_rows_max: usize,
 }
 
 /// A guarantee that holds under the faults of some scenarios, on top of those that always hold.
@@ -90,6 +102,7 @@ impl RedisOptions {
             traced_keys: rng.pick(&[1, 1, 2]),
             avoided_hosts: Vec::new(),
             notifies: false,
+            strict: None,
         }
     }
 
@@ -136,6 +149,9 @@ pub struct RedisHistory {
     pub published: Vec<String>,
     /// A description of each shard that held locks when none should be left.
     pub locks_left: Vec<String>,
+    pub has_strict_bucket: bool,
+    /// How the replicas of the strict bucket differ at the end, if they do.
+    pub strict_difference: Option<String>,
 }
 
 impl RedisHistory {

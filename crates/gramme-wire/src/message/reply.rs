@@ -34,23 +34,35 @@ pub enum PeerReply {
         frontier: Frontier,
     },
     /// Reply to `Watch`: the tag of the current record.
-    Watched { tag: u64 },
+    Watched {
+        tag: u64,
+    },
     /// Reply to `Fetch`: elements, and checksums of ranges.
-    Fetch { page: Bytes },
+    Fetch {
+        page: Bytes,
+    },
     /// Reply to `Fetch` from a node that no longer has this state of the collection.
     Unknown,
     /// Reply to `Merge`: the replica has the record on disk, or in memory if the request was `buffered`.
     Merge,
     /// Reply to `Check`, with one item per key.
-    Checked { latest: Vec<Latest> },
+    Checked {
+        latest: Vec<Latest>,
+    },
     /// Reply to `Confirm` and `Notify`.
-    Confirmed { is_durable: bool },
+    Confirmed {
+        is_durable: bool,
+    },
     /// Reply to `LastUsed`: for each key, the time of its last use in milliseconds since 1970, or 0 if that is unknown.
-    LastUsed { times_ms: Vec<u64> },
+    LastUsed {
+        times_ms: Vec<u64>,
+    },
     /// Reply to `Evict`: W nodes have the tombstones of all keys that the primary did not skip.
     Evicted,
     /// Reply to `Seen`, from a home whose replica is complete.
-    Seen { writes: Frontier },
+    Seen {
+        writes: Frontier,
+    },
     /// Reply to `Flush`, once the removals are durable.
     Flushed {
         /// How many of the removed records had a value.
@@ -59,11 +71,17 @@ pub enum PeerReply {
         next: Option<Key>,
     },
     /// Reply to `Create`, with one item per put.
-    Created { outcomes: Vec<Outcome> },
+    Created {
+        outcomes: Vec<Outcome>,
+    },
     /// Reply to `Forward` and `Set`.
-    Forward { result: Result<Box<Done>, Box<Failure>> },
+    Forward {
+        result: Result<Box<Done>, Box<Failure>>,
+    },
     /// Reply to `Set` from a node that is a home: the primary has the write on disk, and the requester's own copy will complete W.
-    Stored { dot: Dot },
+    Stored {
+        dot: Dot,
+    },
     /// Reply to `List`.
     List {
         /// Whether the replica's copy is complete; see `Read`.
@@ -154,6 +172,7 @@ pub enum PeerReply {
     Paxos(Box<Reply>),
     /// Reply to a request from another region.
     Region(Box<super::RegionReply>),
+    Strict(Box<crate::strict::StrictReply>),
     /// Wraps a reply to a read or merge, until the requester has confirmed [`Deposed`](crate::transact::Transact::Deposed). So a deposed
     /// primary cannot count the reply without learning of its successor.
     Fenced {

@@ -17,3 +17,4 @@ mod queues;
 mod regions;
 mod resp;
 mod rounds;
+mod strict;

@@ -81,6 +81,29 @@ impl<'w> PendingWrite<'w> {
     }
 }
 
+/// Returns the sibling that replaces a record which has no concurrent writers, as in a strict bucket. The caller has checked the limits.
+pub(crate) fn overwrite_alone(
+    stored: &Record,
+    put: &Put,
+    settings: &BucketSettings,
+    (dot, stamp, author): (Dot, Stamp, NodeId),
+    now_ms: u64,
+) -> Result<Sibling, Reason> {
+    let write = PendingWrite {
+        put,
+        stored,
+        standing: Standing::Committed,
+        settings,
+        retention: Retention::default(),
+        stamp,
+        change_dot: None,
+        now_ms,
+        sibling: new_sibling(put, settings, (dot, put.op.kept_stamp().unwrap_or(stamp), author)),
+        saw: Context::from_record(stored, None),
+    };
+    Ok(write.apply()?.0)
+}
+
 /// Returns a sibling with the put's own content and time to live.
 pub(super) fn new_sibling(
     put: &Put,

@@ -11,7 +11,7 @@ use std::task::{Context as Cx, Poll, Waker};
 /// A memory engine that is as slow and as broken as the test wants. Like a real engine, it may show a batch before it is durable.
 #[derive(Clone)]
 pub struct ScriptEngine {
-    pub(super) memory: MemoryEngine,
+    pub memory: MemoryEngine,
     faults: Rc<Faults>,
 }
 
@@ -82,8 +82,13 @@ impl ScriptEngine {
 
     /// Makes the engine report that it has lost rows whose keys it does not know.
     pub fn lose_rows(&self, loss: &'static str) {
+        self.set_row(Bytes::from_static(&LOSS_ROW), loss.into());
+    }
+
+    /// Changes a row behind the node's back.
+    pub fn set_row(&self, row: Bytes, value: Bytes) {
         let mut batch = Batch::new();
-        batch.set(&LOSS_ROW[..], loss.as_bytes());
+        batch.set(row, value);
         let mut commit = Box::pin(self.memory.commit(batch));
         assert!(commit.as_mut().poll(&mut Cx::from_waker(Waker::noop())).is_ready(), "memory does not wait");
     }

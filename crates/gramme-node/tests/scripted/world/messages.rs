@@ -41,6 +41,7 @@ pub fn kind_of(body: &Body) -> &'static str {
         Body::Reply(PeerReply::Seen { .. }) => "seen reply",
         Body::Request(PeerRequest::Flush { .. }) => "flush",
         Body::Reply(PeerReply::Flushed { .. }) => "flushed reply",
+        Body::Request(PeerRequest::Strict(_)) | Body::Reply(PeerReply::Strict(_)) => "strict",
         Body::Request(PeerRequest::Create { .. }) => "create",
         Body::Reply(PeerReply::Created { .. }) => "created reply",
         Body::Request(PeerRequest::Confirm { .. }) => "confirm",

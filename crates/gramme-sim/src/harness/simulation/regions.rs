@@ -88,7 +88,7 @@ impl Simulation<'_> {
         self.history.borrow_mut().cache = self.cache.take();
         let listed: Vec<_> = regions.iter().map(|region| region.asker().list_all()).collect();
         let members = regions.iter().flat_map(|region| region.asker().hosts).collect();
-        let redis = self.redis.as_ref().map(|redis| redis.finish(members));
+        let redis = self.redis.as_ref().map(|redis| redis.finish(members, &regions[0].asker().layout));
         self.history.borrow_mut().redis = redis;
         let (mut last, mut by_region): (Option<Evidence>, _) = (None, Vec::new());
         for (((region, dumps), unread), listed) in regions.iter().zip(dumps).zip(unread).zip(listed).rev() {

@@ -153,7 +153,13 @@ pub(crate) const PAUSE: Scenario = Scenario {
 };
 
 /// Configures a cluster with the default quorums, whose clients send requests at an even rate.
-fn steady(options: &mut RunOptions, rng: &mut Rng, hosts: usize, length_ms: u64, promises: &[Promise]) {
+pub(super) fn steady(
+    options: &mut RunOptions,
+    rng: &mut Rng,
+    hosts: usize,
+    length_ms: u64,
+    promises: &[Promise],
+) {
     healthy(options, rng, length_ms, 0);
     (options.hosts, options.n, options.r, options.w) = (hosts, 3, 0, 0);
     options.wall_offset_ms.resize(hosts, 0);

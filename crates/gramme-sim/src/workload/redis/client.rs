@@ -1,15 +1,14 @@
 //! One simulated Redis client. It also stands in for the part of the Redis door that turns requests into calls to a node.
 
 use super::Phase;
-use crate::harness::cluster::{CallResult, Cluster};
-use crate::workload::LWW;
+use crate::harness::cluster::{CallResult, Cluster, STRICT_DATABASE};
 use crate::world::name;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use gramme_check::redis::{Operation, Reply, Request as RedisRequest, Words};
-use gramme_core::bucket::Level;
+use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
 use gramme_core::record::Content;
 use gramme_core::{Key, Outcome, RequestId};
 use gramme_node::request::{Call, Get, Request, Response};
@@ -108,16 +107,28 @@ impl RedisClient {
         replies
     }
 
+    fn database(&self) -> u8 {
+        self.shared.cluster.strict_bucket().map_or(0, |_| STRICT_DATABASE)
+    }
+
+    fn key(&self, name: &str) -> Key {
+        Key::new(BUCKETS_OF_DATABASES[usize::from(self.database())], name.as_bytes())
+            .expect("the workload's keys are valid")
+    }
+
     fn call_for(&mut self, request: &RedisRequest) -> Request {
         let Shared { r, w, .. } = *self.shared;
+        let database = self.database();
+        let command =
+            |words: &Words| Command::new(database, words.iter().cloned().map(Bytes::from).collect());
         let commands = request.commands().iter().map(command).collect();
         let mut run = match request {
             RedisRequest::Command(words) if words[0] == "GET" => {
-                return Request::GetString(Get { r, ..Get::new(key(&words[1])) });
+                return Request::GetString(Get { r, ..Get::new(self.key(&words[1])) });
             }
             RedisRequest::Command(words) if words[0] == "SET" && words.len() == 3 => {
                 let id = RequestId((u128::from(self.rng.draw()) << 64) | u128::from(self.rng.draw()));
-                let put = Put::new(key(&words[1]), Content::Value(words[2].clone().into()), id);
+                let put = Put::new(self.key(&words[1]), Content::Value(words[2].clone().into()), id);
                 return Request::SetString(Box::new(Put { w, ..put }));
             }
             RedisRequest::Command(_) | RedisRequest::Pipeline(_) => Run::pipeline(commands),
@@ -137,9 +148,11 @@ impl RedisClient {
     async fn call(&self, request: Request) -> Option<CallResult> {
         let Shared { cluster, request_ms, .. } = &*self.shared;
         let (host, shard) = self.door;
-        let (is_run, call) = (matches!(request, Request::Run(_)), Call::new(*request_ms, request));
+        let shard = cluster.strict_bucket().map_or(shard, |bucket| bucket.shard(cluster.world().shards()));
+        let chooses_shard = matches!(request, Request::Run(_)) || cluster.strict_bucket().is_some();
+        let call = Call::new(*request_ms, request);
         let called = pin!(async {
-            if is_run {
+            if chooses_shard {
                 cluster.call_shard(host, shard, call, Box::new(|_, _| {})).await
             } else {
                 cluster.call(host, call, Box::new(|_, _| {})).await
@@ -170,7 +183,7 @@ impl RedisClient {
             (RedisRequest::Command(_) | RedisRequest::Pipeline(_), _) => replies,
             (_, Some(failure)) => vec![failure],
             (RedisRequest::Watch(keys), None) => {
-                let keys: Vec<Key> = keys.iter().map(|name| key(name)).collect();
+                let keys: Vec<Key> = keys.iter().map(|name| self.key(name)).collect();
                 let Some(watched) = Watched::from_reply(&keys, &ran.replies[0]) else { return replies };
                 self.watched = watched;
                 vec![Reply::ok()]
@@ -179,14 +192,6 @@ impl RedisClient {
             (RedisRequest::Multi { .. }, None) => vec![Reply::Array(replies)],
         }
     }
-}
-
-fn key(name: &str) -> Key {
-    Key::new(LWW, name.as_bytes()).expect("the workload's keys are valid")
-}
-
-fn command(words: &Words) -> Command {
-    Command::new(0, words.iter().cloned().map(Bytes::from).collect())
 }
 
 /// Returns a reply as a RESP2 client sees it, and records the reason for a failure.

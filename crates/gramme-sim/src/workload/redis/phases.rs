@@ -14,6 +14,7 @@ use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use futures_util::future::{LocalBoxFuture, join_all};
 use gramme_check::redis::{Mix, Reply, Workload, final_reads};
+use gramme_core::Layout;
 use gramme_core::notifications::{Flags, Notifications};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -81,8 +82,9 @@ impl<'a> Phases<'a> {
     ) -> Vec<LocalBoxFuture<'static, ()>> {
         let mut mixes = Mix::ALL.to_vec();
         mixes.retain(|mix| options.mixes.iter().any(|name| name == mix.as_str()));
-        // Use locks instead of leases if clocks may be wrong, because a lease would expire at an unpredictable time.
-        if self.clock_error_us.is_none() {
+        // Use locks instead of leases if clocks may be wrong, because a lease would expire at an unpredictable time. A strict bucket
+        // must get its leases right even then.
+        if self.clock_error_us.is_none() && options.strict.is_none() {
             mixes.iter_mut().filter(|mix| **mix == Mix::Lease).for_each(|mix| *mix = Mix::Lock);
         }
         let workload = Rc::new(RefCell::new(Workload::new(self.plan.seed, phase, &mixes)));
@@ -104,7 +106,7 @@ impl<'a> Phases<'a> {
     }
 
     /// Runs the last phases at the members of a cluster that has converged.
-    pub(crate) fn finish(&self, members: Vec<usize>) -> RedisHistory {
+    pub(crate) fn finish(&self, members: Vec<usize>, layout: &Layout) -> RedisHistory {
         let cluster = &self.work.cluster;
         cluster.world().net.borrow_mut().end_stragglers();
         self.pause(RELEASE_MS);
@@ -150,6 +152,8 @@ impl<'a> Phases<'a> {
             afterwards: shared.phase.take(),
             published: cluster.world().published.take(),
             locks_left: self.locks_left.take(),
+            has_strict_bucket: self.options.strict.is_some(),
+            strict_difference: cluster.strict_difference(layout),
         }
     }
 

@@ -1,0 +1,167 @@
+//! Runs openraft for one replica. The library's types stay in this folder.
+//!
+//! ```text
+//! runtime   its clock, tasks and randomness, on `Env` (`channels`: its channels)
+//! types     converts its types to ours and back
+//! storage   its log storage and state machine
+//! network   its requests to other replicas
+//! ```
+
+mod channels;
+mod network;
+mod runtime;
+mod storage;
+#[cfg(test)]
+mod tests;
+mod types;
+
+pub(super) use runtime::Scoped;
+
+use super::replica::Parts;
+use crate::shard::Node;
+use futures_util::future::{Either, select};
+use gramme_wire::strict::{Membership, RaftRequest, ReplicaId, Round, StrictReply};
+use network::Network;
+use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
+use openraft::{ChangeMembers, Config, ReadPolicy, SnapshotPolicy};
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
+use storage::{RaftLog, RaftRows};
+use types::{Id, Mirror, Proposal, Types};
+
+type Raft = openraft::Raft<Types, RaftRows>;
+
+/// A handle to the library. Its async methods must run within a [`Scoped`] future.
+pub(super) struct Consensus(Raft);
+
+/// A step of a membership change.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum MembershipChange {
+    AddLearners(Vec<ReplicaId>),
+    RemoveLearners(Vec<ReplicaId>),
+    /// Goes through a joint configuration, and removes the former voters.
+    SetVoters(Vec<ReplicaId>),
+}
+
+impl Consensus {
+    /// Returns `None` if the log cannot be read.
+    pub(super) async fn start(node: &Node, parts: &Parts) -> Option<Consensus> {
+        let (id, network) =
+            (Id(parts.log.replica().id), Network { node: node.clone(), parts: parts.clone() });
+        let (log, rows) = (RaftLog(parts.log.clone()), RaftRows(parts.state_machine.clone()));
+        Raft::new(id, Arc::new(config()), network, log, rows).await.ok().map(Consensus)
+    }
+
+    /// Founds the group, unless this replica has voted or has a log.
+    pub(super) async fn initialize(&self, founders: &[ReplicaId]) {
+        let _ = self.0.initialize(BTreeSet::from_iter(founders.iter().copied().map(Id))).await;
+    }
+
+    /// Resolves once the library has stopped because of an error, and describes it.
+    pub(super) async fn failure(&self) -> String {
+        let mut metrics = self.0.server_metrics();
+        while metrics.changed().await.is_ok() {}
+        format!("{:?}", self.0.metrics().borrow_watched().running_state)
+    }
+
+    pub(super) async fn stop(&self) {
+        let _ = self.0.shutdown().await;
+    }
+
+    pub(super) async fn serve(&self, request: RaftRequest) -> Option<StrictReply> {
+        network::serve(&self.0, request).await
+    }
+
+    /// The leader, as far as this replica knows.
+    pub(super) fn leader(&self) -> Option<ReplicaId> {
+        self.0.server_metrics().borrow_watched().current_leader.map(|id| id.0)
+    }
+
+    /// The current term, if this replica believes that it leads.
+    pub(super) fn leading_term(&self) -> Option<u64> {
+        self.0.is_leader().then(|| self.0.server_metrics().borrow_watched().vote.leader_id.term)
+    }
+
+    /// Runs `work`, but gives up once there is another leader or term.
+    pub(super) async fn while_leader_stays<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut metrics = self.0.server_metrics();
+        let leadership = |metrics: &RaftServerMetrics<Types>| (metrics.current_leader, metrics.vote);
+        let first = leadership(&metrics.borrow_and_update());
+        let change = async {
+            while metrics.changed().await.is_ok() && leadership(&metrics.borrow_and_update()) == first {}
+        };
+        match select(pin!(work), pin!(change)).await {
+            Either::Left((done, _)) => Some(done),
+            Either::Right(_) => None,
+        }
+    }
+
+    /// Appends a round, and returns whether it has taken effect. With `false`, it may still do so later.
+    pub(super) async fn write(&self, round: Arc<Round>) -> bool {
+        let written = self.while_leader_stays(self.0.client_write(Proposal(round))).await;
+        matches!(written, Some(Ok(response)) if response.data)
+    }
+
+    /// Has a majority confirm that this replica leads, and returns the last committed index once it is applied.
+    pub(super) async fn read_index(&self) -> Option<u64> {
+        let confirmed = self.while_leader_stays(self.0.ensure_linearizable(ReadPolicy::ReadIndex)).await;
+        Some(confirmed?.ok()?.index())
+    }
+
+    /// Refuses writes from now on, and asks `successor` to begin an election once it has the whole log.
+    pub(super) async fn transfer_leadership(&self, successor: ReplicaId) {
+        let _ = self.0.trigger().transfer_leader(Id(successor)).await;
+    }
+
+    /// The latest membership in this replica's log, which may not be committed yet.
+    pub(super) fn membership(&self) -> Membership {
+        Mirror::from_raft(self.0.server_metrics().borrow_watched().membership_config.membership())
+    }
+
+    /// At the leader, the index up to which a member has the log.
+    pub(super) fn matched_index(&self, member: ReplicaId) -> Option<u64> {
+        let matched = *self.0.metrics().borrow_watched().replication.as_ref()?.get(&Id(member))?;
+        matched.map(|id| id.index)
+    }
+
+    /// Returns whether the change is committed.
+    pub(super) async fn change_membership(&self, change: MembershipChange) -> bool {
+        let ids = |ids: Vec<ReplicaId>| ids.into_iter().map(Id);
+        let change = match change {
+            MembershipChange::AddLearners(learners) => {
+                ChangeMembers::AddNodes(ids(learners).map(|id| (id, ())).collect())
+            }
+            MembershipChange::RemoveLearners(learners) => ChangeMembers::RemoveNodes(ids(learners).collect()),
+            MembershipChange::SetVoters(voters) => ChangeMembers::ReplaceAllVoters(ids(voters).collect()),
+        };
+        matches!(self.while_leader_stays(self.0.change_membership(change, false)).await, Some(Ok(_)))
+    }
+
+    /// Asks the library to remove the log up to this index. It keeps what lies beyond its last snapshot, so this may take two calls.
+    pub(super) async fn purge_log(&self, last: u64) {
+        // These fail only once the library has stopped, which `failure` reports.
+        let _ = self.0.trigger().snapshot().await;
+        let _ = self.0.trigger().purge_log(last).await;
+    }
+}
+
+fn config() -> Config {
+    let config = Config {
+        heartbeat_interval: 50,
+        election_timeout_min: 150,
+        election_timeout_max: 300,
+        enable_pre_vote: Some(true),
+        // A follower may return with an old copy of its disk.
+        allow_log_reversion: Some(true),
+        // A leader that has restarted may have lost entries that it had sent, so it needs a new term.
+        enable_leader_restore: Some(false),
+        backoff: Some("50ms 50ms 50ms".to_owned()),
+        // The log is purged by its size in bytes, which only we know.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        ..Config::default()
+    };
+    config.validate().expect("these settings are valid")
+}

@@ -1,0 +1,212 @@
+//! Sends openraft's requests to other replicas, and hands it theirs.
+
+use super::Raft;
+use super::types::{Id, Mirror, Types};
+use crate::shard::Node;
+use crate::strict::replica::Parts;
+use crate::strict::{ask, copy};
+use futures_util::future::{Either, select};
+use gramme_wire::strict::{Applied, LogEntry, Payload, RaftRequest, ReplicaId, StrictReply, StrictRequest};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::RPCOption;
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::storage::Snapshot;
+use openraft::type_config::alias::{SnapshotOf, VoteOf};
+use openraft::{RaftNetworkFactory, RaftNetworkV2};
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+#[derive(Clone)]
+pub(super) struct Network {
+    pub(super) node: Node,
+    pub(super) parts: Parts,
+}
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = Link;
+
+    async fn new_client(&mut self, to: Id, (): &()) -> Link {
+        Link { network: self.clone(), to: to.0 }
+    }
+}
+
+/// The way to one other replica.
+pub(super) struct Link {
+    network: Network,
+    to: ReplicaId,
+}
+
+impl Link {
+    async fn ask(&self, request: RaftRequest, timeout: Duration) -> Option<StrictReply> {
+        let (Network { node, parts }, to) = (&self.network, self.to);
+        ask(node, to.node, parts.disk.partition, StrictRequest::Raft { to, request }, timeout).await
+    }
+
+    async fn request_vote(
+        &self,
+        request: VoteRequest<Types>,
+        is_pre_vote: bool,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let (vote, last) = (Mirror::from_raft(&request.vote), Mirror::from_raft(&request.last_log_id));
+        if !self.network.parts.startup.may_support(last) {
+            return Err(no_reply().into());
+        }
+        let transferred_from = Mirror::from_raft(&request.leadership_transfer_from);
+        match self.ask(RaftRequest::Vote { vote, last, is_pre_vote, transferred_from }, SYNC_TIMEOUT).await {
+            Some(StrictReply::Voted { vote, is_granted, last }) => {
+                Ok(VoteResponse::new(vote.into_raft(), last.into_raft(), is_granted))
+            }
+            _ => Err(no_reply().into()),
+        }
+    }
+}
+
+impl RaftNetworkV2<Types> for Link {
+    type SnapshotData = ();
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        _: RPCOption,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let entries: Vec<LogEntry> = Mirror::from_raft(&request.entries);
+        let timeout = append_timeout(&entries);
+        let append = RaftRequest::Append {
+            vote: Mirror::from_raft(&request.vote),
+            previous: Mirror::from_raft(&request.prev_log_id),
+            entries,
+            committed: Mirror::from_raft(&request.leader_commit),
+        };
+        match self.ask(append, timeout).await {
+            Some(StrictReply::Appended(matched)) => Ok(Ok(matched.into_raft())),
+            Some(StrictReply::Conflict { previous, samples }) => {
+                let hint = samples.into_raft().map(ConflictHint::new);
+                Ok(Err(AppendError::Conflict { log_id: previous.into_raft(), hint }))
+            }
+            Some(StrictReply::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(vote.into_raft()))),
+            _ => Err(no_reply().into()),
+        }
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.request_vote(request, false).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.request_vote(request, true).await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: VoteOf<Types>,
+        snapshot: SnapshotOf<Types, ()>,
+        cancelled: impl Future<Output = ReplicationClosed> + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let (Network { node, parts }, applied) = (&self.network, Applied::from_raft(&snapshot.meta));
+        let index = applied.last.map_or(0, |last| last.index);
+        match select(pin!(copy::send(node, parts, self.to, index)), pin!(cancelled)).await {
+            Either::Left((copied, _)) => copied.ok_or_else(no_reply)?,
+            Either::Right((closed, _)) => return Err(closed.into()),
+        }
+        match self.ask(RaftRequest::Install { vote: Mirror::from_raft(&vote), applied }, SYNC_TIMEOUT).await {
+            Some(StrictReply::Installed(vote)) => Ok(SnapshotResponse::new(vote.into_raft())),
+            _ => Err(no_reply().into()),
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        _: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        let (vote, last) =
+            (Mirror::from_raft(request.from_leader()), Mirror::from_raft(&request.last_log_id().copied()));
+        match self
+            .ask(RaftRequest::Transfer { vote, successor: request.to_node_id().0, last }, SYNC_TIMEOUT)
+            .await
+        {
+            Some(StrictReply::Transferred) => Ok(Ok(())),
+            _ => Err(no_reply().into()),
+        }
+    }
+}
+
+/// Serves another replica's request. Returns `None` if the library has stopped, or declines a transfer.
+pub(super) async fn serve(raft: &Raft, request: RaftRequest) -> Option<StrictReply> {
+    Some(match request {
+        RaftRequest::Append { vote, previous, entries, committed } => {
+            let request = AppendEntriesRequest {
+                vote: vote.into_raft(),
+                prev_log_id: previous.into_raft(),
+                entries: entries.into_raft(),
+                leader_commit: committed.into_raft(),
+            };
+            match raft.append_entries(request).await.ok()? {
+                Ok(matched) => StrictReply::Appended(Mirror::from_raft(&matched)),
+                Err(AppendError::Conflict { log_id, hint }) => {
+                    let samples = hint.map(|hint| Mirror::from_raft(&hint.log_ids));
+                    StrictReply::Conflict { previous: Mirror::from_raft(&log_id), samples }
+                }
+                Err(AppendError::HigherVote(vote)) => StrictReply::HigherVote(Mirror::from_raft(&vote)),
+            }
+        }
+        RaftRequest::Vote { vote, last, is_pre_vote, transferred_from } => {
+            let request = VoteRequest {
+                vote: vote.into_raft(),
+                last_log_id: last.into_raft(),
+                leadership_transfer_from: transferred_from.into_raft(),
+            };
+            let response = if is_pre_vote { raft.pre_vote(request).await } else { raft.vote(request).await };
+            let VoteResponse { vote, vote_granted: is_granted, last_log_id } = response.ok()?;
+            StrictReply::Voted {
+                vote: Mirror::from_raft(&vote),
+                is_granted,
+                last: Mirror::from_raft(&last_log_id),
+            }
+        }
+        RaftRequest::Transfer { vote, successor, last } => {
+            let request = TransferLeaderRequest::new(vote.into_raft(), Id(successor), last.into_raft());
+            raft.handle_transfer_leader(request).await.ok()?.ok()?;
+            StrictReply::Transferred
+        }
+        RaftRequest::Install { vote, applied } => {
+            let snapshot = Snapshot { meta: applied.into_raft(), snapshot: () };
+            let response = raft.install_full_snapshot(vote.into_raft(), snapshot).await.ok()?;
+            StrictReply::Installed(Mirror::from_raft(&response.vote))
+        }
+    })
+}
+
+/// A lost append delays its follower by this long, so small ones time out soon.
+fn append_timeout(entries: &[LogEntry]) -> Duration {
+    let rounds = entries
+        .iter()
+        .filter_map(|entry| if let Payload::Round(round) = &entry.payload { Some(round) } else { None });
+    let bytes = rounds
+        .flat_map(|round| &round.rows)
+        .map(|(row, value)| row.len() + value.as_ref().map_or(0, |value| value.len()));
+    APPEND_TIMEOUT + Duration::from_millis(bytes.sum::<usize>() as u64 / SLOW_BYTES_PER_MS)
+}
+
+fn no_reply() -> Unreachable<Types> {
+    Unreachable::new(&io::Error::other("the replica has not replied"))
+}
+
+const APPEND_TIMEOUT: Duration = Duration::from_millis(250);
+/// The time for a request whose receiver must sync before it replies.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
+/// How fast a slow follower receives and stores entries.
+const SLOW_BYTES_PER_MS: u64 = 4 << 10;

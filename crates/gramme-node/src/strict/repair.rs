@@ -1,0 +1,109 @@
+//! Replaces damaged rows with those of another replica (`docs/strict-design.md#damaged-rows`). That replica's level must be at least this
+//! one's, so that the invariant of the [state machine](super::state_machine) holds.
+
+use super::ask;
+use super::disk::page_of;
+use super::ranges::{self, SHARED_KINDS};
+use super::replica::{Parts, Replica};
+use crate::coordinate::within;
+use crate::probe::Probe;
+use crate::shard::Node;
+use crate::store::rows;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use gramme_core::NodeId;
+use gramme_wire::strict::{RowPage, StrictReply, StrictRequest};
+use std::time::Duration;
+
+/// Repairs a record and its elements. Returns `None` if no other replica can supply them now.
+pub(super) async fn repair_record(node: &Node, replica: &Replica, row: &Bytes) -> Option<()> {
+    let (elements, mut after) = (rows::element_row(row, &[]), None);
+    while let Some(end) = repair_page(node, replica, &elements, after, None).await?.end() {
+        after = Some(end.clone());
+    }
+    repair_page(node, replica, row, None, Some(row)).await.map(drop)
+}
+
+/// Rereads all rows, and repairs the damaged pages. Returns `None` if one of them stays damaged.
+pub(super) async fn scrub(node: &Node, replica: &Replica) -> Option<()> {
+    let disk = &replica.parts.disk;
+    for prefix in SHARED_KINDS.map(|kind| disk.row(kind, &[])) {
+        let (mut after, mut has_repaired) = (None, false);
+        loop {
+            let page = disk.scan_readable(page_of(prefix.clone(), after.clone())).await;
+            if page.damaged {
+                // The other replica's page may end sooner. The rest is then repaired in the next turn.
+                let repaired = repair_page(node, replica, &prefix, after, None).await?;
+                (after, has_repaired) = (repaired.end().cloned(), true);
+            } else {
+                after = page.rows.last().filter(|_| page.more).map(|(row, _)| row.clone());
+            }
+            if after.is_none() {
+                break;
+            }
+        }
+        if has_repaired {
+            disk.sync().await;
+            disk.for_each(prefix[2], |_, _| Ok(())).await.ok()?;
+        }
+    }
+    Some(())
+}
+
+/// With `only`, the page ends at that row if it exists. If not, the row is removed, even if no scan shows it.
+async fn repair_page(
+    node: &Node,
+    replica: &Replica,
+    prefix: &Bytes,
+    after: Option<Bytes>,
+    only: Option<&Bytes>,
+) -> Option<RowPage> {
+    let state_machine = &replica.parts.state_machine;
+    let _paused = state_machine.applying.lock().await;
+    let rows_max = if only.is_some() { 1 } else { u64::MAX };
+    let (level, page) =
+        fetch(node, replica, StrictRequest::Fetch { prefix: prefix.clone(), after, rows_max }).await?;
+    let may_write = || {
+        state_machine.copy.take();
+        state_machine.level() <= level
+    };
+    let writer = ranges::replace(&replica.parts, prefix, &page, may_write).await?;
+    let gone = only.filter(|&only| page.rows.first().is_none_or(|(first, _)| first != only));
+    state_machine.write_past_cache(&writer, gone.map(|row| (row.clone(), None)));
+    node.0.env.probe(Probe::StrictRowsRepaired);
+    Some(page)
+}
+
+/// Asks the other voters, until one has reached this replica's level.
+async fn fetch(node: &Node, replica: &Replica, request: StrictRequest) -> Option<(u64, RowPage)> {
+    let (env, parts, peers) = (&node.0.env, &replica.parts, replica.other_voters());
+    let fetch_from = async |peer: NodeId| loop {
+        let reply = ask(node, peer, parts.disk.partition, request.clone(), FETCH_TIMEOUT).await;
+        match reply {
+            Some(StrictReply::Fetched { level, page }) if level >= parts.state_machine.level() => {
+                return (level, page);
+            }
+            _ => env.sleep_until(env.now() + PAUSE).await,
+        }
+    };
+    let mut fetches = FuturesUnordered::from_iter(peers.iter().map(|peer| fetch_from(peer.node)));
+    within(node, env.now() + FETCH_TIMEOUT, fetches.next()).await?
+}
+
+/// Serves another replica's [`StrictRequest::Fetch`].
+pub(super) async fn serve_fetch(
+    parts: &Parts,
+    prefix: Bytes,
+    after: Option<Bytes>,
+    rows_max: u64,
+) -> Option<StrictReply> {
+    let level = Some(parts.state_machine.level()).filter(|_| ranges::is_shared(parts, &prefix))?;
+    parts.disk.sync().await;
+    let page = ranges::read(parts, prefix, after, rows_max.try_into().unwrap_or(usize::MAX)).await?;
+    Some(StrictReply::Fetched { level, page })
+}
+
+/// The replica applies nothing meanwhile, so this is short.
+const FETCH_TIMEOUT: Duration = Duration::from_millis(300);
+const PAUSE: Duration = Duration::from_millis(10);

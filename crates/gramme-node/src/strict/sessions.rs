@@ -1,0 +1,168 @@
+//! The doors' sessions, by which the leader recognises a resent run and returns its stored result (`docs/strict-design.md#sessions`).
+//!
+//! A session has one row for each round with results that its door may still wait for, and always keeps its newest row.
+
+use super::disk::{Damaged, Disk};
+use crate::env::Mono;
+use crate::store::rows::{self, KIND_SESSION};
+use bytes::Bytes;
+use gramme_core::PartitionId;
+use gramme_wire::strict::{RowValue, RunResult, SessionRow, Ticket};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The leader's copy of the sessions' rows. The methods that return changed rows assume that their round takes effect.
+pub(super) struct Sessions {
+    partition: PartitionId,
+    open: BTreeMap<u64, Session>,
+}
+
+#[derive(Default)]
+struct Session {
+    floor: u64,
+    results: BTreeMap<u64, RunResult>,
+    /// For each row, the index of its entry and the highest number among its results.
+    rows: Vec<(u64, u64)>,
+    /// By this leader's own clock, so that no other clock can end a session early.
+    used_at: Mono,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Known<'s> {
+    NotRun,
+    Ran(&'s RunResult),
+    /// The door no longer waits for this run, which may or may not have taken effect.
+    BelowFloor,
+    NoSession,
+}
+
+type Rows = Vec<(Bytes, Option<Bytes>)>;
+
+impl Sessions {
+    pub(super) async fn load(disk: &Disk, now: Mono) -> Result<Sessions, Damaged> {
+        let mut sessions = Sessions { partition: disk.partition, open: BTreeMap::new() };
+        disk.for_each(KIND_SESSION, |row, value| {
+            let key = <[u8; 16]>::try_from(&rows::rest(row)[..]).map(u128::from_be_bytes);
+            let (key, row) =
+                key.ok().zip(SessionRow::decode(value).ok()).ok_or_else(|| disk.damaged(KIND_SESSION))?;
+            sessions.open.entry((key >> 64) as u64).or_default().add(key as u64, row, now);
+            Ok(())
+        })
+        .await?;
+        Ok(sessions)
+    }
+
+    pub(super) fn look_up(&self, ticket: Ticket) -> Known<'_> {
+        match self.open.get(&ticket.session) {
+            None => Known::NoSession,
+            Some(session) if ticket.number < session.floor => Known::BelowFloor,
+            Some(session) => session.results.get(&ticket.number).map_or(Known::NotRun, Known::Ran),
+        }
+    }
+
+    /// Opens the session `index`, in the round with that index.
+    pub(super) fn open(&mut self, index: u64, now: Mono) -> Rows {
+        self.store(index, index, SessionRow::default(), now)
+    }
+
+    /// Stores the results of the round with this index.
+    pub(super) fn record(&mut self, index: u64, results: Vec<(Ticket, RunResult)>, now: Mono) -> Rows {
+        let mut by_session: BTreeMap<u64, SessionRow> = BTreeMap::new();
+        for (ticket, result) in results {
+            let row = by_session.entry(ticket.session).or_default();
+            row.floor = row.floor.max(ticket.floor);
+            row.results.push((ticket.number, result));
+        }
+        by_session.into_iter().flat_map(|(id, row)| self.store(id, index, row, now)).collect()
+    }
+
+    fn store(&mut self, id: u64, index: u64, mut row: SessionRow, now: Mono) -> Rows {
+        let (partition, session) = (self.partition, self.open.entry(id).or_default());
+        row.floor = row.floor.max(session.floor);
+        let obsolete = session.rows.extract_if(.., |(_, highest)| *highest < row.floor);
+        let mut changes: Rows = obsolete.map(|(index, _)| (row_key(partition, id, index), None)).collect();
+        changes.push((row_key(partition, id, index), Some(row.encode())));
+        session.add(index, row, now);
+        changes
+    }
+
+    /// Ends the sessions that have been idle for this long, and the least recently used ones beyond the limit.
+    pub(super) fn end_idle(&mut self, now: Mono, idle: Duration) -> Rows {
+        let mut by_use: Vec<(Mono, u64)> =
+            self.open.iter().map(|(&id, session)| (session.used_at, id)).collect();
+        by_use.sort_unstable();
+        let idle_count = by_use.partition_point(|&(used_at, _)| now.since(used_at) >= idle);
+        by_use.truncate(idle_count.max(by_use.len().saturating_sub(SESSIONS_MAX)));
+        let ended = by_use.into_iter().filter_map(|(_, id)| self.open.remove_entry(&id));
+        let rows =
+            ended.flat_map(|(id, session)| session.rows.into_iter().map(move |(index, _)| (id, index)));
+        rows.map(|(id, index)| (row_key(self.partition, id, index), None)).collect()
+    }
+}
+
+impl Session {
+    fn add(&mut self, index: u64, row: SessionRow, now: Mono) {
+        self.rows.push((index, row.results.iter().map(|(number, _)| *number).max().unwrap_or(0)));
+        self.results.extend(row.results);
+        (self.floor, self.used_at) = (self.floor.max(row.floor), now);
+        self.results = self.results.split_off(&self.floor);
+    }
+}
+
+fn row_key(partition: PartitionId, session: u64, index: u64) -> Bytes {
+    rows::row(partition.0, KIND_SESSION, &[session.to_be_bytes(), index.to_be_bytes()].concat())
+}
+
+/// Each member has one session, and leaves one behind when it restarts.
+const SESSIONS_MAX: usize = 4 * gramme_core::limits::MEMBERS_MAX;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gramme_wire::resp::Reply;
+    use gramme_wire::transact::{End, Ran};
+
+    const PARTITION: PartitionId = PartitionId(0x8000);
+    const IDLE: Duration = Duration::from_secs(600);
+
+    fn ticket(number: u64, floor: u64) -> Ticket {
+        Ticket { session: 5, number, floor }
+    }
+
+    fn result(number: u64) -> RunResult {
+        Ok(Ran::new(vec![Reply::Integer(number as i64)], End::Complete))
+    }
+
+    fn opened() -> Sessions {
+        let mut sessions = Sessions { partition: PARTITION, open: BTreeMap::new() };
+        sessions.open(5, Mono(0));
+        sessions
+    }
+
+    fn removed(rows: Rows) -> Vec<Bytes> {
+        rows.into_iter().filter(|(_, value)| value.is_none()).map(|(row, _)| row).collect()
+    }
+
+    #[test]
+    fn a_result_stays_until_the_floor_has_passed_it() {
+        let mut sessions = opened();
+        sessions.record(6, vec![(ticket(2, 1), result(2))], Mono(0));
+        assert_eq!(sessions.look_up(ticket(2, 1)), Known::Ran(&result(2)));
+        assert_eq!(sessions.look_up(ticket(1, 1)), Known::NotRun, "it was overtaken");
+        let rows = sessions.record(7, vec![(ticket(3, 3), result(3))], Mono(0));
+        assert_eq!(removed(rows), [row_key(PARTITION, 5, 6)]);
+        assert_eq!(
+            [1, 2].map(|number| sessions.look_up(ticket(number, 1))),
+            [Known::BelowFloor, Known::BelowFloor]
+        );
+    }
+
+    #[test]
+    fn an_idle_session_ends_with_its_rows() {
+        let mut sessions = opened();
+        sessions.record(6, vec![(ticket(1, 1), result(1))], Mono(0) + IDLE);
+        assert_eq!(sessions.end_idle(Mono(0) + IDLE + IDLE / 2, IDLE), []);
+        assert_eq!(removed(sessions.end_idle(Mono(0) + 2 * IDLE, IDLE)), [row_key(PARTITION, 5, 6)]);
+        assert_eq!(sessions.look_up(ticket(1, 1)), Known::NoSession);
+    }
+}

@@ -1,0 +1,155 @@
+//! Tests the encoding of the messages and rows of strict buckets.
+
+use crate::common::{framed, golden};
+use bytes::Bytes;
+use gramme_core::{NodeId, PartitionId};
+use gramme_damage::Samples;
+use gramme_wire::frame::HEADER_BYTES;
+use gramme_wire::resp::Reply;
+use gramme_wire::strict::{
+    Applied, AppliedRow, CopyPage, Description, LogEntry, LogId, Membership, Payload, RaftRequest, ReplicaId,
+    ReplicaRow, Round, RowPage, RowValue, RunResult, Served, SessionRow, StrictReply, StrictRequest,
+    Submission, Ticket, Vote,
+};
+use gramme_wire::transact::{Command, End, Ran, Run};
+use gramme_wire::{Body, Failure, Message, PeerReply, PeerRequest, Reason, peer};
+use std::fmt::Debug;
+use std::sync::Arc;
+
+const A: ReplicaId = ReplicaId { node: NodeId(1), disk: 300 };
+const B: ReplicaId = ReplicaId { node: NodeId(2), disk: 0 };
+const VOTE: Vote = Vote { term: 4, candidate: A, is_committed: true };
+const ID: LogId = LogId { term: 3, index: 200 };
+
+fn applied() -> Applied {
+    let membership = Membership { voters: vec![vec![A], vec![A, B]], learners: vec![ReplicaId::default()] };
+    Applied { last: Some(ID), membership_id: Some(LogId { term: 1, index: 0 }), membership }
+}
+
+fn entries() -> Vec<LogEntry> {
+    let round =
+        Round { base: 199, rows: vec![("set".into(), Some("value".into())), ("removed".into(), None)] };
+    let payloads =
+        [Payload::Round(Arc::new(round)), Payload::Blank, Payload::Membership(applied().membership)];
+    payloads.into_iter().map(|payload| LogEntry { id: ID, payload }).collect()
+}
+
+fn results() -> [RunResult; 2] {
+    [
+        Ok(Ran::new(vec![Reply::Integer(1)], End::Complete)),
+        Err(Box::new(Failure::not_applied(Reason::Overloaded))),
+    ]
+}
+
+fn row_page() -> RowPage {
+    RowPage { after: Some("after".into()), rows: vec![("row".into(), "value".into())], has_more: true }
+}
+
+fn requests() -> Vec<(&'static str, StrictRequest)> {
+    let raft = |request| StrictRequest::Raft { to: B, request };
+    let submit = |submission| StrictRequest::Submit { submission, may_relay: true };
+    let run = Arc::new(Run::pipeline(vec![Command::new(1, vec!["INCR".into(), "k".into()])]));
+    let page = CopyPage { copy: 77, index: 200, kind: 0x11, page: row_page() };
+    let (vote, last) = (VOTE, Some(ID));
+    vec![
+        ("append", raft(RaftRequest::Append { vote, previous: last, entries: entries(), committed: None })),
+        ("vote", raft(RaftRequest::Vote { vote, last, is_pre_vote: false, transferred_from: Some(VOTE) })),
+        ("transfer", raft(RaftRequest::Transfer { vote, successor: B, last })),
+        ("install", raft(RaftRequest::Install { vote, applied: applied() })),
+        ("copy", StrictRequest::Copy { to: B, page }),
+        ("fetch", StrictRequest::Fetch { prefix: "prefix".into(), after: None, rows_max: 1 }),
+        ("describe", StrictRequest::Describe),
+        ("open_session", submit(Submission::OpenSession)),
+        ("read", submit(Submission::Read(run.clone()))),
+        ("write", submit(Submission::Write(Ticket { session: 5, number: 9, floor: 7 }, run))),
+    ]
+}
+
+fn replies() -> Vec<(&'static str, StrictReply)> {
+    let served = |result| StrictReply::Served { leader: A.node, result };
+    let description = Description {
+        id: A,
+        last: Some(ID),
+        is_voter: true,
+        is_fit: false,
+        leader: Some(B),
+        applied: applied(),
+    };
+    let [ran, failed] = results();
+    vec![
+        ("appended", StrictReply::Appended(Some(ID))),
+        ("conflict", StrictReply::Conflict { previous: ID, samples: Some(vec![ID]) }),
+        ("higher_vote", StrictReply::HigherVote(VOTE)),
+        ("voted", StrictReply::Voted { vote: VOTE, is_granted: true, last: None }),
+        ("transferred", StrictReply::Transferred),
+        ("installed", StrictReply::Installed(VOTE)),
+        ("copied", StrictReply::Copied { is_complete: true }),
+        ("described", StrictReply::Described(Some(description))),
+        ("fetched", StrictReply::Fetched { level: 200, page: row_page() }),
+        ("opened", served(Served::Opened(5))),
+        ("ran", served(Served::Ran(ran))),
+        ("failed", served(Served::Ran(failed))),
+        ("unknown_session", served(Served::UnknownSession)),
+    ]
+}
+
+fn messages() -> Vec<(&'static str, Message)> {
+    let message = |body: Body| Message {
+        correlation: 7,
+        partition: PartitionId(0x8001),
+        remaining_us: 1000,
+        sent_ns: 9,
+        body,
+    };
+    let requests =
+        requests().into_iter().map(|(name, request)| (name, PeerRequest::Strict(Box::new(request)).into()));
+    let replies =
+        replies().into_iter().map(|(name, reply)| (name, PeerReply::Strict(Box::new(reply)).into()));
+    requests.chain(replies).map(|(name, body)| (name, message(body))).collect()
+}
+
+#[test]
+fn every_message_about_strict_buckets_keeps_its_bytes() {
+    let current: Vec<_> =
+        messages().iter().map(|(name, message)| (name.to_string(), framed(message).to_vec())).collect();
+    for ((name, bytes), (_, message)) in golden("strict.txt", &current).into_iter().zip(messages()) {
+        assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)), Ok(message), "{name}");
+    }
+}
+
+#[test]
+fn damaged_messages_about_strict_buckets() {
+    let body = |message: &Message| framed(message)[HEADER_BYTES..].to_vec();
+    let valid: Vec<Vec<u8>> = messages().iter().map(|(_, message)| body(message)).collect();
+    Samples { allocated: |work| allocation_counter::measure(work).bytes_total, ..Samples::new(&valid) }
+        .damage(|input| {
+            let Ok(message) = peer::decode(Bytes::copy_from_slice(input)) else { return false };
+            // Compares bytes, since a reply may hold a NaN.
+            let written = body(&message);
+            assert_eq!(peer::decode(written.clone().into()).as_ref().map(body), Ok(written));
+            true
+        });
+}
+
+#[test]
+fn every_row_of_a_strict_bucket_keeps_its_bytes_and_shows_any_flipped_bit() {
+    let session = SessionRow { floor: 7, results: (7..).zip(results()).collect() };
+    let current = [
+        checked_row("replica", &ReplicaRow { id: A, vote: Some(VOTE), purged: Some(ID) }),
+        checked_row("applied", &AppliedRow { applied: applied(), copied: 150 }),
+        checked_row("entry", &entries()[0]),
+        checked_row("session", &session),
+    ];
+    golden("strict_rows.txt", &current);
+}
+
+fn checked_row<T: RowValue + Debug + PartialEq>(name: &str, value: &T) -> (String, Vec<u8>) {
+    let bytes = value.encode();
+    assert_eq!(T::decode(&bytes).as_ref(), Ok(value), "{name}");
+    for bit in 0..8 * bytes.len() {
+        let mut damaged = bytes.to_vec();
+        damaged[bit / 8] ^= 1 << (bit % 8);
+        assert!(T::decode(&damaged.into()).is_err(), "{name}, bit {bit}");
+    }
+    (name.to_owned(), bytes.to_vec())
+}
