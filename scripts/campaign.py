@@ -53,6 +53,7 @@ def parts(first, scale):
         "repeat": [[SIM, "meta", "--first", str(first), "--seeds", runs(100)]],
         "scenarios": [[SIM, "scenario", "all", "--first", str(first), "--seeds", runs(50)]],
         "redis": [[SIM, "scenario", "redis", "--first", str(first), "--seeds", runs(500)]],
+        "strict": [[SIM, "scenario", "strict", "--first", str(first), "--seeds", runs(300)]],
         "huge": [[SIM, "scenario", "huge", "--first", str(first), "--seeds", runs(2)], [SIM, "scale", "--first", str(first)]],
         "kept": [[SIM, "replay"]],
         "walks": [[*walk, "--runs", runs(500_000)], [*walk, "--runs", runs(500_000), "--calm"]]
