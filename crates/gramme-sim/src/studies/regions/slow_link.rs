@@ -128,6 +128,8 @@ fn a_failed_audit_shows_its_error_until_a_retry_succeeds() {
     let cluster = start_with(|regions| regions.is_audit_daily = false);
     let world = cluster.world();
     write(&cluster, 200, 10);
+    // An audit needs the other region's frontier. It fails only if no other request has already found its remote home silent.
+    world.run_until(world.now() + 2 * SETTLE_S * SECOND_NS);
     let errors_after = |is_awaited: fn(&[String]) -> bool| {
         for _ in 0..600 {
             world.run_until(world.now() + SECOND_NS / 2);
