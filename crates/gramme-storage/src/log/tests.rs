@@ -124,7 +124,7 @@ fn the_log_engine_conforms() {
         dirs.push(tempfile::tempdir().unwrap());
         LogEngine::open(options(dirs.last().unwrap())).unwrap()
     };
-    let engines: Vec<LogEngine> = (0..7).map(|_| fresh()).collect();
+    let engines: Vec<LogEngine> = (0..8).map(|_| fresh()).collect();
     let next = std::cell::RefCell::new(engines.into_iter());
     block_on(conformance::check_all(async || next.borrow_mut().next().unwrap(), 1));
 }
