@@ -143,7 +143,12 @@ impl LiveLayouts {
 
     /// Whether there is one layout, and no member of it is lost.
     pub(crate) fn is_stable(&self) -> bool {
-        self.layouts.len() == 1 && self.lost.is_empty()
+        self.layouts.len() == 1 && !self.has_lost_member()
+    }
+
+    /// Whether a member of some live layout was declared lost.
+    pub(crate) fn has_lost_member(&self) -> bool {
+        self.lost.iter().any(|lost| self.members.contains(lost))
     }
 
     /// The homes of a partition, if requests may take the fast path ([`crate::coordinate`]): there is one layout, and no member is lost.

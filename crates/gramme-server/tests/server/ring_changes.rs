@@ -1,27 +1,27 @@
 //! Tests of changing N, and of ring changes that skip a member that is down.
 
 use crate::cluster::{Cluster, ClusterConfig, THREE};
-use gramme_testing::{HttpResponse, until};
+use gramme_testing::{HttpResponse, Redis, until};
 use serde_json::{Value, json};
 
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
-fn post(cluster: &Cluster, node: usize, path: &str, body: Value) -> HttpResponse {
+pub(crate) fn post(cluster: &Cluster, node: usize, path: &str, body: Value) -> HttpResponse {
     cluster.request(node, "POST", path, &JSON, body.to_string().as_bytes())
 }
 
 /// Stages a change at the first node, and returns the plan.
-fn plan(cluster: &Cluster, change: Value) -> Value {
+pub(crate) fn plan(cluster: &Cluster, change: Value) -> Value {
     post(cluster, 0, "/v1/cluster/staged", change).is(200);
     cluster.get(0, "/v1/cluster/plan").is(200).json()
 }
 
-fn commit(cluster: &Cluster, plan: &Value) {
+pub(crate) fn commit(cluster: &Cluster, plan: &Value) {
     post(cluster, 0, "/v1/cluster/commit", json!({"hash": plan["hash"]})).is(200);
 }
 
 /// Whether a node uses only the last layout of a plan, and waits for no other node.
-fn has_finished(cluster: &Cluster, node: usize, plan: &Value) -> bool {
+pub(crate) fn has_finished(cluster: &Cluster, node: usize, plan: &Value) -> bool {
     let last = &plan["versions"].as_array().unwrap().last().unwrap()["version"];
     let layouts = cluster.get(node, "/v1/cluster/layout").json();
     layouts["reads"]["version"] == *last && layouts["changing"] == false
@@ -118,4 +118,23 @@ fn a_ring_change_skips_a_member_that_is_down_and_has_no_moving_partition() {
     for path in &acknowledged {
         until(|| cluster.get(absent, path).status == 200).unwrap();
     }
+}
+
+/// Regression test: a cluster that had ever lost a member took neither the fast path nor flushed by partition.
+#[test]
+fn a_cluster_flushes_by_partition_again_once_a_lost_member_is_gone() {
+    let mut cluster = Cluster::start(&ClusterConfig { nodes: 4, partitions: 4, ..THREE });
+    cluster.stop(3);
+    let mut redis = Redis::connect(cluster.resp(0));
+    let lost = json!({"change": "leave", "node": "n3", "lost": true});
+    until(|| post(&cluster, 0, "/v1/cluster/staged", lost.clone()).status == 200).unwrap();
+    let plan = plan(&cluster, lost);
+    commit(&cluster, &plan);
+    until(|| (0..3).all(|node| has_finished(&cluster, node, &plan))).unwrap();
+    let pairs: String = (0..1000).map(|key| format!(" {key} v")).collect();
+    until(|| {
+        assert_eq!([redis.call(&format!("MSET{pairs}")), redis.call("FLUSHDB")], ["+OK", "+OK"]);
+        cluster.get(0, "/metrics").text().contains("page_flushed")
+    })
+    .unwrap();
 }
