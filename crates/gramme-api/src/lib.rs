@@ -92,6 +92,7 @@ pub mod ring;
 pub mod settings;
 pub mod sizes;
 pub mod status;
+pub mod strict;
 pub mod traffic;
 pub mod transfers;
 mod verbatim;

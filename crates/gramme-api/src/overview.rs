@@ -5,6 +5,7 @@ use crate::layout::{HistoryEntry, Layouts};
 use crate::plan::Plan;
 use crate::regions::RegionOverview;
 use crate::status::{Colour, Member, Status};
+use crate::strict::StrictBucket;
 use crate::transfers::TransferSummary;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -27,6 +28,8 @@ pub struct Overview {
     /// The other regions, sorted by name. They do not affect the verdict.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<RegionOverview>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub strict: Vec<StrictBucket>,
     /// The status of the responding node.
     #[serde(rename = "asked")]
     pub local: Status,

@@ -116,6 +116,9 @@ pub struct BucketChange {
     /// The name of a region. An empty one removes the setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commands_in: Option<String>,
+    /// `strict` or `eventual`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consistency: Option<String>,
 }
 
 impl BucketChange {

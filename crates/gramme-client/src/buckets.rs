@@ -17,7 +17,24 @@ impl Client {
 
     /// Changes the bucket settings named in `settings`, and returns all of the bucket's settings.
     pub async fn set_bucket(&self, bucket: &str, settings: &Json) -> Result<Json, Error> {
-        self.json(&NodeRequest::json(Method::PUT, bucket_path("/v1/buckets", bucket)?, settings)?).await
+        let mut request = NodeRequest::json(Method::PUT, bucket_path("/v1/buckets", bucket)?, settings)?;
+        if settings.get("consistency").is_some() {
+            request.timeout = Some(COMMIT_TIMEOUT);
+        }
+        self.json(&request).await
+    }
+
+    /// Returns the state and the replicas of each strict bucket; see docs/http-operators.md.
+    pub async fn strict_buckets(&self) -> Result<Json, Error> {
+        self.json(&NodeRequest::new(Method::GET, "/v1/cluster/strict".to_string())).await
+    }
+
+    /// Founds a strict bucket anew from its best replica, after its majority is lost. Acknowledged writes may be lost.
+    pub async fn recover_bucket(&self, bucket: &str) -> Result<Json, Error> {
+        let mut request =
+            NodeRequest::new(Method::POST, format!("{}/recover", bucket_path("/v1/buckets", bucket)?));
+        request.timeout = Some(COMMIT_TIMEOUT);
+        self.json(&request).await
     }
 
     /// Returns the buckets that have their own settings; see docs/http-operators.md.
@@ -59,3 +76,5 @@ impl Client {
 
 /// How long a node may take to scan all partitions, to ask all members, or to delete thousands of keys.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a node may take to commit a layout. A hedged request would compete with the first.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);

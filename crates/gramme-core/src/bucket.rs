@@ -266,6 +266,33 @@ impl BucketSettings {
         BucketSettings { r: self.r.within(n), w: self.w.within(n), ..self }
     }
 
+    /// Returns the settings without those that a strict bucket cannot have.
+    pub fn for_strict_bucket(self) -> BucketSettings {
+        BucketSettings {
+            mode: Mode::Lww,
+            buffered: false,
+            evict: Evict::None,
+            regions: 0,
+            commands_in: None,
+            ..self
+        }
+    }
+
+    /// Checks that a strict bucket can have these settings. The error names the first that it cannot have.
+    pub fn check_strict(&self) -> Result<(), &'static str> {
+        Err(if self.mode != Mode::Lww {
+            "a strict bucket has no siblings, so it needs mode=lww"
+        } else if self.buffered {
+            "a strict bucket acknowledges only what is on disk, so it needs buffered=false"
+        } else if self.evict != Evict::None {
+            "a strict bucket cannot be a cache, so it needs evict=none"
+        } else if self.uses_regions() {
+            "a strict bucket cannot span regions, so it needs regions=0 and commands_in=null"
+        } else {
+            return Ok(());
+        })
+    }
+
     /// Whether every read quorum overlaps every write quorum, with `n` replicas.
     pub fn quorums_overlap(&self, n: usize) -> bool {
         self.r.count(n) + self.w.count(n) > n

@@ -16,6 +16,7 @@ pub use crate::id::LayoutHash;
 use crate::id::{NodeId, PartitionId, RegionId};
 use crate::limits::{LAYOUT_BYTES_MAX, MEMBERS_MAX, N_MAX, PARTITIONS_MAX, REMOVED_MAX};
 use crate::region::{Regions, read_regions, write_regions};
+use crate::strict::StrictBuckets;
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -148,6 +149,21 @@ impl Layout {
         }
     }
 
+    /// Returns the same layout with other strict buckets.
+    pub fn with_strict_buckets(self, strict: StrictBuckets) -> Layout {
+        Layout::assemble(Header { strict, ..self.header }, self.slots)
+    }
+
+    /// Returns a next version whose only change is to have these strict buckets.
+    pub fn next_with_strict_buckets(&self, strict: StrictBuckets) -> Result<Layout, BadLayout> {
+        self.with_lost(BTreeSet::new())?.with_strict_buckets(strict).within_size()
+    }
+
+    fn within_size(self) -> Result<Layout, BadLayout> {
+        let bytes = self.encode().len();
+        if bytes > LAYOUT_BYTES_MAX { Err(BadLayout::TooLarge(bytes)) } else { Ok(self) }
+    }
+
     /// Returns the version after this one. For each partition, `homes` lists the same number of `members` in slot order. Members of this
     /// version that are not in `members` are removed permanently. While the cluster moves to the new version, no node waits for the `lost`
     /// members.
@@ -168,21 +184,20 @@ impl Layout {
             return Err(BadLayout::TooManyRemoved);
         }
         let slots = homes.iter().flatten().map(|id| at(id).expect("homes are members") as u16).collect();
-        let (version, parent, regions) = (self.header.version + 1, self.hash, self.header.regions.clone());
-        let header = Header { version, parent, n, members, removed, lost, back_to: 0, regions };
-        let next = Layout::assemble(header, slots);
-        let bytes = next.encode().len();
-        if bytes > LAYOUT_BYTES_MAX { Err(BadLayout::TooLarge(bytes)) } else { Ok(next) }
+        let (version, parent) = (self.header.version + 1, self.hash);
+        let (regions, strict) = (self.header.regions.clone(), self.header.strict.clone());
+        let header = Header { version, parent, n, members, removed, lost, back_to: 0, regions, strict };
+        Layout::assemble(header, slots).within_size()
     }
 
     /// Returns the version after this one that undoes everything since `base`: it has the members and the slots of
     /// `base`. Nodes that joined after `base` are no longer members, and may join again. Nodes that left after `base`
-    /// are members again.
+    /// are members again. The strict buckets stay as they are.
     pub fn revert_to(&self, base: &Layout) -> Layout {
         let (version, parent, back_to) = (self.version() + 1, self.hash, base.version());
-        let regions = self.regions().reverted_to(base.regions());
+        let (regions, strict) = (self.regions().reverted_to(base.regions()), self.header.strict.clone());
         Layout::assemble(
-            Header { version, parent, back_to, regions, ..base.header.clone() },
+            Header { version, parent, back_to, regions, strict, ..base.header.clone() },
             base.slots.clone(),
         )
     }
@@ -253,6 +268,10 @@ impl Layout {
         &self.header.regions
     }
 
+    pub fn strict_buckets(&self) -> &StrictBuckets {
+        &self.header.strict
+    }
+
     /// Returns the id by which other regions know the cluster that has this first layout.
     pub fn region_id(&self) -> RegionId {
         RegionId(self.header.members[0].id.0)
@@ -310,7 +329,7 @@ impl Layout {
     /// Decodes the output of [`Layout::encode`], and checks that it is a valid layout.
     pub fn decode(bytes: &[u8]) -> Result<Layout, BadBytes> {
         let format = match unseal(bytes, FORMAT_FIRST) {
-            Err(BadBytes::Version(later @ (FORMAT_LATER..=FORMAT_WITH_REGIONS))) => later,
+            Err(BadBytes::Version(later @ (FORMAT_LATER..=FORMAT_WITH_STRICT))) => later,
             opened => opened.map(|_| FORMAT_FIRST)?,
         };
         let mut r = unseal(bytes, format)?;
@@ -318,7 +337,7 @@ impl Layout {
         let parent = LayoutHash(r.u128()?);
         let is_first = version == 1;
         let has_parent = parent != LayoutHash::default();
-        let has_wrong_format = format != FORMAT_WITH_REGIONS && is_first != (format == FORMAT_FIRST);
+        let has_wrong_format = format < FORMAT_WITH_REGIONS && is_first != (format == FORMAT_FIRST);
         if version == 0 || has_wrong_format || is_first == has_parent {
             return Err(BadBytes::Malformed);
         }
@@ -335,8 +354,10 @@ impl Layout {
             FORMAT_WITH_LOST.. => (read_ids(&mut r, MEMBERS_MAX)?, r.varint()?),
             _ => (BTreeSet::new(), 0),
         };
-        let has_regions = format == FORMAT_WITH_REGIONS;
+        let has_regions = format == FORMAT_WITH_REGIONS || format == FORMAT_WITH_STRICT && r.flag()?;
         let regions = if has_regions { read_regions(&mut r)? } else { Regions::default() };
+        let strict =
+            if format == FORMAT_WITH_STRICT { StrictBuckets::read(&mut r)? } else { Default::default() };
         if has_regions == regions.is_empty()
             || back_to >= version
             || members.iter().any(|member| removed.contains(&member.id))
@@ -349,7 +370,10 @@ impl Layout {
         if !distinct {
             return Err(BadBytes::Malformed);
         }
-        Ok(Layout::assemble(Header { version, parent, n, members, removed, lost, back_to, regions }, slots))
+        Ok(Layout::assemble(
+            Header { version, parent, n, members, removed, lost, back_to, regions, strict },
+            slots,
+        ))
     }
 
     fn assemble(header: Header, slots: Vec<u16>) -> Layout {
@@ -367,6 +391,7 @@ impl Layout {
 
     fn write_body(&self, w: &mut Writer) {
         let format = match self.header.version {
+            _ if self.header.strict.next_number() > 0 => FORMAT_WITH_STRICT,
             _ if !self.header.regions.is_empty() => FORMAT_WITH_REGIONS,
             1 => FORMAT_FIRST,
             _ if self.header.lost.is_empty() && self.header.back_to == 0 => FORMAT_LATER,
@@ -390,8 +415,14 @@ impl Layout {
             self.header.lost.iter().for_each(|id| w.u64(id.0));
             w.varint(self.header.back_to);
         }
-        if format == FORMAT_WITH_REGIONS {
+        if format == FORMAT_WITH_STRICT {
+            w.u8((!self.header.regions.is_empty()).into());
+        }
+        if !self.header.regions.is_empty() {
             write_regions(w, &self.header.regions);
+        }
+        if format == FORMAT_WITH_STRICT {
+            self.header.strict.write(w);
         }
         for &slot in &self.slots {
             w.varint(u64::from(slot));
@@ -410,6 +441,7 @@ struct Header {
     lost: BTreeSet<NodeId>,
     back_to: u64,
     regions: Regions,
+    strict: StrictBuckets,
 }
 
 fn check(members: &[Member], n: usize, partitions: usize) -> Result<(), BadLayout> {
@@ -478,3 +510,5 @@ const FORMAT_LATER: u8 = 2;
 const FORMAT_WITH_LOST: u8 = 3;
 /// The format of layouts that also name other regions.
 const FORMAT_WITH_REGIONS: u8 = 4;
+/// The format of layouts in a cluster that has, or has had, strict buckets.
+const FORMAT_WITH_STRICT: u8 = 5;

@@ -52,6 +52,7 @@ pub mod secrets;
 pub mod seen;
 pub mod size;
 pub mod small_bytes;
+pub mod strict;
 pub mod terms;
 pub mod view;
 

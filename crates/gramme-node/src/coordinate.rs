@@ -28,11 +28,12 @@ mod seats;
 mod spread;
 mod watch;
 
+pub(crate) use condition::is_met;
 pub(crate) use confirm::{confirm, confirm_here};
 pub(crate) use copy::copy;
 pub(crate) use create::{create, create_here};
 pub(crate) use fast_path::{BatchBuilder, WriteBatch, get, get_string, on_peer_lost, on_reply, timeout_loop};
-pub(crate) use flush::{flush, flush_here};
+pub(crate) use flush::{flush, flush_below, flush_bound, flush_here};
 pub(crate) use latest::{ask_latest, latest, latest_in};
 pub(crate) use list::list;
 pub(crate) use locate::locate;
@@ -40,7 +41,7 @@ pub(crate) use primary::{
     PendingWrite, begin_as_primary, can_reach_w, read_into_own_copy, responsive_homes,
     tombstone_expired_as_primary,
 };
-pub(crate) use put::{Origin, merge_siblings, put_here, tombstone_expired};
+pub(crate) use put::{Origin, check as check_put, merge_siblings, put_here, tombstone_expired};
 pub(crate) use restore::{restore, restore_batch, restore_new};
 pub(crate) use watch::{watch, watch_here};
 

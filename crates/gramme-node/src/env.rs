@@ -13,12 +13,14 @@ use crate::observations::Observations;
 use crate::paths::Paths;
 use crate::probe::Probe;
 use crate::request::Contacts;
+use crate::shard::ShardTask;
 use bytes::Bytes;
 use gramme_commands::script::{Meter, count_checks};
 use gramme_core::bucket::Buckets;
 use gramme_core::gossip::user::User;
 use gramme_core::locks::Address;
 use gramme_core::notifications::Notifications;
+use gramme_core::strict::StrictBuckets;
 use gramme_core::{Layout, NodeId, RequestId};
 use gramme_storage::AnyEngine;
 use gramme_wire::hello::FAILOVER;
@@ -128,6 +130,8 @@ pub enum Fact {
     Observations(Arc<Observations>),
     /// What shard 0 knows of other regions. It sends this every second, if there are any.
     Regions(Arc<Contacts>),
+    /// Work for one shard.
+    Task(ShardTask),
 }
 
 /// A message about a round, in transit between two shards of one process.
@@ -144,6 +148,8 @@ pub struct Ring {
     pub reads: Arc<Layout>,
     /// The layout to which the ring is moving; the same as `reads` if nothing changes.
     pub newest: Arc<Layout>,
+    /// The strict buckets of the last committed layout.
+    pub strict: StrictBuckets,
     /// The nodes to keep a connection to: the other members of all live layouts, and removed nodes that still
     /// hand over data.
     pub peers: BTreeMap<NodeId, Peer>,

@@ -8,34 +8,39 @@
 //! serve   serves requests from peers
 //! sizes   reports the sizes of a partition's buckets
 //! status  reports the state of the shard to administrators
+//! strict  dispatches the calls that concern strict buckets
+//! admin   dispatches the calls that concern the cluster
 //! ```
 
+mod admin;
 mod events;
 mod regions;
 mod relay;
 mod serve;
 mod sizes;
 mod status;
+mod strict;
 
 use crate::coordinate;
 use crate::data_state::DataState;
 use crate::env::{Env, Mono};
 use crate::heal::regions::requests;
-use crate::heal::trees::{self, repair};
+use crate::heal::trees;
 use crate::heal::{closing, exchange, handoff, hint_holders, merge_siblings, reclaim, repair_row};
 use crate::peers::Arrival;
 use crate::request::{Call, Request, Response};
-use crate::ring::{self, bucket_gossip, cluster_gossip, commit, install, leave, stage, steps, transfers};
+use crate::ring::{cluster_gossip, commit, install, leave, steps, strict_buckets};
 use crate::ring::{notifications, upgrade, users};
 use crate::shard::{Node, Options};
-use crate::strict;
-use crate::transact::{self, Popped};
+use crate::transact::{self, Delivery, Popped};
+use gramme_core::bucket::Level;
 use gramme_core::{Frontier, Key, PartitionId};
 use gramme_storage::EngineError;
 use gramme_wire::transact::{Ran, Run};
 use gramme_wire::{Failure, PeerReply, Put};
 use std::pin::Pin;
 use std::time::Duration;
+use strict::Route;
 
 /// A boxed future. Boxing ensures that the code behind it is compiled once with this crate, not again in every crate that awaits it.
 pub(crate) type Pending<T> = Pin<Box<dyn Future<Output = T>>>;
@@ -68,7 +73,7 @@ impl Node {
         self.0.env.spawn("pulse", self.clone().heartbeat_loop());
         self.0.env.spawn("plain requests", coordinate::timeout_loop(self.clone()));
         self.0.env.spawn("rounds", transact::tick_loop(self.clone()));
-        self.0.env.spawn("put back", transact::put_back_loop(self.clone()));
+        self.0.env.spawn("put back", transact::put_back_loop(self.clone(), strict::submit_put_back));
         self.0.env.spawn("handoff", handoff::run_loop(self.clone()));
         self.0.env.spawn("layouts", install::run_loop(self.clone()));
         self.0.env.spawn("hand over", leave::run_loop(self.clone()));
@@ -86,7 +91,7 @@ impl Node {
             self.0.env.spawn("cluster news", cluster_gossip::apply_loop(self.clone()));
             self.0.env.spawn("vote again", commit::recover_loop(self.clone()));
         }
-        strict::start(&self);
+        strict_buckets::follow_layouts(&self);
         trees::begin(&self);
         let mut events = Vec::new();
         loop {
@@ -117,9 +122,10 @@ impl Node {
         if call.request.accesses_data() {
             self.admit().map_err(Failure::not_applied)?;
         }
-        if let Some(partition) = strict::partition_of_string(self, &call.request) {
-            return Box::pin(strict::call_string(self, partition, call.request, arrival)).await;
+        if strict::is_concerned(self, &call.request) {
+            return Box::pin(strict::dispatch(self, call.request, arrival, deadline)).await;
         }
+        let _ordinary = strict::delay_conversions(self, &call.request);
         let is_write = matches!(
             call.request,
             Request::Put(_) | Request::SetString(_) | Request::Restore(_) | Request::RestoreNew(_)
@@ -179,20 +185,15 @@ impl Node {
             Request::Confirm(receipt, wanted) => {
                 Response::Confirmed(Box::pin(coordinate::confirm(self, receipt, wanted, deadline)).await)
             }
-            Request::SetNotifications(flags) => {
-                let set = async move |node: &Node| {
-                    notifications::set(node, flags).await.map(|()| Response::Published)
-                };
-                self.change("notifications", set).await?
-            }
             Request::List(page) => {
                 let listed =
                     self.task("list", async move |node| coordinate::list(node, page, deadline).await);
                 Response::Listed(listed.await?)
             }
             Request::Copy(page) => {
-                let copied =
-                    self.task("copy", async move |node| coordinate::copy(node, page, deadline).await);
+                let copied = self.task("copy", async move |node| {
+                    coordinate::copy(node, page, Level::Quorum, deadline).await
+                });
                 Response::Copied(copied.await?)
             }
             Request::Flush(partition, bucket) => {
@@ -229,70 +230,11 @@ impl Node {
                     async move |node: &Node| Ok(coordinate::restore_new(node, records, deadline).await);
                 Response::RestoredNew(self.task("restore", restore).await?)
             }
-            Request::Buckets => Response::Buckets(self.all_settings()),
             Request::Locate(key) => Response::Located(coordinate::locate(self, key, deadline).await),
-            Request::Bucket(name) => Response::Bucket(self.settings(&name)),
-            Request::SetBucket(name, settings) => {
-                let set = async move |node: &Node| bucket_gossip::set_bucket(node, &name, settings).await;
-                Response::Bucket(self.task("settings", set).await?)
-            }
-            Request::SetBucketDefault(name, settings) => {
-                let set = async move |node: &Node| bucket_gossip::set_default(node, &name, settings).await;
-                Response::Bucket(self.task("settings", set).await?)
-            }
-            Request::Nodes => Response::Nodes(self.nodes_known()),
-            Request::Ring => self.ring(),
-            Request::Stage(wanted) => {
-                let stage = async move |node: &Node| stage::stage(node, &wanted).await.map(|()| node.ring());
-                self.change("stage", stage).await?
-            }
-            Request::Unstage => {
-                let unstage = async |node: &Node| stage::unstage(node).await.map(|()| node.ring());
-                self.change("unstage", unstage).await?
-            }
-            Request::Plan => match stage::planned(self) {
-                Ok(planned) => Response::Planned(Box::new(planned)),
-                Err(reason) => Response::Declined(reason),
-            },
-            Request::Commit(hash) => {
-                let commit =
-                    async move |node: &Node| commit::commit(node, hash).await.map(Response::Committed);
-                self.change("commit", commit).await?
-            }
-            Request::ForceCommit(hash) => {
-                let force = async move |node: &Node| commit::force(node, hash).await.map(Response::Committed);
-                self.change("force a commit", force).await?
-            }
-            Request::Abort => {
-                let abort = async |node: &Node| commit::abort(node).await.map(|()| node.ring());
-                self.change("abort", abort).await?
-            }
-            Request::Upgrade => {
-                let start = async |node: &Node| upgrade::upgrade(node).await.map(|()| Response::Published);
-                self.change("upgrade", start).await?
-            }
-            Request::SetUser { name, before, after } => {
-                let set = async move |node: &Node| {
-                    users::set(node, &name, before.as_deref(), after.as_deref())
-                        .await
-                        .map(|()| Response::Published)
-                };
-                self.change("user", set).await?
-            }
-            Request::Transfers => Response::Transfers(Box::new(transfers::status(self))),
-            Request::PauseTransfers(paused) => {
-                self.0.transfers.paused.set(paused);
-                if !paused {
-                    exchange::fill(self);
-                }
-                Response::Transfers(Box::new(transfers::status(self)))
-            }
-            Request::Status => Response::Status(Box::new(self.status())),
             Request::Sizes(partition) => Response::Sizes(self.partition_sizes(partition)),
             Request::RandomKey(partition, bucket) => Response::RandomKey(self.random_key(partition, &bucket)),
-            Request::Repair => Response::Repair(Box::new(repair::status(self))),
-            Request::RepairNow => Response::Repair(Box::new(repair::now(self))),
-            Request::Verify(bucket) => Response::Repair(Box::new(repair::verify(self, bucket)?)),
+            Request::Bucket(name) => Response::Bucket(self.settings(&name)),
+            request => Box::pin(self.administer(request, deadline)).await?,
         })
     }
 
@@ -332,9 +274,11 @@ impl Node {
                 node.wait_for_intake().await.map_err(Failure::not_applied)?;
             }
             node.admit().map_err(Failure::not_applied)?;
-            match strict::partition_of(&node, &run) {
-                Some(partition) => strict::submit(&node, partition, run, arrival).await,
-                None => transact::submit(&node, run, arrival, None).await,
+            match strict::route(&node, &run) {
+                Route::Strict(bucket) => {
+                    Ok(Box::pin(crate::strict::run(&node, bucket, run, arrival)).await?.0)
+                }
+                Route::Ordinary(_ordinary) => transact::submit(&node, run, arrival, None).await,
             }
         })
     }
@@ -345,24 +289,15 @@ impl Node {
         Box::pin(async move {
             node.admit().map_err(Failure::not_applied)?;
             let arrival = Arrival::from_client(node.0.env.now(), emptied);
-            node.task("blocking command", async move |node| {
-                transact::submit_guarded(node, run, arrival).await
+            node.task("blocking command", async move |node| match strict::route(node, &run) {
+                Route::Strict(bucket) => {
+                    let (ran, taken) = Box::pin(crate::strict::run(node, bucket, run, arrival)).await?;
+                    Ok((ran, taken.map(|taken| Delivery::begin(node, taken))))
+                }
+                Route::Ordinary(_ordinary) => transact::submit_guarded(node, run, arrival).await,
             })
             .await
         })
-    }
-
-    fn ring(&self) -> Response {
-        Response::Ring(Box::new(ring::status::status(self)))
-    }
-
-    /// Runs an admin operation in its own task, which continues even if the caller drops the future.
-    async fn change(
-        &self,
-        name: &'static str,
-        work: impl AsyncFnOnce(&Node) -> Result<Response, String> + 'static,
-    ) -> Result<Response, Failure> {
-        self.task(name, async move |node| Ok(work(node).await.unwrap_or_else(Response::Declined))).await
     }
 
     /// Coordinates a put that a peer has forwarded. This node finishes the put even if the peer disconnects.
@@ -391,7 +326,7 @@ impl Node {
 
     async fn finish(&self) {
         self.finish_calls().await;
-        strict::hand_over_all(self).await;
+        crate::strict::hand_over_all(self).await;
         transact::finish_deliveries(self).await;
         transact::finish_locks(self).await;
         self.finish_calls().await;

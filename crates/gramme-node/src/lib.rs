@@ -53,7 +53,7 @@ pub use memory::{Memory, MemoryLimits, Pressure};
 pub use observations::Observations;
 pub use probe::{Operation, Probe};
 pub use request::{Call, Request, Response};
-pub use shard::{Node, Options, StrictBucket, Upkeep};
+pub use shard::{Node, Options, ShardTask, Upkeep};
 pub use store::rows;
 pub use timeouts::Timeouts;
 pub use transact::{Delivery, Popped};

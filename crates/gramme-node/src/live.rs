@@ -8,6 +8,7 @@
 
 use gramme_core::change::Chain;
 use gramme_core::paxos::Decree;
+use gramme_core::strict::StrictBuckets;
 use gramme_core::{Layout, Member, NodeId, PartitionId};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -30,6 +31,8 @@ pub(crate) struct LiveLayouts {
     /// The members that a ring change has skipped, and whose reads this node refuses until they have caught up.
     fenced_out: BTreeSet<NodeId>,
     fallbacks: FallbackCache,
+    /// Those of the last committed layout, even if that is not live yet. So no ring change can hold up a recovery or an abort.
+    strict: StrictBuckets,
 }
 
 /// The fallbacks of each partition, computed when a request first needs them.
@@ -39,9 +42,20 @@ impl LiveLayouts {
     /// Returns a `LiveLayouts` with this layout alone.
     pub(crate) fn single(decree: Decree, layout: Arc<Layout>) -> LiveLayouts {
         let members: BTreeSet<NodeId> = layout.members().iter().map(|member| member.id).collect();
-        let (lost, participants) = (BTreeSet::new(), members.clone());
+        let (lost, participants, strict) =
+            (BTreeSet::new(), members.clone(), layout.strict_buckets().clone());
         let (layouts, fenced_out, fallbacks) = (vec![(decree, layout)], BTreeSet::new(), OnceLock::new());
-        LiveLayouts { layouts, reads: 0, lost, adopted: decree, participants, members, fenced_out, fallbacks }
+        LiveLayouts {
+            layouts,
+            reads: 0,
+            lost,
+            adopted: decree,
+            participants,
+            members,
+            fenced_out,
+            fallbacks,
+            strict,
+        }
     }
 
     /// Returns the live layouts of a chain, or `None` if `reads` is not among them. `reads` is the layout that reads use, `adopted` the
@@ -60,8 +74,18 @@ impl LiveLayouts {
         let members: BTreeSet<NodeId> = members.collect();
         let participants = leaving.into_iter().collect();
         let (lost, fenced_out, fallbacks) = (chain.lost_nodes(), BTreeSet::new(), OnceLock::new());
-        let mut live =
-            LiveLayouts { layouts, reads, lost, adopted, participants, members, fenced_out, fallbacks };
+        let strict = chain.head().1.strict_buckets().clone();
+        let mut live = LiveLayouts {
+            layouts,
+            reads,
+            lost,
+            adopted,
+            participants,
+            members,
+            fenced_out,
+            fallbacks,
+            strict,
+        };
         let by_newest = live.newest().lost().clone();
         live.lost.extend(by_newest);
         let active: Vec<NodeId> = live.members.iter().copied().filter(|&id| !live.is_lost(id)).collect();
@@ -113,7 +137,22 @@ impl LiveLayouts {
         let decrees = |live: &LiveLayouts| live.layouts.iter().map(|(decree, _)| *decree).collect::<Vec<_>>();
         let rest =
             |live: &LiveLayouts| (live.reads, live.adopted, live.lost.clone(), live.participants.clone());
-        decrees(self) == decrees(other) && rest(self) == rest(other) && self.fenced_out == other.fenced_out
+        decrees(self) == decrees(other)
+            && rest(self) == rest(other)
+            && self.fenced_out == other.fenced_out
+            && self.strict == other.strict
+    }
+
+    pub(crate) fn strict_buckets(&self) -> &StrictBuckets {
+        &self.strict
+    }
+
+    /// Whether a bucket is strict, and all members have reported that they no longer serve it as an ordinary one.
+    pub(crate) fn is_strict_everywhere(&self, bucket: &str) -> bool {
+        let Some(partition) = self.strict.get(bucket).map(|bucket| bucket.group.partition) else {
+            return false;
+        };
+        self.layouts.iter().all(|(_, layout)| layout.strict_buckets().in_partition(partition).is_some())
     }
 
     /// Whether this node has durably reported the newest layout as adopted.

@@ -305,6 +305,8 @@ pub enum Probe {
     StrictRowsRepaired,
     /// The leader of a strict bucket has handed over to another replica.
     StrictHandedOver,
+    /// This node, as the leader, has finished copying a bucket that was made strict.
+    StrictOpened,
 }
 
 /// The kind of request that a coordinator runs.

@@ -56,11 +56,13 @@ mod trees;
 mod watched;
 
 pub(crate) use absent::PurgeGuard;
+pub(crate) use announcements::events_of;
 pub(crate) use ended::{EndedByPartition, EndedIncarnations, beyond};
 pub(crate) use hint_store::{HintGuard, HintStore};
 pub(crate) use hints::HintStores;
 pub(crate) use lru::{Lru, Policies, Rows};
 pub(crate) use merge::{Merged, receive};
+pub(crate) use put::counter_at;
 pub(crate) use put::{Decided, Minted, overwrite_alone};
 pub(crate) use reclaim::EntryOutcome;
 pub(crate) use sent::Sent;

@@ -6,6 +6,7 @@ mod repair;
 mod ring;
 mod sizes;
 mod status;
+mod strict;
 
 pub use regions::{Contact, Contacts, RegionStatus};
 pub use repair::{PartitionRepair, PeerRepair, RepairStatus, TaskStatus, Verify};
@@ -18,6 +19,8 @@ pub use status::{
     AdmissionStatus, AuditsStatus, BucketConflicts, BusyCollection, ClockStatus, Health, HintsStatus, Lag,
     PeerStatus, Refilling, Status,
 };
+
+pub use strict::{Role, StrictReplica, StrictStatus};
 
 use crate::env::Mono;
 use bytes::Bytes;
@@ -95,6 +98,16 @@ pub enum Request {
     SetBucket(String, BucketSettings),
     /// Like `SetBucket`, but any settings that an administrator makes win over these, even earlier ones that have not arrived yet.
     SetBucketDefault(String, BucketSettings),
+    /// Begin to convert a bucket to a strict one; shard 0 only.
+    MakeStrict(String),
+    /// Abort that conversion, or convert an empty bucket back; shard 0 only.
+    MakeOrdinary(String),
+    /// Found a strict bucket anew from its best replica, because its majority is lost; shard 0 only.
+    Recover(String),
+    /// Ask a strict bucket's leader for the bucket's stage and size.
+    Inspect(String),
+    /// Report the replicas of every strict bucket.
+    StrictBuckets,
     /// Report the sizes of the buckets in this node's replica of a partition.
     Sizes(PartitionId),
     /// Pick a key of a bucket at random from this node's replica of a partition, without checking whether it has a value.
@@ -214,6 +227,12 @@ pub enum Response {
     Buckets(Vec<(String, BucketSettings)>),
     /// For `Bucket` and `SetBucket`: the current settings.
     Bucket(BucketSettings),
+    /// For `Recover`: the node whose replica has founded the bucket anew.
+    Recovered(NodeId),
+    /// For `Inspect`.
+    Inspected(gramme_wire::strict::BucketRow),
+    /// For `StrictBuckets`, sorted by name.
+    StrictBuckets(Vec<StrictStatus>),
     /// For `Sizes`.
     Sizes(PartitionSizes),
     /// For `RandomKey`; `None` if the replica has no such key, or cannot pick one without reading them all.
@@ -230,7 +249,7 @@ pub enum Response {
     Committed(Committed),
     /// For `Transfers` and `PauseTransfers`.
     Transfers(Box<TransfersStatus>),
-    /// For `Upgrade`, `SetUser` and `SetNotifications`: the change is durable here, and is spreading to all nodes.
+    /// For `Upgrade`, `SetUser`, `SetNotifications`, `MakeStrict` and `MakeOrdinary`: the change is durable here, and is spreading to all nodes.
     Published,
     /// For an admin operation that was not carried out, or only in part. The message says why, and what has changed, if anything.
     Declined(String),

@@ -10,6 +10,7 @@
 //! copies          when N shrinks, a dropped home offers its data before reads switch; checks buckets against a new N
 //! greetings       keeps in touch with other regions, and shares settings and users with them
 //! region_changes  stages the linking, parking and removal of regions
+//! strict_buckets  makes a bucket strict or ordinary, and recovers a strict one
 //! transfers       reports what a shard pulls and hands over
 //! status          reports the state of the ring
 //! cluster_gossip  spreads layouts, users, and what each node publishes about itself
@@ -36,6 +37,7 @@ mod region_changes;
 pub(crate) mod stage;
 pub(crate) mod status;
 pub(crate) mod steps;
+pub(crate) mod strict_buckets;
 pub(crate) mod transfers;
 pub(crate) mod upgrade;
 pub(crate) mod users;

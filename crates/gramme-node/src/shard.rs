@@ -11,6 +11,7 @@
 //! primary    determines the primary of a partition
 //! relays     searches for a path around a broken link
 //! remote     sends requests to other regions
+//! strict_buckets  says which buckets are strict
 //! tasks      spawns the shard's tasks, and counts the work in flight
 //! intake     queues new client requests while the shard is overloaded
 //! monitor    detects silent peers, and stalls of the disk or the event loop
@@ -38,12 +39,12 @@ mod relays;
 mod remote;
 mod sharing;
 pub(crate) mod state;
-mod strict_bucket;
+mod strict_buckets;
 mod tasks;
 mod time;
 
 pub use options::{Options, Upkeep};
-pub use strict_bucket::StrictBucket;
+pub use tasks::ShardTask;
 pub(crate) use tasks::now_or_later;
 
 use crate::admission::Admission;
@@ -63,6 +64,7 @@ use crate::store::Store;
 use crate::timeouts::Timeouts;
 use crate::transit::Transit;
 use gramme_core::bucket::Buckets;
+use gramme_core::strict::StrictBuckets;
 use gramme_core::{Hlc, NodeId, PartitionId};
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -106,6 +108,7 @@ pub(crate) struct Inner {
     pub(crate) fast_path: FastPath,
     pub(crate) locks: Rc<Locks>,
     pub(crate) rounds: Rounds,
+    pub(crate) strict_buckets: RefCell<Rc<StrictBuckets>>,
     /// The groups of strict buckets, by partition. Their type belongs to a higher layer, and their own tasks keep them alive.
     pub(crate) strict_groups: RefCell<BTreeMap<PartitionId, Weak<dyn Any>>>,
     pub(crate) expiring: Expiring,
@@ -158,6 +161,11 @@ impl Node {
 
     pub(crate) fn own_partitions(&self) -> impl Iterator<Item = PartitionId> + use<> {
         self.0.options.own_partitions()
+    }
+
+    /// The shard of this node that owns a partition. The number is the same on any peer with as many shards.
+    pub(crate) fn shard_of(&self, partition: PartitionId) -> usize {
+        usize::from(partition.0) % self.0.options.shards
     }
 
     /// The data that this node still keeps of a partition of which it is no longer a home.

@@ -1,14 +1,19 @@
 //! Strict buckets, each of which is one Raft group (`docs/strict-design.md`). Its leader runs the commands, and the log carries the rows
-//! that they change. So far only the simulator has such buckets.
+//! that they change.
 //!
 //! ```text
-//! as a door     door           resends a run until a leader replies
-//! as a leader   queue          holds the runs that wait for a round
-//!               leader         runs rounds (`execute`: their commands; `records`: their reads and rows)
-//!               sessions       recognises resent runs
+//! as a door     calls          turns clients' requests into work for the leader (`pages`: listings and backups)
+//!               door           resends work until a leader replies
+//!               status         asks the replicas for their state
+//! as a leader   queue          holds the work that waits for a round
+//!               leader         runs rounds
+//!               draft          does a round's work (`execute`: commands; `direct`: the rest; `records`: their reads and rows)
+//!               sessions       recognises resent work
+//!               convert        moves the bucket's ordinary records into the group
 //!               members        makes the voters follow the ring
 //!               handover       gives up leading
 //! as a replica  replica        creates, runs and deletes the node's replica
+//!               found          creates the first replicas of a group
 //!               serve          serves the requests of other nodes
 //!               startup        guards against an old copy of the disk
 //!               copy           copies all rows to a replica that is far behind
@@ -18,14 +23,20 @@
 //!               raft           adapts the Raft library
 //! ```
 
+mod calls;
+mod convert;
 mod copy;
+mod direct;
 mod disk;
 mod door;
+mod draft;
 mod execute;
+mod found;
 mod handover;
 mod leader;
 mod log;
 mod members;
+mod pages;
 mod queue;
 mod raft;
 mod ranges;
@@ -36,116 +47,127 @@ mod serve;
 mod sessions;
 mod startup;
 mod state_machine;
+mod status;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use calls::{close, confirm, get, inspect, majority, put, restore, run, watch};
+pub(crate) use found::prepare_founder;
+pub(crate) use pages::{copy, list};
+pub(crate) use status::{best_survivor, locate, own_replica, statuses};
+
 use crate::env::{Env, Mono};
-use crate::peers::{Arrival, refused};
-use crate::request::{Request, Response};
-use crate::shard::{Node, StrictBucket, now_or_later};
-use crate::transact;
-use futures_util::future::join_all;
+use crate::peers::refused;
+use crate::shard::{Node, now_or_later};
+use crate::signal::Signal;
+use disk::Disk;
+use futures_util::future::{Either, join_all, select};
+use gramme_core::strict::{GroupId, StrictBucket};
 use gramme_core::{NodeId, PartitionId};
-use gramme_wire::strict::{Description, StrictReply, StrictRequest};
-use gramme_wire::transact::{Ran, Run};
-use gramme_wire::{Failure, PeerReply, PeerRequest, Reason};
+use gramme_wire::strict::{Description, StrictCall, StrictReply, StrictRequest};
+use gramme_wire::{PeerReply, PeerRequest, Reason};
 use raft::Scoped;
 use replica::Replica;
 use std::any::Any;
 use std::cell::{Cell, RefCell};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::sync::Mutex;
 
-/// A strict bucket at the shard that owns its partition. Every node has one, even without a replica.
+/// A strict bucket at one shard. Every shard has a door, and the one that owns the bucket's partition may have a replica.
 struct Group {
     bucket: StrictBucket,
     env: Rc<Env>,
     door: door::Door,
     replica: RefCell<Option<Rc<Replica>>>,
-    /// Whether the node's disk may have a replica, even if that is not running.
+    /// Whether this shard may have a replica on disk, even if that is not running.
     has_rows: Cell<bool>,
+    /// Locked by whoever uses the partition's rows. A recovered group inherits it.
+    rows_lock: Rc<Mutex<()>>,
+    /// Whether the layout no longer has this group.
+    is_retired: Cell<bool>,
+    retired: Signal,
 }
 
 impl Group {
-    fn find(node: &Node, partition: PartitionId) -> Option<Rc<Group>> {
+    fn find(node: &Node, id: GroupId) -> Option<Rc<Group>> {
+        Group::last_in(node, id.partition).filter(|group| group.bucket.group == id && !group.is_retired.get())
+    }
+
+    fn named(node: &Node, name: &str) -> Option<Rc<Group>> {
+        Group::find(node, node.strict_buckets().get(name)?.group)
+    }
+
+    fn last_in(node: &Node, partition: PartitionId) -> Option<Rc<Group>> {
         node.0.strict_groups.borrow().get(&partition)?.upgrade()?.downcast().ok()
+    }
+
+    fn all(node: &Node) -> Vec<Rc<Group>> {
+        let partitions = Vec::from_iter(node.0.strict_groups.borrow().keys().copied());
+        partitions.into_iter().filter_map(|partition| Group::last_in(node, partition)).collect()
     }
 
     fn replica(&self) -> Option<Rc<Replica>> {
         self.replica.borrow().clone()
     }
+
+    /// Runs `work`, but gives up once the group is retired.
+    async fn unless_retired<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let retired = self.retired.wait_for(|| self.is_retired.get().then_some(()));
+        match select(pin!(retired), pin!(work)).await {
+            Either::Left(_) => None,
+            Either::Right((done, _)) => Some(done),
+        }
+    }
 }
 
-/// Starts the groups of this shard.
-pub(crate) fn start(node: &Node) {
-    let options = &node.0.options;
-    for bucket in options.strict_buckets.iter().filter(|bucket| bucket.shard(options.shards) == options.shard)
-    {
-        let (env, door, replica) = (Rc::new(node.0.env.clone()), Default::default(), RefCell::default());
-        let group = Rc::new(Group {
-            bucket: bucket.clone(),
-            env: env.clone(),
-            door,
-            replica,
-            has_rows: Cell::new(true),
+/// Makes this shard's groups those of the layout, and removes the rows of former strict buckets.
+pub(crate) fn follow_layouts(node: &Node) {
+    let strict = node.strict_buckets();
+    for group in Group::all(node).iter().filter(|group| !strict.all().contains(&group.bucket)) {
+        group.is_retired.set(true);
+        group.retired.notify();
+    }
+    for bucket in strict.all().iter().filter(|bucket| Group::find(node, bucket.group).is_none()) {
+        start(node, bucket.clone());
+    }
+    for partition in strict.former_partitions().filter(|&partition| is_own(node, partition)) {
+        let rows_lock = rows_lock(node, partition);
+        node.spawn("remove a strict bucket", async move |node| {
+            let _locked = rows_lock.lock().await;
+            Disk::at(&node, GroupId { partition, incarnation: Default::default() }).wipe().await;
         });
-        node.0
-            .strict_groups
-            .borrow_mut()
-            .insert(bucket.partition(), Rc::downgrade(&(group.clone() as Rc<dyn Any>)));
-        let node = node.clone();
-        env.spawn("strict bucket", Scoped::new(&env, async move { replica::run_loop(&node, &group).await }));
     }
 }
 
-/// Returns the partition of the strict bucket that a run uses, if any.
-pub(crate) fn partition_of(node: &Node, run: &Run) -> Option<PartitionId> {
-    let is_used = |bucket: &&StrictBucket| run.commands.iter().any(|command| command.bucket() == bucket.name);
-    node.0.options.strict_buckets.iter().find(is_used).map(StrictBucket::partition)
-}
-
-/// Submits a client's run. Only the shard that owns the bucket's partition can do that.
-pub(crate) async fn submit(
-    node: &Node,
-    partition: PartitionId,
-    run: Run,
-    arrival: Arrival,
-) -> Result<Ran, Failure> {
-    let (group, node) =
-        (Group::find(node, partition).ok_or(Failure::not_applied(Reason::Unsuitable))?, node.clone());
-    Scoped::new(&group.env.clone(), async move { door::submit(&node, &group, run, arrival).await }).await
-}
-
-/// Returns the partition of the strict bucket that a GET or SET uses, if any.
-pub(crate) fn partition_of_string(node: &Node, request: &Request) -> Option<PartitionId> {
-    let key = match request {
-        Request::GetString(get) => &get.key,
-        Request::SetString(put) => &put.key,
-        _ => return None,
+fn start(node: &Node, bucket: StrictBucket) {
+    let (env, partition) = (Rc::new(node.0.env.clone()), bucket.group.partition);
+    let (has_rows, rows_lock) = (Cell::new(is_own(node, partition)), rows_lock(node, partition));
+    let (door, replica, is_retired, retired) = Default::default();
+    let group =
+        Rc::new(Group { bucket, env: env.clone(), door, replica, has_rows, rows_lock, is_retired, retired });
+    node.0.strict_groups.borrow_mut().insert(partition, Rc::downgrade(&(group.clone() as Rc<dyn Any>)));
+    let node = node.clone();
+    let keep = async move {
+        if is_own(&node, partition) {
+            let _locked = group.rows_lock.lock().await;
+            replica::run_loop(&node, &group).await;
+        } else {
+            group.unless_retired(std::future::pending::<()>()).await;
+        }
     };
-    node.0
-        .options
-        .strict_buckets
-        .iter()
-        .find(|bucket| bucket.name == key.bucket())
-        .map(StrictBucket::partition)
+    env.spawn("strict bucket", Scoped::new(&env, keep));
 }
 
-/// Serves a GET or SET as a run.
-pub(crate) async fn call_string(
-    node: &Node,
-    partition: PartitionId,
-    request: Request,
-    arrival: Arrival,
-) -> Result<Response, Failure> {
-    let submit = async |run| submit(node, partition, run, arrival).await;
-    match request {
-        Request::GetString(get) => transact::get_in_run(&get.key, get.r, submit).await.map(Response::Reply),
-        Request::SetString(put) => transact::set_in_run(*put, submit).await.map(Response::Stored),
-        _ => unreachable!("only these have a partition"),
-    }
+fn is_own(node: &Node, partition: PartitionId) -> bool {
+    node.shard_of(partition) == node.0.options.shard
+}
+
+fn rows_lock(node: &Node, partition: PartitionId) -> Rc<Mutex<()>> {
+    Group::last_in(node, partition).map(|last| last.rows_lock.clone()).unwrap_or_default()
 }
 
 /// Hands over the groups that this shard leads, before it stops.
@@ -154,66 +176,97 @@ pub(crate) async fn hand_over_all(node: &Node) {
         let (node, replica) = (node.clone(), group.replica()?);
         Some(Scoped::new(&group.env, async move { handover::hand_over(&node, &replica).await }))
     };
-    join_all(groups(node).into_iter().filter_map(hand_over)).await;
+    join_all(Group::all(node).into_iter().filter_map(hand_over)).await;
+}
+
+/// Makes this shard's replicas of a bucket, or of all buckets, reread their rows soon.
+pub(crate) fn reread(node: &Node, bucket: Option<&str>) {
+    let groups =
+        Group::all(node).into_iter().filter(|group| bucket.is_none_or(|name| name == group.bucket.name));
+    groups.filter_map(|group| group.replica()).for_each(|replica| replica.reread_at.set(node.0.env.now()));
 }
 
 /// Serves a peer's request.
 pub(crate) fn receive(
     node: &Node,
     partition: PartitionId,
-    request: StrictRequest,
+    StrictCall { incarnation, request }: StrictCall,
     deadline: Mono,
     respond: impl FnOnce(PeerReply) + 'static,
 ) {
-    let Some(group) = Group::find(node, partition) else { return respond(refused(Reason::Unsuitable)) };
     now_or_later(node, "strict request", async move |node| {
-        let reply =
-            Scoped::new(
-                &group.env.clone(),
-                async move { serve::serve(&node, &group, request, deadline).await },
-            )
-            .await;
+        let reply = serve_here(node, GroupId { partition, incarnation }, request, deadline).await;
         respond(
             reply.map_or_else(|| refused(Reason::Unsuitable), |reply| PeerReply::Strict(Box::new(reply))),
         );
     });
 }
 
-/// Whether this shard votes in every group of which its node is a home, together with the other homes. A ring change waits for that.
+async fn serve_here(node: Node, id: GroupId, request: StrictRequest, deadline: Mono) -> Option<StrictReply> {
+    if request == StrictRequest::Prepare {
+        return found::prepare_here(&node, id).await;
+    }
+    let group = Group::find(&node, id)?;
+    Scoped::new(&group.env.clone(), async move { serve::serve(&node, &group, request, deadline).await }).await
+}
+
+/// Whether this shard votes in every group of which its node is a home, together with the other homes. A ring change waits for that,
+/// unless it declares members lost: a group may then have lost its majority, and must not hold up the ordinary buckets.
 pub(crate) fn has_joined_all(node: &Node) -> bool {
-    let has_joined = |group: Rc<Group>| {
-        !group.bucket.homes(node).contains(&node.id())
-            || group.replica().is_some_and(|replica| members::is_settled(node, &replica))
+    let has_joined = |group: &Rc<Group>| {
+        !is_home(node, group) || group.replica().is_some_and(|replica| members::is_settled(node, &replica))
     };
-    groups(node).into_iter().all(has_joined)
+    own_groups(node).iter().all(has_joined) || node.live().has_lost_member()
 }
 
 /// Whether this shard has no replica of a strict bucket at a node that is not its home.
 pub(crate) fn has_left_all(node: &Node) -> bool {
-    groups(node).iter().all(|group| !group.has_rows.get() || group.bucket.homes(node).contains(&node.id()))
+    own_groups(node).iter().all(|group| !group.has_rows.get() || is_home(node, group))
 }
 
-fn groups(node: &Node) -> Vec<Rc<Group>> {
-    node.0.strict_groups.borrow().keys().filter_map(|&partition| Group::find(node, partition)).collect()
+fn own_groups(node: &Node) -> Vec<Rc<Group>> {
+    let is_current =
+        |group: &Rc<Group>| !group.is_retired.get() && is_own(node, group.bucket.group.partition);
+    Group::all(node).into_iter().filter(is_current).collect()
 }
 
-/// Returns `None` after a refusal or a timeout.
+fn is_home(node: &Node, group: &Group) -> bool {
+    node.strict_homes(&group.bucket.name).contains(&node.id())
+}
+
+/// Asks a peer, or this node itself. Returns `None` after a refusal or a timeout.
 async fn ask(
     node: &Node,
     peer: NodeId,
-    partition: PartitionId,
+    id: GroupId,
     request: StrictRequest,
     timeout: Duration,
 ) -> Option<StrictReply> {
-    match node.0.routes.ask(peer, partition, PeerRequest::Strict(Box::new(request)), timeout).await? {
+    if peer == node.id() {
+        let deadline = node.0.env.now() + timeout;
+        let serve = async move |node| serve_here(node, id, request, deadline).await;
+        return node.on_shard(node.shard_of(id.partition), serve).await?;
+    }
+    ask_peer(node, peer, id, request, timeout).await
+}
+
+async fn ask_peer(
+    node: &Node,
+    peer: NodeId,
+    id: GroupId,
+    request: StrictRequest,
+    timeout: Duration,
+) -> Option<StrictReply> {
+    let call = Box::new(StrictCall { incarnation: id.incarnation, request });
+    match node.0.routes.ask(peer, id.partition, PeerRequest::Strict(call), timeout).await? {
         PeerReply::Strict(reply) => Some(*reply),
         _ => None,
     }
 }
 
-/// Returns `None` if the peer does not reply, and `Some(None)` if it has no replica.
-async fn describe(node: &Node, peer: NodeId, partition: PartitionId) -> Option<Option<Description>> {
-    match ask(node, peer, partition, StrictRequest::Describe, DESCRIBE_TIMEOUT).await? {
+/// Returns `None` if the node does not reply or its replica is not running, and `Some(None)` if it has none.
+async fn describe(node: &Node, peer: NodeId, id: GroupId) -> Option<Option<Description>> {
+    match ask(node, peer, id, StrictRequest::Describe, DESCRIBE_TIMEOUT).await? {
         StrictReply::Described(description) => Some(description),
         _ => None,
     }

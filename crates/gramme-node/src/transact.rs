@@ -58,7 +58,7 @@ mod watch;
 pub use delivery::{Delivery, Popped};
 pub(crate) use delivery::{finish_deliveries, pop_received, put_back_loop, submit_guarded};
 pub(crate) use deposed::{fence_reply, handle_deposed};
-pub(crate) use door::{allowed_ms, submit};
+pub(crate) use door::{allowed_ms, submit, submit_here};
 pub(crate) use evict::evict;
 pub(crate) use execute::{GUESSING_EXECUTIONS_MAX, conditions, execute_on_shard};
 pub(crate) use expire::read_majority;
@@ -199,7 +199,7 @@ fn send_to_partition(
     deadline: Mono,
 ) -> bool {
     if to == node.id() {
-        send_local(node, shard_of(node, partition), node.address(), message, deadline);
+        send_local(node, node.shard_of(partition), node.address(), message, deadline);
         return true;
     }
     if let Transact::Commit(commit) = &mut message
@@ -220,11 +220,6 @@ fn send_local(node: &Node, shard: usize, from: Address, message: Transact, deadl
     }
 }
 
-/// The shard of this node that owns a partition. The number is the same on any peer with as many shards.
-fn shard_of(node: &Node, partition: PartitionId) -> usize {
-    usize::from(partition.0) % node.0.options.shards
-}
-
 /// Keeps the items that belong to this shard's partitions, and returns the others by shard. There are others only if the sender has a
 /// different number of shards.
 fn split_by_shard<T>(
@@ -234,8 +229,8 @@ fn split_by_shard<T>(
 ) -> BTreeMap<usize, Vec<T>> {
     let mut others: BTreeMap<usize, Vec<T>> = BTreeMap::new();
     if node.0.options.shards > 1 {
-        for item in items.extract_if(.., |item| shard_of(node, partition_of(item)) != node.0.options.shard) {
-            others.entry(shard_of(node, partition_of(&item))).or_default().push(item);
+        for item in items.extract_if(.., |item| node.shard_of(partition_of(item)) != node.0.options.shard) {
+            others.entry(node.shard_of(partition_of(&item))).or_default().push(item);
         }
     }
     others
@@ -243,7 +238,7 @@ fn split_by_shard<T>(
 
 /// Warns all shards of all nodes that a command may block some of them for `ms`, so that they extend their timeouts. Does nothing if the
 /// delay is too short to look like a failure.
-async fn announce_work(node: &Node, ms: u64) {
+pub(crate) async fn announce_work(node: &Node, ms: u64) {
     if ms < BUSY_FROM_MS {
         return;
     }

@@ -174,6 +174,10 @@ impl Service {
         }
     }
 
+    pub(crate) fn is_strict(&self, bucket: &str) -> bool {
+        self.cluster.ring().strict.get(bucket).is_some()
+    }
+
     /// Returns whether the bucket of this key requires a context with every put and delete.
     pub(crate) async fn requires_context(&self, key: &Key) -> Result<bool, Box<Failure>> {
         Ok(self.bucket_settings(key.bucket()).await?.require_context)

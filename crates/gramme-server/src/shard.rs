@@ -112,7 +112,6 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
         upkeep,
         exchange: true,
         mixes_paths: false,
-        strict_buckets: Vec::new(),
     };
     let node = match Node::open(Env::new(env), options).await {
         Ok(node) => node,

@@ -125,7 +125,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 115] = [
+pub const ALL: [Scenario; 121] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -467,6 +467,12 @@ pub const ALL: [Scenario; 115] = [
     redis::strict::RING,
     redis::strict::WIPE,
     redis::strict::ROLLBACK,
+    redis::conversion::CONVERT,
+    redis::conversion::CONVERT_POWER,
+    redis::conversion::CONVERT_CUT,
+    redis::conversion::ABORT,
+    redis::conversion::FORGOTTEN,
+    redis::conversion::RECOVER,
     cache::HEALTHY,
     cache::RING,
     cache::FAULTS,

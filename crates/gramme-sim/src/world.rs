@@ -90,6 +90,8 @@ pub struct World {
     pub(crate) published: RefCell<Vec<String>>,
     /// The dots of the writes with which regions have applied forgotten deletes.
     pub(crate) region_deletes: RefCell<Vec<Dot>>,
+    /// When a leader has reported the end of a conversion. One that dies at that moment does not.
+    pub(crate) strict_opened_us: Cell<Option<u64>>,
     /// For each forwarded put, the nodes that were asked to coordinate it.
     forwards: RefCell<BTreeMap<RequestId, BTreeSet<NodeId>>>,
     /// The setting for keyspace notifications at all nodes.
@@ -175,6 +177,7 @@ impl World {
             truth: RefCell::default(),
             published: RefCell::default(),
             region_deletes: RefCell::default(),
+            strict_opened_us: Cell::default(),
             forwards: RefCell::default(),
             notifications: Default::default(),
             fatal_error: RefCell::new(None),

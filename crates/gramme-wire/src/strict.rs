@@ -3,18 +3,15 @@
 //!
 //! These types mirror those of the Raft library, so that its upgrades change no format.
 
-use crate::transact::{Ran, Run};
-use crate::{Failure, WireError};
-use bytes::Bytes;
-use gramme_core::NodeId;
-use std::sync::Arc;
+mod work;
 
-/// A member of a group. It names a disk rather than a node: a node that has lost its replica comes back under a new id.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ReplicaId {
-    pub node: NodeId,
-    pub disk: u64,
-}
+pub use gramme_core::strict::ReplicaId;
+pub use work::{Listing, Output, Page, Served, Submission, Ticket, Work, WorkResult};
+
+use crate::WireError;
+use bytes::Bytes;
+use gramme_core::{Incarnation, NodeId, PartitionId};
+use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vote {
@@ -66,6 +63,8 @@ pub enum Payload {
 pub struct Round {
     /// The index of the last entry that the commands have seen. The round takes effect only at the next index.
     pub base: u64,
+    /// All rows with these prefixes are removed first.
+    pub removed_prefixes: Vec<Bytes>,
     /// Storage rows with their new values; `None` removes a row.
     pub rows: Vec<(Bytes, Option<Bytes>)>,
 }
@@ -77,6 +76,13 @@ pub struct Applied {
     /// The entry that has set `membership`.
     pub membership_id: Option<LogId>,
     pub membership: Membership,
+}
+
+/// A request for the group with this incarnation. The message's header has its partition.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StrictCall {
+    pub incarnation: Incarnation,
+    pub request: StrictRequest,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -91,6 +97,8 @@ pub enum StrictRequest {
     Submit { submission: Submission, may_relay: bool },
     /// Asks for a page of the rows with a prefix, to replace damaged ones.
     Fetch { prefix: Bytes, after: Option<Bytes>, rows_max: u64 },
+    /// Asks a node for the id under which it will found the group, if a layout names that id.
+    Prepare,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -150,24 +158,6 @@ impl RowPage {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Submission {
-    OpenSession,
-    /// A run that cannot write, so that it may run twice.
-    Read(Arc<Run>),
-    Write(Ticket, Arc<Run>),
-}
-
-/// Identifies a run, so that it takes effect once however often its door sends it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ticket {
-    /// The index of the entry that has opened the door's session.
-    pub session: u64,
-    pub number: u64,
-    /// The lowest number that the door still waits for.
-    pub floor: u64,
-}
-
-#[derive(Clone, Debug, PartialEq)]
 pub enum StrictReply {
     /// For `Append`: the receiver has the leader's log up to this entry, durably.
     Appended(Option<LogId>),
@@ -202,6 +192,10 @@ pub enum StrictReply {
         level: u64,
         page: RowPage,
     },
+    /// For `Prepare`.
+    Prepared(ReplicaId),
+    /// For `Describe`: the node may have rows, but no running replica.
+    Stopped,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -212,26 +206,21 @@ pub struct Description {
     pub is_voter: bool,
     /// Whether it could take over as the leader: its disk works and has room, and its node is not stopping.
     pub is_fit: bool,
+    /// Whether it knows of damaged rows that it has yet to repair.
+    pub has_damaged_rows: bool,
     /// The leader, as far as it knows.
     pub leader: Option<ReplicaId>,
     pub applied: Applied,
-}
-
-pub type RunResult = Result<Ran, Box<Failure>>;
-
-#[derive(Clone, Debug, PartialEq)]
-pub enum Served {
-    /// For `OpenSession`.
-    Opened(u64),
-    Ran(RunResult),
-    /// The session has ended, so nobody knows whether the run has taken effect.
-    UnknownSession,
+    /// `None` if that row is damaged.
+    pub bucket: Option<BucketRow>,
 }
 
 /// A replica's identity and Raft state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaRow {
     pub id: ReplicaId,
+    /// The incarnation of the replica's group.
+    pub incarnation: Incarnation,
     pub vote: Option<Vote>,
     /// The last entry that was removed from the beginning of the log.
     pub purged: Option<LogId>,
@@ -244,12 +233,56 @@ pub struct AppliedRow {
     pub copied: u64,
 }
 
-/// The results of one session's runs in one round.
+/// Lets a node found a group once, under the id in the row's key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FounderRow {
+    /// The engine's last report of lost rows when this row was written. After another one, the row may have been used already.
+    pub loss: Option<Bytes>,
+}
+
+/// The state of the bucket as a whole.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BucketRow {
+    pub stage: Stage,
+    /// How many keys have a value, and the bytes of those keys and values.
+    pub keys: u64,
+    pub bytes: u64,
+}
+
+/// The stages of a strict bucket, in order (`docs/strict-design.md#conversion`).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Stage {
+    /// Some node may still serve the bucket as an ordinary one.
+    #[default]
+    Waiting,
+    /// The ordinary records are being copied.
+    Copying {
+        /// The partition of the ring that is next, and the last key that was copied from it.
+        partition: PartitionId,
+        after: Option<Bytes>,
+        /// The prefix of the elements of a collection that is copied only in part.
+        unfinished: Option<Bytes>,
+    },
+    /// The bucket is open, and the ordinary records are being removed, from this partition on.
+    Cleaning(PartitionId),
+    Open,
+    /// The bucket becomes an ordinary one again.
+    Closed,
+}
+
+impl Stage {
+    /// Whether clients can use the bucket.
+    pub fn is_open(&self) -> bool {
+        matches!(self, Stage::Cleaning(_) | Stage::Open)
+    }
+}
+
+/// The results of one session's work in one round.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SessionRow {
     pub floor: u64,
     /// Each with the number of its ticket.
-    pub results: Vec<(u64, RunResult)>,
+    pub results: Vec<(u64, WorkResult)>,
 }
 
 /// The value of a storage row, with a version and a checksum.

@@ -27,7 +27,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// Returns the members that are involved in the changes from the oldest of these layouts to the newest. Returns `None` if no member may be
-/// skipped: N or the regions change, or a forced commit lies between the layouts, after which a member may have followed another lineage.
+/// skipped: N, the regions or the strict buckets change, or a forced commit lies between the layouts, after which a member may have followed another lineage.
 pub fn involved(chain: &Chain, decrees: &BTreeSet<Decree>) -> Option<BTreeSet<NodeId>> {
     let (&oldest, &newest) = (decrees.first()?, decrees.last()?);
     let between = chain.line().filter(|(decree, _)| (oldest..=newest).contains(decree));
@@ -38,7 +38,10 @@ pub fn involved(chain: &Chain, decrees: &BTreeSet<Decree>) -> Option<BTreeSet<No
     }
     let mut involved = BTreeSet::new();
     for (before, after) in layouts.iter().zip(&layouts[1..]) {
-        if before.n() != after.n() || before.regions() != after.regions() {
+        if before.n() != after.n()
+            || before.regions() != after.regions()
+            || before.strict_buckets() != after.strict_buckets()
+        {
             return None;
         }
         for (one, other) in [(before, after), (after, before)] {

@@ -61,6 +61,9 @@ pub const CACHE_FRONTIERS_FROM: u32 = 4;
 /// The level from which homes flush whole partitions, create keys in batches, and send large pages to other regions.
 pub const BULK_WRITES_FROM: u32 = 4;
 
+/// The level from which buckets can be strict.
+pub const STRICT_FROM: u32 = 4;
+
 /// The feature of level 4: merges that respect time ([`crate::lww`]), and cache frontiers ([`crate::cache`]).
 pub const LIFETIMES: u64 = 1 << 16;
 

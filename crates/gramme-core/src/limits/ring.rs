@@ -83,3 +83,5 @@ const _: () = assert!(
 pub const BUCKETS_MAX: usize = 1024;
 /// Buckets whose sizes are counted. With more buckets that have keys, no sizes are reported.
 pub const SIZED_BUCKETS_MAX: usize = 4096;
+/// Strict buckets in a cluster.
+pub const STRICT_BUCKETS_MAX: usize = 64;

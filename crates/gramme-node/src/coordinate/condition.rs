@@ -42,7 +42,7 @@ pub(crate) async fn check(
 }
 
 /// Whether what was read satisfies the put's condition, if it has one.
-fn is_met(put: &Put, got: &Got, level: u32) -> bool {
+pub(crate) fn is_met(put: &Put, got: &Got, level: u32) -> bool {
     let has_tag = |tag| !got.record.siblings().is_empty() && got.etag(level) == tag;
     put.expect.is_none_or(|expect| match expect {
         Expect::Absent => !got.record.has_visible_value(got.mode, got.now_ms),

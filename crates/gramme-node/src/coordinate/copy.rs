@@ -11,11 +11,16 @@ use gramme_core::bucket::Level;
 use gramme_core::limits::LIST_PAGE_KEYS_MAX;
 use gramme_wire::{Failure, PeerRequest};
 
-/// Reads one page of everything in a partition, for a backup.
-pub(crate) async fn copy(node: &Node, page: CopyPage, deadline: Mono) -> Result<Copied, Failure> {
+/// Reads one page of everything in a partition, from as many homes as `need` says.
+pub(crate) async fn copy(
+    node: &Node,
+    page: CopyPage,
+    need: Level,
+    deadline: Mono,
+) -> Result<Copied, Failure> {
     let keys_max = page.keys_max.min(LIST_PAGE_KEYS_MAX as u32);
     let body = PeerRequest::Copy { after: page.after, keys_max };
-    let joined = gather_page(node, page.partition, &body, Level::Quorum, deadline).await?;
+    let joined = gather_page(node, page.partition, &body, need, deadline).await?;
     let seen = joined.seen();
     let key_of = |name: &Bytes| Key::from_joined(name.clone());
     let (records, next_after) = joined.finish(node, page.partition, keys_max.max(1) as usize, key_of).await?;

@@ -23,12 +23,33 @@ pub(crate) async fn flush(
     arrival: Arrival,
 ) -> Result<Option<Flushed>, Failure> {
     check_bucket(bucket).map_err(Failure::invalid)?;
-    let Some(homes) = homes_in_order(node, partition) else { return Ok(None) };
-    let Some(below) = seen_by_all(node, partition, &homes).await else { return Ok(None) };
+    let Some(bound) = flush_bound(node, partition).await else { return Ok(None) };
     // The client may have given up, and written through another node since. The bound would cover those writes.
     if node.may_have_waited(arrival) {
         return Err(Failure::not_applied(Reason::Frozen));
     }
+    flush_below(node, partition, bucket, bound).await.map(Some)
+}
+
+/// The homes of a partition, and the writes that all of them have seen.
+pub(crate) struct Bound {
+    homes: Vec<NodeId>,
+    below: Frontier,
+}
+
+/// Returns `None` unless all homes take part.
+pub(crate) async fn flush_bound(node: &Node, partition: PartitionId) -> Option<Bound> {
+    let homes = homes_in_order(node, partition)?;
+    Some(Bound { below: seen_by_all(node, partition, &homes).await?, homes })
+}
+
+/// Removes the bucket's values that the bound covers.
+pub(crate) async fn flush_below(
+    node: &Node,
+    partition: PartitionId,
+    bucket: &str,
+    Bound { homes, below }: Bound,
+) -> Result<Flushed, Failure> {
     let (mut flushed, mut reason) = (Flushed { keys: 0, homes: 0 }, Reason::Unavailable);
     for &home in &homes {
         match flush_at(node, home, partition, bucket, &below).await {
@@ -41,7 +62,7 @@ pub(crate) async fn flush(
         let acks = Acks { homes: flushed.homes, fallbacks: 0 };
         return Err(Failure { acks, needed, ..Failure::maybe_applied(reason) });
     }
-    Ok(Some(flushed))
+    Ok(flushed)
 }
 
 /// Returns the homes of a partition, if they hold its only copies and all are up. The primary comes first: every Redis command reads its

@@ -274,7 +274,7 @@ pub(super) fn in_time(node: &Node, arrival: Arrival, deadline: Mono) -> Result<(
 }
 
 /// Checks a put regardless of the key's record. Returns how many nodes must acknowledge it.
-pub(super) fn check(node: &Node, put: &Put, settings: &BucketSettings) -> Result<usize, Reason> {
+pub(crate) fn check(node: &Node, put: &Put, settings: &BucketSettings) -> Result<usize, Reason> {
     let n = node.layout().n();
     let need = put.w.unwrap_or(settings.w).resolve(n).map_err(|e| Reason::Invalid(format!("w: {e}")))?;
     if put.pw as usize > n {

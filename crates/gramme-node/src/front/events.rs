@@ -45,6 +45,7 @@ impl Node {
             Event::Fact(Fact::Observations(observations)) => self.follow(&observations),
             Event::Region(message) => regions::handle_message(self, message),
             Event::Fact(Fact::Regions(contacts)) => greetings::set_contacts(self, contacts),
+            Event::Fact(Fact::Task(task)) => task.start(self),
             Event::Fact(Fact::Removed) => {
                 self.0.rejected.set(!self.sees_majority());
             }

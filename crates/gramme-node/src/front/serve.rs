@@ -51,6 +51,12 @@ pub(crate) fn serve(
     match request {
         // Ignore a duplicate request. The first copy gets the reply.
         _ if needs_dedup(&request) && !node.0.once.borrow_mut().is_first(from, correlation) => {}
+        _ if super::strict::takes_for_ordinary(node, &request) => {
+            steps::differs(node, from);
+            if !matches!(request, PeerRequest::Transact { .. }) {
+                respond(refused(Reason::StaleLayout));
+            }
+        }
         PeerRequest::Transact { shard, message } => {
             transact::receive(node, Address { node: from, shard }, *message, deadline)
         }
@@ -226,12 +232,12 @@ pub(crate) fn serve(
                 roots::keys_here(node, partition, depth, &leaves, after).await.ok_or(Reason::Unsuitable)
             })
         }
-        PeerRequest::Strict(request)
-            if matches!(*request, StrictRequest::Submit { .. }) && is_overloaded(node) =>
+        PeerRequest::Strict(call)
+            if matches!(call.request, StrictRequest::Submit { .. }) && is_overloaded(node) =>
         {
             respond(refused(Reason::Overloaded))
         }
-        PeerRequest::Strict(request) => strict::receive(node, partition, *request, deadline, respond),
+        PeerRequest::Strict(call) => strict::receive(node, partition, *call, deadline, respond),
         PeerRequest::Region(call) => match call.request {
             RegionRequest::IsFilled => respond(fill::answer(node, partition).unwrap_or_else(refused)),
             RegionRequest::Overwritten(_) if is_overloaded(node) => {}

@@ -62,32 +62,6 @@ impl Drop for Announcement {
 }
 
 impl Replica {
-    /// Returns the enabled events for a put that turns `before` into `after`.
-    pub(super) fn events_of(
-        &self,
-        put: &Put,
-        [before, after]: [&Record; 2],
-        mode: Mode,
-        now_ms: u64,
-    ) -> Vec<Event> {
-        let setting = self.env.notifications();
-        if !setting.flags.is_on() || database_of(&put.key).is_none() {
-            return Vec::new();
-        }
-        let mut events = Vec::from_iter(setting.owes_expired(before, mode, now_ms).then_some(Event::Expired));
-        match &put.events {
-            Some(given) => events.extend(given),
-            None => {
-                let [existed, exists] = [before, after].map(|record| record.has_visible_value(mode, now_ms));
-                events.extend((exists && !existed).then_some(Event::New));
-                events.extend(events_of_operation(put).into_iter().flatten());
-                events.extend((existed && !exists).then_some(Event::Del));
-            }
-        }
-        events.retain(|event| setting.flags.wants(*event));
-        events
-    }
-
     /// Queues the events of a write that has just been stored.
     pub(super) fn announce(&self, key: &Key, events: Vec<Event>) -> Option<Box<Announcement>> {
         if events.is_empty() {
@@ -100,6 +74,32 @@ impl Replica {
         let (env, queues, key) = (self.env.clone(), self.event_queues.clone(), key.clone());
         Some(Box::new(Announcement { env, queues, key, position, events }))
     }
+}
+
+/// Returns the enabled events for a put that turns `before` into `after`.
+pub(crate) fn events_of(
+    env: &Env,
+    put: &Put,
+    [before, after]: [&Record; 2],
+    mode: Mode,
+    now_ms: u64,
+) -> Vec<Event> {
+    let setting = env.notifications();
+    if !setting.flags.is_on() || database_of(&put.key).is_none() {
+        return Vec::new();
+    }
+    let mut events = Vec::from_iter(setting.owes_expired(before, mode, now_ms).then_some(Event::Expired));
+    match &put.events {
+        Some(given) => events.extend(given),
+        None => {
+            let [existed, exists] = [before, after].map(|record| record.has_visible_value(mode, now_ms));
+            events.extend((exists && !existed).then_some(Event::New));
+            events.extend(events_of_operation(put).into_iter().flatten());
+            events.extend((existed && !exists).then_some(Event::Del));
+        }
+    }
+    events.retain(|event| setting.flags.wants(*event));
+    events
 }
 
 /// Returns the events of the Redis command that does the same as a put.

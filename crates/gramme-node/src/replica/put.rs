@@ -8,7 +8,7 @@ mod apply;
 pub(crate) use apply::overwrite_alone;
 
 use crate::probe::Probe;
-use crate::replica::announcements::Announcement;
+use crate::replica::announcements::{Announcement, events_of};
 use crate::replica::committed::{has_arrived, overwritten_by};
 use crate::replica::{Replica, Role, Sent, check_clock, union_of_homes};
 use crate::store::{BatchId, Standing, StoredRecord, disk};
@@ -175,7 +175,7 @@ impl Replica {
         }
         let hint_for = union_of_homes(&local.hint_for, hint_for);
         let number = if matches!(put.op, Op::Add { .. }) { counter_at(&record, dot) } else { None };
-        let events = self.events_of(put, [local.record(), &record], settings.mode, now_ms);
+        let events = events_of(&self.env, put, [local.record(), &record], settings.mode, now_ms);
         let minted = self.mint_as(standing, row, &local, record, hint_for, (dot, saw))?;
         Ok(Minted { number, announcement: self.announce(&put.key, events), ..minted })
     }
@@ -361,7 +361,7 @@ fn replaced_by(put: &Put, read_context: Option<Context>, local: &Record, mode: M
 }
 
 /// Returns the counter value that the write with this dot has stored.
-fn counter_at(record: &Record, dot: Dot) -> Option<i64> {
+pub(crate) fn counter_at(record: &Record, dot: Dot) -> Option<i64> {
     match &record.sibling(dot)?.content {
         Content::Value(text) => counter::parse_integer(text),
         Content::Tombstone | Content::Elements(_) => None,

@@ -88,6 +88,9 @@ async fn store_and_send(
 ) -> Result<BucketSettings, Failure> {
     gramme_core::id::check_bucket(name).map_err(Failure::invalid)?;
     settings.check(node.layout().n()).map_err(Failure::invalid)?;
+    if node.is_strict(name) {
+        settings.check_strict().map_err(Failure::invalid)?;
+    }
     if settings.evict != Evict::None && node.0.cluster.known().level() < EVICTION_FROM {
         return Err(Failure::invalid(
             "older releases cannot evict keys: once all nodes are up and run this release, run `gramme cluster upgrade`",

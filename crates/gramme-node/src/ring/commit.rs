@@ -18,6 +18,7 @@ use gramme_core::limits::{COMMIT_MS, COMMIT_RETRY_MS, STAGE_MS};
 use gramme_core::paxos::{
     Acceptor, Ballot, Decree, Outcome, Proposal, Proposer, Request, Settled, Step, Vote, majority,
 };
+use gramme_core::strict::StrictBuckets;
 use gramme_core::{Layout, LayoutHash, NodeId};
 use gramme_wire::{Message, PeerReply, PeerRequest, Reason, Reconcile};
 use std::collections::BTreeSet;
@@ -104,6 +105,37 @@ pub(crate) async fn declare_lost(node: &Node, lost: NodeId) -> Result<(), String
     let (_, head) = stage::head(node);
     let layout = head.with_lost(BTreeSet::from([lost])).map_err(|error| error.to_string())?;
     settle(node, &layout).await.map(|_| ())
+}
+
+/// Commits a layout whose only change is to have other strict buckets. `change` gets the last committed layout.
+pub(super) async fn change_strict_buckets(
+    node: &Node,
+    quorum: Quorum,
+    change: impl AsyncFnOnce(&Layout) -> Result<StrictBuckets, String>,
+) -> Result<(), String> {
+    let _guard = CommitGuard::take(node)?;
+    stage::may_change(node)?;
+    let (decree, head) = stage::head(node);
+    let layout = head.next_with_strict_buckets(change(&head).await?).map_err(|error| error.to_string())?;
+    let members: Vec<NodeId> = head.members().iter().map(|member| member.id).collect();
+    let needed = majority(members.len());
+    let may_vote = usize::from(node.0.ring_change.acceptor.borrow().is_some());
+    if quorum == Quorum::Voting || may_vote + heads_of(node, &members).await.len() >= needed {
+        return settle(node, &layout).await.map(drop);
+    }
+    if members.iter().filter(|&&member| node.reaches(member)).count() < needed {
+        return Err("most members of the cluster are down: start them, or first remove them with `gramme cluster force-commit`".to_owned());
+    }
+    let decree = Decree { lineage: decree.lineage + 1, version: layout.version() };
+    publish(node, &Link { decree, layout, cause: Cause::Forced { by: node.id() } }).await
+}
+
+/// Which majority of the members a commit needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Quorum {
+    Voting,
+    /// It is enough that they are up. If too many have lost their votes with their disks, the commit starts a new lineage.
+    Reachable,
 }
 
 /// Held while a commit runs at this node, so that no other commit can start.

@@ -100,9 +100,11 @@ async fn acquire(node: &Node, partition: PartitionId) -> Result<Rc<Replica>, Eng
 fn switch_over(node: &Node, live: Rc<LiveLayouts>, fresh: Vec<(PartitionId, Rc<Replica>)>) -> (usize, usize) {
     let (me, added) = (node.id(), fresh.len());
     node.0.homes.borrow_mut().extend(fresh);
-    let before = node.0.live.replace(live.clone());
-    node.0.layout_switch.retire(&before);
-    drop(before);
+    node.0.layout_switch.retire(node.0.live.replace(live.clone()));
+    if *node.strict_buckets() != *live.strict_buckets() {
+        node.0.layout_switch.retire(node.0.strict_buckets.replace(Rc::new(live.strict_buckets().clone())));
+        super::strict_buckets::follow_layouts(node);
+    }
     let is_removed = |partition: &PartitionId| !live.is_home(*partition, me);
     let removed: Vec<PartitionId> = node.0.homes.borrow().partitions().filter(is_removed).collect();
     for &partition in &removed {

@@ -202,6 +202,7 @@ pub(crate) fn update_runtime(node: &Node) {
     let ring = Ring {
         reads: live.reads().clone(),
         newest: live.newest().clone(),
+        strict: live.strict_buckets().clone(),
         peers: peers.filter_map(peer).collect(),
         decommissioned: change.decommissioned.borrow().clone(),
         agreeing: if unheard.is_empty() { BTreeSet::new() } else { node.0.cluster.agreeing.borrow().clone() },

@@ -9,19 +9,23 @@ use crate::request::{Health, NodeKnown};
 use gramme_core::bucket::BucketSettings;
 use gramme_core::{Frontier, Key, Layout, NodeId, PartitionId, ring};
 use gramme_wire::Generation;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
 impl Node {
     /// The settings of a bucket, with quorums of at most N.
     pub fn settings(&self, bucket: &str) -> BucketSettings {
-        self.0.buckets.borrow().settings(bucket).within(self.0.live.borrow().reads().n())
+        let settings = self.0.buckets.borrow().settings(bucket).within(self.0.live.borrow().reads().n());
+        if self.is_strict(bucket) { settings.for_strict_bucket() } else { settings }
     }
 
-    /// The settings of every configured bucket, sorted by name.
+    /// The settings of every configured or strict bucket, sorted by name.
     pub fn all_settings(&self) -> Vec<(String, BucketSettings)> {
-        let buckets = self.0.buckets.borrow();
-        buckets.facts().map(|(name, _)| (name.to_string(), self.settings(name))).collect()
+        let (buckets, strict) = (self.0.buckets.borrow(), self.strict_buckets());
+        let names =
+            buckets.facts().map(|(name, _)| name).chain(strict.all().iter().map(|bucket| &*bucket.name));
+        BTreeSet::from_iter(names).into_iter().map(|name| (name.to_string(), self.settings(name))).collect()
     }
 
     /// The layout that reads use.

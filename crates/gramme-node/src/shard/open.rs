@@ -104,6 +104,7 @@ impl Node {
         let routes = Routes::new(env.clone(), options.shard, detector.clone());
         let fast_path = FastPath::new(options.shard, env.random());
         let (locks, rounds) = (Locks::new(live.partitions()), Rounds::new(env.random(), env.now()));
+        let strict_buckets = RefCell::new(Rc::new(live.strict_buckets().clone()));
         let reach = RefCell::new(Reach::new(env.now(), options.timeouts));
         let pulse = RefCell::new(Pulse::new(env.now(), options.timeouts.freeze()));
         Ok(Node(Rc::new(Inner {
@@ -131,6 +132,7 @@ impl Node {
             fast_path,
             locks,
             rounds,
+            strict_buckets,
             strict_groups: RefCell::default(),
             expiring: Default::default(),
             eviction: Default::default(),

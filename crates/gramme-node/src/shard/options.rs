@@ -1,6 +1,5 @@
 //! The options with which a shard is opened.
 
-use super::StrictBucket;
 use crate::data_state::DataState;
 use crate::timeouts::Timeouts;
 use gramme_core::gossip::NodeFact;
@@ -35,8 +34,6 @@ pub struct Options {
     /// Whether to randomly force requests off the fast path, at their start or at any later point, and to coalesce rounds as
     /// if the shard were busy. Only the simulator sets this.
     pub mixes_paths: bool,
-    /// So far only the simulator has any.
-    pub strict_buckets: Vec<StrictBucket>,
 }
 
 impl Options {

@@ -16,6 +16,7 @@ use gramme_core::limits::ELEMENT_ROW_NAME_BYTES_MAX;
 use gramme_core::merkle::{Item, Tree, read_tree, write_tree};
 use gramme_core::seen::SeenRow;
 use gramme_core::size::BucketSizes;
+use gramme_core::strict::FIRST_STRICT_PARTITION;
 use gramme_core::{Frontier, Incarnation, Key, NodeId, PartitionId, Record, SmallBytes, Stamp, concat_bytes};
 use gramme_storage::NODE_ROWS;
 use gramme_wire::Remembered;
@@ -72,17 +73,20 @@ pub const KIND_CACHE_FRONTIERS: u8 = 0x25;
 /// The fallbacks that may have hints of a home's partition, if there are any: `rest` empty.
 pub const KIND_HINT_HOLDERS: u8 = 0x26;
 
-/// The partitions from this number on belong to strict buckets, one to each. They have the kinds below, and also [`KIND_DATA`],
-/// [`KIND_ELEMENT`], [`KIND_DUE`] and [`KIND_LOSS_NOTED`].
-pub const FIRST_STRICT_PARTITION: u16 = 0x8000;
+// The partition of a strict bucket has the kinds below, and also `KIND_DATA`, `KIND_ELEMENT`, `KIND_DUE` and `KIND_LOSS_NOTED`.
+
 /// The results of one session's runs in one round: `rest` = the session, and the index of the round's entry, each as u64 big-endian.
 pub const KIND_SESSION: u8 = 0x27;
+/// A strict bucket's stage and size: `rest` empty.
+pub const KIND_STRICT_BUCKET: u8 = 0x28;
 /// A Raft replica's id and vote: `rest` empty.
 pub const KIND_RAFT_REPLICA: u8 = 0x30;
 /// How far a Raft replica has applied its log: `rest` empty.
 pub const KIND_RAFT_APPLIED: u8 = 0x31;
 /// An entry of the Raft log: `rest` = its index as u64 big-endian.
 pub const KIND_RAFT_LOG: u8 = 0x32;
+/// The permission to found a group; node-wide. `rest` = the partition as u16, and the replica's number as u64, both big-endian.
+pub const KIND_RAFT_FOUNDER: u8 = 0x33;
 
 /// The row key of an element of the record in `row`.
 pub fn element_row(row: &[u8], name: &[u8]) -> Bytes {

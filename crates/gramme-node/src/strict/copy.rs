@@ -45,7 +45,7 @@ pub(super) async fn send(node: &Node, parts: &Parts, to: ReplicaId, index: u64) 
             ranges::read(parts, disk.row(kind, &[]), after, node.0.options.upkeep.page_records_max).await?;
         let page = CopyPage { copy, index, kind, page };
         let following = Position::following(&page);
-        match ask(node, to.node, disk.partition, StrictRequest::Copy { to, page }, PAGE_TIMEOUT).await? {
+        match ask(node, to.node, disk.group, StrictRequest::Copy { to, page }, PAGE_TIMEOUT).await? {
             StrictReply::Copied { is_complete: true } => return Some(()),
             StrictReply::Copied { is_complete: false } => position = following?,
             _ => return None,
@@ -56,6 +56,8 @@ pub(super) async fn send(node: &Node, parts: &Parts, to: ReplicaId, index: u64) 
 /// Stores a page, and returns whether the rows have now reached the copy's index. Returns `None` if the page is out of order.
 pub(super) async fn receive(parts: &Parts, sent: CopyPage) -> Option<bool> {
     let Parts { disk, state_machine, .. } = parts;
+    // An entry that removes rows by prefix takes a while.
+    let _paused = state_machine.applying.lock().await;
     if sent.index <= state_machine.level() {
         return Some(true);
     }

@@ -4,13 +4,14 @@
 use super::ranges::SHARED_KINDS;
 use crate::env::Env;
 use crate::probe::Probe;
+use crate::shard::Node;
 use crate::store::rows::{self, KIND_RAFT_REPLICA};
 use crate::store::{BatchId, Pages, Store, StoredRecord};
 use bytes::Bytes;
-use gramme_core::PartitionId;
 use gramme_core::limits::FULL_RETRY_MS;
+use gramme_core::strict::GroupId;
 use gramme_storage::{EngineError, Page, Scan};
-use gramme_wire::strict::RowValue;
+use gramme_wire::strict::{LogId, ReplicaId, ReplicaRow, RowValue, Vote};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,7 +23,7 @@ pub(super) struct Damaged;
 pub(super) struct Disk {
     pub(super) env: Env,
     pub(super) store: Rc<Store>,
-    pub(super) partition: PartitionId,
+    pub(super) group: GroupId,
     is_closed: Cell<bool>,
     /// Whether the log, or the replica's own state, is damaged. Then the group must replace the replica.
     pub(super) has_damaged_log: Cell<bool>,
@@ -31,18 +32,34 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    pub(super) fn new(env: Env, store: Rc<Store>, partition: PartitionId) -> Rc<Disk> {
+    pub(super) fn new(env: Env, store: Rc<Store>, group: GroupId) -> Rc<Disk> {
         let (is_closed, has_damaged_log, has_damaged_rows) = Default::default();
-        Rc::new(Disk { env, store, partition, is_closed, has_damaged_log, has_damaged_rows })
+        Rc::new(Disk { env, store, group, is_closed, has_damaged_log, has_damaged_rows })
+    }
+
+    pub(super) fn at(node: &Node, group: GroupId) -> Rc<Disk> {
+        Disk::new(node.0.env.clone(), node.0.store.clone(), group)
+    }
+
+    pub(super) fn replica_row(
+        &self,
+        id: ReplicaId,
+        vote: Option<Vote>,
+        purged: Option<LogId>,
+    ) -> (Bytes, Option<Bytes>) {
+        (
+            self.row(KIND_RAFT_REPLICA, &[]),
+            Some(ReplicaRow { id, incarnation: self.group.incarnation, vote, purged }.encode()),
+        )
     }
 
     pub(super) fn row(&self, kind: u8, rest: &[u8]) -> Bytes {
-        rows::row(self.partition.0, kind, rest)
+        rows::row(self.group.partition.0, kind, rest)
     }
 
     /// The beginning of all rows of the replica.
     pub(super) fn prefix(&self) -> Bytes {
-        Bytes::copy_from_slice(&self.partition.0.to_be_bytes())
+        Bytes::copy_from_slice(&self.group.partition.0.to_be_bytes())
     }
 
     /// Ignores all further writes. The library's tasks can outlive their replica, and must not change the rows of the next one.
@@ -84,10 +101,13 @@ impl Disk {
     }
 
     pub(super) async fn get<T: RowValue>(&self, kind: u8) -> Result<Option<T>, Damaged> {
-        let row = self.row(kind, &[]);
-        let value =
-            self.retry(async || self.env.engine().get(&row).await).await.ok_or_else(|| self.damaged(kind))?;
-        value.map(|value| T::decode(&value).map_err(|_| self.damaged(kind))).transpose()
+        self.read(&self.row(kind, &[])).await.map_err(|Damaged| self.damaged(kind))
+    }
+
+    /// Like [`Disk::get`], but for any row, and leaves any damage to the caller.
+    pub(super) async fn read<T: RowValue>(&self, row: &Bytes) -> Result<Option<T>, Damaged> {
+        let value = self.retry(async || self.env.engine().get(row).await).await.ok_or(Damaged)?;
+        value.map(|value| T::decode(&value).map_err(|_| Damaged)).transpose()
     }
 
     /// The scan's prefix must include the kind of its rows.
@@ -108,13 +128,19 @@ impl Disk {
         kind: u8,
         mut visit: impl FnMut(&Bytes, &Bytes) -> Result<(), Damaged>,
     ) -> Result<(), Damaged> {
-        let mut after = None;
-        loop {
-            let page = self.scan(page_of(self.row(kind, &[]), after)).await?;
+        let mut pages = Pages::new(self.row(kind, &[]), PAGE_ROWS, PAGE_BYTES);
+        while let Ok(Some(page)) = pages.next(async |scan| Ok(self.scan_readable(scan).await)).await {
+            if page.damaged {
+                return Err(self.damaged(kind));
+            }
             page.rows.iter().try_for_each(|(row, value)| visit(row, value))?;
-            let Some((last, _)) = page.rows.last().filter(|_| page.more) else { return Ok(()) };
-            after = Some(last.clone());
         }
+        Ok(())
+    }
+
+    pub(super) async fn has_rows(&self) -> bool {
+        let page = self.scan_readable(Scan { rows_max: 1, ..page_of(self.prefix(), None) }).await;
+        page.damaged || !page.rows.is_empty()
     }
 
     /// Notes that a row of this kind is damaged.
@@ -126,16 +152,24 @@ impl Disk {
 
     /// Removes the replica. Its id goes first, so that a crash leaves no replica that lacks some rows.
     pub(super) async fn wipe(&self) {
-        self.writable().await.write([(self.row(KIND_RAFT_REPLICA, &[]), None)]);
         self.sync().await;
-        while self.remove_all_rows().await.is_err() {
-            self.pause().await;
+        if self.has_rows().await {
+            self.writable().await.write([(self.row(KIND_RAFT_REPLICA, &[]), None)]);
+            self.remove_all(self.prefix()).await;
         }
         self.store.forget_all_cached(&self.prefix());
     }
 
-    async fn remove_all_rows(&self) -> Result<(), EngineError> {
-        let mut pages = Pages::new(self.prefix(), PAGE_ROWS, PAGE_BYTES);
+    /// Durably removes all rows with a prefix, past the store's cache.
+    pub(super) async fn remove_all(&self, prefix: Bytes) {
+        self.sync().await;
+        while self.try_to_remove_all(prefix.clone()).await.is_err() {
+            self.pause().await;
+        }
+    }
+
+    async fn try_to_remove_all(&self, prefix: Bytes) -> Result<(), EngineError> {
+        let mut pages = Pages::new(prefix, 8 * PAGE_ROWS, PAGE_BYTES);
         while let Some(page) = pages.next(|scan| self.env.engine().scan(scan)).await? {
             let rows = page.rows.into_iter().map(|(row, _)| row).chain(page.damaged_keys);
             self.writable().await.write(rows.map(|row| (row, None)));
@@ -145,7 +179,7 @@ impl Disk {
     }
 
     /// Returns `None` if the rows are damaged.
-    async fn retry<T>(&self, read: impl AsyncFn() -> Result<T, EngineError>) -> Option<T> {
+    pub(super) async fn retry<T>(&self, read: impl AsyncFn() -> Result<T, EngineError>) -> Option<T> {
         loop {
             match read().await {
                 Ok(found) => return Some(found),

@@ -14,16 +14,18 @@ pub(super) fn is_fit(node: &Node, replica: &Replica) -> bool {
 
 /// Does nothing if this replica does not lead, or no other is fit to. Otherwise waits for the successor's election.
 pub(super) async fn hand_over(node: &Node, replica: &Replica) {
-    let (consensus, partition) = (&replica.consensus, replica.parts.disk.partition);
+    let (consensus, group) = (&replica.consensus, replica.parts.disk.group);
     if consensus.leading_term().is_none() {
         return;
     }
     let voters = replica.other_voters();
     let responsive = voters.iter().filter(|voter| !node.is_silent(voter.node));
-    let described = join_all(responsive.map(|voter| describe(node, voter.node, partition))).await;
+    let described = join_all(responsive.map(|voter| describe(node, voter.node, group))).await;
     let fit =
         described.into_iter().flatten().flatten().filter(|other| other.is_fit && voters.contains(&other.id));
-    if let Some(successor) = fit.max_by_key(|other| other.last) {
+    // A leader can repair damaged rows as it meets them, so those are better than a full disk.
+    let better = fit.filter(|other| !other.has_damaged_rows || !node.is_fit());
+    if let Some(successor) = better.max_by_key(|other| (!other.has_damaged_rows, other.last)) {
         consensus.transfer_leadership(successor.id).await;
         let timeout = node.0.env.sleep_until(node.0.env.now() + ELECTION_TIMEOUT);
         if consensus.leading_term().is_none() || consensus.while_leader_stays(timeout).await.is_none() {

@@ -5,8 +5,8 @@
 //! a round that has failed simply runs again.
 
 use super::disk::page_of;
-use super::execute::{self, Unfinished};
-use super::queue::{Job, Placement};
+use super::draft::{Base, Draft};
+use super::queue::{Job, Placement, Task};
 use super::records::{Changes, Records};
 use super::replica::Replica;
 use super::sessions::{Known, Sessions};
@@ -15,14 +15,13 @@ use super::{handover, repair};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Node;
-use crate::store::rows::{self, KIND_DUE};
+use crate::store::rows::{self, KIND_DUE, KIND_STRICT_BUCKET};
+use crate::transact::announce_work;
 use bytes::Bytes;
-use gramme_commands::round::{Outcome, Program};
 use gramme_core::Key;
-use gramme_core::limits::ROW_BYTES_MAX;
-use gramme_wire::pubsub::Subject;
-use gramme_wire::strict::{Round, Served};
-use gramme_wire::{Failure, Reason};
+use gramme_core::limits::elements_ms;
+use gramme_wire::Failure;
+use gramme_wire::strict::{BucketRow, Round, RowValue, Served};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,15 +72,7 @@ struct Leader<'l> {
     replica: &'l Replica,
     term: u64,
     sessions: Sessions,
-}
-
-/// A round that has run, and is yet to be committed.
-#[derive(Default)]
-struct Draft {
-    changes: Changes,
-    /// For each job, its reply; `None` if it needs another round.
-    replies: Vec<Option<Served>>,
-    messages: Vec<(Subject, Bytes, Bytes)>,
+    state: BucketRow,
 }
 
 impl<'l> Leader<'l> {
@@ -90,7 +81,8 @@ impl<'l> Leader<'l> {
         replica.consensus.read_index().await?;
         replica.parts.state_machine.refresh_cache().await;
         let sessions = Sessions::load(&replica.parts.disk, node.0.env.now()).await.ok()?;
-        Some(Leader { node, replica, term, sessions })
+        let state = replica.parts.disk.get(KIND_STRICT_BUCKET).await.ok()?.unwrap_or_default();
+        Some(Leader { node, replica, term, sessions, state })
     }
 
     /// Returns `false` if the round has failed. Its jobs are then back in the queue.
@@ -100,10 +92,20 @@ impl<'l> Leader<'l> {
         if jobs.is_empty() {
             return true;
         }
-        let Draft { changes, mut replies, messages } = match self.draft(base, &mut jobs).await {
+        let Leader { node, replica, term, ref sessions, ref state } = *self;
+        let drafting = Base {
+            node,
+            replica,
+            term,
+            index: base,
+            voters: replica.consensus.voter_count(),
+            state,
+            sessions,
+        };
+        let Draft { changes, mut replies } = match drafting.draft(&mut jobs).await {
             Ok(draft) => draft,
             Err(reason) if jobs.len() == 1 => {
-                let refusal = Served::Ran(Err(Box::new(Failure::not_applied(reason))));
+                let refusal = Served::Done(Err(Box::new(Failure::not_applied(reason))));
                 Draft { replies: vec![Some(refusal)], ..Draft::default() }
             }
             Err(_) => {
@@ -114,11 +116,7 @@ impl<'l> Leader<'l> {
         let has_replies = replies.iter().any(Option::is_some);
         let changes = self.with_sessions(changes, base, &jobs, &replies);
         let has_succeeded = !has_replies || self.commit(base, changes).await;
-        if has_succeeded {
-            messages
-                .iter()
-                .for_each(|(subject, channel, message)| self.node.0.env.publish(*subject, channel, message));
-        } else {
+        if !has_succeeded {
             replies.fill(None);
         }
         let unfinished = jobs.into_iter().zip(replies).filter_map(|(job, reply)| match reply {
@@ -133,11 +131,11 @@ impl<'l> Leader<'l> {
     fn deduplicate(&self, jobs: Vec<Job>) -> Vec<Job> {
         let (mut now, mut later, mut tickets) = (Vec::with_capacity(jobs.len()), Vec::new(), BTreeSet::new());
         for job in jobs {
-            let is_read = job.program.is_some() && job.ticket.is_none();
+            let is_read = !matches!(job.task, Task::OpenSession) && job.ticket.is_none();
             match job.ticket.map(|ticket| self.sessions.look_up(ticket)) {
                 Some(Known::Ran(result)) => {
                     self.node.0.env.probe(Probe::StrictRunResent);
-                    _ = job.reply.send(Served::Ran(result.clone()));
+                    _ = job.reply.send(Served::Done(result.clone()));
                 }
                 Some(Known::BelowFloor) => {}
                 _ if is_read || tickets.insert(job.ticket.map(|ticket| (ticket.session, ticket.number))) => {
@@ -150,78 +148,7 @@ impl<'l> Leader<'l> {
         now
     }
 
-    /// Runs the jobs. Moves those that need a thread there.
-    async fn draft(&self, base: u64, jobs: &mut [Job]) -> Result<Draft, Reason> {
-        let (mut replies, mut positions, mut programs) =
-            (vec![None; jobs.len()], Vec::new(), Vec::<&Program>::new());
-        for (position, job) in jobs.iter().enumerate() {
-            match (&job.program, job.ticket.map(|ticket| self.sessions.look_up(ticket))) {
-                (None, _) => replies[position] = Some(Served::Opened(base + 1)),
-                // A deposed leader may lack a new session, so even this reply waits for the round.
-                (_, Some(Known::NoSession)) => replies[position] = Some(Served::UnknownSession),
-                (Some(program), _) => {
-                    positions.push(position);
-                    programs.push(program);
-                }
-            }
-        }
-        let mut records = Records::new(self.node, &self.replica.bucket);
-        let executed = match jobs[0].placement {
-            Placement::Thread => execute::on_thread(self.node, &mut records, &programs).await,
-            Placement::Shared | Placement::Alone => {
-                execute::on_shard(self.node, &mut records, &programs).await
-            }
-        };
-        if !records.damaged.is_empty() && jobs.iter().any(|job| job.repairs < REPAIRS_MAX) {
-            let is_repaired = self.repair(&records.damaged).await.is_some();
-            jobs.iter_mut().for_each(|job| {
-                job.repairs = if is_repaired { job.repairs.saturating_add(1) } else { REPAIRS_MAX }
-            });
-            return Ok(Draft { replies, ..Draft::default() });
-        }
-        let executed = match executed {
-            Ok(executed) => executed,
-            Err(Unfinished::Failed(reason)) => return Err(reason),
-            Err(Unfinished::Searching(searching)) => {
-                searching.into_iter().for_each(|nth| self.move_to_thread(&mut jobs[positions[nth]]));
-                return Ok(Draft { replies, ..Draft::default() });
-            }
-        };
-        let changes = records.change(base + 1, executed.changes)?;
-        let mut bytes = changes.bytes();
-        for (position, outcome) in positions.into_iter().zip(executed.outcomes) {
-            match outcome {
-                Outcome::Finished(finished) => {
-                    let stored = finished.result.iter().filter(|_| jobs[position].ticket.is_some());
-                    bytes += stored.flat_map(|ran| &ran.replies).map(|reply| reply.size()).sum::<usize>();
-                    replies[position] = Some(Served::Ran(finished.result));
-                }
-                Outcome::Deferred => {}
-                Outcome::Slow => self.move_to_thread(&mut jobs[position]),
-            }
-        }
-        if bytes > ENTRY_BYTES_MAX {
-            let mib = ENTRY_BYTES_MAX >> 20;
-            return Err(Reason::Invalid(format!(
-                "the writes and their replies exceed {mib} MiB, the limit of a strict database: change less at once"
-            )));
-        }
-        Ok(Draft { changes, replies, messages: executed.messages })
-    }
-
-    async fn repair(&self, damaged: &[Bytes]) -> Option<()> {
-        for row in damaged {
-            repair::repair_record(self.node, self.replica, row).await?;
-        }
-        Some(())
-    }
-
-    fn move_to_thread(&self, job: &mut Job) {
-        self.node.0.env.probe(Probe::RoundOnThread);
-        job.placement = Placement::Thread;
-    }
-
-    /// Adds the result of every run that may write, even if it has changed nothing. Otherwise a late copy of a failed SET NX could take
+    /// Adds the result of all work that may write, even if it has changed nothing. Otherwise a late copy of a failed SET NX could take
     /// the lock.
     fn with_sessions(
         &mut self,
@@ -236,7 +163,7 @@ impl<'l> Leader<'l> {
                 (_, Some(Served::Opened(session))) => {
                     changes.other_rows.extend(self.sessions.open(*session, now))
                 }
-                (Some(ticket), Some(Served::Ran(result))) => results.push((ticket, result.clone())),
+                (Some(ticket), Some(Served::Done(result))) => results.push((ticket, result.clone())),
                 _ => {}
             }
         }
@@ -245,23 +172,45 @@ impl<'l> Leader<'l> {
     }
 
     /// Returns whether the round has taken effect directly after `base`. One without changes needs no entry.
-    async fn commit(&self, base: u64, Changes { records, mut other_rows }: Changes) -> bool {
-        let Replica { consensus, parts, .. } = self.replica;
-        let has_succeeded = if records.is_empty() && other_rows.is_empty() {
+    async fn commit(&mut self, base: u64, mut changes: Changes) -> bool {
+        let (node, Replica { consensus, parts, .. }) = (self.node, self.replica);
+        changes.other_rows.extend(self.change_state(&changes));
+        announce_work(node, elements_ms(changes.other_rows.len(), changes.bytes() as u64)).await;
+        let Changes { removed_prefixes, records, mut other_rows, messages, .. } = changes;
+        let has_succeeded = if removed_prefixes.is_empty() && records.is_empty() && other_rows.is_empty() {
             consensus.read_index().await == Some(base)
         } else {
             let (rows, records): (Vec<Bytes>, Vec<_>) = records.into_iter().unzip();
             let values =
                 records.iter().map(|stored| Some(stored.encoded.clone()).filter(|value| !value.is_empty()));
             other_rows.extend(rows.into_iter().zip(values));
-            let round = Arc::new(Round { base, rows: other_rows });
+            let round = Arc::new(Round { base, removed_prefixes, rows: other_rows });
             parts.state_machine.propose(Proposed { round: round.clone(), records });
             consensus.write(round).await
         };
-        if !has_succeeded {
-            self.node.0.env.probe(Probe::StrictRoundFailed);
+        if has_succeeded {
+            messages
+                .iter()
+                .for_each(|(subject, channel, message)| node.0.env.publish(*subject, channel, message));
+        } else {
+            node.0.env.probe(Probe::StrictRoundFailed);
         }
         has_succeeded
+    }
+
+    /// Returns the bucket's row, if the changes alter it.
+    fn change_state(
+        &mut self,
+        Changes { stage, removed, added, .. }: &Changes,
+    ) -> Option<(Bytes, Option<Bytes>)> {
+        // After a recovery from a damaged replica, the sums may be too low.
+        let state = BucketRow {
+            stage: stage.as_ref().unwrap_or(&self.state.stage).clone(),
+            keys: (self.state.keys + added.keys).saturating_sub(removed.keys),
+            bytes: (self.state.bytes + added.bytes).saturating_sub(removed.bytes),
+        };
+        let has_changed = std::mem::replace(&mut self.state, state) != self.state;
+        has_changed.then(|| (self.replica.parts.disk.row(KIND_STRICT_BUCKET, &[]), Some(self.state.encode())))
     }
 
     /// Ends idle sessions, and removes expired values and old tombstones that no command has met. Returns whether that has succeeded, and
@@ -269,7 +218,10 @@ impl<'l> Leader<'l> {
     async fn clean_up(&mut self) -> (bool, bool) {
         let (disk, base) = (&self.replica.parts.disk, self.replica.parts.state_machine.applied_index());
         let mut records = Records::new(self.node, &self.replica.bucket);
-        let Ok(page) = disk.scan(page_of(disk.row(KIND_DUE, &[]), None)).await else { return (true, false) };
+        let page = match self.state.stage.is_open() {
+            true => disk.scan(page_of(disk.row(KIND_DUE, &[]), None)).await.unwrap_or_default(),
+            false => Default::default(),
+        };
         let (now_ms, entries) =
             (records.now_ms, page.rows.iter().filter_map(|(row, _)| rows::parse_due_row(row)));
         let due: Vec<Key> =
@@ -281,20 +233,16 @@ impl<'l> Leader<'l> {
                 break;
             }
         }
-        let mut changes =
-            records.change(base + 1, Default::default()).expect("only a command's change can fail");
+        let damaged = std::mem::take(&mut records.damaged);
+        let mut changes = records.into_changes(base + 1);
         let idle = Duration::from_millis(self.node.0.options.upkeep.strict_session_ms);
         changes.other_rows.extend(self.sessions.end_idle(self.node.0.env.now(), idle));
         let has_succeeded = changes.bytes() == 0 || self.commit(base, changes).await;
-        self.repair(&records.damaged).await;
+        repair::repair_records(self.node, self.replica, &damaged).await;
         (has_succeeded, has_more)
     }
 }
 
-/// An entry is one row. The rest of that limit is for the encoding, which takes a few bytes for each row and reply.
-const ENTRY_BYTES_MAX: usize = ROW_BYTES_MAX / 4 * 3;
-/// After this many repairs, a command fails if one of its keys is still damaged.
-const REPAIRS_MAX: u8 = 5;
 /// The time between two attempts of an unfit leader to hand over. It serves as well as it can meanwhile.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(1);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);

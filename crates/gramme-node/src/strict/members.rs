@@ -16,9 +16,9 @@ pub(super) async fn follow_ring(node: &Node, replica: &Replica) -> bool {
     let last_index = parts.log.last().map_or(0, |last| last.index);
     let id_at = async |home: NodeId| match home == node.id() {
         true => (home, Some(replica.id())),
-        false => (home, describe(node, home, parts.disk.partition).await.flatten().map(|replica| replica.id)),
+        false => (home, describe(node, home, parts.disk.group).await.flatten().map(|replica| replica.id)),
     };
-    let homes = join_all(replica.bucket.homes(node).into_iter().map(id_at)).await;
+    let homes = join_all(node.strict_homes(&replica.bucket.name).into_iter().map(id_at)).await;
     let has_caught_up =
         |id| consensus.matched_index(id).is_some_and(|index| index + LAG_ENTRIES_MAX >= last_index);
     let Some(change) = next_change(&consensus.membership(), &homes, has_caught_up) else {
@@ -64,19 +64,19 @@ fn next_change(
 /// Whether this replica has applied a membership in which it votes, together with one replica at each other home.
 pub(super) fn is_settled(node: &Node, replica: &Replica) -> bool {
     let (membership, mut homes) =
-        (replica.parts.state_machine.applied().membership, replica.bucket.homes(node));
+        (replica.parts.state_machine.applied().membership, node.strict_homes(&replica.bucket.name));
     homes.sort_unstable();
     matches!(&membership.voters[..], [voters] if voters.contains(&replica.id()) && voters.iter().map(|voter| voter.node).eq(homes))
 }
 
 /// Whether this node is no longer a home, and the group has removed its replica.
 pub(super) async fn is_removed(node: &Node, replica: &Replica) -> bool {
-    let homes = replica.bucket.homes(node);
+    let homes = node.strict_homes(&replica.bucket.name);
     if homes.contains(&node.id()) {
         return false;
     }
     let replies =
-        join_all(homes.into_iter().map(|home| describe(node, home, replica.parts.disk.partition))).await;
+        join_all(homes.into_iter().map(|home| describe(node, home, replica.parts.disk.group))).await;
     // An older membership proves nothing: the group may have added this replica since, and counted its entries.
     let last_index = replica.parts.log.last().map(|last| last.index);
     let proves = |Description { applied, .. }: Description| {

@@ -1,10 +1,12 @@
 //! The submissions that wait at a leader for its next round.
 
+use super::convert::Step;
 use crate::env::Mono;
 use crate::signal::Signal;
 use gramme_commands::round::Program;
+use gramme_core::Key;
 use gramme_core::limits::{IN_FLIGHT_MAX, ROUND_INPUT_BYTES, ROUND_RUNS_MAX};
-use gramme_wire::strict::{Served, Submission, Ticket};
+use gramme_wire::strict::{Served, Submission, Ticket, Work};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
@@ -17,8 +19,7 @@ pub(super) struct Queue {
 
 /// Dropping a job tells its door to try again, perhaps elsewhere.
 pub(super) struct Job {
-    /// `None` opens a session.
-    pub(super) program: Option<Program>,
+    pub(super) task: Task,
     pub(super) ticket: Option<Ticket>,
     pub(super) placement: Placement,
     /// How often the job's round has waited for a repair of damaged records.
@@ -27,29 +28,72 @@ pub(super) struct Job {
     pub(super) reply: oneshot::Sender<Served>,
 }
 
+pub(super) enum Task {
+    OpenSession,
+    Run(Program),
+    /// Any work but a run.
+    Direct(Work),
+    Convert(Box<Step>),
+}
+
+impl Task {
+    /// Returns `None` if work that may write has no ticket.
+    pub(super) fn from_submission(submission: Submission) -> Option<(Task, Option<Ticket>)> {
+        let (work, ticket) = match submission {
+            Submission::OpenSession => return Some((Task::OpenSession, None)),
+            Submission::Read(work) => (work, None),
+            Submission::Write(ticket, work) => (work, Some(ticket)),
+        };
+        let task = if let Work::Run(run) = work { Task::Run(Program::new(run)) } else { Task::Direct(work) };
+        let writes = matches!(&task, Task::Run(program) if program.writes())
+            || matches!(task, Task::Direct(Work::Put(_) | Work::Close));
+        (ticket.is_some() || !writes).then_some((task, ticket))
+    }
+
+    /// The key of work that is about one key, and is not a run.
+    pub(super) fn key(&self) -> Option<&Key> {
+        match self {
+            Task::Direct(Work::Get(key) | Work::Watch(key, _)) => Some(key),
+            Task::Direct(Work::Put(put)) => Some(&put.key),
+            _ => None,
+        }
+    }
+
+    /// How much of a round's input the task takes up.
+    fn bytes(&self) -> usize {
+        match self {
+            Task::Run(program) => program.run().size().1,
+            Task::Direct(Work::Put(put)) => put.bytes(),
+            Task::Direct(Work::List(_)) => ROUND_INPUT_BYTES / ROUND_PAGES_MAX,
+            _ => 0,
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Placement {
     Shared,
-    /// In a round of its own, because a shared round was too large.
+    /// In a round without Redis commands, because those have changed its key in a shared one.
+    WithoutRuns,
+    /// In a round of its own, because it changes the bucket's stage, or a shared round was too large.
     Alone,
     /// In a round of its own, on a thread.
     Thread,
 }
 
 impl Queue {
-    /// Returns `None` if the queue is full, or a run that may write has no ticket.
+    /// Returns `None` if the queue is full.
     pub(super) fn push(
         &self,
-        submission: Submission,
+        task: Task,
+        ticket: Option<Ticket>,
         now: Mono,
         deadline: Mono,
     ) -> Option<oneshot::Receiver<Served>> {
-        let (program, ticket) = match submission {
-            Submission::OpenSession => (None, None),
-            Submission::Read(run) => {
-                (Some(Some(Program::new(run)).filter(|program| !program.writes())?), None)
-            }
-            Submission::Write(ticket, run) => (Some(Program::new(run)), Some(ticket)),
+        let placement = if matches!(task, Task::Convert(_) | Task::Direct(Work::Close)) {
+            Placement::Alone
+        } else {
+            Placement::Shared
         };
         let mut jobs = self.jobs.borrow_mut();
         while jobs.pop_front_if(|job| job.is_abandoned(now)).is_some() {}
@@ -57,7 +101,7 @@ impl Queue {
             return None;
         }
         let (reply, replied) = oneshot::channel();
-        jobs.push_back(Job { program, ticket, placement: Placement::Shared, repairs: 0, deadline, reply });
+        jobs.push_back(Job { task, ticket, placement, repairs: 0, deadline, reply });
         self.changed.notify();
         Some(replied)
     }
@@ -73,14 +117,12 @@ impl Queue {
     /// Takes the jobs of one round.
     pub(super) fn take(&self, now: Mono) -> Vec<Job> {
         let (mut jobs, mut taken, mut bytes) = (self.jobs.borrow_mut(), Vec::<Job>::new(), 0);
-        let is_shared = |job: &Job| job.placement == Placement::Shared;
         while taken.len() < ROUND_RUNS_MAX
             && bytes < ROUND_INPUT_BYTES
-            && let Some(job) =
-                jobs.pop_front_if(|job| taken.first().is_none_or(|first| is_shared(first) && is_shared(job)))
+            && let Some(job) = jobs.pop_front_if(|job| taken.first().is_none_or(|first| job.may_join(first)))
         {
             if !job.is_abandoned(now) {
-                bytes += job.program.as_ref().map_or(0, |program| program.run().size().1);
+                bytes += job.task.bytes();
                 taken.push(job);
             }
         }
@@ -95,7 +137,21 @@ impl Queue {
 }
 
 impl Job {
+    /// Whether this job may share a round that begins with `first`.
+    fn may_join(&self, first: &Job) -> bool {
+        match (first.placement, self.placement) {
+            (Placement::Shared, Placement::Shared) => true,
+            (Placement::WithoutRuns, Placement::Shared | Placement::WithoutRuns) => {
+                !matches!(self.task, Task::Run(_))
+            }
+            _ => false,
+        }
+    }
+
     fn is_abandoned(&self, now: Mono) -> bool {
         now >= self.deadline || self.reply.is_closed()
     }
 }
+
+/// The pages of listings in one round. Writes wait for them.
+const ROUND_PAGES_MAX: usize = 8;

@@ -110,6 +110,11 @@ impl Consensus {
         Some(confirmed?.ok()?.index())
     }
 
+    /// At the leader, tells the followers at once what is committed.
+    pub(super) async fn send_heartbeats(&self) {
+        let _ = self.0.trigger().heartbeat().await;
+    }
+
     /// Refuses writes from now on, and asks `successor` to begin an election once it has the whole log.
     pub(super) async fn transfer_leadership(&self, successor: ReplicaId) {
         let _ = self.0.trigger().transfer_leader(Id(successor)).await;
@@ -118,6 +123,22 @@ impl Consensus {
     /// The latest membership in this replica's log, which may not be committed yet.
     pub(super) fn membership(&self) -> Membership {
         Mirror::from_raft(self.0.server_metrics().borrow_watched().membership_config.membership())
+    }
+
+    /// The voters in that membership. During a change, these are the future ones.
+    pub(super) fn voters(&self) -> Vec<ReplicaId> {
+        self.membership().voters.pop().unwrap_or_default()
+    }
+
+    pub(super) fn voter_count(&self) -> usize {
+        let metrics = self.0.server_metrics();
+        metrics
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .get_joint_config()
+            .last()
+            .map_or(0, BTreeSet::len)
     }
 
     /// At the leader, the index up to which a member has the log.

@@ -2,17 +2,18 @@
 
 use super::disk::{Writer, page_of};
 use super::replica::Parts;
-use crate::store::rows::{KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_SESSION};
+use crate::store::rows::{KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_SESSION, KIND_STRICT_BUCKET};
 use bytes::Bytes;
 use gramme_storage::Scan;
 use gramme_wire::strict::RowPage;
 
 /// The kinds of rows that all replicas share, in ascending order.
-pub(super) const SHARED_KINDS: [u8; 4] = [KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_SESSION];
+pub(super) const SHARED_KINDS: [u8; 5] =
+    [KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_SESSION, KIND_STRICT_BUCKET];
 
 /// Whether a row, or all rows with this prefix, are among those that the replicas share.
 pub(super) fn is_shared(parts: &Parts, row: &[u8]) -> bool {
-    row.starts_with(&parts.disk.partition.0.to_be_bytes())
+    row.starts_with(&parts.disk.group.partition.0.to_be_bytes())
         && row.get(2).is_some_and(|kind| SHARED_KINDS.contains(kind))
 }
 

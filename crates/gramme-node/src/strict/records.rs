@@ -1,42 +1,61 @@
 //! The records that a round reads, and the rows by which it changes them. A record has one sibling, whose dot is the group's incarnation
 //! and the index of the round's entry. It has a row in the expiry queue while it is a tombstone or has a TTL.
 
-use super::StrictBucket;
-use crate::replica::overwrite_alone;
+use crate::replica::{events_of, overwrite_alone};
 use crate::shard::Node;
 use crate::store::large::changed_elements;
 use crate::store::rows::{self, KIND_DATA};
-use crate::store::{StoredRecord, disk, shortage_reason};
+use crate::store::{Standing, StoredRecord, disk, shortage_reason};
 use crate::transact::grant_from_record;
 use bytes::Bytes;
 use gramme_commands::Change;
 use gramme_commands::round::{Locked, Locks, StoreLimits};
+use gramme_core::bucket::Mode;
 use gramme_core::limits::DRAFT_BYTES_MAX;
-use gramme_core::{Clock, Content, Dot, Key, Record, RequestId, Sibling, Stamp};
+use gramme_core::notifications::Event;
+use gramme_core::size::Size;
+use gramme_core::strict::{GroupId, StrictBucket};
+use gramme_core::{Clock, Content, Context, Dot, Key, PartitionId, Record, RequestId, Sibling};
 use gramme_storage::EngineError;
+use gramme_wire::pubsub::Subject;
+use gramme_wire::strict::Stage;
 use gramme_wire::transact::{Grant, Read, Refused};
-use gramme_wire::{Failure, Reason};
+use gramme_wire::{Failure, Put, Reason};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 pub(super) struct Records<'r> {
-    node: &'r Node,
-    bucket: &'r StrictBucket,
+    pub(super) node: &'r Node,
+    pub(super) bucket: &'r StrictBucket,
     pub(super) now_ms: u64,
     /// The values for the commands. A leader takes no real locks, since it runs one round at a time.
     pub(super) locks: Locks,
-    stored: BTreeMap<Key, Rc<StoredRecord>>,
+    loaded: BTreeMap<Key, Loaded>,
     /// The rows of the records that could not be read.
     pub(super) damaged: Vec<Bytes>,
     value_bytes: usize,
     element_bytes: usize,
 }
 
-/// The rows that a round changes.
+struct Loaded {
+    row: Bytes,
+    before: Rc<StoredRecord>,
+    /// The record that the round writes, with its keyspace notifications.
+    after: Option<(Record, Vec<Event>)>,
+}
+
+/// The effects of a round.
 #[derive(Default)]
 pub(super) struct Changes {
+    pub(super) removed_prefixes: Vec<Bytes>,
     pub(super) records: Vec<(Bytes, Rc<StoredRecord>)>,
     pub(super) other_rows: Vec<(Bytes, Option<Bytes>)>,
+    /// The bucket's new stage, and the sizes of the values that are replaced and of those that replace them.
+    pub(super) stage: Option<Stage>,
+    pub(super) removed: Size,
+    pub(super) added: Size,
+    /// What is published after the commit.
+    pub(super) messages: Vec<(Subject, Bytes, Bytes)>,
 }
 
 impl Changes {
@@ -48,33 +67,62 @@ impl Changes {
             )
             .sum()
     }
+
+    fn replace(&mut self, group: GroupId, key: &Key, Loaded { row, before, .. }: &Loaded, after: &Record) {
+        let elements =
+            |record: &Record| record.large_collections().map(|elements| elements.len()).sum::<usize>();
+        // Naming each removed element could exceed the limit of an entry.
+        if elements(before.record()) > 2 * elements(after) + NAMED_REMOVALS_MAX {
+            self.removed_prefixes.push(rows::element_row(row, &[]));
+            self.other_rows.extend(changed_elements(row, &StoredRecord::default(), after));
+        } else {
+            self.other_rows.extend(changed_elements(row, before, after));
+        }
+        let (old_due, new_due) = (due_row(group, key, before.record()), due_row(group, key, after));
+        if old_due != new_due {
+            self.other_rows.extend(old_due.map(|row| (row, None)));
+            self.other_rows.extend(new_due.map(|row| (row, Some(Bytes::new()))));
+        }
+        let stored = if after.is_empty() { Rc::default() } else { Rc::new(StoredRecord::new(after)) };
+        for (sum, record, encoded) in
+            [(&mut self.removed, before.record(), &before.encoded), (&mut self.added, after, &stored.encoded)]
+        {
+            let size = Size::from_record(key, record, encoded);
+            (sum.keys, sum.bytes) = (sum.keys + size.keys, sum.bytes + size.bytes);
+        }
+        self.records.push((row.clone(), stored));
+    }
 }
 
 impl<'r> Records<'r> {
     pub(super) fn new(node: &'r Node, bucket: &'r StrictBucket) -> Records<'r> {
+        let (locks, loaded, damaged, value_bytes, element_bytes) = Default::default();
         Records {
             node,
             bucket,
             now_ms: node.reading_ms(),
-            locks: Locks::new(),
-            stored: BTreeMap::new(),
-            damaged: Vec::new(),
-            value_bytes: 0,
-            element_bytes: 0,
+            locks,
+            loaded,
+            damaged,
+            value_bytes,
+            element_bytes,
         }
     }
 
     /// Reads those of the keys that the round has not read yet. Fails if their values are too large together.
     pub(super) async fn load(&mut self, keys: &[&Key]) -> Result<(), Reason> {
-        let (store, partition) = (&self.node.0.store, self.bucket.partition());
-        store.preload(keys.iter().map(|&key| (partition, key))).await;
-        for &key in keys {
+        let (store, partition) = (&self.node.0.store, self.bucket.group.partition);
+        let new = keys.iter().filter(|&&key| !self.locks.contains_key(key));
+        let new: Vec<(&Key, Key)> = new.map(|&key| (key, stored_key(self.node, key))).collect();
+        store.preload(new.iter().map(|(_, stored_key)| (partition, stored_key))).await;
+        for (key, stored_key) in new {
             if self.locks.contains_key(key) {
                 continue;
             }
+            let row = rows::key_row(partition, KIND_DATA, &stored_key);
             let stored = match key.bucket() == self.bucket.name {
-                true => store.latest(&self.row(key)).await.map_err(|cause| {
-                    self.damaged.extend(matches!(cause, EngineError::Corrupt(_)).then(|| self.row(key)));
+                true => store.latest(&row).await.map_err(|cause| {
+                    self.damaged.extend(matches!(cause, EngineError::Corrupt(_)).then(|| row.clone()));
                     Failure::not_applied(disk(cause))
                 }),
                 false => Err(Failure::invalid(OTHER_DATABASE)),
@@ -85,18 +133,18 @@ impl<'r> Records<'r> {
                     "the values exceed {DRAFT_BYTES_MAX} bytes in total: use fewer keys at once"
                 )));
             }
-            self.insert(key, stored);
+            self.insert(key, row, stored);
         }
         Ok(())
     }
 
-    fn insert(&mut self, key: &Key, stored: Result<Rc<StoredRecord>, Failure>) {
+    fn insert(&mut self, key: &Key, row: Bytes, stored: Result<Rc<StoredRecord>, Failure>) {
         let capacity = self.node.0.store.capacity();
         let refusal = shortage_reason(capacity.shortage).map(|reason| Box::new((Refused::Growth, reason)));
-        let grant = stored.map_err(Box::new).map(|stored| {
-            let grant = Grant { refusal, ..self.grant(key, stored.record()) };
-            self.element_bytes += stored.element_bytes();
-            self.stored.insert(key.clone(), stored);
+        let grant = stored.map_err(Box::new).map(|before| {
+            let grant = Grant { refusal, ..self.grant(key, before.record()) };
+            self.element_bytes += before.element_bytes();
+            self.loaded.insert(key.clone(), Loaded { row, before, after: None });
             grant
         });
         let limits = StoreLimits {
@@ -104,10 +152,13 @@ impl<'r> Records<'r> {
             shortage: Some(capacity.shortage),
             is_at_fallback: false,
         };
-        self.locks.insert(
-            key.clone(),
-            Locked { partition: self.bucket.partition(), primary: self.node.address(), grant, limits },
-        );
+        let (partition, primary) = (self.bucket.group.partition, self.node.address());
+        self.locks.insert(key.clone(), Locked { partition, primary, grant, limits });
+    }
+
+    /// Returns the record of a key that the round has loaded, as of the round's base.
+    pub(super) fn stored(&self, key: &Key) -> Result<&StoredRecord, Box<Failure>> {
+        self.locks[key].grant.as_ref().map(|_| &*self.loaded[key].before).map_err(Clone::clone)
     }
 
     /// The size of the records that the round has read, with the elements of large collections.
@@ -117,77 +168,116 @@ impl<'r> Records<'r> {
 
     /// Returns a key's value if it is in memory.
     pub(super) fn peek(&self, key: &Key) -> Option<Grant> {
-        self.node.0.store.cached(&self.row(key)).map(|stored| self.grant(key, stored.record()))
+        let stored = self.node.0.store.cached(&data_row(self.node, self.bucket.group, key));
+        stored.filter(|_| key.bucket() == self.bucket.name).map(|stored| self.grant(key, stored.record()))
     }
 
     fn grant(&self, key: &Key, record: &Record) -> Grant {
         grant_from_record(self.node, key, record, Read::Value, self.now_ms)
     }
 
-    /// Turns the commands' changes into rows. Also deletes the expired values that the round has read, so that a leader with a slower
-    /// clock cannot show them again, and removes the old tombstones among them.
-    pub(super) fn change(
-        &self,
+    pub(super) fn is_written(&self, key: &Key) -> bool {
+        self.loaded.get(key).is_some_and(|loaded| loaded.after.is_some())
+    }
+
+    /// Makes a client's put part of the round with this index, unless it exceeds a limit. Returns its dot and the new record.
+    pub(super) fn stage(&mut self, put: &Put, index: u64) -> Result<(Dot, &Record), Reason> {
+        self.write(put, index, Standing::Requested)
+    }
+
+    /// Makes the commands' changes part of the round. The commands have checked the limits.
+    pub(super) fn stage_changes(
+        &mut self,
+        changes: BTreeMap<Key, Change>,
+        mut events: Option<BTreeMap<Key, Vec<Event>>>,
         index: u64,
-        mut by_commands: BTreeMap<Key, Change>,
-    ) -> Result<Changes, Reason> {
-        let (dot, stamp) = (Dot::new(self.bucket.incarnation, index), self.node.next_stamp());
-        let mut changes = Changes::default();
-        for (key, before) in &self.stored {
-            let is_due = due_ms(before.record()).is_some_and(|at_ms| at_ms <= self.now_ms);
-            let after = match by_commands.remove(key) {
-                Some(change) => Record::with_only(self.apply(key, before.record(), change, dot, stamp)?),
-                None if !is_due => continue,
-                None if is_tombstone(before.record()) => Record::new(),
-                None => {
-                    Record::with_only(Sibling::tombstone(dot, stamp, RequestId::default(), self.node.id()))
-                }
-            };
-            self.replace(key, before, &after, &mut changes);
-        }
-        assert!(by_commands.is_empty(), "commands change only keys that were read");
-        Ok(changes)
+    ) -> Result<(), Reason> {
+        changes.into_iter().try_for_each(|(key, change)| {
+            let events = events.as_mut().map(|events| events.remove(&key).unwrap_or_default().into());
+            let put = Put { events, ..change.into_put(key, NO_REQUEST, Clock::new()) };
+            self.write(&put, index, Standing::Committed).map(drop)
+        })
     }
 
-    fn apply(
-        &self,
-        key: &Key,
-        before: &Record,
-        change: Change,
-        dot: Dot,
-        stamp: Stamp,
-    ) -> Result<Sibling, Reason> {
-        let put = change.into_put(key.clone(), self.node.0.env.new_request_id(), Clock::new());
-        overwrite_alone(
+    fn write(&mut self, put: &Put, index: u64, standing: Standing) -> Result<(Dot, &Record), Reason> {
+        let (node, dot) = (self.node, Dot::new(self.bucket.group.incarnation, index));
+        let Loaded { before, after, .. } =
+            self.loaded.get_mut(&put.key).expect("only keys that were read are written");
+        let (before, rules) =
+            (before.record(), (&node.settings(&self.bucket.name).for_strict_bucket(), standing));
+        let record = with_history(
             before,
-            &put,
-            &self.bucket.settings(self.node),
-            (dot, stamp, self.node.id()),
-            self.now_ms,
-        )
+            overwrite_alone(before, put, rules, (dot, node.next_stamp(), node.id()), self.now_ms)?,
+        );
+        if standing == Standing::Requested {
+            node.0.store.check_change(before, &record).map_err(disk)?;
+        }
+        let events = events_of(&node.0.env, put, [before, &record], Mode::Lww, self.now_ms);
+        Ok((dot, &after.insert((record, events)).0))
     }
 
-    fn replace(&self, key: &Key, before: &StoredRecord, after: &Record, changes: &mut Changes) {
-        let (row, old_due, new_due) =
-            (self.row(key), self.due_row(key, before.record()), self.due_row(key, after));
-        changes.other_rows.extend(changed_elements(&row, before, after));
-        if old_due != new_due {
-            changes.other_rows.extend(old_due.map(|row| (row, None)));
-            changes.other_rows.extend(new_due.map(|row| (row, Some(Bytes::new()))));
+    /// Turns the staged writes into rows. Also deletes the expired values that the round has read, so that a leader with a slower clock
+    /// cannot show them again, and removes the old tombstones among them.
+    pub(super) fn into_changes(mut self, index: u64) -> Changes {
+        let (mut changes, flags) = (Changes::default(), self.node.0.env.notifications().flags);
+        for (key, mut loaded) in std::mem::take(&mut self.loaded) {
+            let Some((after, events)) =
+                loaded.after.take().or_else(|| self.expire(loaded.before.record(), index))
+            else {
+                continue;
+            };
+            changes.replace(self.bucket.group, &key, &loaded, &after);
+            let messages = events.into_iter().flat_map(|event| flags.messages(&key, event));
+            changes.messages.extend(messages.map(|(channel, message)| (Subject::Channel, channel, message)));
         }
         changes
-            .records
-            .push((row, if after.is_empty() { Rc::default() } else { Rc::new(StoredRecord::new(after)) }));
     }
 
-    fn row(&self, key: &Key) -> Bytes {
-        rows::key_row(self.bucket.partition(), KIND_DATA, key)
+    /// Returns what replaces a record that is due.
+    fn expire(&self, record: &Record, index: u64) -> Option<(Record, Vec<Event>)> {
+        due_ms(record).filter(|&at_ms| at_ms <= self.now_ms)?;
+        if is_tombstone(record) {
+            return Some((Record::new(), Vec::new()));
+        }
+        let (node, dot) = (self.node, Dot::new(self.bucket.group.incarnation, index));
+        let has_event = node.0.env.notifications().owes_expired(record, Mode::Lww, self.now_ms);
+        let tombstone = Sibling::tombstone(dot, node.next_stamp(), NO_REQUEST, node.id());
+        Some((with_history(record, tombstone), Vec::from_iter(has_event.then_some(Event::Expired))))
     }
+}
 
-    fn due_row(&self, key: &Key, record: &Record) -> Option<Bytes> {
-        let at_s = due_ms(record)?.div_ceil(1000).try_into().unwrap_or(u32::MAX);
-        Some(rows::due_row(self.bucket.partition(), at_s, key.as_bytes()))
+/// Returns the record that a sibling makes of `before`. It remembers the request ids of overwritten puts, which clients may retry.
+fn with_history(before: &Record, sibling: Sibling) -> Record {
+    let has_history = before.siblings().iter().any(|old| old.request != NO_REQUEST)
+        || before.spent().iter().next().is_some();
+    if !has_history {
+        return Record::with_only(sibling);
     }
+    let overwritten = before.put_without_read(&Context::from_record(before, None), sibling.clone());
+    let spent = overwritten.spent().iter().filter(|spent| spent.request != NO_REQUEST).collect();
+    let mut clock = Clock::new();
+    clock.add_dot(sibling.dot);
+    Record::from_parts(clock, vec![sibling], spent).expect("the clock has the sibling's dot")
+}
+
+/// The row of a key's record.
+pub(super) fn data_row(node: &Node, group: GroupId, key: &Key) -> Bytes {
+    rows::key_row(group.partition, KIND_DATA, &stored_key(node, key))
+}
+
+/// In a row, the key's partition on the ring takes the place of its bucket's name. So a listing can go partition by partition.
+fn stored_key(node: &Node, key: &Key) -> Key {
+    Key::new(&stored_bucket(node.partition_of(key)), key.key()).expect("digits are a valid name")
+}
+
+pub(super) fn stored_bucket(partition: PartitionId) -> String {
+    let digit = |shift: u16| char::from(b"0123456789abcdef"[usize::from(partition.0 >> shift & 15)]);
+    String::from_iter([12, 8, 4, 0].map(digit))
+}
+
+pub(super) fn due_row(group: GroupId, key: &Key, record: &Record) -> Option<Bytes> {
+    let at_s = due_ms(record)?.div_ceil(1000).try_into().unwrap_or(u32::MAX);
+    Some(rows::due_row(group.partition, at_s, key.as_bytes()))
 }
 
 fn is_tombstone(record: &Record) -> bool {
@@ -204,3 +294,7 @@ fn due_ms(record: &Record) -> Option<u64> {
 const TOMBSTONE_MS: u64 = 60_000;
 const OTHER_DATABASE: &str =
     "commands on a strict database cannot use keys of another database: send them separately";
+/// The request id of Redis commands. Sessions deduplicate those.
+const NO_REQUEST: RequestId = RequestId(0);
+/// If a collection loses more than half of its elements and this many, they are removed by their prefix.
+const NAMED_REMOVALS_MAX: usize = 1024;

@@ -6,7 +6,7 @@ use super::disk::page_of;
 use super::ranges::{self, SHARED_KINDS};
 use super::replica::{Parts, Replica};
 use crate::coordinate::within;
-use crate::probe::Probe;
+use crate::probe::{Probe, Work};
 use crate::shard::Node;
 use crate::store::rows;
 use bytes::Bytes;
@@ -16,8 +16,15 @@ use gramme_core::NodeId;
 use gramme_wire::strict::{RowPage, StrictReply, StrictRequest};
 use std::time::Duration;
 
-/// Repairs a record and its elements. Returns `None` if no other replica can supply them now.
-pub(super) async fn repair_record(node: &Node, replica: &Replica, row: &Bytes) -> Option<()> {
+/// Repairs records and their elements. Returns `None` if no other replica can supply them now.
+pub(super) async fn repair_records(node: &Node, replica: &Replica, rows: &[Bytes]) -> Option<()> {
+    for row in rows {
+        repair_record(node, replica, row).await?;
+    }
+    Some(())
+}
+
+async fn repair_record(node: &Node, replica: &Replica, row: &Bytes) -> Option<()> {
     let (elements, mut after) = (rows::element_row(row, &[]), None);
     while let Some(end) = repair_page(node, replica, &elements, after, None).await?.end() {
         after = Some(end.clone());
@@ -32,6 +39,10 @@ pub(super) async fn scrub(node: &Node, replica: &Replica) -> Option<()> {
         let (mut after, mut has_repaired) = (None, false);
         loop {
             let page = disk.scan_readable(page_of(prefix.clone(), after.clone())).await;
+            if !disk.has_damaged_rows.get() {
+                let bytes: usize = page.rows.iter().map(|(row, value)| row.len() + value.len()).sum();
+                node.admission().slice_unless_idle(Work::Scrub, bytes as u64).await;
+            }
             if page.damaged {
                 // The other replica's page may end sooner. The rest is then repaired in the next turn.
                 let repaired = repair_page(node, replica, &prefix, after, None).await?;
@@ -79,7 +90,7 @@ async fn repair_page(
 async fn fetch(node: &Node, replica: &Replica, request: StrictRequest) -> Option<(u64, RowPage)> {
     let (env, parts, peers) = (&node.0.env, &replica.parts, replica.other_voters());
     let fetch_from = async |peer: NodeId| loop {
-        let reply = ask(node, peer, parts.disk.partition, request.clone(), FETCH_TIMEOUT).await;
+        let reply = ask(node, peer, parts.disk.group, request.clone(), FETCH_TIMEOUT).await;
         match reply {
             Some(StrictReply::Fetched { level, page }) if level >= parts.state_machine.level() => {
                 return (level, page);
@@ -87,6 +98,7 @@ async fn fetch(node: &Node, replica: &Replica, request: StrictRequest) -> Option
             _ => env.sleep_until(env.now() + PAUSE).await,
         }
     };
+    replica.consensus.send_heartbeats().await;
     let mut fetches = FuturesUnordered::from_iter(peers.iter().map(|peer| fetch_from(peer.node)));
     within(node, env.now() + FETCH_TIMEOUT, fetches.next()).await?
 }

@@ -8,23 +8,29 @@ use super::queue::Queue;
 use super::raft::Consensus;
 use super::startup::{self, Startup};
 use super::state_machine::StateMachine;
-use super::{Group, StrictBucket, describe, handover, leader, members, repair};
+use super::{Group, convert, describe, found, leader, members, repair};
+use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Node;
 use crate::store::loss;
-use crate::store::rows::KIND_RAFT_LOG;
+use crate::store::rows::{KIND_RAFT_LOG, KIND_STRICT_BUCKET};
 use bytes::Bytes;
-use futures_util::future::{Either, join_all, join4, select};
+use futures_util::future::{Either, join, join_all, join5, select};
+use gramme_core::strict::StrictBucket;
 use gramme_wire::strict::{Description, ReplicaId};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 pub(super) struct Replica {
     pub(super) bucket: StrictBucket,
     pub(super) parts: Parts,
     pub(super) consensus: Consensus,
     pub(super) queue: Queue,
+    /// When the replica next rereads all its rows.
+    pub(super) reread_at: Cell<Mono>,
 }
 
 /// What a replica shares with the tasks of the Raft library.
@@ -48,50 +54,65 @@ impl Replica {
         voters.into_iter().filter(|voter| voter.node != self.id().node).collect()
     }
 
-    pub(super) fn describe(&self, node: &Node) -> Description {
-        let (id, Parts { log, state_machine, .. }) = (self.id(), &self.parts);
+    pub(super) async fn describe(&self, node: &Node) -> Description {
+        let (id, Parts { disk, log, state_machine, .. }) = (self.id(), &self.parts);
+        let bucket = disk.get(KIND_STRICT_BUCKET).await.ok().map(Option::unwrap_or_default);
         Description {
             id,
             last: log.last(),
             is_voter: self.consensus.membership().is_voter(id),
-            is_fit: handover::is_fit(node, self),
+            is_fit: node.is_fit(),
+            has_damaged_rows: disk.has_damaged_rows.get(),
             leader: self.consensus.leader(),
             applied: state_machine.applied(),
+            bucket,
         }
     }
 }
 
-/// Runs this node's replicas of a bucket, one after another, forever.
-pub(super) async fn run_loop(node: &Node, group: &Group) {
-    let new_disk = || Disk::new(node.0.env.clone(), node.0.store.clone(), group.bucket.partition());
+/// Runs this node's replicas of a bucket, one after another, until the group is retired.
+pub(super) async fn run_loop(node: &Node, group: &Group) -> Option<()> {
+    let bucket = &group.bucket;
+    // The group before a recovery may have left writes that the engine does not show yet.
+    Disk::at(node, bucket.group).sync().await;
+    group.unless_retired(found::create_if_founder(node, bucket)).await?;
     loop {
-        let disk = new_disk();
-        if let Ok(Some(parts)) = open(node, &group.bucket, &disk).await {
+        let disk = Disk::at(node, bucket.group);
+        if let Ok(Some(parts)) = group.unless_retired(open(node, bucket, &disk)).await? {
             serve(node, group, parts).await;
             disk.close();
-            node.0.env.probe(Probe::StrictReplicaDeleted);
         }
+        group.unless_retired(replace(node, group, disk.has_damaged_log.get())).await?;
+    }
+}
+
+/// Deletes the node's replica, if it has one. Creates an empty one once the node is a home.
+async fn replace(node: &Node, group: &Group, is_unusable: bool) {
+    let disk = Disk::at(node, group.bucket.group);
+    if disk.has_rows().await {
         // If the group cannot go on without this replica, its rows may be the last ones.
-        while disk.has_damaged_log.get() && !has_other_leader(node, &group.bucket).await {
+        while is_unusable && !has_other_leader(node, &group.bucket).await {
             node.sleep_with_jitter(IDLE_MS).await;
         }
-        let disk = new_disk();
-        disk.wipe().await;
-        group.has_rows.set(false);
-        while !group.bucket.homes(node).contains(&node.id()) {
-            node.sleep_with_jitter(BUSY_MS).await;
-        }
-        group.has_rows.set(true);
-        let (row, value) = group.bucket.replica_row(ReplicaId { node: node.id(), disk: node.0.env.random() });
-        let loss = unhandled_loss(node, &disk).await.map(|(row, value)| (row, Some(value)));
-        let batch = disk.writable().await.write(loss.into_iter().chain([(row, Some(value))]));
-        disk.durable(batch).await;
+        node.0.env.probe(Probe::StrictReplicaDeleted);
     }
+    disk.wipe().await;
+    group.has_rows.set(false);
+    while !super::is_home(node, group) {
+        node.sleep_with_jitter(BUSY_MS).await;
+    }
+    group.has_rows.set(true);
+    let replica = disk.replica_row(ReplicaId { node: node.id(), disk: node.0.env.random() }, None, None);
+    let loss = unhandled_loss(node, &disk).await.map(|(row, value)| (row, Some(value)));
+    let batch = disk.writable().await.write(loss.into_iter().chain([replica]));
+    disk.durable(batch).await;
 }
 
 async fn has_other_leader(node: &Node, bucket: &StrictBucket) -> bool {
-    let others = bucket.homes(node).into_iter().filter(|&home| home != node.id());
-    let described = join_all(others.map(|home| describe(node, home, bucket.partition()))).await;
+    let mut others = BTreeSet::from_iter(bucket.founders.iter().map(|founder| founder.node));
+    others.extend(node.strict_homes(&bucket.name));
+    others.remove(&node.id());
+    let described = join_all(others.into_iter().map(|other| describe(node, other, bucket.group))).await;
     described
         .into_iter()
         .flatten()
@@ -99,45 +120,49 @@ async fn has_other_leader(node: &Node, bucket: &StrictBucket) -> bool {
         .any(|other| other.leader.is_some_and(|leader| leader.node != node.id()))
 }
 
-/// Returns `None` if the node has no replica.
+/// Returns `None` if the node has no replica. One from before a recovery counts as damaged.
 async fn open(node: &Node, bucket: &StrictBucket, disk: &Rc<Disk>) -> Result<Option<Parts>, Damaged> {
     if unhandled_loss(node, disk).await.is_some() {
         return Err(disk.damaged(KIND_RAFT_LOG));
     }
     let log = Log::open(disk, node.0.options.upkeep.strict_log_bytes / LOG_SHARE_IN_MEMORY).await?;
     let Some(log) = log.filter(|log| log.replica().id.node == node.id()) else { return Ok(None) };
+    if log.replica().incarnation != bucket.group.incarnation {
+        disk.has_damaged_log.set(true);
+        return Err(Damaged);
+    }
     let state_machine = StateMachine::open(disk).await?;
     let voters = state_machine.applied().membership.voters.into_iter().flatten().map(|voter| voter.node);
-    let startup = Startup::new(voters.chain(bucket.homes(node)).filter(|&peer| peer != node.id()));
+    let startup =
+        Startup::new(voters.chain(node.strict_homes(&bucket.name)).filter(|&peer| peer != node.id()));
     let (log, state_machine, startup) = (Rc::new(log), Rc::new(state_machine), Rc::new(startup));
     Ok(Some(Parts { disk: disk.clone(), log, state_machine, startup, outgoing_copies: Rc::default() }))
 }
 
-async fn unhandled_loss(node: &Node, disk: &Disk) -> Option<(Bytes, Bytes)> {
+pub(super) async fn unhandled_loss(node: &Node, disk: &Disk) -> Option<(Bytes, Bytes)> {
     loop {
-        match loss::unhandled(&node.0.env, disk.partition.0).await {
+        match loss::unhandled(&node.0.env, disk.group.partition.0).await {
             Ok(marker) => return marker,
             Err(_) => disk.pause().await,
         }
     }
 }
 
-/// Runs a replica until the group has removed it, or its log turns out to be damaged.
+/// Runs a replica until the group has removed it or is retired, or its log turns out to be damaged.
 async fn serve(node: &Node, group: &Group, parts: Parts) {
     let Some(consensus) = Consensus::start(node, &parts).await else {
         return assert!(parts.disk.has_damaged_log.get(), "Raft starts on an intact log");
     };
-    let replica =
-        Rc::new(Replica { bucket: group.bucket.clone(), parts, consensus, queue: Queue::default() });
-    // Replicas with other ids may be empty because they have replaced a lost one, and must not found the group again.
-    if group.bucket.founders.first() == Some(&replica.id()) {
-        replica.consensus.initialize(&group.bucket.founders).await;
-    }
+    // A node that restarts often must reread its rows too.
+    let first_reread = Duration::from_millis(node.0.env.random() % node.0.options.upkeep.scrub_ms.max(1));
+    let (bucket, reread_at) = (group.bucket.clone(), Cell::new(node.0.env.now() + first_reread));
+    let replica = Rc::new(Replica { bucket, parts, consensus, queue: Queue::default(), reread_at });
     group.replica.replace(Some(replica.clone()));
     {
-        let work = join4(
-            startup::check(node, &replica.parts),
+        let work = join5(
+            join(initialize(node, &replica), startup::check(node, &replica.parts)),
             leader::run_loop(node, &replica),
+            convert::run_loop(node, &replica),
             follow_ring_loop(node, &replica),
             repair_loop(node, &replica),
         );
@@ -151,11 +176,21 @@ async fn serve(node: &Node, group: &Group, parts: Parts) {
                 );
             }
         };
-        select(pin!(work), pin!(end)).await;
+        group.unless_retired(select(pin!(work), pin!(end))).await;
     }
     group.replica.take();
     replica.queue.clear();
     replica.consensus.stop().await;
+}
+
+/// Founds the group, if this replica is a founder. One with another id may be empty because it has replaced a lost one.
+async fn initialize(node: &Node, replica: &Replica) {
+    let founders = &replica.bucket.founders;
+    if let Some(position) = founders.iter().position(|&founder| founder == replica.id()) {
+        // The others step in only if the first has failed, since each of them would begin an election.
+        node.0.env.sleep_until(node.0.env.now() + FOUNDER_DELAY * position as u32).await;
+        replica.consensus.initialize(founders).await;
+    }
 }
 
 async fn follow_ring_loop(node: &Node, replica: &Replica) {
@@ -170,7 +205,12 @@ async fn repair_loop(node: &Node, replica: &Replica) {
     let (has_damaged_rows, mut pause_ms) = (&replica.parts.disk.has_damaged_rows, IDLE_MS);
     loop {
         node.sleep_with_jitter(pause_ms).await;
-        let has_failed = has_damaged_rows.get() && repair::scrub(node, replica).await.is_none();
+        let (now, interval) = (node.0.env.now(), Duration::from_millis(node.0.options.upkeep.scrub_ms));
+        if !has_damaged_rows.get() && now < replica.reread_at.get() {
+            continue;
+        }
+        replica.reread_at.set(now + interval);
+        let has_failed = repair::scrub(node, replica).await.is_none();
         has_damaged_rows.set(has_failed);
         pause_ms = if has_failed { (2 * pause_ms).min(SCRUB_RETRY_MS_MAX) } else { IDLE_MS };
     }
@@ -192,6 +232,7 @@ async fn maintain(node: &Node, replica: &Replica) {
 /// The time between two checks of the ring and the log, and between two checks of a leader whose voters are settled.
 const BUSY_MS: u64 = 200;
 const IDLE_MS: u64 = 1000;
+const FOUNDER_DELAY: Duration = Duration::from_secs(1);
 const SCRUB_RETRY_MS_MAX: u64 = 600_000;
 const LOG_FACTOR_DURING_COPIES: u64 = 16;
 /// One part in this many of the log stays in memory.

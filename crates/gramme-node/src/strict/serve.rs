@@ -1,12 +1,18 @@
 //! Serves the requests of other nodes about a strict bucket.
 
+use super::queue::Task;
+use super::records::data_row;
 use super::replica::{Parts, Replica};
-use super::{Group, ask, copy, ranges, repair};
+use super::{Group, ask_peer, copy, ranges, repair};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Node;
-use gramme_wire::strict::{LogEntry, Payload, RaftRequest, StrictReply, StrictRequest, Submission};
+use gramme_core::Key;
+use gramme_wire::strict::{
+    LogEntry, Output, Payload, RaftRequest, Served, StrictReply, StrictRequest, Submission, Work,
+};
+use std::time::Duration;
 
 /// Returns `None` to refuse the request. Its sender then tries again, or elsewhere.
 pub(super) async fn serve(
@@ -17,11 +23,14 @@ pub(super) async fn serve(
 ) -> Option<StrictReply> {
     let replica = group.replica();
     match request {
-        // While a replica is being opened, "none" would be a lie.
-        StrictRequest::Describe if replica.is_none() && group.has_rows.get() => None,
-        StrictRequest::Describe => {
-            Some(StrictReply::Described(replica.map(|replica| replica.describe(node))))
-        }
+        StrictRequest::Describe => Some(match replica {
+            Some(replica) => {
+                StrictReply::Described(Some(within(node, deadline, replica.describe(node)).await?))
+            }
+            None if group.has_rows.get() => StrictReply::Stopped,
+            None => StrictReply::Described(None),
+        }),
+        StrictRequest::Prepare => None,
         StrictRequest::Submit { submission, may_relay } => {
             submit(node, &*replica?, submission, may_relay, deadline).await
         }
@@ -44,7 +53,12 @@ pub(super) fn admits(parts: &Parts, request: &RaftRequest) -> bool {
     match request {
         RaftRequest::Append { entries, .. } => {
             let is_valid = |entry: &LogEntry| match &entry.payload {
-                Payload::Round(round) => round.rows.iter().all(|(row, _)| ranges::is_shared(parts, row)),
+                Payload::Round(round) => round
+                    .rows
+                    .iter()
+                    .map(|(row, _)| row)
+                    .chain(&round.removed_prefixes)
+                    .all(|row| ranges::is_shared(parts, row)),
                 Payload::Blank | Payload::Membership(_) => true,
             };
             (entries.is_empty() || has_room(parts)) && entries.iter().all(is_valid)
@@ -63,28 +77,45 @@ fn has_room(parts: &Parts) -> bool {
 }
 
 /// Queues a submission if this replica leads. Otherwise passes it to the leader, if `may_relay` is set.
-pub(super) async fn submit(
+async fn submit(
     node: &Node,
     replica: &Replica,
     submission: Submission,
     may_relay: bool,
     deadline: Mono,
 ) -> Option<StrictReply> {
-    let (consensus, now) = (&replica.consensus, node.0.env.now());
+    let consensus = &replica.consensus;
     if consensus.leading_term().is_some() {
-        let result = within(node, deadline, replica.queue.push(submission, now, deadline)?).await?.ok()?;
+        let result = match submission {
+            Submission::Read(Work::Watch(key, tag)) => watch(node, replica, key, tag, deadline).await?,
+            submission => queue(node, replica, submission, deadline).await?,
+        };
         return Some(StrictReply::Served { leader: node.id(), result });
     }
     let leader = consensus.leader().filter(|leader| may_relay && leader.node != node.id())?;
     node.0.env.probe(Probe::StrictRunRelayed);
-    let request = StrictRequest::Submit { submission, may_relay: false };
-    consensus
-        .while_leader_stays(ask(
-            node,
-            leader.node,
-            replica.parts.disk.partition,
-            request,
-            deadline.since(now),
-        ))
-        .await?
+    let (request, timeout) =
+        (StrictRequest::Submit { submission, may_relay: false }, deadline.since(node.0.env.now()));
+    consensus.while_leader_stays(ask_peer(node, leader.node, replica.bucket.group, request, timeout)).await?
 }
+
+async fn queue(node: &Node, replica: &Replica, submission: Submission, deadline: Mono) -> Option<Served> {
+    let (task, ticket) = Task::from_submission(submission)?;
+    within(node, deadline, replica.queue.push(task, ticket, node.0.env.now(), deadline)?).await?.ok()
+}
+
+/// Reads a key's tag in a round. If it is the known one, waits a while for the record to change.
+async fn watch(node: &Node, replica: &Replica, key: Key, known: u64, deadline: Mono) -> Option<Served> {
+    let (store, row) = (&node.0.store, data_row(node, replica.bucket.group, &key));
+    let (watcher, until) = (store.watch(&row), node.0.env.now() + Duration::from_millis(WATCH_MS));
+    let served = queue(node, replica, Submission::Read(Work::Watch(key, known)), deadline).await?;
+    if served != Served::Done(Ok(Output::Number(known)))
+        || !replica.consensus.while_leader_stays(watcher.next(until)).await?
+    {
+        return Some(served);
+    }
+    Some(Served::Done(Ok(Output::Number(store.cached(&row).map_or(known, |stored| stored.record().tag())))))
+}
+
+/// How long a leader watches a key. A door notices a paused or deposed leader only after that.
+pub(super) const WATCH_MS: u64 = 300;

@@ -7,7 +7,7 @@ use crate::env::Mono;
 use crate::store::rows::{self, KIND_SESSION};
 use bytes::Bytes;
 use gramme_core::PartitionId;
-use gramme_wire::strict::{RowValue, RunResult, SessionRow, Ticket};
+use gramme_wire::strict::{RowValue, SessionRow, Ticket, WorkResult};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(super) struct Sessions {
 #[derive(Default)]
 struct Session {
     floor: u64,
-    results: BTreeMap<u64, RunResult>,
+    results: BTreeMap<u64, WorkResult>,
     /// For each row, the index of its entry and the highest number among its results.
     rows: Vec<(u64, u64)>,
     /// By this leader's own clock, so that no other clock can end a session early.
@@ -30,7 +30,7 @@ struct Session {
 #[derive(Debug, PartialEq)]
 pub(super) enum Known<'s> {
     NotRun,
-    Ran(&'s RunResult),
+    Ran(&'s WorkResult),
     /// The door no longer waits for this run, which may or may not have taken effect.
     BelowFloor,
     NoSession,
@@ -40,7 +40,7 @@ type Rows = Vec<(Bytes, Option<Bytes>)>;
 
 impl Sessions {
     pub(super) async fn load(disk: &Disk, now: Mono) -> Result<Sessions, Damaged> {
-        let mut sessions = Sessions { partition: disk.partition, open: BTreeMap::new() };
+        let mut sessions = Sessions { partition: disk.group.partition, open: BTreeMap::new() };
         disk.for_each(KIND_SESSION, |row, value| {
             let key = <[u8; 16]>::try_from(&rows::rest(row)[..]).map(u128::from_be_bytes);
             let (key, row) =
@@ -66,7 +66,7 @@ impl Sessions {
     }
 
     /// Stores the results of the round with this index.
-    pub(super) fn record(&mut self, index: u64, results: Vec<(Ticket, RunResult)>, now: Mono) -> Rows {
+    pub(super) fn record(&mut self, index: u64, results: Vec<(Ticket, WorkResult)>, now: Mono) -> Rows {
         let mut by_session: BTreeMap<u64, SessionRow> = BTreeMap::new();
         for (ticket, result) in results {
             let row = by_session.entry(ticket.session).or_default();
@@ -113,14 +113,13 @@ fn row_key(partition: PartitionId, session: u64, index: u64) -> Bytes {
     rows::row(partition.0, KIND_SESSION, &[session.to_be_bytes(), index.to_be_bytes()].concat())
 }
 
-/// Each member has one session, and leaves one behind when it restarts.
-const SESSIONS_MAX: usize = 4 * gramme_core::limits::MEMBERS_MAX;
+/// Each shard of each member has one session, and leaves one behind when it restarts.
+const SESSIONS_MAX: usize = 64 * gramme_core::limits::MEMBERS_MAX;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gramme_wire::resp::Reply;
-    use gramme_wire::transact::{End, Ran};
+    use gramme_wire::strict::Output;
 
     const PARTITION: PartitionId = PartitionId(0x8000);
     const IDLE: Duration = Duration::from_secs(600);
@@ -129,8 +128,8 @@ mod tests {
         Ticket { session: 5, number, floor }
     }
 
-    fn result(number: u64) -> RunResult {
-        Ok(Ran::new(vec![Reply::Integer(number as i64)], End::Complete))
+    fn result(number: u64) -> WorkResult {
+        Ok(Output::Number(number))
     }
 
     fn opened() -> Sessions {

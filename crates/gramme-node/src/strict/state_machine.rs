@@ -22,7 +22,7 @@ pub(super) struct StateMachine {
     is_cache_current: Cell<bool>,
     /// Where the next page of the incoming copy must begin, if there is one.
     pub(super) copy: RefCell<Option<Position>>,
-    /// A repair locks this, so that the level stays where it is.
+    /// Repairs and copies lock this, so that the level stays where it is.
     pub(super) applying: Mutex<()>,
 }
 
@@ -59,13 +59,21 @@ impl StateMachine {
     /// Returns whether the entry is a round that takes effect. It does not wait for the disk: after a crash, the log has the entry.
     pub(super) async fn apply(&self, LogEntry { id, payload }: LogEntry) -> bool {
         let _applying = self.applying.lock().await;
-        let writer = self.disk.writable().await;
         let has_effect =
             matches!(&payload, Payload::Round(round) if round.base.checked_add(1) == Some(id.index));
         let is_above_copy = id.index > self.state.borrow().copied;
         if is_above_copy {
             self.copy.take();
         }
+        if let Payload::Round(round) = &payload
+            && has_effect
+            && is_above_copy
+        {
+            for prefix in &round.removed_prefixes {
+                self.disk.remove_all(prefix.clone()).await;
+            }
+        }
+        let writer = self.disk.writable().await;
         match payload {
             Payload::Round(round) if has_effect && is_above_copy => self.write_round(&writer, &round),
             Payload::Round(_) | Payload::Blank => {}

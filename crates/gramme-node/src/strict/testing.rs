@@ -12,13 +12,13 @@ use crate::admission::Admission;
 use crate::env::{Env, Event, Fact, Mono, Ring, Runtime, Task};
 use crate::probe::Probe;
 use crate::store::Store;
-use crate::store::rows::{FIRST_STRICT_PARTITION, KIND_RAFT_REPLICA};
 use futures_util::FutureExt;
-use gramme_core::{NodeId, PartitionId};
+use gramme_core::strict::GroupId;
+use gramme_core::{Incarnation, NodeId};
 use gramme_storage::AnyEngine;
 use gramme_storage::memory::MemoryEngine;
 use gramme_wire::Message;
-use gramme_wire::strict::{ReplicaId, ReplicaRow, RowValue};
+use gramme_wire::strict::ReplicaId;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -30,9 +30,8 @@ use std::time::Duration;
 pub(super) async fn empty_replica(env: &Env, number: u16, tail_bytes_max: u64) -> Parts {
     let store = Store::new(env.clone(), 0, 1, Admission::new(env.clone()));
     env.spawn("commit", store.clone().commit_loop());
-    let disk = Disk::new(env.clone(), store, PartitionId(FIRST_STRICT_PARTITION + number));
-    let replica = ReplicaRow { id: ReplicaId::default(), vote: None, purged: None };
-    disk.writable().await.write([(disk.row(KIND_RAFT_REPLICA, &[]), Some(replica.encode()))]);
+    let disk = Disk::new(env.clone(), store, GroupId::new(number, Incarnation(1)));
+    disk.writable().await.write([disk.replica_row(ReplicaId::default(), None, None)]);
     disk.sync().await;
     Parts {
         log: Rc::new(Log::open(&disk, tail_bytes_max).await.unwrap().unwrap()),

@@ -21,7 +21,7 @@ fn with_replica(test: impl AsyncFnOnce(Parts) + 'static) {
 }
 
 fn entry(index: u64, base: u64, row: Bytes, value: &'static str) -> LogEntry {
-    let round = Round { base, rows: vec![(row, Some(value.into()))] };
+    let round = Round { base, removed_prefixes: Vec::new(), rows: vec![(row, Some(value.into()))] };
     LogEntry { id: LogId { term: 1, index }, payload: Payload::Round(Arc::new(round)) }
 }
 
@@ -36,7 +36,7 @@ async fn apply(parts: &Parts, index: u64, name: &str, value: &'static str) {
 }
 
 /// The pages of a copy that consists of one row.
-fn pages(parts: &Parts, copy: u64, index: u64, name: &str, value: &'static str) -> [CopyPage; 4] {
+fn pages(parts: &Parts, copy: u64, index: u64, name: &str, value: &'static str) -> [CopyPage; 5] {
     SHARED_KINDS.map(|kind| {
         let rows = Vec::from_iter(
             (kind == KIND_DATA).then(|| (parts.disk.row(kind, name.as_bytes()), value.into())),
@@ -142,4 +142,21 @@ fn a_peer_can_change_only_the_shared_rows() {
             assert_eq!(receive(&parts, first).await, None);
         }
     });
+}
+
+#[cfg(planted)]
+#[test]
+fn every_planted_fault_of_entries_and_copies_fails_its_test() {
+    use gramme_core::planted::{Bug, with};
+    let found_by: [(Bug, fn()); 6] = [
+        (Bug::BaseUnchecked, a_round_has_no_effect_if_another_entry_has_come_between_it_and_its_base),
+        (Bug::AppliesBelowCopy, a_copy_replaces_all_rows_and_the_entries_up_to_its_index_write_none),
+        (Bug::OldCopyAccepted, a_late_copy_changes_nothing),
+        (Bug::CopySurvivesApply, an_applied_entry_cancels_a_copy),
+        (Bug::CopiesInterleave, another_copy_cancels_a_copy),
+        (Bug::InstallUnchecked, entries_are_skipped_only_after_a_complete_copy),
+    ];
+    for (bug, test) in found_by {
+        assert!(with(bug, || std::panic::catch_unwind(test)).is_err(), "{bug:?} is not found");
+    }
 }

@@ -38,7 +38,7 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    fn begin(node: &Node, taken: Taken) -> Delivery {
+    pub(crate) fn begin(node: &Node, taken: Taken) -> Delivery {
         let number = node.0.deliveries.next_number();
         node.0.deliveries.open.borrow_mut().insert(number, OpenDelivery { taken, copy: None });
         Delivery { node: node.clone(), number }

@@ -38,7 +38,7 @@ pub(crate) async fn submit(
 }
 
 /// Submits a run to an executor in this region.
-pub(super) async fn submit_here(
+pub(crate) async fn submit_here(
     node: &Node,
     mut run: Run,
     arrival: Arrival,

@@ -131,6 +131,10 @@ const FOUND_BY: &[(Bug, &str)] = &[
         "grants::a_primary_grants_nothing_for_a_returned_door_until_it_reaches_the_door_itself",
     ),
     (Bug::StalePrimaryConfirmed, "eviction::a_home_confirms_no_copy_of_a_primary_that_has_yet_to_purge"),
+    (
+        Bug::ExpiryNotWritten,
+        "strict::a_read_deletes_an_expired_value_so_that_no_slower_clock_can_show_it_again",
+    ),
     (Bug::AgeRenewed, "rounds::a_wounded_round_begins_again_with_its_old_age"),
     (Bug::ExpiredSinceRun, "rounds::a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock"),
     (

@@ -5,17 +5,28 @@ use bytes::Bytes;
 use gramme_core::Content;
 use gramme_core::codec::decode_record;
 use gramme_node::request::{Request, Response};
-use gramme_node::rows::{KIND_DATA, KIND_DUE, KIND_RAFT_LOG};
+use gramme_node::rows::{KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_RAFT_LOG};
 use gramme_storage::memory::MemoryEngine;
 use gramme_wire::resp::Reply;
+use gramme_wire::strict::Stage;
 use gramme_wire::transact::{Command, Run};
 use gramme_wire::{Failure, Reason};
 
 fn started(memory: MemoryEngine) -> Harness {
-    let harness = Harness::with_strict_bucket("redis-db-1", memory);
-    harness.agree();
+    let harness = Harness::only_member(memory);
     harness.pass_ms(1_000);
+    let response = call(&harness, Request::MakeStrict("redis-db-1".to_owned()));
+    assert!(matches!(response, Response::Published), "{response:?}");
+    harness.pass_ms(2_000);
     harness
+}
+
+fn call(harness: &Harness, request: Request) -> Response {
+    let pending = harness.request_fresh(request);
+    while pending.is_pending() {
+        harness.pass_ms(1);
+    }
+    pending.response()
 }
 
 fn command(database: u8, line: &str) -> Command {
@@ -23,11 +34,7 @@ fn command(database: u8, line: &str) -> Command {
 }
 
 fn send(harness: &Harness, run: Run) -> Result<Reply, Failure> {
-    let pending = harness.request(Request::Run(Box::new(run)));
-    while pending.is_pending() {
-        harness.pass_ms(1);
-    }
-    match pending.response() {
+    match call(harness, Request::Run(Box::new(run))) {
         Response::Ran(mut ran) => match ran.replies.pop().unwrap() {
             Reply::Failed(failure) => Err(*failure),
             reply => Ok(reply),
@@ -90,18 +97,88 @@ fn a_transaction_with_another_database_is_refused_as_a_whole() {
 fn a_damaged_record_without_another_copy_fails_only_its_key() {
     let before = started(MemoryEngine::new());
     execute_and_store(&before, "MSET bad 1 good 2");
-    before.world.disk.set_row(rows(&before, KIND_DATA)[0].0.clone(), "garbage".into());
+    let (row, _) = rows(&before, KIND_DATA).into_iter().find(|(row, _)| row.ends_with(b"bad")).unwrap();
+    before.world.disk.set_row(row, "garbage".into());
     let harness = started(before.world.disk.memory.clone());
-    assert!(matches!(execute(&harness, "INCR bad"), Err(Failure { reason: Reason::Disk(_), .. })));
-    assert_eq!(execute(&harness, "INCR good"), Ok(Reply::Integer(3)));
+    let replies = ["INCR bad", "INCR good"].map(|line| execute(&harness, line));
+    assert!(
+        matches!(replies, [Err(Failure { reason: Reason::Disk(_), .. }), Ok(Reply::Integer(3))]),
+        "{replies:?}"
+    );
 }
 
 #[test]
-fn the_last_replica_keeps_its_rows_if_its_log_is_damaged() {
+fn the_last_replica_keeps_its_rows_if_its_log_is_damaged_and_a_recovery_serves_them() {
     let before = started(MemoryEngine::new());
     execute_and_store(&before, "SET a 1");
     before.world.disk.set_row(rows(&before, KIND_RAFT_LOG)[1].0.clone(), "garbage".into());
     let harness = started(before.world.disk.memory.clone());
-    assert_eq!(execute(&harness, "GET a"), Err(Failure::not_applied(Reason::Unavailable)));
-    assert_eq!(rows(&harness, KIND_DATA).len(), 1);
+    assert!(execute(&harness, "GET a").unwrap_err().to_string().contains("needs a majority of its homes"));
+    assert!(matches!(call(&harness, Request::Recover("redis-db-1".to_owned())), Response::Recovered(_)));
+    assert_eq!(execute(&harness, "INCR a"), Ok(Reply::Integer(2)));
+}
+
+#[test]
+fn a_large_collection_is_deleted_by_a_small_entry() {
+    let harness = started(MemoryEngine::new());
+    let members: Vec<String> = (0..3000).map(|member| member.to_string()).collect();
+    execute_and_store(&harness, &format!("SADD large {}", members.join(" ")));
+    assert_ne!(rows(&harness, KIND_ELEMENT), []);
+    let entries = rows(&harness, KIND_RAFT_LOG).len();
+    execute_and_store(&harness, "DEL large");
+    assert_eq!(rows(&harness, KIND_ELEMENT), []);
+    assert!(rows(&harness, KIND_RAFT_LOG)[entries..].iter().all(|(_, entry)| entry.len() < 1000));
+}
+
+#[test]
+fn only_an_empty_bucket_becomes_ordinary_again_and_then_leaves_no_rows() {
+    let harness = started(MemoryEngine::new());
+    let convert_back = || call(&harness, Request::MakeOrdinary("redis-db-1".to_owned()));
+    execute(&harness, "SET a 1").unwrap();
+    assert!(matches!(convert_back(), Response::Declined(why) if why.contains("redis-db-1 has 1 keys")));
+    execute(&harness, "DEL a").unwrap();
+    assert!(matches!(convert_back(), Response::Published));
+    harness.pass_ms(1_000);
+    assert_eq!(harness.world.disk.rows(&[0x80, 0]), []);
+    assert_eq!(execute(&harness, "INCR a"), Ok(Reply::Integer(1)));
+}
+
+#[test]
+fn a_conversion_keeps_every_type_and_its_ttl_and_removes_the_ordinary_records() {
+    let harness = Harness::only_member(MemoryEngine::new());
+    harness.pass_ms(1_000);
+    let long_names: Vec<String> = (0..6000).map(|member| format!("{member:0400}")).collect();
+    let large = format!("SADD large {}", long_names.join(" "));
+    let writes = [
+        "SET text a EX 1000",
+        "INCRBY count 7",
+        "PFADD seen a b",
+        "ZINCRBY scores 2 a",
+        "XADD log 1-1 f v",
+        "XGROUP CREATE log g 0",
+    ];
+    for line in writes.into_iter().chain([&*large, "EXPIRE large 2000", "SET gone 1", "DEL gone"]) {
+        execute(&harness, line).unwrap();
+    }
+    let reads = [
+        "GET text",
+        "PEXPIRETIME text",
+        "GET count",
+        "PFCOUNT seen",
+        "ZSCORE scores a",
+        "XINFO GROUPS log",
+        "SCARD large",
+        "PEXPIRETIME large",
+        "EXISTS gone",
+    ];
+    let before = reads.map(|line| execute(&harness, line).unwrap());
+    assert!(matches!(call(&harness, Request::MakeStrict("redis-db-1".to_owned())), Response::Published));
+    assert_eq!(reads.map(|line| execute(&harness, line).unwrap()), before);
+    assert_eq!(execute(&harness, "INCR count"), Ok(Reply::Integer(8)));
+    harness.pass_ms(5_000);
+    let Response::Inspected(state) = call(&harness, Request::Inspect("redis-db-1".to_owned())) else {
+        panic!()
+    };
+    assert_eq!((state.stage, state.keys), (Stage::Open, 6));
+    assert!((0..4).all(|partition| harness.world.disk.rows(&[0, partition, KIND_DATA]).is_empty()));
 }

@@ -15,16 +15,14 @@ pub use state::World;
 
 use gramme_core::codec::decode_record;
 use gramme_core::gossip::NodeFact;
+use gramme_core::gossip::level::{LEVEL, features_of};
 use gramme_core::layout::Member;
-use gramme_core::{Incarnation, Layout, NodeId, PartitionId, Record, Seen, StoreId};
+use gramme_core::{Layout, NodeId, PartitionId, Record, Seen, StoreId};
 use gramme_node::env::Task;
 use gramme_node::request::{Call, Request, Response};
-use gramme_node::{
-    DataState, Env, Event, Fact, Memory, Mono, Node, Options, Probe, Runtime, StrictBucket, Upkeep,
-};
+use gramme_node::{DataState, Env, Event, Fact, Memory, Mono, Node, Options, Probe, Runtime, Upkeep};
 use gramme_storage::AnyEngine;
 use gramme_storage::memory::MemoryEngine;
-use gramme_wire::strict::ReplicaId;
 use gramme_wire::transact::Transact;
 use gramme_wire::{
     Body, Compared, Digest, Done, Failure, Generation, Message, PeerReply, PeerRequest, Reconcile, TimeReport,
@@ -168,26 +166,22 @@ impl Harness {
         Harness::run(world, Harness::options(list[place], layout, directory), list, copies)
     }
 
-    /// Opens the only home of a strict bucket on this disk, and founds the bucket if the disk is empty.
-    pub fn with_strict_bucket(name: &str, memory: MemoryEngine) -> Harness {
-        let (layout, world) = (Harness::layout(1), World::new(memory, 1));
-        let list = layout.preference_list(PARTITION).to_vec();
-        let founder = ReplicaId { node: list[0], disk: 0 };
-        let bucket = StrictBucket {
-            name: name.to_owned(),
-            number: 0,
-            incarnation: Incarnation(1),
-            founders: vec![founder],
-        };
-        if world.disk.rows(&[]).is_empty() {
-            let (row, value) = bucket.replica_row(founder);
-            world.disk.set_row(row, value);
-        }
-        let options = Options {
-            strict_buckets: vec![bucket],
-            ..Harness::options(list[0], layout, DataState::Complete)
-        };
-        Harness::run(world, options, list, 1)
+    /// Opens the only member of a cluster on this disk.
+    pub fn only_member(memory: MemoryEngine) -> Harness {
+        #[cfg(planted)]
+        crate::planted::plant_what_is_asked_for();
+        let layout =
+            Layout::first(Harness::layout(1).members()[..1].to_vec(), 1, 4).expect("one member is enough");
+        let id = layout.members()[0].id;
+        let mut options = Harness::options(id, layout, DataState::Complete);
+        options.fact.features = features_of(LEVEL);
+        let harness = Harness::run(World::new(memory, 1), options, vec![id], 1).upgraded();
+        harness.pass_ms(10);
+        let upgrade = harness.request(Request::Upgrade);
+        harness.pass_ms(100);
+        let response = upgrade.response();
+        assert!(matches!(response, Response::Published), "{response:?}");
+        harness
     }
 
     fn options(id: NodeId, layout: Layout, directory: DataState) -> Options {
@@ -205,7 +199,6 @@ impl Harness {
             upkeep: Upkeep::default(),
             exchange: true,
             mixes_paths: false,
-            strict_buckets: Vec::new(),
         }
     }
 
@@ -242,7 +235,7 @@ impl Harness {
 
     /// Raises the node to the newest format level.
     pub fn upgraded(self) -> Harness {
-        self.post(Event::Fact(gramme_node::Fact::Level(gramme_core::gossip::level::LEVEL)));
+        self.post(Event::Fact(gramme_node::Fact::Level(LEVEL)));
         self
     }
 

@@ -29,8 +29,9 @@ pub(crate) async fn buckets(service: &Service) -> Result<Vec<String>, Box<Failur
 pub(crate) async fn with_settings(service: &Service) -> Result<BTreeSet<String>, Box<Failure>> {
     match service.call(REQUEST_MS, Request::Buckets).await {
         Response::Buckets(all) => {
-            let own =
-                all.into_iter().filter(|(name, settings)| *settings != databases::default_settings(name));
+            let own = all.into_iter().filter(|(name, settings)| {
+                *settings != databases::default_settings(name) || service.is_strict(name)
+            });
             Ok(own.map(|(name, _)| name).collect())
         }
         other => Err(failure_of(other)),
@@ -111,6 +112,14 @@ pub(crate) async fn remove(service: &Service, bucket: &str, from: Cursor) -> Res
         if removed.keys >= REMOVED_KEYS_MAX {
             break;
         }
+    }
+    if removed.next.is_none() && service.is_strict(bucket) {
+        let failure = match service.call(REQUEST_MS, Request::MakeOrdinary(bucket.to_owned())).await {
+            Response::Published => None,
+            Response::Declined(reason) => Some(Box::new(Failure::not_applied(Reason::Strict(reason)))),
+            other => Some(failure_of(other)),
+        };
+        failure.map_or(Ok(()), |failure| Err(multi_write_failure(failure, removed.keys > 0)))?;
     }
     if removed.next.is_none() && with_settings(service).await?.contains(bucket) {
         let request = Request::SetBucket(bucket.to_owned(), databases::default_settings(bucket));
@@ -213,9 +222,11 @@ async fn delete_page(
 
 /// Returns whether a bucket has a value or non-default settings.
 pub(crate) async fn is_used(service: &Service, bucket: &str) -> Result<bool, Box<Failure>> {
-    if with_settings(service).await?.contains(bucket) {
-        return Ok(true);
-    }
+    Ok(with_settings(service).await?.contains(bucket) || has_keys(service, bucket).await?)
+}
+
+/// Returns whether a bucket has a value.
+pub(crate) async fn has_keys(service: &Service, bucket: &str) -> Result<bool, Box<Failure>> {
     let partitions = (0..service.partitions()).map(|number| PartitionId(number as u16));
     let has_value = stream::iter(partitions).map(async |partition| {
         let mut after = None;

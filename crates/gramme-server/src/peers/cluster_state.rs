@@ -155,6 +155,7 @@ fn first_ring(first: &Arc<Layout>, me: NodeId) -> Ring {
     Ring {
         reads: first.clone(),
         newest: first.clone(),
+        strict: first.strict_buckets().clone(),
         peers: others.map(peer).collect(),
         decommissioned: Default::default(),
         unheard: Default::default(),

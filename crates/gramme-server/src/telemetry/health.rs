@@ -12,6 +12,7 @@ mod outages;
 mod problems;
 mod regions;
 mod secret;
+pub(crate) mod strict;
 mod verdict;
 
 pub(crate) use verdict::Layouts;
@@ -121,7 +122,7 @@ pub(crate) fn overview(
     };
     let failures = failures.as_ref().map(Failures::problem);
     let regions = regions::overview(&local, &members);
-    Overview { verdict, nodes, outages: Some(outages), failures, change, regions, local }
+    Overview { verdict, nodes, outages: Some(outages), failures, change, regions, strict: Vec::new(), local }
 }
 
 fn members<'a>(local: &'a Status, statuses: &'a [StatusResult]) -> Vec<Member<'a>> {

@@ -5,7 +5,8 @@ use gramme_core::{Layout, Member, NodeId};
 use gramme_server::cluster_file::ClusterFile;
 use gramme_server::run::{Addresses, RunError, Server, Sockets};
 use gramme_server::settings::Settings;
-use gramme_testing::{HttpResponse, TIMEOUT_FACTOR, http, try_http, until};
+use gramme_testing::{HttpResponse, TIMEOUT_FACTOR, http, poll, try_http, until};
+use std::cell::Cell;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -56,10 +57,23 @@ pub(crate) const THREE: ClusterConfig = ClusterConfig {
     flags: Vec::new(),
 };
 
+thread_local! {
+    static IS_DEFAULT_STRICT: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs a test in such a way that the bucket `default` is strict in every cluster that it starts.
+pub(crate) fn with_strict_default(test: fn()) {
+    IS_DEFAULT_STRICT.set(true);
+    test();
+    IS_DEFAULT_STRICT.set(false);
+}
+
 impl Cluster {
     /// Starts all nodes, and waits until they are connected and use the newest formats. Requests may fail before that.
     pub(crate) fn start(config: &ClusterConfig) -> Cluster {
-        let cluster = Cluster::prepare(config, |_| ()).run();
+        let is_strict = IS_DEFAULT_STRICT.get();
+        let engine = if is_strict && config.engine == "memory" { "log" } else { config.engine };
+        let cluster = Cluster::prepare(&ClusterConfig { engine, ..config.clone() }, |_| ()).run();
         let token = config.flags.iter().find(|(key, _)| *key == "security.token");
         let bearer = token.map(|(_, token)| format!("Bearer {token}"));
         let headers: Vec<_> = bearer.iter().map(|bearer| ("Authorization", &**bearer)).collect();
@@ -70,7 +84,41 @@ impl Cluster {
                     && status["node"]["level"] == LEVEL
             });
         }
+        if is_strict {
+            cluster.make_strict("default", &headers);
+        }
         cluster
+    }
+
+    /// Converts a bucket, and waits until every node knows that it is open.
+    pub(crate) fn make_strict(&self, bucket: &str, headers: &[(&str, &str)]) {
+        self.request(0, "PUT", &format!("/v1/buckets/{bucket}"), headers, br#"{"consistency": "strict"}"#)
+            .is(200);
+        for node in 0..self.nodes.len() {
+            self.wait_strict(node, bucket, headers, |bucket| {
+                bucket["state"] == "open" && bucket["colour"] == "green"
+            });
+        }
+    }
+
+    /// Waits until the state of a strict bucket satisfies `wanted`, and returns it.
+    pub(crate) fn wait_strict(
+        &self,
+        node: usize,
+        bucket: &str,
+        headers: &[(&str, &str)],
+        wanted: impl Fn(&serde_json::Value) -> bool,
+    ) -> serde_json::Value {
+        let mut all = serde_json::Value::Null;
+        poll(|| {
+            all = self.request(node, "GET", "/v1/cluster/strict", headers, b"").json();
+            all["buckets"]
+                .as_array()?
+                .iter()
+                .find(|found| found["bucket"] == bucket && wanted(found))
+                .cloned()
+        })
+        .unwrap_or_else(|_| panic!("at node {node}, {bucket} never reached the expected state: {all:#}"))
     }
 
     /// Sets up everything without starting the servers. `setup` may add files to the directory.

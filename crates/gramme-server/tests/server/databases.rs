@@ -49,7 +49,7 @@ fn a_bucket_that_keeps_siblings_does_not_become_a_database() {
 }
 
 #[test]
-fn a_database_is_emptied_and_the_others_keep_what_they_have() {
+pub(crate) fn a_database_is_emptied_and_the_others_keep_what_they_have() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     for database in ["SELECT 0", "SELECT 1", "SELECT 2"] {
@@ -75,7 +75,7 @@ fn a_database_is_emptied_and_the_others_keep_what_they_have() {
 }
 
 #[test]
-fn a_key_goes_to_another_name_with_its_time_to_live() {
+pub(crate) fn a_key_goes_to_another_name_with_its_time_to_live() {
     let cluster = Cluster::start(&ONE);
     transcript(
         &mut Redis::connect(cluster.resp(0)),

@@ -35,7 +35,7 @@ fn change(
 }
 
 #[test]
-fn a_large_sorted_set_is_paged_reversed_searched_and_summarised() {
+pub(crate) fn a_large_sorted_set_is_paged_reversed_searched_and_summarised() {
     let cluster = Cluster::start(&THREE);
     let members: String = (1..2000).map(|score| format!(" {score} Player-{score}")).collect();
     assert_eq!(Redis::connect(cluster.resp(0)).call(&format!("ZADD board -inf last{members}")), ":2000");
@@ -160,7 +160,7 @@ fn bytes_that_are_not_utf8_travel_as_base64() {
 }
 
 #[test]
-fn a_retry_at_another_node_adds_nothing_and_a_condition_guards_a_new_key() {
+pub(crate) fn a_retry_at_another_node_adds_nothing_and_a_condition_guards_a_new_key() {
     let cluster = Cluster::start(&THREE);
     let push = json!({ "type": "list", "new": { "value": "job" } });
     for node in 0..3 {
@@ -173,7 +173,7 @@ fn a_retry_at_another_node_adds_nothing_and_a_condition_guards_a_new_key() {
 }
 
 #[test]
-fn edits_at_all_nodes_and_redis_increments_lose_no_update() {
+pub(crate) fn edits_at_all_nodes_and_redis_increments_lose_no_update() {
     let mut cluster = Cluster::start(&THREE);
     Redis::connect(cluster.resp(0)).call("HSET stock pens 0");
     cluster.stop(2);

@@ -5,7 +5,7 @@ use crate::resp::transcript;
 use gramme_testing::Redis;
 
 #[test]
-fn every_type_gets_and_loses_an_expiry_and_keeps_its_value() {
+pub(crate) fn every_type_gets_and_loses_an_expiry_and_keeps_its_value() {
     let cluster = Cluster::start(&THREE);
     let mut redis = Redis::connect(cluster.resp(0));
     for command in ["SET text v", "INCRBY counter 5", "HSET hash f v", "XADD stream 1-1 f v"] {

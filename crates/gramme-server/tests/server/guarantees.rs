@@ -1,16 +1,16 @@
 //! Tests each statement of docs/guarantees.md, with several clients at different nodes.
 
-mod collections;
+pub(crate) mod collections;
 mod counters;
-mod groups;
-mod keyspace;
+pub(crate) mod groups;
+pub(crate) mod keyspace;
 mod network;
-mod notifications;
+pub(crate) mod notifications;
 mod partitions;
-mod scripts;
-mod transactions;
+pub(crate) mod scripts;
+pub(crate) mod transactions;
 mod users;
-mod wait;
+pub(crate) mod wait;
 
 use crate::cluster::{Cluster, THREE};
 use gramme_testing::{Redis, until};

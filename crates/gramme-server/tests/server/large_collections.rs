@@ -6,7 +6,7 @@ use gramme_testing::Redis;
 
 /// Regression test: a member's name used to be part of its row's key, so a member over 64 KiB made the stores of all homes fail.
 #[test]
-fn a_member_may_be_as_large_as_a_value() {
+pub(crate) fn a_member_may_be_as_large_as_a_value() {
     for engine in ["log", "fjall"] {
         let mut cluster = Cluster::start(&ClusterConfig { engine, ..ONE });
         let member = |len: usize, last: u8| [vec![b'm'; len], vec![last]].concat();

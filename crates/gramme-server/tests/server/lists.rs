@@ -10,7 +10,7 @@ const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong k
 const NO_INTEGER: &str = "-ERR value is not an integer or out of range";
 
 #[test]
-fn items_are_pushed_read_and_popped_as_in_redis() {
+pub(crate) fn items_are_pushed_read_and_popped_as_in_redis() {
     let cluster = Cluster::start(&ONE);
     transcript(
         &mut Redis::connect(cluster.resp(0)),
@@ -67,7 +67,7 @@ fn items_are_pushed_read_and_popped_as_in_redis() {
 }
 
 #[test]
-fn items_are_found_changed_and_removed_in_the_middle_of_a_list() {
+pub(crate) fn items_are_found_changed_and_removed_in_the_middle_of_a_list() {
     let cluster = Cluster::start(&ONE);
     transcript(
         &mut Redis::connect(cluster.resp(0)),
@@ -112,7 +112,7 @@ fn items_are_found_changed_and_removed_in_the_middle_of_a_list() {
 }
 
 #[test]
-fn items_move_from_list_to_list() {
+pub(crate) fn items_move_from_list_to_list() {
     let cluster = Cluster::start(&ONE);
     transcript(
         &mut Redis::connect(cluster.resp(0)),

@@ -37,6 +37,7 @@ mod sort;
 mod sorted_sets;
 mod stalled_clients;
 mod streams;
+mod strict;
 mod tls;
 mod tls_clients;
 mod transactions;

@@ -37,7 +37,7 @@ fn a_client_waits_until_there_is_an_item() {
 }
 
 #[test]
-fn waiting_has_an_end_and_transactions_do_not_wait() {
+pub(crate) fn waiting_has_an_end_and_transactions_do_not_wait() {
     let cluster = Cluster::start(&ONE);
     transcript(
         &mut Redis::connect(cluster.resp(0)),
@@ -123,7 +123,7 @@ fn jobs_that_their_worker_has_not_read_come_back() {
 
 /// Three workers pop a job and immediately close their connections. Only the last one is gone before it has read the reply.
 #[test]
-fn only_the_job_of_a_worker_that_is_gone_comes_back() {
+pub(crate) fn only_the_job_of_a_worker_that_is_gone_comes_back() {
     let cluster = Cluster::start(&THREE);
     let mut producer = Redis::connect(cluster.resp(0));
     producer.call("RPUSH jobs quit half-closed gone");

@@ -43,7 +43,7 @@ fn a_key_tells_how_long_it_lives() {
 }
 
 #[test]
-fn a_key_is_given_more_or_less_time_and_keeps_its_value_and_type() {
+pub(crate) fn a_key_is_given_more_or_less_time_and_keeps_its_value_and_type() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     transcript(
@@ -136,7 +136,7 @@ fn scan(cluster: &Cluster, nodes: usize, options: &str) -> (Vec<String>, usize) 
 }
 
 #[test]
-fn keys_are_found_by_going_from_node_to_node() {
+pub(crate) fn keys_are_found_by_going_from_node_to_node() {
     let cluster = Cluster::start(&THREE);
     let mut redis = Redis::connect(cluster.resp(0));
     let named = |from: usize, to: usize| {
@@ -396,7 +396,7 @@ fn a_node_that_is_cut_off_sends_clients_to_the_next() {
 }
 
 #[test]
-fn a_pipeline_is_answered_in_order_and_sees_its_own_writes() {
+pub(crate) fn a_pipeline_is_answered_in_order_and_sees_its_own_writes() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     let mut commands = String::new();
@@ -446,7 +446,7 @@ fn a_token_is_the_password() {
 }
 
 #[test]
-fn what_one_door_writes_the_other_reads() {
+pub(crate) fn what_one_door_writes_the_other_reads() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     assert_eq!(redis.call("SET k from-redis"), "+OK");

@@ -18,7 +18,7 @@ const LIMIT: &str =
     "local n = redis.call('incr', KEYS[1]) if n == 1 then redis.call('pexpire', KEYS[1], 60000) end return n";
 
 #[test]
-fn scripts_run_as_one_command() {
+pub(crate) fn scripts_run_as_one_command() {
     let cluster = Cluster::start(&ClusterConfig { flags: vec![("server.script_ms", "200".into())], ..ONE });
     let mut redis = Redis::connect(cluster.resp(0));
     let mut eval = |script: &str, args: &[&str]| call_args(&mut redis, &[&["EVAL", script], args].concat());

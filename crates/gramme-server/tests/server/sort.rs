@@ -5,7 +5,7 @@ use crate::resp::transcript;
 use gramme_testing::Redis;
 
 #[test]
-fn elements_are_sorted_by_themselves_and_by_what_other_keys_hold() {
+pub(crate) fn elements_are_sorted_by_themselves_and_by_what_other_keys_hold() {
     let cluster = Cluster::start(&ONE);
     transcript(
         &mut Redis::connect(cluster.resp(0)),

@@ -5,7 +5,7 @@ use crate::resp::transcript;
 use gramme_testing::Redis;
 
 #[test]
-fn members_have_scores_that_clients_change() {
+pub(crate) fn members_have_scores_that_clients_change() {
     let cluster = Cluster::start(&ONE);
     transcript(
         &mut Redis::connect(cluster.resp(0)),
@@ -89,7 +89,7 @@ fn members_are_found_by_their_places_scores_and_names() {
 }
 
 #[test]
-fn several_sorted_sets_become_one() {
+pub(crate) fn several_sorted_sets_become_one() {
     let cluster = Cluster::start(&ONE);
     transcript(
         &mut Redis::connect(cluster.resp(0)),

@@ -6,7 +6,7 @@ use gramme_testing::Redis;
 
 /// The expected replies are those of redis-server.
 #[test]
-fn entries_are_added_read_and_removed_by_their_ids() {
+pub(crate) fn entries_are_added_read_and_removed_by_their_ids() {
     let cluster = Cluster::start(&ONE);
     transcript(
         &mut Redis::connect(cluster.resp(0)),

@@ -5,7 +5,7 @@ use crate::resp::transcript;
 use gramme_testing::{Redis, until};
 
 #[test]
-fn a_transaction_that_is_refused_has_applied_nothing() {
+pub(crate) fn a_transaction_that_is_refused_has_applied_nothing() {
     let cluster = Cluster::start(&ONE);
     transcript(
         &mut Redis::connect(cluster.resp(0)),
@@ -20,7 +20,7 @@ fn a_transaction_that_is_refused_has_applied_nothing() {
 }
 
 #[test]
-fn commands_are_queued_and_answered_as_in_redis() {
+pub(crate) fn commands_are_queued_and_answered_as_in_redis() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     transcript(
@@ -77,7 +77,7 @@ fn commands_are_queued_and_answered_as_in_redis() {
 }
 
 #[test]
-fn a_watched_key_that_has_changed_calls_the_transaction_off() {
+pub(crate) fn a_watched_key_that_has_changed_calls_the_transaction_off() {
     let cluster = Cluster::start(&ONE);
     let (mut redis, mut other) = (Redis::connect(cluster.resp(0)), Redis::connect(cluster.resp(0)));
     // What is watched, what the other client does meanwhile, and whether EXEC runs.

@@ -5,7 +5,7 @@ use crate::resp::transcript;
 use gramme_testing::Redis;
 
 #[test]
-fn strings_behave_as_they_do_in_redis() {
+pub(crate) fn strings_behave_as_they_do_in_redis() {
     let cluster = Cluster::start(&ONE);
     transcript(
         &mut Redis::connect(cluster.resp(0)),
@@ -156,7 +156,7 @@ fn clients_change_fields_over_http() {
 }
 
 #[test]
-fn hashes_and_sets_behave_as_they_do_in_redis() {
+pub(crate) fn hashes_and_sets_behave_as_they_do_in_redis() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     transcript(
@@ -219,7 +219,7 @@ fn hashes_and_sets_behave_as_they_do_in_redis() {
 }
 
 #[test]
-fn clients_add_to_numbers() {
+pub(crate) fn clients_add_to_numbers() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     transcript(
@@ -290,7 +290,7 @@ fn a_number_may_take_the_place_of_a_set_and_expire() {
 
 /// Regression test: the TTL used to count from the moment of the write, a few milliseconds later.
 #[test]
-fn a_key_expires_exactly_when_its_client_says() {
+pub(crate) fn a_key_expires_exactly_when_its_client_says() {
     let cluster = Cluster::start(&ONE);
     transcript(
         &mut Redis::connect(cluster.resp(0)),

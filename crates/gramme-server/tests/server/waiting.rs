@@ -73,7 +73,7 @@ fn a_value_that_expires_ends_the_wait() {
 }
 
 #[test]
-fn a_redis_client_that_changes_a_collection_ends_the_wait() {
+pub(crate) fn a_redis_client_that_changes_a_collection_ends_the_wait() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     assert_eq!(redis.call("HSET cart pen 1"), ":1");

@@ -428,7 +428,7 @@ fn incarnation_of(rest: &[u8]) -> Result<Incarnation, String> {
 /// Returns the partition of a row, or `None` for a node-wide row.
 fn partition_of(row: &[u8]) -> Option<PartitionId> {
     let partition = u16::from_be_bytes(row.get(..2)?.try_into().ok()?);
-    (partition < rows::FIRST_STRICT_PARTITION).then_some(PartitionId(partition))
+    (partition < gramme_core::strict::FIRST_STRICT_PARTITION).then_some(PartitionId(partition))
 }
 
 /// Formats a record on one line: the dot and the request id of each sibling.

@@ -10,10 +10,11 @@ mod reach;
 use crate::check::evidence::{Evidence, Violation};
 use crate::workload::redis::{Promise, RedisHistory};
 use gramme_check::redis::{
-    Operation, Reply, Script, Verdict, check_reads_durable, check_strict, check_with_faults,
+    Operation, Reply, Request, Script, Verdict, check_reads_durable, check_strict, check_with_faults,
     check_without_crashes,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 /// The event name under which a run counts torn transactions: those that failed but were partly applied.
 pub const TORN: &str = "torn transaction";
@@ -21,10 +22,14 @@ pub const TORN: &str = "torn transaction";
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let Some(history) = &evidence.history.redis else { return Vec::new() };
     let RedisHistory { work, final_reads, afterwards, .. } = history;
-    let healthy = match history.is_strict() {
+    let mut healthy = match history.is_strict() {
         true => [&work.operations[..], &final_reads.operations, &afterwards.operations].concat(),
         false => afterwards.operations.clone(),
     };
+    history
+        .converted_us
+        .iter()
+        .for_each(|converted_us| allow_abort_by_conversion(&mut healthy, converted_us));
     // Only a strict bucket has leases while the clock error is unknown. They may then expire at any time.
     let unknown_error_us = if history.has_strict_bucket { u64::from(u32::MAX) } else { 0 };
     let strict = check_strict(&healthy, history.clock_error_us.unwrap_or(unknown_error_us));
@@ -64,6 +69,23 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     history.strict_difference.iter().for_each(|text| report("strict replicas", text.clone()));
     history.locks_left.iter().for_each(|text| report("locks left", text.clone()));
     violations
+}
+
+/// A conversion writes every key anew, so it aborts a transaction whose WATCH came before it.
+fn allow_abort_by_conversion(operations: &mut [Operation], converted_us: &RangeInclusive<u64>) {
+    let mut watched_at = BTreeMap::new();
+    for operation in operations {
+        match operation.request {
+            Request::Watch(_) => _ = watched_at.insert(operation.client, operation.invoked),
+            Request::Multi { watched: true, .. } if operation.replies == [Reply::Nil] => {
+                let was_before = watched_at.get(&operation.client).is_some_and(|at| at <= converted_us.end());
+                if was_before && operation.returned >= *converted_us.start() {
+                    operation.replies = vec![Reply::NotApplied];
+                }
+            }
+            _ => {}
+        }
+    }
 }
 
 /// Returns a failure from the clients' work that the run's faults do not allow.

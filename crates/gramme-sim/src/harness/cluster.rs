@@ -21,12 +21,12 @@ use gramme_core::region::{LinkState, Region, Regions};
 use gramme_core::{Layout, Member, NodeId, RegionId, StoreId};
 use gramme_node::data_state::{DataState, Directory, Hearsay, KnownStores};
 use gramme_node::request::Response;
-use gramme_node::{Env, Event, Fact, Node, Options, Ring, StrictBucket};
+use gramme_node::{Env, Event, Fact, Node, Options, Ring};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-pub use strict::{STRICT_DATABASE, strict_founders};
+pub use strict::{STRICT_BUCKET, STRICT_DATABASE, strict_founders};
 
 /// The simulated cluster. Clones share its state.
 #[derive(Clone)]
@@ -37,7 +37,6 @@ struct Inner {
     /// The first layout of each region.
     layouts: Vec<Arc<Layout>>,
     options: RunOptions,
-    strict_bucket: Option<StrictBucket>,
     hosts: RefCell<Vec<Machine>>,
     /// Each process exit: the host and the time.
     exits: RefCell<Vec<(usize, u64)>>,
@@ -73,8 +72,9 @@ pub type OnResponse = Box<dyn FnOnce(Waited, &Response)>;
 impl Cluster {
     /// Returns a cluster whose hosts are all down.
     pub fn new(world: Rc<World>, options: &RunOptions) -> Cluster {
-        let layouts: Vec<_> =
-            (0..options.region_count()).map(|region| Arc::new(first_layout(options, region))).collect();
+        let layouts: Vec<_> = (0..options.region_count())
+            .map(|region| Arc::new(strict::found(&world, options, first_layout(options, region))))
+            .collect();
         world.net.borrow_mut().regions = options.region_count();
         world.links.borrow_mut().bytes_per_s = options.regions.map_or(0, |regions| regions.link_bytes_per_s);
         let hosts = (0..options.machines())
@@ -98,12 +98,11 @@ impl Cluster {
                 clock.wall_ppm = 10 * clock.mono_ppm;
             });
         }
-        let (options, strict_bucket) = (options.clone(), strict::found(&world, options));
+        let options = options.clone();
         let inner = Rc::new(Inner {
             world,
             layouts,
             options,
-            strict_bucket,
             hosts: RefCell::new(hosts),
             exits: RefCell::default(),
             admin_commands: Rc::default(),
@@ -212,7 +211,6 @@ impl Cluster {
                     strict_log_bytes: strict.unwrap_or_default().log_bytes,
                     strict_session_ms: strict.unwrap_or_default().session_ms,
                 },
-                strict_buckets: Vec::from_iter(self.0.strict_bucket.clone()),
                 exchange: self.0.options.healer == Healer::Exchange,
                 mixes_paths: !self.0.options.usual_paths,
             };

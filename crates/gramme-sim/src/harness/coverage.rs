@@ -113,6 +113,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::StrictReplicaDeleted => "strict replica deleted",
         Probe::StrictRowsRepaired => "strict rows repaired",
         Probe::StrictHandedOver => "strict handed over",
+        Probe::StrictOpened => "strict opened",
         Probe::RoundOnThread => "round on thread",
         Probe::RoundWounded => "round wounded",
         Probe::ChangeSentAgain => "change sent again",

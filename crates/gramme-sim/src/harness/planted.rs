@@ -148,6 +148,9 @@ pub const ALL: &[Planted] = &[
     within(Bug::AppendUnsynced, "strict-power", 50),
     within(Bug::StaleFollowerCache, "strict-elections", 50),
     within(Bug::RepairFromBehind, "strict-disks", 50),
+    within(Bug::NoStrictRelay, "strict-failover", 200),
+    within(Bug::FoundedTwice, "strict-wipe", 50),
+    within(Bug::OpenBeforeAdopted, "strict-convert-cut", 200),
 ];
 
 const fn of(bug: Bug, budget: u64) -> Planted {

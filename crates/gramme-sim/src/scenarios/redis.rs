@@ -1,6 +1,7 @@
 //! Scenarios with concurrent Redis clients. The scenarios up to and including `redis-echo` are *healthy*: nodes can reach each other
 //! throughout.
 
+pub(crate) mod conversion;
 pub(super) mod everyday;
 pub(super) mod strict;
 

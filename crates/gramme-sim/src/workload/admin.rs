@@ -6,7 +6,7 @@
 //!
 //! The administrators do not check whether a command makes sense. Nodes must decline what cannot be done.
 
-use crate::harness::cluster::{CallResult, Cluster, region_name};
+use crate::harness::cluster::{CallResult, Cluster, STRICT_BUCKET, region_name};
 use crate::workload::nemesis::{BEGIN_MS, Fault, TimedFault};
 use crate::workload::options::RunOptions;
 use crate::world::name;
@@ -78,6 +78,10 @@ pub enum AdminCommand {
     Abort,
     /// Raises the cluster to the newest format level.
     Upgrade,
+    /// Converts the Redis clients' bucket, converts it back, or recovers it.
+    MakeStrict,
+    MakeOrdinary,
+    Recover,
 }
 
 impl AdminCommand {
@@ -106,6 +110,9 @@ impl AdminCommand {
             AdminCommand::Unstage => return Some(Request::Unstage),
             AdminCommand::Abort => return Some(Request::Abort),
             AdminCommand::Upgrade => return Some(Request::Upgrade),
+            AdminCommand::MakeStrict => return Some(Request::MakeStrict(STRICT_BUCKET.to_owned())),
+            AdminCommand::MakeOrdinary => return Some(Request::MakeOrdinary(STRICT_BUCKET.to_owned())),
+            AdminCommand::Recover => return Some(Request::Recover(STRICT_BUCKET.to_owned())),
             AdminCommand::Commit | AdminCommand::Force => return None,
         };
         Some(Request::Stage(wanted))
@@ -119,6 +126,9 @@ impl AdminCommand {
             AdminCommand::Abort => "ring aborted",
             AdminCommand::Unstage => "ring unstaged",
             AdminCommand::Upgrade => "upgraded",
+            AdminCommand::MakeStrict => "made strict",
+            AdminCommand::MakeOrdinary => "made ordinary",
+            AdminCommand::Recover => "strict recovered",
             _ => "ring staged",
         }
     }
@@ -179,7 +189,9 @@ async fn attempt(cluster: &Cluster, host: usize, command: AdminCommand) -> Comma
         },
     };
     match call(cluster, host, request).await {
-        Some(Response::Ring(_) | Response::Committed(_) | Response::Published) => CommandResult::Done,
+        Some(Response::Ring(_) | Response::Committed(_) | Response::Published | Response::Recovered(_)) => {
+            CommandResult::Done
+        }
         Some(Response::Declined(reason)) => CommandResult::Declined(reason),
         _ => CommandResult::NoResponse,
     }

@@ -61,6 +61,9 @@ pub struct StrictOptions {
     pub session_ms: u64,
     /// How many rows a page of a copy has at most.
     pub page_rows_max: usize,
+    /// Whether the bucket is an ordinary one until an administrator converts it.
+    #[serde(default)]
+    pub begins_ordinary: bool,
 }
 
 /// A guarantee that holds under the faults of some scenarios, on top of those that always hold.
@@ -150,6 +153,8 @@ pub struct RedisHistory {
     /// A description of each shard that held locks when none should be left.
     pub locks_left: Vec<String>,
     pub has_strict_bucket: bool,
+    /// The time within which a conversion has opened the strict bucket, if the run has one.
+    pub converted_us: Option<std::ops::RangeInclusive<u64>>,
     /// How the replicas of the strict bucket differ at the end, if they do.
     pub strict_difference: Option<String>,
 }

@@ -181,6 +181,9 @@ impl Runtime for SimEnv {
         if let Probe::RegionDeleteApplied { dot } = probe {
             self.world.region_deletes.borrow_mut().push(dot);
         }
+        if probe == Probe::StrictOpened {
+            self.world.strict_opened_us.set(Some(self.world.now() / 1000));
+        }
         self.world.note("probe", self.host as u64, event.len() as u64, || {
             format!("{}: {probe:?}", name(self.host))
         });

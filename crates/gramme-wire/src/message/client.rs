@@ -311,6 +311,8 @@ pub enum Reason {
     Locked,
     /// The request needs another region, which has not answered; the text says which.
     Region(String),
+    /// A strict bucket cannot serve the request now; the text says why.
+    Strict(String),
 }
 
 impl Reason {
@@ -330,6 +332,7 @@ impl Reason {
             | Reason::StaleLayout
             | Reason::Locked
             | Reason::Region(_)
+            | Reason::Strict(_)
             | Reason::Unproven(_) => true,
             Reason::TooManySiblings(_)
             | Reason::SiblingsTooLarge(_)
@@ -347,7 +350,11 @@ impl Reason {
     pub fn as_str(&self) -> &'static str {
         match self {
             // These share one code, since clients handle them in the same way.
-            Reason::Unavailable | Reason::Unproven(_) | Reason::Locked | Reason::Region(_) => "unavailable",
+            Reason::Unavailable
+            | Reason::Unproven(_)
+            | Reason::Locked
+            | Reason::Region(_)
+            | Reason::Strict(_) => "unavailable",
             Reason::Stale => "stale",
             Reason::Overloaded => "overloaded",
             Reason::Frozen => "frozen",
@@ -410,7 +417,10 @@ impl fmt::Display for Reason {
                     "the value has {bytes} bytes, but its bucket allows {max}: see value_bytes_max of the bucket"
                 )
             }
-            Reason::Disk(cause) | Reason::OutOfMemory(cause) | Reason::Region(cause) => write!(f, "{cause}"),
+            Reason::Disk(cause)
+            | Reason::OutOfMemory(cause)
+            | Reason::Region(cause)
+            | Reason::Strict(cause) => write!(f, "{cause}"),
             Reason::Invalid(message) => write!(f, "{message}"),
             Reason::WrongType => {
                 write!(f, "WRONGTYPE Operation against a key holding the wrong kind of value")

@@ -224,7 +224,7 @@ pub enum PeerRequest {
     /// ([`gramme_core::paxos`]).
     Paxos(Box<Request>),
     /// A request about a strict bucket. The message names the partition of its group.
-    Strict(Box<crate::strict::StrictRequest>),
+    Strict(Box<crate::strict::StrictCall>),
     /// A request from another region. Only `IsFilled` and `Overwritten` arrive on a connection within the cluster.
     Region(Box<super::RegionCall>),
     /// A node sends a message through a third node, or tests whether it can.

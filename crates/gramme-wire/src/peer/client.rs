@@ -341,6 +341,10 @@ pub(super) fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
             w.u8(21);
             w.slice(cause.as_bytes());
         }
+        Reason::Strict(cause) => {
+            w.u8(22);
+            w.slice(cause.as_bytes());
+        }
     }
 }
 
@@ -373,6 +377,7 @@ pub(super) fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
         19 => Reason::OutOfMemory(text(&mut detail)?),
         20 => Reason::Locked,
         21 => Reason::Region(text(&mut detail)?),
+        22 => Reason::Strict(text(&mut detail)?),
         _ => Reason::Unavailable,
     })
 }

@@ -93,6 +93,7 @@ fields! { value, w, r;
     u8: w.u8(*value), r.r.u8()?;
     u32: w.varint((*value).into()), r.r.varint()?.try_into().map_err(|_| WireError::Malformed)?;
     u64: w.varint(*value), r.r.varint()?;
+    i64: w.varint(value.cast_unsigned()), r.r.varint()?.cast_signed();
     u128: w.u128(*value), r.r.u128()?;
     Bytes: w.bytes(value), r.bytes()?;
     String: w.slice(value.as_bytes()), r.r.text()?.to_owned();

@@ -5,9 +5,9 @@ use super::source::Source;
 use crate::frame::{HEADER_BYTES, WireError};
 use crate::outgoing::FrameWriter;
 use crate::strict::{
-    Applied, AppliedRow, CopyPage, Description, LogEntry, LogId, Membership, Payload, RaftRequest, ReplicaId,
-    ReplicaRow, Round, RowPage, RowValue, Served, SessionRow, StrictReply, StrictRequest, Submission, Ticket,
-    Vote,
+    Applied, AppliedRow, BucketRow, CopyPage, Description, FounderRow, Listing, LogEntry, LogId, Membership,
+    Output, Page, Payload, RaftRequest, ReplicaId, ReplicaRow, Round, RowPage, RowValue, Served, SessionRow,
+    Stage, StrictCall, StrictReply, StrictRequest, Submission, Ticket, Vote, Work,
 };
 use bytes::{Bytes, BytesMut};
 use gramme_core::codec::{checksum32, unseal};
@@ -18,13 +18,18 @@ structs! {
     LogId { term, index }
     Membership { voters, learners }
     LogEntry { id, payload }
-    Round { base, rows }
+    Round { base, removed_prefixes, rows }
     Applied { last, membership_id, membership }
     CopyPage { copy, index, kind, page }
     RowPage { after, rows, has_more }
     Ticket { session, number, floor }
-    Description { id, last, is_voter, is_fit, leader, applied }
-    ReplicaRow { id, vote, purged }
+    Description { id, last, is_voter, is_fit, has_damaged_rows, leader, applied, bucket }
+    StrictCall { incarnation, request }
+    Listing { partition, prefix, after, keys_max, has_values }
+    Page { entries, next_after, now_ms }
+    ReplicaRow { id, incarnation, vote, purged }
+    FounderRow { loss }
+    BucketRow { stage, keys, bytes }
     AppliedRow { applied, copied }
     SessionRow { floor, results }
 }
@@ -37,6 +42,7 @@ enums! {
         3 => Describe,
         4 => Submit { submission, may_relay },
         5 => Fetch { prefix, after, rows_max },
+        6 => Prepare,
     }
     RaftRequest {
         1 => Append { vote, previous, entries, committed },
@@ -44,7 +50,17 @@ enums! {
         3 => Transfer { vote, successor, last },
         4 => Install { vote, applied },
     }
-    Submission { 1 => OpenSession, 2 => Read(run), 3 => Write(ticket, run), }
+    Submission { 1 => OpenSession, 2 => Read(work), 3 => Write(ticket, work), }
+    Work {
+        1 => Run(run),
+        2 => Get(key),
+        3 => Put(put),
+        4 => Watch(key, tag),
+        5 => List(listing),
+        6 => Confirm(index),
+        7 => Inspect,
+        8 => Close,
+    }
     StrictReply {
         1 => Appended(matched),
         2 => Conflict { previous, samples },
@@ -56,8 +72,25 @@ enums! {
         8 => Described(description),
         9 => Served { leader, result },
         10 => Fetched { level, page },
+        11 => Prepared(id),
+        12 => Stopped,
     }
-    Served { 1 => Opened(session), 2 => Ran(result), 3 => UnknownSession, }
+    Served { 1 => Opened(session), 2 => Done(result), 3 => UnknownSession, }
+    Output {
+        1 => Ran(ran, taken),
+        2 => Found { record, now_ms },
+        3 => Written { dot, sum },
+        4 => Number(number),
+        5 => Listed(page),
+        6 => State(bucket, index),
+    }
+    Stage {
+        1 => Waiting,
+        2 => Copying { partition, after, unfinished },
+        3 => Cleaning(partition),
+        4 => Open,
+        5 => Closed,
+    }
 }
 
 macro_rules! row_values {
@@ -77,7 +110,7 @@ macro_rules! row_values {
     )*};
 }
 
-row_values!(LogEntry, ReplicaRow, AppliedRow, SessionRow);
+row_values!(LogEntry, ReplicaRow, AppliedRow, SessionRow, FounderRow, BucketRow);
 
 fn encode_row(write: impl FnOnce(&mut FrameWriter<'_>)) -> Bytes {
     let mut out = BytesMut::with_capacity(128);

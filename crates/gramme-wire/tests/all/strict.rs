@@ -2,17 +2,18 @@
 
 use crate::common::{framed, golden};
 use bytes::Bytes;
-use gramme_core::{NodeId, PartitionId};
+use gramme_core::collection::Kind;
+use gramme_core::{Content, Dot, Incarnation, Key, NodeId, PartitionId, RequestId};
 use gramme_damage::Samples;
 use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::resp::Reply;
 use gramme_wire::strict::{
-    Applied, AppliedRow, CopyPage, Description, LogEntry, LogId, Membership, Payload, RaftRequest, ReplicaId,
-    ReplicaRow, Round, RowPage, RowValue, RunResult, Served, SessionRow, StrictReply, StrictRequest,
-    Submission, Ticket, Vote,
+    Applied, AppliedRow, BucketRow, CopyPage, Description, FounderRow, Listing, LogEntry, LogId, Membership,
+    Output, Page, Payload, RaftRequest, ReplicaId, ReplicaRow, Round, RowPage, RowValue, Served, SessionRow,
+    Stage, StrictCall, StrictReply, StrictRequest, Submission, Ticket, Vote, Work, WorkResult,
 };
-use gramme_wire::transact::{Command, End, Ran, Run};
-use gramme_wire::{Body, Failure, Message, PeerReply, PeerRequest, Reason, peer};
+use gramme_wire::transact::{Command, End, Ran, Run, Taken};
+use gramme_wire::{Body, Failure, Message, PeerReply, PeerRequest, Put, Reason, peer};
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -27,17 +28,29 @@ fn applied() -> Applied {
 }
 
 fn entries() -> Vec<LogEntry> {
-    let round =
-        Round { base: 199, rows: vec![("set".into(), Some("value".into())), ("removed".into(), None)] };
+    let round = Round {
+        base: 199,
+        removed_prefixes: vec!["prefix".into()],
+        rows: vec![("set".into(), Some("value".into())), ("removed".into(), None)],
+    };
     let payloads =
         [Payload::Round(Arc::new(round)), Payload::Blank, Payload::Membership(applied().membership)];
     payloads.into_iter().map(|payload| LogEntry { id: ID, payload }).collect()
 }
 
-fn results() -> [RunResult; 2] {
+fn key() -> Key {
+    Key::new("locks", b"k").unwrap()
+}
+
+fn bucket(stage: Stage) -> BucketRow {
+    BucketRow { stage, keys: 3, bytes: 300 }
+}
+
+fn results() -> [WorkResult; 2] {
+    let taken = Taken { key: key(), kind: Kind::List, elements: vec![("name".into(), "item".into())] };
     [
-        Ok(Ran::new(vec![Reply::Integer(1)], End::Complete)),
-        Err(Box::new(Failure::not_applied(Reason::Overloaded))),
+        Ok(Output::Ran(Ran::new(vec![Reply::Integer(1)], End::Complete), Some(taken))),
+        Err(Box::new(Failure::not_applied(Reason::Strict("why".to_owned())))),
     ]
 }
 
@@ -48,7 +61,16 @@ fn row_page() -> RowPage {
 fn requests() -> Vec<(&'static str, StrictRequest)> {
     let raft = |request| StrictRequest::Raft { to: B, request };
     let submit = |submission| StrictRequest::Submit { submission, may_relay: true };
-    let run = Arc::new(Run::pipeline(vec![Command::new(1, vec!["INCR".into(), "k".into()])]));
+    let run = Work::Run(Arc::new(Run::pipeline(vec![Command::new(1, vec!["INCR".into(), "k".into()])])));
+    let (read, ticket) = (|work| submit(Submission::Read(work)), Ticket { session: 5, number: 9, floor: 7 });
+    let put = Work::Put(Arc::new(Put::new(key(), Content::Value("v".into()), RequestId(8))));
+    let listing = Listing {
+        partition: PartitionId(3),
+        prefix: "p".into(),
+        after: Some("pa".into()),
+        keys_max: 9,
+        has_values: true,
+    };
     let page = CopyPage { copy: 77, index: 200, kind: 0x11, page: row_page() };
     let (vote, last) = (VOTE, Some(ID));
     vec![
@@ -60,8 +82,16 @@ fn requests() -> Vec<(&'static str, StrictRequest)> {
         ("fetch", StrictRequest::Fetch { prefix: "prefix".into(), after: None, rows_max: 1 }),
         ("describe", StrictRequest::Describe),
         ("open_session", submit(Submission::OpenSession)),
-        ("read", submit(Submission::Read(run.clone()))),
-        ("write", submit(Submission::Write(Ticket { session: 5, number: 9, floor: 7 }, run))),
+        ("prepare", StrictRequest::Prepare),
+        ("read", read(run.clone())),
+        ("get", read(Work::Get(key()))),
+        ("watch", read(Work::Watch(key(), 77))),
+        ("list", read(Work::List(listing))),
+        ("confirm", read(Work::Confirm(200))),
+        ("inspect", read(Work::Inspect)),
+        ("write", submit(Submission::Write(ticket, run))),
+        ("put", submit(Submission::Write(ticket, put))),
+        ("close", submit(Submission::Write(ticket, Work::Close))),
     ]
 }
 
@@ -72,10 +102,13 @@ fn replies() -> Vec<(&'static str, StrictReply)> {
         last: Some(ID),
         is_voter: true,
         is_fit: false,
+        has_damaged_rows: true,
         leader: Some(B),
         applied: applied(),
+        bucket: Some(bucket(Stage::Open)),
     };
-    let [ran, failed] = results();
+    let ([ran, failed], done) = (results(), |output| served(Served::Done(Ok(output))));
+    let page = Page { entries: vec![("k".into(), "record".into())], next_after: Some("k".into()), now_ms: 9 };
     vec![
         ("appended", StrictReply::Appended(Some(ID))),
         ("conflict", StrictReply::Conflict { previous: ID, samples: Some(vec![ID]) }),
@@ -87,8 +120,15 @@ fn replies() -> Vec<(&'static str, StrictReply)> {
         ("described", StrictReply::Described(Some(description))),
         ("fetched", StrictReply::Fetched { level: 200, page: row_page() }),
         ("opened", served(Served::Opened(5))),
-        ("ran", served(Served::Ran(ran))),
-        ("failed", served(Served::Ran(failed))),
+        ("prepared", StrictReply::Prepared(A)),
+        ("stopped", StrictReply::Stopped),
+        ("ran", served(Served::Done(ran))),
+        ("failed", served(Served::Done(failed))),
+        ("found", done(Output::Found { record: "record".into(), now_ms: 9 })),
+        ("written", done(Output::Written { dot: Dot::new(Incarnation(6), 200), sum: Some(-2) })),
+        ("number", done(Output::Number(2))),
+        ("listed", done(Output::Listed(page))),
+        ("state", done(Output::State(bucket(Stage::Closed), 200))),
         ("unknown_session", served(Served::UnknownSession)),
     ]
 }
@@ -101,8 +141,8 @@ fn messages() -> Vec<(&'static str, Message)> {
         sent_ns: 9,
         body,
     };
-    let requests =
-        requests().into_iter().map(|(name, request)| (name, PeerRequest::Strict(Box::new(request)).into()));
+    let call = |request| PeerRequest::Strict(Box::new(StrictCall { incarnation: Incarnation(6), request }));
+    let requests = requests().into_iter().map(|(name, request)| (name, call(request).into()));
     let replies =
         replies().into_iter().map(|(name, reply)| (name, PeerReply::Strict(Box::new(reply)).into()));
     requests.chain(replies).map(|(name, body)| (name, message(body))).collect()
@@ -134,11 +174,20 @@ fn damaged_messages_about_strict_buckets() {
 #[test]
 fn every_row_of_a_strict_bucket_keeps_its_bytes_and_shows_any_flipped_bit() {
     let session = SessionRow { floor: 7, results: (7..).zip(results()).collect() };
+    let copying =
+        Stage::Copying { partition: PartitionId(3), after: Some("k".into()), unfinished: Some("p".into()) };
     let current = [
-        checked_row("replica", &ReplicaRow { id: A, vote: Some(VOTE), purged: Some(ID) }),
+        checked_row(
+            "replica",
+            &ReplicaRow { id: A, incarnation: Incarnation(6), vote: Some(VOTE), purged: Some(ID) },
+        ),
         checked_row("applied", &AppliedRow { applied: applied(), copied: 150 }),
         checked_row("entry", &entries()[0]),
         checked_row("session", &session),
+        checked_row("founder", &FounderRow { loss: Some("loss".into()) }),
+        checked_row("waiting", &bucket(Stage::Waiting)),
+        checked_row("copying", &bucket(copying)),
+        checked_row("cleaning", &bucket(Stage::Cleaning(PartitionId(3)))),
     ];
     golden("strict_rows.txt", &current);
 }

@@ -2,6 +2,7 @@
 //! settings uses the defaults.
 
 mod list;
+mod strict;
 
 use clap::{Args, Subcommand};
 use gramme_cli::failure::Failure;
@@ -12,7 +13,7 @@ use serde_json::{Map, Value as Json, json};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme bucket ls\n  gramme bucket get carts\n  gramme bucket set carts r=one w=quorum\n  gramme bucket set sessions mode=lww ttl=3600\n  gramme bucket rm carts"
+    after_help = "Examples:\n  gramme bucket ls\n  gramme bucket get carts\n  gramme bucket set carts r=one w=quorum\n  gramme bucket set sessions mode=lww ttl=3600\n  gramme bucket set redis-db-1 consistency=strict\n  gramme bucket rm carts"
 )]
 pub(crate) struct Bucket {
     #[command(subcommand)]
@@ -39,6 +40,9 @@ enum Action {
         after_help = "Examples:\n  gramme bucket rm carts         how many keys that would delete\n  gramme bucket rm carts --yes   delete them"
     )]
     Rm(Rm),
+    /// Bring back a strict bucket that has lost a majority of its disks
+    #[command(after_help = "Example:\n  gramme bucket recover redis-db-1 --yes-majority-is-lost")]
+    Recover(strict::Recover),
 }
 
 #[derive(Args)]
@@ -70,7 +74,7 @@ struct Get {
 struct Set {
     /// The bucket
     bucket: String,
-    /// Settings as NAME=VALUE: r, w, mode, ttl, require_context, buffered and the limits; see docs/http-operators.md
+    /// Settings as NAME=VALUE: r, w, mode, consistency, ttl, require_context, buffered and the limits; see docs/http-operators.md
     #[arg(required = true, value_name = "NAME=VALUE")]
     settings: Vec<String>,
     /// Print as JSON
@@ -84,6 +88,7 @@ impl Bucket {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self.action {
             Action::Ls(ls) => ls.run(),
+            Action::Recover(recover) => recover.run(),
             Action::Rm(rm) => rm.nodes.clone().with_client(|client| async move { rm.remove(&client).await }),
             Action::Get(get) => get
                 .nodes
@@ -92,7 +97,11 @@ impl Bucket {
             Action::Set(set) => {
                 let settings = parse_settings(&set.settings)?;
                 set.nodes.clone().with_client(|client| async move {
-                    show(&client.set_bucket(&set.bucket, &settings).await?, set.json)
+                    let changed = client.set_bucket(&set.bucket, &settings).await?;
+                    if settings["consistency"] == "strict" {
+                        strict::follow_conversion(&client, &set.bucket, set.json).await?;
+                    }
+                    show(&changed, set.json)
                 })
             }
         }

@@ -3,6 +3,7 @@
 
 pub(crate) mod load;
 pub(crate) mod regions;
+pub(crate) mod strict;
 
 use crate::ops::top::latency::Histogram;
 use clap::Args;
@@ -179,8 +180,8 @@ fn render(overview: &Overview, ring: &[String]) -> String {
         ]);
     }
     text.push_str(&lines_hiding(&rows, &["IN FLIGHT", "OWNS", "FSYNC", "P99"]));
-    if let Some(regions) = regions::render(overview) {
-        text.push_str(&format!("\n\n{regions}"));
+    for table in [regions::render(overview), strict::render(overview)].into_iter().flatten() {
+        text.push_str(&format!("\n\n{table}"));
     }
     if let Some(line) = buffered(nodes) {
         text.push_str(&format!("\n{line}"));
@@ -199,7 +200,7 @@ fn render(overview: &Overview, ring: &[String]) -> String {
     for NodeProblem { subject, problem, .. } in node_problems(overview) {
         text.push_str(&format!("\nwarning  {subject}: {problem}"));
     }
-    for (subject, problem) in regions::problems(overview) {
+    for (subject, problem) in strict::problems(overview).chain(regions::problems(overview)) {
         text.push_str(&format!("\nwarning  {subject}: {problem}"));
     }
     text.push_str("\n* the queried node. P99: 99th percentile latency of its recent requests to each");

@@ -81,18 +81,18 @@ impl<'w> PendingWrite<'w> {
     }
 }
 
-/// Returns the sibling that replaces a record which has no concurrent writers, as in a strict bucket. The caller has checked the limits.
+/// Returns the sibling that replaces a record which has no concurrent writers, as in a strict bucket.
 pub(crate) fn overwrite_alone(
     stored: &Record,
     put: &Put,
-    settings: &BucketSettings,
+    (settings, standing): (&BucketSettings, Standing),
     (dot, stamp, author): (Dot, Stamp, NodeId),
     now_ms: u64,
 ) -> Result<Sibling, Reason> {
     let write = PendingWrite {
         put,
         stored,
-        standing: Standing::Committed,
+        standing,
         settings,
         retention: Retention::default(),
         stamp,

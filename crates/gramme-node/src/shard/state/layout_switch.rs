@@ -1,7 +1,8 @@
 //! A shard's progress in switching to new layouts.
 
-use crate::live::{LiveLayouts, NewLayouts, SwitchReport};
+use crate::live::{NewLayouts, SwitchReport};
 use crate::signal::Signal;
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
@@ -17,8 +18,8 @@ pub(crate) struct LayoutSwitch {
     /// Whether the shard is opening homes. Meanwhile this node may be neither a home nor a former home of a
     /// partition.
     pub(crate) under_way: Cell<bool>,
-    /// Older layouts, which requests that began with them may still hold.
-    older: RefCell<Vec<Weak<LiveLayouts>>>,
+    /// Older layouts and lists of strict buckets, which requests that began with them may still hold.
+    older: RefCell<Vec<Weak<dyn Any>>>,
     reported: Cell<Option<SwitchReport>>,
     reports: Cell<u64>,
 }
@@ -40,9 +41,9 @@ impl LayoutSwitch {
         }
     }
 
-    /// Notes that new requests no longer use these layouts. Older requests may still hold them.
-    pub(crate) fn retire(&self, live: &Rc<LiveLayouts>) {
-        self.older.borrow_mut().push(Rc::downgrade(live));
+    /// Notes that new requests no longer use these layouts or strict buckets. Older requests may still hold them.
+    pub(crate) fn retire(&self, older: Rc<dyn Any>) {
+        self.older.borrow_mut().push(Rc::downgrade(&older));
     }
 
     /// Returns the shard's progress, if that has changed since its last report.

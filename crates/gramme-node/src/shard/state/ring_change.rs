@@ -38,6 +38,8 @@ pub(crate) struct RingChange {
     pub(crate) absent: RefCell<BTreeSet<NodeId>>,
     /// The latest layout that this process has fenced, whether or not it has reported that.
     pub(crate) fenced: Cell<Decree>,
+    /// Whether a task looks for strict buckets that have closed, to remove them from the layout.
+    pub(crate) watches_strict_buckets: Cell<bool>,
 }
 
 impl RingChange {
@@ -56,6 +58,7 @@ impl RingChange {
             decommissioned: RefCell::default(),
             absent: RefCell::default(),
             fenced: Cell::default(),
+            watches_strict_buckets: Cell::new(false),
         }
     }
 
@@ -110,5 +113,5 @@ fn is_same(one: &Ring, other: &Ring) -> bool {
     let rest = |ring: &Ring| {
         (ring.peers.clone(), ring.decommissioned.clone(), ring.unheard.clone(), ring.agreeing.clone())
     };
-    hashes(one) == hashes(other) && rest(one) == rest(other)
+    hashes(one) == hashes(other) && rest(one) == rest(other) && one.strict == other.strict
 }

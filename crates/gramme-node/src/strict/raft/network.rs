@@ -5,10 +5,12 @@ use super::types::{Id, Mirror, Types};
 use crate::shard::Node;
 use crate::strict::replica::Parts;
 use crate::strict::{ask, copy};
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, ready, select};
+use futures_util::{Stream, StreamExt};
 use gramme_wire::strict::{Applied, LogEntry, Payload, RaftRequest, ReplicaId, StrictReply, StrictRequest};
+use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::RPCOption;
+use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -43,7 +45,7 @@ pub(super) struct Link {
 impl Link {
     async fn ask(&self, request: RaftRequest, timeout: Duration) -> Option<StrictReply> {
         let (Network { node, parts }, to) = (&self.network, self.to);
-        ask(node, to.node, parts.disk.partition, StrictRequest::Raft { to, request }, timeout).await
+        ask(node, to.node, parts.disk.group, StrictRequest::Raft { to, request }, timeout).await
     }
 
     async fn request_vote(
@@ -52,7 +54,10 @@ impl Link {
         is_pre_vote: bool,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let (vote, last) = (Mirror::from_raft(&request.vote), Mirror::from_raft(&request.last_log_id));
-        if !self.network.parts.startup.may_support(last) {
+        // A leader that has announced long work may miss heartbeats.
+        let Network { node, parts } = &self.network;
+        let is_busy = is_pre_vote && node.0.reach.borrow().is_busy(node.0.env.now());
+        if is_busy || !parts.startup.may_support(last) {
             return Err(no_reply().into());
         }
         let transferred_from = Mirror::from_raft(&request.leadership_transfer_from);
@@ -90,6 +95,24 @@ impl RaftNetworkV2<Types> for Link {
             Some(StrictReply::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(vote.into_raft()))),
             _ => Err(no_reply().into()),
         }
+    }
+
+    /// Leaves out the requests that only announce a commit, which would double the messages of a lone client. The next append or heartbeat
+    /// has that news too. A stream's first request is always sent, so every heartbeat is.
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + 'static,
+    {
+        let mut sent = None;
+        let is_needed = move |request: &AppendEntriesRequest<Types>| {
+            let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+            ready(sent.replace(last) != Some(last))
+        };
+        stream_append_sequential(self, requests.filter(is_needed), option)
     }
 
     async fn vote(

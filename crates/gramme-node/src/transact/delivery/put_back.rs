@@ -4,15 +4,19 @@
 //! cannot pass the fence after it. The keeper keeps its copy until the put-back is stored.
 
 use super::copies;
-use crate::peers::Arrival;
 use crate::probe::Probe;
 use crate::shard::Node;
-use crate::transact::door::submit_here;
 use gramme_commands::round::put_back_run;
+use gramme_core::Outcome;
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::Run;
+use gramme_wire::transact::{Ran, Run};
+use gramme_wire::{Failure, Reason};
 
-pub(crate) async fn put_back_loop(node: Node) {
+/// `submit` submits a run in this region, whichever kind of bucket it uses.
+pub(crate) async fn put_back_loop(
+    node: Node,
+    submit: impl AsyncFn(&Node, Run) -> Result<Ran, Failure> + Copy + 'static,
+) {
     let deliveries = &node.0.deliveries;
     loop {
         let take_failed = || Some(deliveries.failed.take()).filter(|failed| !failed.is_empty());
@@ -20,7 +24,7 @@ pub(crate) async fn put_back_loop(node: Node) {
             let run = put_back_run(&deliveries.open.borrow()[&number].taken);
             node.spawn("put back", async move |node| {
                 if let Some(run) = run {
-                    put_back(&node, run).await;
+                    put_back(&node, run, submit).await;
                 }
                 copies::close(&node, number);
             });
@@ -30,11 +34,14 @@ pub(crate) async fn put_back_loop(node: Node) {
 
 /// Retries until the elements are stored, or their key turns out to hold another type. Put-backs cannot pile up meanwhile, because pops
 /// need the same nodes.
-async fn put_back(node: &Node, run: Run) {
+async fn put_back(node: &Node, run: Run, submit: impl AsyncFn(&Node, Run) -> Result<Ran, Failure>) {
     let mut pause_ms = FIRST_PAUSE_MS;
     loop {
-        let result = submit_here(node, run.clone(), Arrival::from_here(node.0.env.now()), None).await;
-        match result.map(|mut ran| ran.replies.pop()) {
+        match submit(node, run.clone()).await.map(|mut ran| ran.replies.pop()) {
+            // A strict bucket must not deliver an element twice, and another client may have popped it since.
+            Err(Failure { reason: Reason::Strict(_), outcome: Outcome::MaybeApplied, .. }) => {
+                return node.0.env.probe(Probe::PutBackDropped);
+            }
             Ok(Some(Reply::Integer(0))) => return,
             Ok(Some(Reply::Integer(_))) => return node.0.env.probe(Probe::PutBack),
             Ok(Some(Reply::Failed(_)) | None) | Err(_) => node.sleep_with_jitter(pause_ms).await,

@@ -8,8 +8,8 @@ use crate::shard::{Node, fetch};
 use crate::store::rows::{self, KIND_DATA};
 use crate::transact::read::{latest_for_primary, reread_siblings};
 use crate::transact::refusals::store_limits;
+use crate::transact::send_to_partition;
 use crate::transact::watch::{PROBE_AFTER, unless_lost};
-use crate::transact::{send_to_partition, shard_of};
 use gramme_commands::round::Locked;
 use gramme_core::collection::elements_of;
 use gramme_core::limits::{LOCK_KEYS_MAX, RESP_COMMAND_BYTES_MAX};
@@ -123,7 +123,7 @@ impl Round {
                 false if request.read == Read::Nothing => Latest::Unknown,
                 false => latest_for_primary(&node, request.node, request.partition, key),
             };
-            let to = Address { node: request.node, shard: shard_of(&node, request.partition) as u8 };
+            let to = Address { node: request.node, shard: node.shard_of(request.partition) as u8 };
             let (_, keys) = messages.entry((to, request.insist)).or_insert((request.partition, Vec::new()));
             keys.push(Wanted {
                 partition: request.partition,

@@ -35,7 +35,6 @@ impl TwoShards {
                 upkeep: Upkeep::default(),
                 exchange: false,
                 mixes_paths: false,
-                strict_buckets: Vec::new(),
             };
             let world = World::new(MemoryEngine::new(), shard as u64);
             Harness::run(world, options, (1..=nodes).map(NodeId).collect(), 3)

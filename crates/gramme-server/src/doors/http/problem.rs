@@ -176,6 +176,7 @@ impl From<Failure> for Problem {
             Reason::Damaged => StatusCode::INTERNAL_SERVER_ERROR,
             Reason::Locked
             | Reason::Region(_)
+            | Reason::Strict(_)
             | Reason::Unavailable
             | Reason::Stale
             | Reason::Overloaded

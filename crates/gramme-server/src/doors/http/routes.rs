@@ -108,6 +108,7 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::GET, "/v1/buckets/{bucket}", InBucket(Read), None, || get(buckets::get)),
     row(Method::PUT, "/v1/buckets/{bucket}", All(Admin), Some(Audit::Body), || put(buckets::put)),
     row(Method::POST, "/v1/buckets/{bucket}/remove", All(Admin), Some(Audit::Path), || post(buckets::remove)),
+    row(Method::POST, "/v1/buckets/{bucket}/recover", All(Admin), Some(Audit::Path), || post(buckets::strict::recover)),
 
     row(Method::GET, "/metrics", All(Metrics), None, || get(cluster::metrics)),
     row(Method::GET, "/v1/cluster/status", User, None, || get(cluster::status)),
@@ -123,6 +124,7 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::GET, "/v1/cluster/load", All(Metrics), None, || get(cluster::load)),
     row(Method::GET, "/v1/cluster/repair", All(Metrics), None, || get(repair::status)),
     row(Method::GET, "/v1/cluster/upgrade", All(Metrics), None, || get(upgrade::get)),
+    row(Method::GET, "/v1/cluster/strict", All(Metrics), None, || get(buckets::strict::all)),
 
     row(Method::POST, "/v1/cluster/staged", All(Admin), Some(Audit::Body), || post(changes::stage)),
     row(Method::DELETE, "/v1/cluster/staged", All(Admin), Some(Audit::Path), || delete(changes::unstage)),

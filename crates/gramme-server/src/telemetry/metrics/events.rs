@@ -104,6 +104,7 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::StrictReplicaDeleted => "strict_replica_deleted",
         Probe::StrictRowsRepaired => "strict_rows_repaired",
         Probe::StrictHandedOver => "strict_handed_over",
+        Probe::StrictOpened => "strict_opened",
         Probe::Deposed => "deposed",
         Probe::ProposalFinished => "proposal_finished",
         Probe::ProposalWithdrawn => "proposal_withdrawn",

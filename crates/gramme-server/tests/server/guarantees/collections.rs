@@ -53,7 +53,7 @@ fn clients_that_pop_from_one_list_get_each_item_once_and_in_order() {
 }
 
 #[test]
-fn lmove_neither_doubles_nor_loses_a_job() {
+pub(crate) fn lmove_neither_doubles_nor_loses_a_job() {
     const TAKE: &str = "LMOVE waiting active LEFT RIGHT";
     healthy_and_with_a_node_down(|clients| {
         let jobs = push_jobs(&mut clients[0], 2 * RACES);
@@ -68,7 +68,7 @@ fn lmove_neither_doubles_nor_loses_a_job() {
 }
 
 #[test]
-fn each_item_goes_to_one_of_the_clients_blocked_at_different_nodes() {
+pub(crate) fn each_item_goes_to_one_of_the_clients_blocked_at_different_nodes() {
     healthy_and_with_a_node_down(|clients| {
         for _ in 0..RACES / 2 {
             let [first, second, _] = race(clients, ["BLPOP jobs 0", "BLPOP jobs 0", "RPUSH jobs a b c"]);
@@ -79,7 +79,7 @@ fn each_item_goes_to_one_of_the_clients_blocked_at_different_nodes() {
 }
 
 #[test]
-fn clients_blocked_at_one_node_are_served_in_order_from_their_first_key() {
+pub(crate) fn clients_blocked_at_one_node_are_served_in_order_from_their_first_key() {
     let cluster = Cluster::start(&THREE);
     let mut workers = [(); 3].map(|()| blocked(&cluster, 1, "BLMPOP 0 2 high low LEFT"));
     let mut producer = Redis::connect(cluster.resp(0));

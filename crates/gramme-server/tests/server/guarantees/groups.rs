@@ -18,7 +18,7 @@ fn delivery(times: &[usize]) -> String {
 }
 
 #[test]
-fn each_entry_goes_to_one_consumer_of_a_group() {
+pub(crate) fn each_entry_goes_to_one_consumer_of_a_group() {
     healthy_and_with_a_node_down(|clients| {
         call(&mut clients[0], "XGROUP CREATE jobs workers $ MKSTREAM");
         for ms in (10..).step_by(2).take(RACES) {
@@ -46,7 +46,7 @@ fn one_of_the_consumers_that_claim_an_idle_entry_gets_it() {
 }
 
 #[test]
-fn a_blocked_consumer_waits_for_its_own_group_until_that_is_gone() {
+pub(crate) fn a_blocked_consumer_waits_for_its_own_group_until_that_is_gone() {
     let cluster = Cluster::start(&ONE);
     let mut producer = Redis::connect(cluster.resp(0));
     call(&mut producer, "XGROUP CREATE jobs workers $ MKSTREAM; XGROUP CREATE jobs audit $");

@@ -21,7 +21,7 @@ pub(super) fn scan(client: &mut Redis) -> Vec<String> {
 }
 
 #[test]
-fn commands_over_all_keys_see_every_acknowledged_key() {
+pub(crate) fn commands_over_all_keys_see_every_acknowledged_key() {
     healthy_and_with_a_node_down(|clients| {
         race(clients, ["MSET a 1 b 2", "SADD c x", "INCR d"]);
         assert_eq!(scan(&mut clients[1]), ["a", "b", "c", "d"]);
@@ -46,7 +46,7 @@ fn fill(client: &mut Redis) {
 }
 
 #[test]
-fn flushed_keys_of_all_types_stay_away_and_later_writes_begin_from_nothing() {
+pub(crate) fn flushed_keys_of_all_types_stay_away_and_later_writes_begin_from_nothing() {
     healthy_and_with_a_node_down(|clients| {
         fill(&mut clients[0]);
         assert_eq!(call(&mut clients[1], "SELECT 1; SET other 1; SELECT 0; WATCH s1"), "+OK");

@@ -73,7 +73,7 @@ fn call_for_many(clients: &mut [Redis], command: &str) {
 }
 
 #[test]
-fn each_write_sends_its_events_once_whichever_node_it_comes_to() {
+pub(crate) fn each_write_sends_its_events_once_whichever_node_it_comes_to() {
     let (cluster, mut clients) = start(&THREE, "EAnm");
     let mut subscriber = Subscriber::at(&cluster, 2);
     let steps = [
@@ -131,7 +131,7 @@ fn the_events_of_a_key_come_in_the_order_of_its_writes() {
 }
 
 #[test]
-fn expired_comes_once_for_keys_that_nobody_touches_and_not_for_extended_ones() {
+pub(crate) fn expired_comes_once_for_keys_that_nobody_touches_and_not_for_extended_ones() {
     let (cluster, mut clients) = start(&THREE, "Ex");
     let mut subscriber = Subscriber::at(&cluster, 1);
     call_for_many(

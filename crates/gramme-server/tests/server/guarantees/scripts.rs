@@ -111,7 +111,7 @@ fn undeclared_keys_are_as_isolated_as_declared_ones() {
 }
 
 #[test]
-fn a_script_follows_a_long_chain_of_undeclared_keys() {
+pub(crate) fn a_script_follows_a_long_chain_of_undeclared_keys() {
     let links: Vec<String> = (0..150).map(|link| format!("link{link} link{}", link + 1)).collect();
     let follow = "local key = 'link0' while redis.call('EXISTS', key) == 1 do key = redis.call('GET', key) end return key";
     healthy_and_with_a_node_down(|[ann, bob, _]| {
@@ -133,7 +133,7 @@ fn scripts_on_one_key_lose_no_update() {
 }
 
 #[test]
-fn a_script_publishes_once_and_after_its_writes() {
+pub(crate) fn a_script_publishes_once_and_after_its_writes() {
     let announce =
         format!("local n = redis.call('INCR', KEYS[1]) {PAUSE} redis.call('PUBLISH', 'news', n) return n");
     healthy_and_with_a_node_down(|[ann, bob, subscriber]| {

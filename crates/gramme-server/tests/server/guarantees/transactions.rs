@@ -64,7 +64,7 @@ fn no_client_sees_half_of_a_transaction() {
 }
 
 #[test]
-fn of_transactions_that_watch_the_same_keys_one_runs_whole() {
+pub(crate) fn of_transactions_that_watch_the_same_keys_one_runs_whole() {
     healthy_and_with_a_node_down(|clients| {
         let names = ["ann", "bob", "cat"];
         for _ in 0..RACES {

@@ -16,7 +16,7 @@ const WRITES: [&str; 7] = [
 ];
 
 #[test]
-fn wait_counts_only_the_nodes_that_have_the_writes() {
+pub(crate) fn wait_counts_only_the_nodes_that_have_the_writes() {
     let mut cluster = Cluster::start(&ClusterConfig { engine: "fjall", ..THREE });
     let mut earlier = Redis::connect(cluster.resp(1));
     until(|| earlier.call("WAIT 0 0") == ":2").unwrap();

@@ -6,17 +6,20 @@ use crate::workload::redis::StrictOptions;
 use crate::world::{World, armed, host_of, name, node_id};
 use bytes::Bytes;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
+use gramme_core::codec::decode_record;
 use gramme_core::ring::partition_of;
+use gramme_core::strict::{FIRST_STRICT_PARTITION, GroupId, StrictBucket, StrictBuckets};
 use gramme_core::{Incarnation, Layout};
-use gramme_node::StrictBucket;
-use gramme_node::rows::{KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_SESSION};
-use gramme_wire::strict::ReplicaId;
+use gramme_node::rows::{
+    self, KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_RAFT_REPLICA, KIND_SESSION, KIND_STRICT_BUCKET,
+};
+use gramme_wire::strict::{BucketRow, ReplicaId, ReplicaRow, RowValue, Stage};
 use std::collections::BTreeMap;
 use std::hash::RandomState;
 
 /// The database that is strict, in the runs that have one.
 pub const STRICT_DATABASE: u8 = 1;
-const BUCKET: &str = BUCKETS_OF_DATABASES[STRICT_DATABASE as usize];
+pub const STRICT_BUCKET: &str = BUCKETS_OF_DATABASES[STRICT_DATABASE as usize];
 
 pub(super) fn limits(options: &RunOptions) -> Option<StrictOptions> {
     options.redis.as_ref()?.strict
@@ -28,52 +31,81 @@ pub fn strict_founders(options: &RunOptions) -> Vec<usize> {
 }
 
 fn homes_in(layout: &Layout) -> Vec<usize> {
-    let partition = partition_of(&StrictBucket::placement_key(BUCKET), layout.partitions());
+    let partition = partition_of(&StrictBucket::placement_key(STRICT_BUCKET), layout.partitions());
     layout.homes(partition).iter().copied().filter_map(host_of).collect()
 }
 
-/// Puts an empty replica on each founder's disk, if the run has a strict bucket.
-pub(super) fn found(world: &World, options: &RunOptions) -> Option<StrictBucket> {
-    limits(options)?;
+/// If the run begins with a strict bucket, adds that to the first layout, and puts an open replica on each founder's disk.
+pub(super) fn found(world: &World, options: &RunOptions, layout: Layout) -> Layout {
+    let Some(limits) = limits(options) else { return layout };
     // The Raft library creates one map with a random hasher, which stays empty. A thread's first such map asks the system for a seed.
     armed::exempt(RandomState::new);
-    let hosts = strict_founders(options);
-    let founders = hosts.iter().map(|&host| ReplicaId { node: node_id(host), disk: 0 }).collect();
-    let bucket = StrictBucket { name: BUCKET.to_owned(), number: 1, incarnation: Incarnation(1), founders };
-    for (&host, &id) in hosts.iter().zip(&bucket.founders) {
-        world.with_disk(host, |disk| disk.replace(BTreeMap::from([bucket.replica_row(id)])));
+    if limits.begins_ordinary {
+        return layout;
     }
-    Some(bucket)
+    let (group, mut founders) = (GroupId::new(1, Incarnation(1)), Vec::new());
+    for host in homes_in(&layout) {
+        let id = ReplicaId { node: node_id(host), disk: 0 };
+        let replica = ReplicaRow { id, incarnation: group.incarnation, vote: None, purged: None }.encode();
+        let state = BucketRow { stage: Stage::Open, ..BucketRow::default() }.encode();
+        let row = |kind| rows::row(group.partition.0, kind, &[]);
+        world.with_disk(host, |disk| {
+            disk.replace(BTreeMap::from([
+                (row(KIND_RAFT_REPLICA), replica),
+                (row(KIND_STRICT_BUCKET), state),
+            ]))
+        });
+        founders.push(id);
+    }
+    let bucket = StrictBucket { name: STRICT_BUCKET.to_owned(), group, founders, is_recovered: false };
+    layout.with_strict_buckets(StrictBuckets::default().with(bucket))
 }
 
 impl Cluster {
-    pub fn strict_bucket(&self) -> Option<&StrictBucket> {
-        self.0.strict_bucket.as_ref()
+    /// Whether the Redis clients use the bucket that is, or becomes, strict.
+    pub fn uses_strict_bucket(&self) -> bool {
+        limits(self.options()).is_some()
     }
 
-    /// Waits until all homes have the same rows of the strict bucket, and no other member has any. Describes what is still wrong, if that
-    /// takes too long.
+    /// Waits until all homes have the same rows of the strict bucket, no other member has any, and its ordinary records are gone.
+    /// Describes what is still wrong, if that takes too long.
     pub fn strict_difference(&self, layout: &Layout) -> Option<String> {
-        let (world, bucket) = (self.world(), self.strict_bucket()?);
+        let world = Some(self.world()).filter(|_| self.uses_strict_bucket())?;
         for _ in 0..POLLS {
-            self.difference_now(bucket, layout)?;
+            self.difference_now(layout)?;
             world.run_until(world.now() + POLL_NS);
         }
-        self.difference_now(bucket, layout)
+        self.difference_now(layout)
     }
 
-    fn difference_now(&self, bucket: &StrictBucket, layout: &Layout) -> Option<String> {
-        let (homes, prefix) = (homes_in(layout), bucket.partition().0.to_be_bytes());
+    fn difference_now(&self, layout: &Layout) -> Option<String> {
+        let is_strict = !layout.strict_buckets().is_empty();
+        let homes = if is_strict { homes_in(layout) } else { Vec::new() };
         let rows_at = |host: usize| -> Vec<(Bytes, Bytes)> {
-            let is_compared = |row: &Bytes| {
-                !homes.contains(&host) || [KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_SESSION].contains(&row[2])
+            let is_compared = |row: &Bytes| match u16::from_be_bytes([row[0], row[1]]) {
+                u16::MAX => false,
+                FIRST_STRICT_PARTITION.. => {
+                    !homes.contains(&host)
+                        || [KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_SESSION, KIND_STRICT_BUCKET]
+                            .contains(&row[2])
+                }
+                _ => false,
             };
             self.world().with_disk(host, |disk| {
-                let rows = disk.rows().iter().filter(|(row, _)| row.starts_with(&prefix) && is_compared(row));
+                let rows = disk.rows().iter().filter(|(row, _)| is_compared(row));
                 rows.map(|(row, value)| (row.clone(), value.clone())).collect()
             })
         };
-        let first = rows_at(homes[0]);
+        let first = homes.first().map(|&home| rows_at(home)).unwrap_or_default();
+        let state = first
+            .iter()
+            .find(|(row, _)| row[2] == KIND_STRICT_BUCKET)
+            .and_then(|(_, value)| BucketRow::decode(value).ok());
+        let keys = first.iter().filter(|(row, value)| row[2] == KIND_DATA && has_value(value)).count() as u64;
+        if is_strict && state.as_ref().is_none_or(|state| (&state.stage, state.keys) != (&Stage::Open, keys))
+        {
+            return Some(format!("the bucket should be open with {keys} keys, but its state is {state:?}"));
+        }
         layout.members().iter().filter_map(|member| host_of(member.id)).find_map(|host| {
             let (rows, expected) = (rows_at(host), if homes.contains(&host) { &first[..] } else { &[] });
             (rows != expected).then(|| {
@@ -86,6 +118,10 @@ impl Cluster {
             })
         })
     }
+}
+
+fn has_value(record: &Bytes) -> bool {
+    decode_record(record).is_ok_and(|record| record.values(0).next().is_some())
 }
 
 const POLLS: usize = 40;

@@ -1,6 +1,7 @@
 //! Starts the clients of a run.
 
 use super::Simulation;
+use crate::harness::cluster::STRICT_BUCKET;
 use crate::workload::cache::{self};
 use crate::workload::client::Client;
 use crate::workload::counter::CounterClient;
@@ -8,7 +9,7 @@ use crate::workload::fields::FieldsClient;
 use crate::workload::queue::QueueClient;
 use crate::workload::redis::phases::Phases;
 use crate::workload::watcher::Watcher;
-use crate::workload::{self, OWN};
+use crate::workload::{self, LWW, OWN};
 use crate::world::executor::Owner;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
@@ -37,7 +38,21 @@ impl Simulation<'_> {
         }
     }
 
+    /// Gives a bucket that becomes strict later the mode `lww`, as SELECT does.
+    fn spawn_select(&self) {
+        let strict = self.plan.knobs.redis.as_ref().and_then(|redis| redis.strict);
+        if strict.is_some_and(|strict| strict.begins_ordinary) {
+            let cluster = self.cluster.clone();
+            self.world.spawn(Owner::Harness, "select", async move {
+                Sleep::until(cluster.world().clone(), SELECT_MS * 1_000_000).await;
+                let request = Request::SetBucket(STRICT_BUCKET.to_owned(), BucketSettings::default_for(LWW));
+                cluster.call(0, Call::new(1000, request), Box::new(|_, _| {})).await;
+            });
+        }
+    }
+
     pub(super) fn spawn_clients(&self) {
+        self.spawn_select();
         for (number, steps) in self.plan.clients.iter().enumerate() {
             let client = Client::new(
                 number,
@@ -87,3 +102,5 @@ impl Simulation<'_> {
         });
     }
 }
+
+const SELECT_MS: u64 = 300;

@@ -207,14 +207,15 @@ pub(crate) const ROLLBACK: Scenario = Scenario {
     )
 };
 
-fn make_strict(options: &mut RunOptions, rng: &mut Rng) {
+pub(super) fn make_strict(options: &mut RunOptions, rng: &mut Rng) {
+    options.newest_formats = true;
     let redis = redis(options);
     // With a short log, a replica that was away needs a copy.
     let (log_bytes, page_rows_max) = (rng.pick(&[2 << 10, 8 << 10, 1 << 20]), rng.pick(&[3, 20, 1000]));
     // A request whose session ends gets an error, so a fault outlasts a session only where errors are allowed.
     let allows_errors = !redis.is_healthy && !redis.promises.contains(&Promise::NoErrors);
     let session_ms = if allows_errors { rng.pick(&[300, 600_000]) } else { rng.pick(&[5_000, 600_000]) };
-    redis.strict = Some(StrictOptions { log_bytes, session_ms, page_rows_max });
+    redis.strict = Some(StrictOptions { log_bytes, session_ms, page_rows_max, begins_ordinary: false });
     redis.promises.extend([Promise::Serializable, Promise::Atomic, Promise::AddsOnce]);
     // They explain a missed write by the nodes that had it. Here no write may be missed.
     redis.tracers = 0;

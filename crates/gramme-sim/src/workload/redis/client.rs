@@ -14,7 +14,7 @@ use gramme_core::{Key, Outcome, RequestId};
 use gramme_node::request::{Call, Get, Request, Response};
 use gramme_wire::resp::Reply as WireReply;
 use gramme_wire::transact::{Command, Run, Watched};
-use gramme_wire::{Failure, Put, Reason};
+use gramme_wire::{Expect, Failure, Op, Put, Reason};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -65,7 +65,13 @@ impl RedisClient {
         let is_transient = self.shared.transient.contains(&host);
         let call = self.call_for(&request);
         let mut reason = None;
+        let is_put = matches!(call, Request::Put(_));
         let replies = match self.call(call).await {
+            Some(CallResult::Answered(Response::Failed(failure)))
+                if is_put && failure.reason == Reason::Unexpected =>
+            {
+                vec![Reply::Nil]
+            }
             Some(CallResult::Answered(Response::Failed(failure))) => {
                 let reply = from_failure(&failure, &mut reason);
                 reason.take_if(|_| {
@@ -108,7 +114,7 @@ impl RedisClient {
     }
 
     fn database(&self) -> u8 {
-        self.shared.cluster.strict_bucket().map_or(0, |_| STRICT_DATABASE)
+        if self.shared.cluster.uses_strict_bucket() { STRICT_DATABASE } else { 0 }
     }
 
     fn key(&self, name: &str) -> Key {
@@ -117,6 +123,9 @@ impl RedisClient {
     }
 
     fn call_for(&mut self, request: &RedisRequest) -> Request {
+        if let Some(call) = self.as_http_request(request) {
+            return call;
+        }
         let Shared { r, w, .. } = *self.shared;
         let database = self.database();
         let command =
@@ -144,13 +153,34 @@ impl RedisClient {
         Request::Run(Box::new(run))
     }
 
+    /// In a strict bucket, HTTP requests have the same guarantees as commands. So they stand in for some of those.
+    fn as_http_request(&mut self, request: &RedisRequest) -> Option<Request> {
+        let RedisRequest::Command(words) = request else { return None };
+        let is_strict = !self.shared.cluster.first_layout(0).strict_buckets().is_empty();
+        if !is_strict || !self.rng.chance(HTTP_PERMILLE) {
+            return None;
+        }
+        let id = RequestId(self.rng.draw().into());
+        let set = |value: &str| Op::Set(value.to_owned().into());
+        let (key, op, expect) = match &Vec::from_iter(words.iter().map(String::as_str))[..] {
+            ["GET", key] => return Some(Request::Get(Get::new(self.key(key)))),
+            ["SET", key, value] => (self.key(key), set(value), None),
+            ["SET", key, value, "NX"] => (self.key(key), set(value), Some(Expect::Absent)),
+            ["INCR", key] => (self.key(key), Op::add(1), None),
+            ["INCRBY", key, by] => (self.key(key), Op::add(by.parse().ok()?), None),
+            _ => return None,
+        };
+        Some(Request::Put(Box::new(Put { expect, ..Put::with_op(key, op, id) })))
+    }
+
     /// Sends a request through the client's connection. Returns `None` on timeout.
     async fn call(&self, request: Request) -> Option<CallResult> {
         let Shared { cluster, request_ms, .. } = &*self.shared;
         let (host, shard) = self.door;
-        let shard = cluster.strict_bucket().map_or(shard, |bucket| bucket.shard(cluster.world().shards()));
-        let chooses_shard = matches!(request, Request::Run(_)) || cluster.strict_bucket().is_some();
-        let call = Call::new(*request_ms, request);
+        let chooses_shard = matches!(request, Request::Run(_));
+        // An HTTP request has a deadline, which is the time that this client waits.
+        let is_http = matches!(request, Request::Get(_) | Request::Put(_));
+        let call = Call::new(if is_http { request_ms + GRACE_MS } else { *request_ms }, request);
         let called = pin!(async {
             if chooses_shard {
                 cluster.call_shard(host, shard, call, Box::new(|_, _| {})).await
@@ -174,6 +204,15 @@ impl RedisClient {
         let ran = match response {
             Response::Reply(reply) => return vec![from_wire(&reply, reason)],
             Response::Stored(_) => return vec![from_wire(&WireReply::Ok, reason)],
+            Response::Done(done) => return vec![done.number.map_or(Reply::ok(), Reply::Integer)],
+            Response::Got(got) => {
+                return vec![
+                    got.record
+                        .values(got.now_ms)
+                        .find_map(|value| value.live_value(got.now_ms))
+                        .map_or(Reply::Nil, |value| Reply::Text(String::from_utf8_lossy(value).into_owned())),
+                ];
+            }
             Response::Ran(ran) => ran,
             other => return request.failed(Reply::Error(format!("{other:?}"))),
         };
@@ -221,5 +260,7 @@ fn from_failure(failure: &Failure, reason: &mut Option<String>) -> Reply {
 
 /// The chance that a client reconnects to a random node after a request, in permille.
 const RECONNECT_PERMILLE: u32 = 100;
+/// The chance that a command to a strict bucket is sent as an HTTP request, if it has such a form.
+const HTTP_PERMILLE: u32 = 300;
 /// How much longer than its timeout a client waits for a request.
 const GRACE_MS: u64 = 500;

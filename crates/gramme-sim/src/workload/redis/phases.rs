@@ -153,6 +153,11 @@ impl<'a> Phases<'a> {
             published: cluster.world().published.take(),
             locks_left: self.locks_left.take(),
             has_strict_bucket: self.options.strict.is_some(),
+            converted_us: self
+                .options
+                .strict
+                .filter(|strict| strict.begins_ordinary)
+                .map(|_| cluster.world().strict_opened_us.get().map_or(0..=u64::MAX, |at| at..=at)),
             strict_difference: cluster.strict_difference(layout),
         }
     }

@@ -3,7 +3,7 @@
 use super::clocks::{self, Reading};
 use super::disk::{judge_files, judge_space};
 use super::{Finding, Verdict, ring};
-use crate::ops::status::{NodeProblem, node_problems, regions};
+use crate::ops::status::{NodeProblem, node_problems, regions, strict};
 use gramme_api::overview::{self, NodeOverview, Overview, State};
 use gramme_api::settings::{Buckets, Quorum};
 use gramme_api::status::{Colour, Health, Pressure, Status};
@@ -60,9 +60,15 @@ pub(super) fn all(
             regions::problems(overview).map(|(subject, problem)| (Warn, format!("{subject}: {problem}")));
         ("regions", problems.collect(), "the links with all other regions work")
     });
+    let strict = (!overview.strict.is_empty()).then(|| {
+        let problems =
+            strict::problems(overview).map(|(subject, problem)| (Warn, format!("{subject}: {problem}")));
+        ("strict", problems.collect(), "every strict bucket has all its voters")
+    });
     checks
         .into_iter()
         .chain(regions)
+        .chain(strict)
         .flat_map(|(check, mut results, ok_message)| {
             if results.is_empty() {
                 results.push((Fine, ok_message.to_string()));

@@ -8,7 +8,7 @@ use super::ring;
 use super::terminal::{Line, Size, Style};
 use super::view::{Rate, Row, View};
 use crate::ops::status::load::Load;
-use crate::ops::status::{node_problems, regions};
+use crate::ops::status::{node_problems, regions, strict};
 use gramme_api::overview::{Level, NodeOverview};
 use gramme_api::status::{Colour, Pressure, Status};
 use gramme_cli::natural;
@@ -359,7 +359,9 @@ fn problem_lines(frame: &Frame<'_>, columns: usize) -> Vec<Line> {
     for problem in &frame.view.overview.change.problems {
         problems.push((Style::Warn, "the ring: ".to_string(), problem.to_string()));
     }
-    for (subject, problem) in regions::problems(&frame.view.overview) {
+    for (subject, problem) in
+        strict::problems(&frame.view.overview).chain(regions::problems(&frame.view.overview))
+    {
         problems.push((Style::Warn, format!("{subject}: "), problem.to_string()));
     }
     let mut of_nodes = node_problems(&frame.view.overview);

@@ -1,6 +1,7 @@
 //! Handles `/v1/buckets`: bucket settings, names and removal.
 
 mod regions;
+pub(crate) mod strict;
 
 use crate::doors::http::failed;
 use crate::doors::http::input;
@@ -25,7 +26,7 @@ pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Re
     let bucket = input::bucket_of(&parts.uri, PREFIX)?;
     input::query(&parts.uri, &[])?;
     let settings = request_settings(&service, request::Request::Bucket(bucket.clone())).await?;
-    Ok(Json(describe(&service.layout(), service.region_id(), &bucket, &settings)))
+    Ok(Json(describe_with_consistency(&service, &bucket, &settings)))
 }
 
 /// `GET /v1/buckets`: lists the buckets that have their own settings.
@@ -33,10 +34,9 @@ pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Re
     input::query(&parts.uri, &[])?;
     match service.call(REQUEST_MS, request::Request::Buckets).await {
         request::Response::Buckets(all) => {
-            let layout = service.layout();
             let buckets = all
                 .iter()
-                .map(|(name, settings)| describe(&layout, service.region_id(), name, settings))
+                .map(|(name, settings)| describe_with_consistency(&service, name, settings))
                 .collect();
             Ok(Json(Buckets { buckets }))
         }
@@ -81,14 +81,22 @@ pub(crate) async fn put(
     let (parts, body) = request.into_parts();
     let bucket = input::bucket_of(&parts.uri, PREFIX)?;
     input::query(&parts.uri, &[])?;
-    let wanted = input::object(body, "{\"r\": \"one\", \"mode\": \"lww\"}").await?;
+    let mut wanted = input::object(body, "{\"r\": \"one\", \"mode\": \"lww\"}").await?;
+    let consistency = wanted.remove("consistency").as_ref().map(strict::Consistency::parse).transpose()?;
     let before = request_settings(&service, request::Request::Bucket(bucket.clone())).await?;
-    let settings = changed(before, &bucket, &wanted, &service.layout(), service.region_id())?;
+    let mut settings = changed(before, &bucket, &wanted, &service.layout(), service.region_id())?;
+    match consistency {
+        Some(strict::Consistency::Strict) => {
+            strict::convert(&service, &bucket, &mut settings, wanted.contains_key("mode")).await?
+        }
+        Some(strict::Consistency::Eventual) => strict::convert_back(&service, &bucket).await?,
+        None => {}
+    }
     if settings.evict != Evict::None || settings.uses_regions() {
         service.reaches_level(EVICTION_FROM.max(REGIONS_FROM)).await;
     }
     let settings = request_settings(&service, request::Request::SetBucket(bucket.clone(), settings)).await?;
-    Ok(Json(describe(&service.layout(), service.region_id(), &bucket, &settings)))
+    Ok(Json(describe_with_consistency(&service, &bucket, &settings)))
 }
 
 /// Returns the settings with the options in `wanted` changed.
@@ -186,6 +194,11 @@ async fn request_settings(service: &Service, request: request::Request) -> Resul
     }
 }
 
+fn describe_with_consistency(service: &Service, bucket: &str, settings: &BucketSettings) -> Bucket {
+    let consistency = service.is_strict(bucket).then(|| "strict".to_owned());
+    Bucket { consistency, ..describe(&service.layout(), service.region_id(), bucket, settings) }
+}
+
 fn describe(layout: &Layout, own_region: RegionId, bucket: &str, settings: &BucketSettings) -> Bucket {
     let level = |level: Level| match level {
         Level::Count(count) => Quorum::Count(count.into()),
@@ -204,11 +217,12 @@ fn describe(layout: &Layout, own_region: RegionId, bucket: &str, settings: &Buck
         evict: (settings.evict != Evict::None).then(|| settings.evict.as_str().to_owned()),
         regions: regions::describe_count(settings.regions),
         commands_in: settings.commands_in.map(|region| regions::name_of(layout, own_region, region)),
+        consistency: None,
     }
 }
 
 pub(crate) const PREFIX: &str = "/v1/buckets/";
-const OPTIONS: [&str; 11] = [
+const OPTIONS: [&str; 12] = [
     "r",
     "w",
     "mode",
@@ -220,6 +234,7 @@ const OPTIONS: [&str; 11] = [
     "evict",
     "regions",
     "commands_in",
+    "consistency",
 ];
 
 #[cfg(test)]
@@ -244,7 +259,8 @@ mod tests {
             siblings_max: Some(8),
             evict: Some("lru".to_owned()),
             regions: Some(Quorum::Count(1)),
-            commands_in: Some("us".to_owned())
+            commands_in: Some("us".to_owned()),
+            consistency: Some("strict".to_owned())
         });
         assert!(body.as_object().unwrap().keys().eq(OPTIONS));
     }

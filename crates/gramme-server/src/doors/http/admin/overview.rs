@@ -8,8 +8,8 @@ mod fetch;
 pub(crate) mod latency;
 pub(crate) mod sizes;
 
-use super::cluster;
 use super::compact::{self, Form};
+use super::{buckets, cluster};
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
 use crate::service::Service;
@@ -79,9 +79,11 @@ async fn gather(service: &Service, form: Form) -> overview::Overview {
     let reports = futures_util::future::join_all(
         own_status.members.iter().map(|member| member_status(service, &own_status, member, form)),
     );
-    let (reports, change) = tokio::join!(reports, change::gather(service));
+    let (reports, change, strict) =
+        tokio::join!(reports, change::gather(service), buckets::strict::gather(service));
     let mut overview =
         health::overview(own_status, &reports, change, Layouts { reads: &ring.reads, newest: &ring.newest });
+    health::strict::add(&mut overview, strict.unwrap_or_default());
     if form == Form::Compact {
         compact::overview(&mut overview);
     }

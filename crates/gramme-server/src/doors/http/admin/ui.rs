@@ -116,6 +116,8 @@ const FILES: &[(&str, &str)] = &[
     ("nodes.js", include_str!("ui/nodes.js")),
     ("note.js", include_str!("ui/note.js")),
     ("regions.js", include_str!("ui/regions.js")),
+    ("strict.js", include_str!("ui/strict.js")),
+    ("cards.js", include_str!("ui/cards.js")),
     ("requests.js", include_str!("ui/requests.js")),
     ("svg.js", include_str!("ui/svg.js")),
     ("user.js", include_str!("ui/user.js")),

@@ -3,7 +3,7 @@
 use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
 use crate::keys::Listing;
-use crate::service::Service;
+use crate::service::{Service, failure_of};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
@@ -147,6 +147,9 @@ pub(crate) async fn size(service: &Service, scope: Scope) -> Result<Size, Box<Fa
         visited = end;
     }
     let (sampled, all) = match stored_in_sample.zip(stored_keys(service, scope, visited).await?) {
+        _ if visited < partitions && service.is_strict(scope.bucket()) => {
+            (sample.keys, strict_keys(service, scope).await?)
+        }
         Some((sampled, others)) if sampled > 0 => (sampled, sampled + others),
         // A home is still counting, or runs release 0.2.0.
         _ => (visited as u64, partitions as u64),
@@ -189,6 +192,14 @@ async fn count(
             }
             (next, _) => after = next,
         }
+    }
+}
+
+/// Returns the running count of a strict bucket's leader.
+async fn strict_keys(service: &Service, scope: Scope) -> Result<u64, Box<Failure>> {
+    match service.call(REQUEST_MS, Request::Inspect(scope.bucket().to_owned())).await {
+        Response::Inspected(state) => Ok(state.keys),
+        other => Err(failure_of(other)),
     }
 }
 

@@ -175,7 +175,9 @@ impl Command {
             |expiry: &Expiry| matches!(expiry, Expiry::At(at) if *at <= shard.service.cluster.time_ms());
         // GRAMME.EXPLAIN shows the steps of an ordinary get or put. A put that adds a sibling overwrites nothing, and needs no lock.
         let skips_primary = || self.explain || shard.node.keeps_siblings(self.scope.bucket());
-        match (&command.action, command.keys().next()) {
+        // A strict bucket has no fast path, and every shard can reach its leader.
+        let key = command.keys().next().filter(|key| self.explain || !shard.node.is_strict(key.bucket()));
+        match (&command.action, key) {
             (Action::Get, Some(key)) if skips_primary() => Ok(get_reply(current(&client.read(key).await?))),
             (Action::Set(value, expiry), Some(key)) if skips_primary() => {
                 let content = expiry.content(value.clone(), shard.service.cluster.time_ms());

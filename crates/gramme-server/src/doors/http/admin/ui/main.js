@@ -12,6 +12,7 @@ import { showChange, showHistory, showPlan } from './changing.js';
 import { showNodes } from './nodes.js';
 import { showFigures, showIdentity, showProblems, showVerdict } from './panels.js';
 import { showRegions } from './regions.js';
+import { showStrictBuckets } from './strict.js';
 import * as user from './user.js';
 import { byId, write } from './write.js';
 
@@ -45,6 +46,7 @@ async function show() {
   showIdentity(overview.asked);
   showProblems(overview);
   showRegions(overview);
+  showStrictBuckets(overview);
   showFigures(overview);
   showNodes(byId('nodes'), overview);
   showChange(overview);

@@ -133,7 +133,7 @@ function grouped(nodes) {
   });
 }
 
-/** Returns all problems with their subjects: outages first, then failing requests, the ring, the nodes, the worst first, and other regions. */
+/** Returns all problems with their subjects: outages first, then strict buckets, failing requests, the ring, the nodes, the worst first, and other regions. */
 export function problems(overview) {
   const rank = { red: 0, yellow: 1, green: 2 };
   const worst = overview.nodes.filter((node) => !node.in_outage).sort((a, b) => rank[a.colour] - rank[b.colour] || byName(a.name, b.name));
@@ -141,7 +141,8 @@ export function problems(overview) {
   const outages = (overview.outages ?? []).map(({ subject, what, remedy }) => ({ node: subject, what, remedy }));
   const failures = overview.failures ? [{ node: 'requests', ...overview.failures }] : [];
   const ofRegions = (overview.regions ?? []).flatMap((region) => region.problems.map((problem) => ({ node: `region ${region.name}`, ...problem })));
-  return [...outages, ...failures, ...ofRing, ...grouped(worst), ...ofRegions];
+  const ofStrict = (overview.strict ?? []).flatMap(({ bucket, problems: own }) => own.map((problem) => ({ node: `strict bucket ${bucket}`, ...problem })));
+  return [...outages, ...ofStrict, ...failures, ...ofRing, ...grouped(worst), ...ofRegions];
 }
 
 const sum = (nodes, path) => nodes.reduce((total, node) => total + (at(node, path) || 0), 0);

@@ -1,7 +1,7 @@
 // Shows a card for each region: the state of its link, its round trip, its lag, and the writes that wait.
 
+import { showCards } from './cards.js';
 import { count, micros, span } from './model.js';
-import { byId, fit, made, write } from './write.js';
 
 /**
  * @typedef {object} Region
@@ -18,11 +18,10 @@ import { byId, fit, made, write } from './write.js';
  * @property {number} incoming_writes
  * @property {number} waiting_tombstones
  */
-/** @typedef {{ name: string, state: string, colour: string, figures: string[][] }} Card */
 
 /**
  * @param {Region} region
- * @returns {Card}
+ * @returns {import('./cards.js').Card}
  */
 function cardOf(region) {
   const figures = [['Nodes up', `${region.nodes_up ?? '?'} of ${region.nodes ?? '?'}`], ['Round trip', micros(region.round_trip_us)]];
@@ -33,32 +32,10 @@ function cardOf(region) {
     );
   }
   if (region.waiting_tombstones > 0) figures.push(['Waiting tombstones', count(region.waiting_tombstones)]);
-  return { name: region.name, state: region.state, colour: region.colour, figures };
-}
-
-/** @returns {HTMLElement} */
-function emptyCard() {
-  const [badge, figures] = [made('span'), made('dl')];
-  const card = made('li', made('h2', made('span'), badge), figures);
-  badge.className = 'badge';
-  figures.className = 'figures';
-  card.className = 'panel';
-  return card;
+  return { name: `Region ${region.name}`, state: region.state, colour: region.colour, figures };
 }
 
 /** @param {{ regions?: Region[] }} overview */
 export function showRegions(overview) {
-  const cards = (overview.regions ?? []).map(cardOf);
-  const strip = /** @type {HTMLElement} */ (byId('regions'));
-  strip.hidden = cards.length === 0;
-  fit(strip, cards.length, emptyCard);
-  cards.forEach(({ name, state, colour, figures }, i) => {
-    const [heading, list] = strip.children[i].children;
-    const [title, badge] = heading.children;
-    write(title, `Region ${name}`);
-    write(badge, state);
-    badge.setAttribute('data-colour', colour);
-    fit(list, figures.length, () => made('div', made('dt'), made('dd')));
-    figures.forEach((texts, row) => texts.forEach((text, column) => write(list.children[row].children[column], text)));
-  });
+  showCards('regions', (overview.regions ?? []).map(cardOf));
 }

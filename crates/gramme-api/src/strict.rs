@@ -1,0 +1,89 @@
+//! Strict buckets: their state and their replicas.
+
+use crate::overview::Problem;
+use crate::status::Colour;
+use serde::{Deserialize, Serialize};
+
+/// `GET /v1/cluster/strict`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct StrictBuckets {
+    /// Sorted by name.
+    pub buckets: Vec<StrictBucket>,
+}
+
+/// One strict bucket.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct StrictBucket {
+    pub bucket: String,
+    pub state: StrictState,
+    pub colour: Colour,
+    /// How much of the copying or cleaning is done.
+    pub percent: Option<u64>,
+    /// The name of the leading node, if there is one.
+    pub leader: Option<String>,
+    /// `None` if no replica has answered.
+    pub keys: Option<u64>,
+    pub bytes: Option<u64>,
+    pub replicas: Vec<Replica>,
+    pub problems: Vec<Problem>,
+}
+
+impl StrictBucket {
+    /// The state, with its progress if it has any.
+    pub fn state_text(&self) -> String {
+        self.percent.map_or_else(|| self.state.to_string(), |percent| format!("{} {percent}%", self.state))
+    }
+}
+
+string_enum! {
+    /// The state of a [`StrictBucket`].
+    StrictState {
+        /// The conversion waits until all members have ended their requests and delivered their hints.
+        Waiting = "waiting",
+        Copying = "copying",
+        /// The bucket serves clients, and its former records are being removed.
+        Cleaning = "cleaning",
+        Open = "open",
+        /// The bucket is becoming an eventual one again.
+        Closed = "closed",
+        NoMajority = "no majority",
+    }
+}
+
+/// A node that has a replica of a strict bucket, or should have one.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "StrictReplica"))]
+#[serde(default)]
+pub struct Replica {
+    pub name: String,
+    pub role: Role,
+    /// By how many entries its log is shorter than the longest.
+    pub lag: Option<u64>,
+}
+
+string_enum! {
+    /// The role of a [`Replica`].
+    Role {
+        Leader = "leader",
+        Voter = "voter",
+        /// The replica is catching up, and does not vote yet.
+        Learner = "learner",
+        /// The node has no usable replica.
+        Missing = "missing",
+        Unreachable = "unreachable",
+    }
+}
+
+/// `POST /v1/buckets/{bucket}/recover`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Recovered {
+    pub bucket: String,
+    /// The name of the node whose replica is now the bucket.
+    pub from: String,
+}

@@ -1,0 +1,187 @@
+//! Makes a bucket strict or ordinary again, and recovers a strict bucket whose majority is lost. Each of these commits a layout
+//! (`docs/strict-design.md#conversion`). All functions but [`follow_layouts`] run on shard 0.
+
+use super::commit::{self, Quorum};
+use super::stage;
+use crate::request::{Health, Planned};
+use crate::shard::Node;
+use crate::strict;
+use futures_util::future::try_join_all;
+use gramme_core::gossip::level::STRICT_FROM;
+use gramme_core::id::check_bucket;
+use gramme_core::limits::{STAGE_MS, STRICT_BUCKETS_MAX};
+use gramme_core::strict::{GroupId, NUMBERS_MAX, ReplicaId, StrictBucket};
+use gramme_core::{Incarnation, Layout, NodeId};
+use gramme_wire::strict::Stage;
+use std::time::Duration;
+
+/// Starts and stops this shard's groups, after the strict buckets have changed.
+pub(crate) fn follow_layouts(node: &Node) {
+    strict::follow_layouts(node);
+    let is_needed = node.0.options.shard == 0 && !node.strict_buckets().is_empty();
+    if is_needed && !node.0.ring_change.watches_strict_buckets.replace(true) {
+        node.spawn("remove closed buckets", async |node| remove_closed_loop(&node).await);
+    }
+}
+
+/// Begins the conversion of a bucket. The bucket's group does the rest by itself. From then on, settings that a strict bucket cannot have are ignored.
+pub(crate) async fn make_strict(node: &Node, name: &str) -> Result<(), String> {
+    check_bucket(name).map_err(|error| error.to_string())?;
+    if committed(node, name).is_some() {
+        return Ok(());
+    }
+    // The conversion of another bucket may have just changed the layout.
+    wait_for(node, || is_ring_settled(node)).await;
+    commit::change_strict_buckets(node, Quorum::Voting, async |head| {
+        check_cluster(node, head)?;
+        let group = GroupId::new(head.strict_buckets().next_number(), new_incarnation(node));
+        let founders = prepare(node, head.homes(node.strict_placement(name)), group).await?;
+        Ok(head.strict_buckets().with(StrictBucket {
+            name: name.to_owned(),
+            group,
+            founders,
+            is_recovered: false,
+        }))
+    })
+    .await?;
+    wait_for(node, || node.is_strict(name)).await;
+    Ok(())
+}
+
+fn check_cluster(node: &Node, head: &Layout) -> Result<(), String> {
+    let strict = head.strict_buckets();
+    Err(if node.0.cluster.known().level() < STRICT_FROM {
+        "older releases have no strict buckets: once all nodes are up and run this release, run `gramme cluster upgrade`".to_owned()
+    } else if head.regions().current().next().is_some() {
+        "a cluster with several regions cannot have strict buckets: keep such data in a cluster of its own"
+            .to_owned()
+    } else if strict.all().len() >= STRICT_BUCKETS_MAX {
+        format!("{STRICT_BUCKETS_MAX} buckets are strict already, which is the maximum: use one of them")
+    } else if strict.next_number() >= NUMBERS_MAX {
+        format!(
+            "buckets have been made strict {NUMBERS_MAX} times, which is the maximum: move to a new cluster"
+        )
+    } else if let Some(down) = head.members().iter().find(|member| node.health(member.id) == Health::Down) {
+        format!("{} is down, and a conversion needs all members: start it, or replace it", down.name)
+    } else if !is_ring_settled(node) {
+        "the ring is changing: try again once `gramme transfers` shows nothing".to_owned()
+    } else {
+        return Ok(());
+    })
+}
+
+fn is_ring_settled(node: &Node) -> bool {
+    let live = node.live();
+    live.is_stable() && live.reads_decree() == stage::head(node).0
+}
+
+/// Aborts a conversion, or converts an empty bucket back.
+pub(crate) async fn make_ordinary(node: &Node, name: &str) -> Result<(), String> {
+    let Some(bucket) = committed(node, name) else { return Ok(()) };
+    strict::close(node, name).await.map_err(|failure| failure.to_string())?;
+    // The group's leader may be doing the same.
+    let removed = remove(node, bucket.group).await;
+    if wait_for(node, || !node.is_strict(name)).await { Ok(()) } else { removed }
+}
+
+async fn remove(node: &Node, group: GroupId) -> Result<(), String> {
+    commit::change_strict_buckets(node, Quorum::Voting, async |head| {
+        let bucket = head.strict_buckets().all().iter().find(|bucket| bucket.group == group);
+        Ok(head.strict_buckets().without(&bucket.ok_or("the bucket has changed meanwhile: try again")?.name))
+    })
+    .await
+}
+
+/// Finishes what [`make_ordinary`] has left undone, because its node has died or found no majority.
+async fn remove_closed_loop(node: &Node) {
+    while !node.strict_buckets().is_empty() {
+        node.sleep_with_jitter(CHECK_CLOSED_MS).await;
+        for bucket in node.strict_buckets().all().to_vec() {
+            let is_closed = strict::own_replica(node, bucket.group).await.is_some_and(|own| {
+                own.leader == Some(own.id) && own.bucket.is_some_and(|row| row.stage == Stage::Closed)
+            });
+            if is_closed {
+                // After a failure, the next turn tries again.
+                let _ = remove(node, bucket.group).await;
+            }
+        }
+    }
+    node.0.ring_change.watches_strict_buckets.set(false);
+}
+
+/// Founds a new group from the best replica that is left. Returns the node that has it.
+pub(crate) async fn recover(node: &Node, name: &str) -> Result<NodeId, String> {
+    let bucket = committed(node, name)
+        .ok_or_else(|| format!("the bucket {name} is not strict, so it needs no recovery"))?;
+    let survivor = strict::best_survivor(node, &bucket).await?;
+    let group = GroupId { incarnation: new_incarnation(node), ..bucket.group };
+    commit::change_strict_buckets(node, Quorum::Reachable, async |head| {
+        if head.strict_buckets().get(name) != Some(&bucket) {
+            return Err("the bucket has changed meanwhile: see `gramme status`".to_owned());
+        }
+        let founders = prepare(node, &[survivor], group).await?;
+        Ok(head.strict_buckets().with(StrictBucket {
+            name: name.to_owned(),
+            group,
+            founders,
+            is_recovered: true,
+        }))
+    })
+    .await?;
+    wait_for(node, || node.strict_buckets().get(name) != Some(&bucket)).await;
+    Ok(survivor)
+}
+
+/// Says what a plan does to the strict buckets.
+pub(crate) async fn plan_warnings(node: &Node, planned: &Planned) -> Vec<String> {
+    let (before, after, mut warnings) = (stage::head(node).1, planned.plan.last(), Vec::new());
+    for status in strict::statuses(node).await {
+        let (name, partition) = (&status.name, node.strict_placement(&status.name));
+        let new = after.homes(partition).iter().filter(|home| !before.homes(partition).contains(home));
+        let names: Vec<&str> = new.filter_map(|&home| Some(&*after.member(home)?.name)).collect();
+        if !names.is_empty() {
+            let size =
+                status.state.map(|row| format!(" ({} keys, {} MiB)", row.keys, row.bytes.div_ceil(1 << 20)));
+            warnings.push(format!(
+                "the whole strict bucket {name}{} is copied to {}",
+                size.unwrap_or_default(),
+                names.join(" and ")
+            ));
+        }
+        if after.n() < 3 && after.n() != before.n() {
+            warnings.push(format!(
+                "with N={}, the strict bucket {name} is unavailable while any of its homes is down",
+                after.n()
+            ));
+        }
+    }
+    warnings
+}
+
+async fn prepare(node: &Node, founders: &[NodeId], group: GroupId) -> Result<Vec<ReplicaId>, String> {
+    let prepare = async |&founder: &NodeId| {
+        strict::prepare_founder(node, founder, group).await.ok_or_else(|| {
+            format!(
+                "{} cannot create a replica, so nothing has changed: see `gramme status`, and try again",
+                node.name_of(founder)
+            )
+        })
+    };
+    try_join_all(founders.iter().map(prepare)).await
+}
+
+fn committed(node: &Node, name: &str) -> Option<StrictBucket> {
+    stage::head(node).1.strict_buckets().get(name).cloned()
+}
+
+fn new_incarnation(node: &Node) -> Incarnation {
+    Incarnation(node.0.env.random().max(1))
+}
+
+/// Returns whether the condition has become true in time.
+async fn wait_for(node: &Node, condition: impl Fn() -> bool) -> bool {
+    let until = node.0.env.now() + Duration::from_millis(STAGE_MS);
+    node.wait_until(until, &node.0.ring_change.news, || condition().then_some(())).await.is_some()
+}
+
+const CHECK_CLOSED_MS: u64 = 2000;

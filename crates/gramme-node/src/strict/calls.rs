@@ -1,0 +1,181 @@
+//! Turns a client's request to a strict bucket into work for the leader, and the leader's output into a response.
+
+use super::convert::put_of;
+use super::door::{self, Options};
+use crate::coordinate::check_put;
+use crate::env::Mono;
+use crate::peers::Arrival;
+use crate::probe::Operation;
+use crate::request::{Get, Got};
+use crate::shard::Node;
+use crate::transact::{allowed_ms, announce_work};
+use bytes::Bytes;
+use gramme_commands::round::{is_put_back, route};
+use gramme_core::bucket::Mode;
+use gramme_core::codec::decode_record;
+use gramme_core::limits::{ROUND_MS, elements_ms};
+use gramme_core::{Context, Key, Record};
+use gramme_wire::strict::{BucketRow, Output, Work};
+use gramme_wire::transact::{Ran, Receipt, Run, Taken};
+use gramme_wire::{Acks, Done, Expect, Failure, Put, Reason};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Runs Redis commands. Also returns the elements that a blocking command has popped.
+pub(crate) async fn run(
+    node: &Node,
+    bucket: &str,
+    mut run: Run,
+    arrival: Arrival,
+) -> Result<(Ran, Option<Taken>), Failure> {
+    let _in_flight = node.track_in_flight();
+    run.seed = node.0.env.random();
+    let (route, (words, bytes)) = (route(&run), run.size());
+    let work_ms = elements_ms(words, bytes as u64);
+    announce_work(node, work_ms).await;
+    let deadline = node.0.env.now() + Duration::from_millis(allowed_ms(node, &route, work_ms));
+    // Even a script that only reads may publish.
+    let writes = (route.writes || route.has_scripts || is_put_back(&run)).then_some(arrival);
+    match door::submit(node, bucket, Work::Run(Arc::new(run)), Options { writes, work_ms, deadline }).await? {
+        Output::Ran(ran, taken) => Ok((ran, taken)),
+        _ => Err(wrong_output()),
+    }
+}
+
+pub(crate) async fn get(node: &Node, get: Get, deadline: Mono) -> Result<Got, Failure> {
+    let began = node.0.env.now();
+    let result =
+        door::submit(node, get.key.bucket(), Work::Get(get.key.clone()), Options::read(deadline)).await;
+    node.coordinated(Operation::Get, node.0.env.now().since(began), result.is_ok());
+    let Output::Found { record, now_ms } = result? else { return Err(wrong_output()) };
+    let explain = Vec::from_iter(
+        get.explain.then(|| "read at the strict bucket's leader, which a majority has confirmed".to_owned()),
+    );
+    let record = decode(&record)?;
+    Ok(Got {
+        context: Context::from_record(&record, None),
+        record,
+        mode: Mode::Lww,
+        now_ms,
+        acks: majority(node),
+        explain,
+    })
+}
+
+pub(super) fn decode(record: &Bytes) -> Result<Record, Failure> {
+    if record.is_empty() { Ok(Record::new()) } else { decode_record(record).map_err(|_| wrong_output()) }
+}
+
+pub(crate) async fn put(node: &Node, put: Put, arrival: Arrival, deadline: Mono) -> Result<Done, Failure> {
+    check_put(node, &put, &node.settings(put.key.bucket())).map_err(Failure::not_applied)?;
+    let (began, work_ms, put) = (node.0.env.now(), put.work_ms(), Arc::new(put));
+    announce_work(node, work_ms).await;
+    let options =
+        Options { writes: Some(arrival), work_ms, deadline: deadline + Duration::from_millis(work_ms) };
+    let result = door::submit(node, put.key.bucket(), Work::Put(put.clone()), options).await;
+    node.coordinated(Operation::Put, node.0.env.now().since(began), result.is_ok());
+    let Output::Written { dot, sum } = result? else { return Err(wrong_output()) };
+    let mut context = Context::blind();
+    if dot.n > 0 {
+        context.clock.add_dot(dot);
+    }
+    let explain = Vec::from_iter(
+        put.explain.then(|| format!("committed as entry {} of the strict bucket's log", dot.n)),
+    );
+    Ok(Done {
+        dot,
+        context,
+        acks: majority(node),
+        buffered: false,
+        siblings: 1,
+        coordinator: node.id(),
+        explain,
+        number: sum,
+        regions: 0,
+    })
+}
+
+/// Writes the value of a backup's record anew, and returns whether it has. It skips a key that has a value. It also skips a value that the
+/// present group has written: that is still there, or has been overwritten or deleted since.
+pub(crate) async fn restore(
+    node: &Node,
+    key: Key,
+    record: Record,
+    arrival: Arrival,
+    deadline: Mono,
+) -> Result<bool, Failure> {
+    let own = node.strict_buckets().get(key.bucket()).map(|bucket| bucket.group.incarnation);
+    let is_own = record.siblings().iter().any(|sibling| Some(sibling.dot.incarnation) == own);
+    let Some((restoring, _)) = put_of(key, record, node.reading_ms()).filter(|_| !is_own) else {
+        return Ok(false);
+    };
+    match put(node, Put { expect: Some(Expect::Absent), ..restoring }, arrival, deadline).await {
+        Err(Failure { reason: Reason::Unexpected, .. }) => Ok(false),
+        result => result.map(|_| true),
+    }
+}
+
+/// Returns the tag of a key's record, once it differs from `tag` or at the deadline.
+pub(crate) async fn watch(node: &Node, key: Key, tag: u64, deadline: Mono) -> Result<u64, Failure> {
+    let work_ms = super::serve::WATCH_MS;
+    while node.0.env.now() + Duration::from_millis(2 * work_ms) < deadline {
+        match door::submit(
+            node,
+            key.bucket(),
+            Work::Watch(key.clone(), tag),
+            Options { writes: None, work_ms, deadline },
+        )
+        .await?
+        {
+            Output::Number(current) if current == tag => {}
+            Output::Number(current) => return Ok(current),
+            _ => return Err(wrong_output()),
+        }
+    }
+    Ok(tag)
+}
+
+/// Returns how many voters have a receipt's writes on disk.
+pub(crate) async fn confirm(node: &Node, receipt: Receipt, deadline: Mono) -> Result<u8, Failure> {
+    let bucket = node
+        .strict_buckets()
+        .all()
+        .iter()
+        .find(|bucket| bucket.group.incarnation == receipt.incarnation)
+        .cloned();
+    let bucket = bucket.ok_or_else(|| Failure::not_applied(Reason::Unavailable))?;
+    match door::submit(node, &bucket.name, Work::Confirm(receipt.last), Options::read(deadline)).await? {
+        Output::Number(voters) => Ok(voters.min(node.layout().n() as u64) as u8),
+        _ => Err(wrong_output()),
+    }
+}
+
+/// Returns the bucket's state, and the index of the last entry of its log.
+pub(crate) async fn inspect(node: &Node, bucket: &str, deadline: Mono) -> Result<(BucketRow, u64), Failure> {
+    match door::submit(node, bucket, Work::Inspect, Options::read(deadline)).await? {
+        Output::State(state, index) => Ok((state, index)),
+        _ => Err(wrong_output()),
+    }
+}
+
+/// Aborts the bucket's conversion, or closes it if it is empty.
+pub(crate) async fn close(node: &Node, bucket: &str) -> Result<(), Failure> {
+    let now = node.0.env.now();
+    let options = Options {
+        writes: Some(Arrival::from_here(now)),
+        work_ms: 0,
+        deadline: now + Duration::from_millis(ROUND_MS),
+    };
+    door::submit(node, bucket, Work::Close, options).await.map(drop)
+}
+
+/// How many nodes at least have taken part in a request.
+pub(crate) fn majority(node: &Node) -> Acks {
+    Acks { homes: gramme_core::paxos::majority(node.layout().n()) as u8, fallbacks: 0 }
+}
+
+pub(super) fn wrong_output() -> Failure {
+    Failure::maybe_applied(Reason::Strict(
+        "the strict bucket's leader has sent an invalid reply: see its log".to_owned(),
+    ))
+}

@@ -1,0 +1,312 @@
+//! The leader's part of a conversion: it copies the bucket's ordinary records through the log, opens the bucket, and then removes them
+//! (`docs/strict-design.md#conversion`).
+//!
+//! Invariant: an entry holds both the rows of a step and the stage after it, so any later leader can resume.
+
+use super::pages::KeyRange;
+use super::queue::Task;
+use super::records::{Changes, data_row, due_row};
+use super::replica::Replica;
+use crate::coordinate::{self, flush_below, flush_bound};
+use crate::probe::Probe;
+use crate::replica::overwrite_alone;
+use crate::request::{Copied, CopyPage};
+use crate::shard::Node;
+use crate::shard::load::progress_of;
+use crate::store::large::changed_elements;
+use crate::store::rows::{self, KIND_STRICT_BUCKET};
+use crate::store::{Standing, StoredRecord};
+use crate::transact::announce_work;
+use bytes::Bytes;
+use gramme_core::bucket::{Level, Mode};
+use gramme_core::limits::{LIST_PAGE_KEYS_MAX, REQUEST_MS_MAX, elements_ms};
+use gramme_core::size::Size;
+use gramme_core::strict::{GroupId, StrictBucket};
+use gramme_core::{Dot, Key, PartitionId, Record, Stamp, View, collection};
+use gramme_wire::strict::{BucketRow, Output, Served, Stage, Work};
+use gramme_wire::{Op, Put};
+use std::time::Duration;
+
+/// A round of the conversion. It takes effect only at the stage `from`, and in the term of the leader that has prepared it.
+pub(super) struct Step {
+    pub(super) term: u64,
+    pub(super) from: Stage,
+    to: Stage,
+    removed_prefix: Option<Bytes>,
+    rows: Rows,
+    size: Size,
+}
+
+type Rows = Vec<(Bytes, Option<Bytes>)>;
+
+impl Step {
+    pub(super) fn changes(&self) -> Changes {
+        Changes {
+            removed_prefixes: Vec::from_iter(self.removed_prefix.clone()),
+            other_rows: self.rows.clone(),
+            stage: Some(self.to.clone()),
+            added: self.size,
+            ..Changes::default()
+        }
+    }
+}
+
+/// Advances the conversion whenever this replica leads. Resolves once it is over.
+pub(super) async fn run_loop(node: &Node, replica: &Replica) {
+    let is_over = |state: BucketRow| matches!(state.stage, Stage::Open | Stage::Closed);
+    while !replica.parts.disk.get(KIND_STRICT_BUCKET).await.ok().flatten().is_some_and(is_over) {
+        if let Some(term) = replica.consensus.leading_term() {
+            replica.consensus.while_leader_stays(Conversion { node, replica, term }.advance()).await;
+        }
+        node.sleep_with_jitter(PAUSE_MS).await;
+    }
+}
+
+struct Conversion<'c> {
+    node: &'c Node,
+    replica: &'c Replica,
+    term: u64,
+}
+
+impl Conversion<'_> {
+    /// Takes steps until one has to wait.
+    async fn advance(&self) -> Option<()> {
+        let (mut stage, group) = (self.submit(Task::Direct(Work::Inspect)).await?, self.replica.bucket.group);
+        loop {
+            stage = match stage.clone() {
+                Stage::Waiting => {
+                    self.node
+                        .on_shard(0, async move |node| is_adopted_by_all(&node, group).then_some(()))
+                        .await??;
+                    let to = Stage::Copying { partition: PartitionId(0), after: None, unfinished: None };
+                    self.take(self.step(stage, to)).await?
+                }
+                Stage::Copying { partition, after, unfinished } => {
+                    self.copy(stage, (partition, after), unfinished).await?
+                }
+                Stage::Cleaning(partition) => self.clean(partition).await?,
+                Stage::Open | Stage::Closed => return Some(()),
+            };
+        }
+    }
+
+    /// Copies the next page that has records. After the last one, opens the bucket.
+    async fn copy(
+        &self,
+        mut from: Stage,
+        cursor: (PartitionId, Option<Bytes>),
+        mut removed_prefix: Option<Bytes>,
+    ) -> Option<Stage> {
+        let (mut partition, mut after) = cursor.clone();
+        let page = loop {
+            if usize::from(partition.0) >= self.node.layout().partitions() {
+                // The copied rows have bypassed the cache, so reads find them only once they are durable.
+                self.replica.parts.disk.sync().await;
+                let opened = self
+                    .take(Step { removed_prefix, ..self.step(from, Stage::Cleaning(PartitionId(0))) })
+                    .await?;
+                self.node.0.env.probe(Probe::StrictOpened);
+                return Some(opened);
+            }
+            let page = self
+                .at(partition, async move |node, bucket| read_page(&node, &bucket, partition, after).await)
+                .await?;
+            after = page.next_after.clone();
+            partition.0 += u16::from(after.is_none());
+            if !page.rows.is_empty() {
+                break page;
+            }
+        };
+        if let Some((prefix, elements)) = page.elements {
+            let to = Stage::Copying { partition: cursor.0, after: cursor.1, unfinished: Some(prefix) };
+            for rows in in_steps(elements) {
+                from = self
+                    .take(Step { removed_prefix: removed_prefix.take(), rows, ..self.step(from, to.clone()) })
+                    .await?;
+            }
+        }
+        let to = Stage::Copying { partition, after, unfinished: None };
+        self.take(Step { removed_prefix, rows: page.rows, size: page.size, ..self.step(from, to) }).await
+    }
+
+    /// Removes the ordinary records of the next partition that has any.
+    async fn clean(&self, first: PartitionId) -> Option<Stage> {
+        let from = Stage::Cleaning(first);
+        for partition in (first.0..self.node.layout().partitions() as u16).map(PartitionId) {
+            let is_used = async || {
+                self.at(partition, async move |node, bucket| has_records(&node, &bucket, partition).await)
+                    .await
+            };
+            if is_used().await? {
+                let bound =
+                    self.at(partition, async move |node, _| flush_bound(&node, partition).await).await?;
+                // This shows that the bucket is still strict, so the bound covers no write of a later, ordinary one.
+                let stage = self.take(self.step(from, Stage::Cleaning(partition))).await?;
+                self.at(partition, async move |node, bucket| {
+                    flush_below(&node, partition, &bucket.name, bound).await.ok()
+                })
+                .await?;
+                return (!is_used().await?).then_some(stage);
+            }
+        }
+        self.take(self.step(from, Stage::Open)).await
+    }
+
+    /// Runs work at the shard that owns a partition of the ring.
+    async fn at<T: Send + 'static>(
+        &self,
+        partition: PartitionId,
+        work: impl AsyncFnOnce(Node, StrictBucket) -> Option<T> + Send + 'static,
+    ) -> Option<T> {
+        let bucket = self.replica.bucket.clone();
+        self.node.on_shard(self.node.shard_of(partition), async move |node| work(node, bucket).await).await?
+    }
+
+    fn step(&self, from: Stage, to: Stage) -> Step {
+        Step { term: self.term, from, to, removed_prefix: None, rows: Vec::new(), size: Size::default() }
+    }
+
+    async fn take(&self, step: Step) -> Option<Stage> {
+        self.submit(Task::Convert(Box::new(step))).await
+    }
+
+    /// Returns the stage after the task.
+    async fn submit(&self, task: Task) -> Option<Stage> {
+        let now = self.node.0.env.now();
+        match self.replica.queue.push(task, None, now, now + TIMEOUT)?.await.ok()? {
+            Served::Done(Ok(Output::State(state, _))) => Some(state.stage),
+            _ => None,
+        }
+    }
+}
+
+/// Whether every member has ended its ordinary requests for the bucket, and has then delivered all its hints. Only shard 0 knows.
+fn is_adopted_by_all(node: &Node, group: GroupId) -> bool {
+    let (known, chain) = (node.0.cluster.known(), node.0.ring_change.chain.borrow());
+    node.live().participants().iter().all(|&member| {
+        let emptied = progress_of(&known, member).and_then(|progress| chain.layout(progress.emptied));
+        emptied.is_some_and(|layout| layout.strict_buckets().in_partition(group.partition).is_some())
+    })
+}
+
+/// Ordinary records, as the rows of a strict bucket.
+#[derive(Default)]
+struct Page {
+    rows: Rows,
+    /// The prefix and the rows of the elements of one collection, if they need several entries.
+    elements: Option<(Bytes, Rows)>,
+    size: Size,
+    /// The key after which the partition's next page begins.
+    next_after: Option<Bytes>,
+}
+
+/// Reads from all homes, so that even a write with W=1 is found.
+async fn read_ordinary(node: &Node, partition: PartitionId, after: Bytes, keys_max: usize) -> Option<Copied> {
+    let page = CopyPage { partition, after: Some(after), keys_max: keys_max as u32 };
+    coordinate::copy(node, page, Level::All, node.0.env.now() + READ_TIMEOUT).await.ok()
+}
+
+async fn has_records(node: &Node, bucket: &StrictBucket, partition: PartitionId) -> Option<bool> {
+    let start = KeyRange::new(&bucket.name).start;
+    let first = read_ordinary(node, partition, start.clone(), 0).await?;
+    let position = first.entries.first().map(|(key, _)| key.joined()).or(first.next_after);
+    Some(position.is_some_and(|position| position.starts_with(&start)))
+}
+
+async fn read_page(
+    node: &Node,
+    bucket: &StrictBucket,
+    partition: PartitionId,
+    after: Option<Bytes>,
+) -> Option<Page> {
+    // Without this, each partition would cost a whole page of the next bucket.
+    if after.is_none() && !has_records(node, bucket, partition).await? {
+        return Some(Page::default());
+    }
+    let (start, keys_max) =
+        (KeyRange::new(&bucket.name).start, LIST_PAGE_KEYS_MAX.min(node.0.options.upkeep.page_records_max));
+    let read = read_ordinary(node, partition, after.unwrap_or(start.clone()), keys_max).await?;
+    let mut page =
+        Page { next_after: read.next_after.filter(|next| next.starts_with(&start)), ..Page::default() };
+    let mut bytes = 0;
+    for (key, record) in read.entries.into_iter().take_while(|(key, _)| key.bucket() == bucket.name) {
+        let elements =
+            record.large_collections().map(|elements| elements_ms(elements.len(), elements.bytes()));
+        announce_work(node, elements.max().unwrap_or(0)).await;
+        bytes += page.add(node, bucket, &key, record)?;
+        if bytes >= STEP_BYTES {
+            page.next_after = Some(key.joined());
+            break;
+        }
+    }
+    Some(page)
+}
+
+impl Page {
+    /// Adds a record's value, if it has one. Returns the size of its rows.
+    fn add(&mut self, node: &Node, bucket: &StrictBucket, key: &Key, ordinary: Record) -> Option<usize> {
+        let now_ms = node.reading_ms();
+        let Some((put, stamp)) = put_of(key.clone(), ordinary, now_ms) else { return Some(0) };
+        // No entry that a client writes has this index.
+        let written =
+            (Dot::new(bucket.group.incarnation, 1), stamp.unwrap_or_else(|| node.next_stamp()), node.id());
+        let rules = (&node.settings(&bucket.name).for_strict_bucket(), Standing::Committed);
+        let record = Record::with_only(overwrite_alone(&Record::new(), &put, rules, written, now_ms).ok()?);
+        let (row, stored) = (data_row(node, bucket.group, key), StoredRecord::new(&record));
+        let (elements, size) = (
+            changed_elements(&row, &StoredRecord::default(), &record),
+            Size::from_record(key, &record, &stored.encoded),
+        );
+        let bytes = stored.encoded.len() + 2 * row.len() + elements.iter().map(row_bytes).sum::<usize>();
+        match bytes >= STEP_BYTES && !elements.is_empty() {
+            true => self.elements = Some((rows::element_row(&row, &[]), elements)),
+            false => self.rows.extend(elements),
+        }
+        self.rows.extend(due_row(bucket.group, key, &record).map(|due| (due, Some(Bytes::new()))));
+        self.rows.push((row, Some(stored.encoded)));
+        (self.size.keys, self.size.bytes) = (self.size.keys + size.keys, self.size.bytes + size.bytes);
+        Some(bytes)
+    }
+}
+
+/// Returns the put that writes a record's visible value anew, if it has one. Also returns the value's stamp, if it can keep that.
+pub(super) fn put_of(key: Key, mut record: Record, now_ms: u64) -> Option<(Put, Option<Stamp>)> {
+    record.resolve(now_ms);
+    let View::One(value) = record.view(Mode::Lww, now_ms) else { return None };
+    let (put, stamp) = match collection::to_edits(value) {
+        Some(edits) => (Put::with_op(key, Op::edit(edits), value.request), None),
+        None => {
+            let meta = value.meta.iter().filter(|(name, _)| !name.starts_with(b"\0")).cloned().collect();
+            let put = Put {
+                content_type: value.content_type.clone(),
+                meta,
+                ..Put::new(key, value.content.clone(), value.request)
+            };
+            (put, Some(value.stamp).filter(|stamp| (1..=now_ms).contains(&stamp.ms())))
+        }
+    };
+    Some((Put { ttl_ms: Some(0), expires_ms: value.expires_ms(), ..put }, stamp))
+}
+
+fn row_bytes((row, value): &(Bytes, Option<Bytes>)) -> usize {
+    row.len() + value.as_ref().map_or(0, Bytes::len)
+}
+
+fn in_steps(rows: Rows) -> Vec<Rows> {
+    let (mut steps, mut bytes) = (Vec::<Rows>::new(), STEP_BYTES);
+    for row in rows {
+        if bytes >= STEP_BYTES {
+            steps.push(Vec::new());
+            bytes = 0;
+        }
+        bytes += row_bytes(&row);
+        steps.last_mut().expect("a step was added").push(row);
+    }
+    steps
+}
+
+/// About how many bytes of rows one entry gets.
+const STEP_BYTES: usize = 2 << 20;
+const PAUSE_MS: u64 = 100;
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_millis(REQUEST_MS_MAX);

@@ -1,0 +1,98 @@
+//! Creates the first replicas of a group (`docs/strict-design.md#founding`). A node is asked for a replica id before a layout names it as a
+//! founder, and stores a row that it uses up when it creates that replica.
+//!
+//! Invariant: a founder's id is used once. A node that has lost its replica has lost that row too, so it cannot found the group again.
+
+use super::ask;
+use super::disk::Disk;
+use super::log::Log;
+use super::replica::unhandled_loss;
+use crate::shard::Node;
+use crate::store::loss;
+use crate::store::rows::{self, KIND_RAFT_APPLIED, KIND_RAFT_FOUNDER, KIND_RAFT_LOG, KIND_SESSION};
+use bytes::Bytes;
+use gramme_core::NodeId;
+use gramme_core::strict::{GroupId, StrictBucket};
+use gramme_wire::strict::{
+    AppliedRow, FounderRow, LogEntry, LogId, Membership, Payload, ReplicaId, RowValue, StrictReply,
+    StrictRequest, Vote,
+};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Asks a node for the id under which it will found a group.
+pub(crate) async fn prepare_founder(node: &Node, founder: NodeId, group: GroupId) -> Option<ReplicaId> {
+    match ask(node, founder, group, StrictRequest::Prepare, PREPARE_TIMEOUT).await? {
+        StrictReply::Prepared(id) if id.node == founder => Some(id),
+        _ => None,
+    }
+}
+
+pub(super) async fn prepare_here(node: &Node, group: GroupId) -> Option<StrictReply> {
+    let id = Some(ReplicaId { node: node.id(), disk: node.0.env.random() }).filter(|_| group.is_valid())?;
+    let value = FounderRow { loss: loss::last(&node.0.env).await.ok()? }.encode();
+    let batch = node.0.store.append_raw([(founder_row(group, id), value)]).ok()?;
+    node.0.store.wait(batch).await.ok()?;
+    Some(StrictReply::Prepared(id))
+}
+
+/// Creates this node's replica, if the node is a founder and has not done so before.
+pub(super) async fn create_if_founder(node: &Node, bucket: &StrictBucket) {
+    let Some(&id) = bucket.founders.iter().find(|founder| founder.node == node.id()) else { return };
+    let (disk, row) = (Disk::at(node, bucket.group), founder_row(bucket.group, id));
+    let Ok(Some(FounderRow { loss })) = disk.read(&row).await else { return };
+    if disk.retry(async || loss::last(&node.0.env).await).await != Some(loss) {
+        return;
+    }
+    let rows = match bucket.is_recovered {
+        true => take_over(&disk, id).await,
+        false => {
+            disk.wipe().await;
+            vec![disk.replica_row(id, None, None)]
+        }
+    };
+    let loss = unhandled_loss(node, &disk).await.map(|(row, value)| (row, Some(value)));
+    let batch = disk.writable().await.write(rows.into_iter().chain(loss).chain([(row, None)]));
+    disk.durable(batch).await;
+}
+
+/// Returns the rows that make the replica of a former group the only voter of the new one. It keeps its log, since even entries that it has
+/// not applied may have been acknowledged.
+async fn take_over(disk: &Rc<Disk>, id: ReplicaId) -> Vec<(Bytes, Option<Bytes>)> {
+    let mut state: AppliedRow = disk.get(KIND_RAFT_APPLIED).await.ok().flatten().unwrap_or_default();
+    let applied = state.applied.last.unwrap_or(LogId { term: 0, index: 0 });
+    let level = applied.index.max(state.copied);
+    let log = Log::open(disk, 0).await.ok().flatten();
+    let (last, purged, voted_in) =
+        match log.and_then(|log| Some((log.last().filter(|last| last.index >= level)?, log.replica()))) {
+            Some((last, replica)) => (last, replica.purged, replica.vote.map_or(0, |vote| vote.term)),
+            None => {
+                // New sessions are named by their entries, which may now reuse old indexes.
+                for kind in [KIND_RAFT_LOG, KIND_SESSION] {
+                    disk.remove_all(disk.row(kind, &[])).await;
+                }
+                let last = LogId { term: applied.term.max(1), index: level.max(1) };
+                (last, Some(last), 0)
+            }
+        };
+    state.applied.last = state.applied.last.max(purged);
+    let (term, index) = (last.term.max(voted_in) + 1, last.index + 1);
+    let payload = Payload::Membership(Membership { voters: vec![vec![id]], learners: Vec::new() });
+    vec![
+        (
+            disk.row(KIND_RAFT_LOG, &index.to_be_bytes()),
+            Some(LogEntry { id: LogId { term, index }, payload }.encode()),
+        ),
+        (disk.row(KIND_RAFT_APPLIED, &[]), Some(state.encode())),
+        disk.replica_row(id, Some(Vote { term: term + 1, candidate: id, is_committed: false }), purged),
+    ]
+}
+
+fn founder_row(group: GroupId, id: ReplicaId) -> Bytes {
+    rows::node_row(
+        KIND_RAFT_FOUNDER,
+        &[&group.partition.0.to_be_bytes()[..], &id.disk.to_be_bytes()].concat(),
+    )
+}
+
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);

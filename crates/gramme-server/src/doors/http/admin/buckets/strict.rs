@@ -1,0 +1,118 @@
+//! Handles the bucket option `consistency`, and the routes for strict buckets.
+
+use crate::doors::http::problem::Problem;
+use crate::doors::http::{failed, input};
+use crate::keys::buckets;
+use crate::service::Service;
+use crate::telemetry::health;
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::request::Parts;
+use gramme_api::strict::{Recovered, StrictBucket, StrictBuckets};
+use gramme_core::bucket::{BucketSettings, Mode};
+use gramme_core::gossip::level::STRICT_FROM;
+use gramme_core::limits::{REQUEST_MS, REQUEST_MS_MAX};
+use gramme_node::request::{Request, Response};
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) enum Consistency {
+    Eventual,
+    Strict,
+}
+
+impl Consistency {
+    pub(super) fn parse(value: &Value) -> Result<Consistency, Problem> {
+        match value.as_str() {
+            Some("eventual") => Ok(Consistency::Eventual),
+            Some("strict") => Ok(Consistency::Strict),
+            _ => Err(Problem::bad_request(format!("consistency is {value}: use \"strict\" or \"eventual\""))),
+        }
+    }
+}
+
+/// Begins a bucket's conversion, and waits a little for it, which is enough for a small bucket. An empty bucket gets the mode `lww`,
+/// unless the request names a mode.
+pub(super) async fn convert(
+    service: &Service,
+    bucket: &str,
+    settings: &mut BucketSettings,
+    names_mode: bool,
+) -> Result<(), Problem> {
+    if service.store.name() == "memory" {
+        return Err(Problem::bad_request(
+            "a strict bucket needs a disk, but this node uses the engine memory: set storage.engine to log",
+        ));
+    }
+    if settings.mode == Mode::Siblings && !names_mode {
+        if buckets::has_keys(service, bucket).await? {
+            return Err(Problem::bad_request(format!(
+                "the bucket {bucket} keeps siblings, and a strict bucket would keep only the last written of each key: reconcile them (`gramme ls {bucket} --conflicts`), and then add mode=lww"
+            )));
+        }
+        settings.mode = Mode::Lww;
+    }
+    settings.check_strict().map_err(Problem::bad_request)?;
+    service.reaches_level(STRICT_FROM).await;
+    change(service, Request::MakeStrict(bucket.to_owned())).await?;
+    let opened = async {
+        while !matches!(service.call(REQUEST_MS, Request::Inspect(bucket.to_owned())).await, Response::Inspected(state) if state.stage.is_open())
+        {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    // The conversion goes on by itself.
+    let _ = tokio::time::timeout(OPENING_WAIT, opened).await;
+    Ok(())
+}
+
+pub(super) async fn convert_back(service: &Service, bucket: &str) -> Result<(), Problem> {
+    change(service, Request::MakeOrdinary(bucket.to_owned())).await
+}
+
+async fn change(service: &Service, request: Request) -> Result<(), Problem> {
+    match service.call(REQUEST_MS_MAX, request).await {
+        Response::Published => Ok(()),
+        other => Err(failed(other)),
+    }
+}
+
+/// `POST /v1/buckets/{bucket}/recover`: founds a strict bucket anew from its best replica.
+pub(crate) async fn recover(
+    State(service): State<Arc<Service>>,
+    Path(bucket): Path<String>,
+    parts: Parts,
+) -> Result<Json<Recovered>, Problem> {
+    gramme_core::id::check_bucket(&bucket)?;
+    input::query(&parts.uri, &[])?;
+    match service.call(REQUEST_MS_MAX, Request::Recover(bucket.clone())).await {
+        Response::Recovered(node) => Ok(Json(Recovered { bucket, from: service.cluster.name_of(node) })),
+        other => Err(failed(other)),
+    }
+}
+
+/// `GET /v1/cluster/strict`.
+pub(crate) async fn all(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Json<StrictBuckets>, Problem> {
+    input::query(&parts.uri, &[])?;
+    Ok(Json(StrictBuckets { buckets: gather(&service).await? }))
+}
+
+/// Asks the replicas of every strict bucket for their state.
+pub(crate) async fn gather(service: &Service) -> Result<Vec<StrictBucket>, Problem> {
+    match service.call(REQUEST_MS, Request::StrictBuckets).await {
+        Response::StrictBuckets(all) => {
+            let assess = |status| {
+                health::strict::assess(status, service.partitions(), |node| service.cluster.name_of(node))
+            };
+            Ok(all.into_iter().map(assess).collect())
+        }
+        other => Err(failed(other)),
+    }
+}
+
+const OPENING_WAIT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,0 +1,29 @@
+// Shows a card for each strict bucket: its state, its size, and the role and lag of each replica.
+
+import { showCards } from './cards.js';
+import { count } from './model.js';
+
+/**
+ * @typedef {object} StrictBucket
+ * @property {string} bucket
+ * @property {string} state
+ * @property {string} colour
+ * @property {number | null} percent
+ * @property {number | null} keys
+ * @property {{ name: string, role: string, lag: number | null }[]} replicas
+ */
+
+/**
+ * @param {StrictBucket} strict
+ * @returns {import('./cards.js').Card}
+ */
+function cardOf({ bucket, state, colour, percent, keys, replicas }) {
+  const roles = replicas.map(({ name, role, lag }) => [name, lag ? `${role}, ${count(lag)} behind` : role]);
+  const figures = [['Keys', keys === null ? '?' : count(keys)], ...roles];
+  return { name: `Strict bucket ${bucket}`, state: percent === null ? state : `${state} ${percent}%`, colour, figures };
+}
+
+/** @param {{ strict?: StrictBucket[] }} overview */
+export function showStrictBuckets(overview) {
+  showCards('strict', (overview.strict ?? []).map(cardOf));
+}

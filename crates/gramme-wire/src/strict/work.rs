@@ -1,0 +1,94 @@
+//! What a door submits to the leader of a strict bucket, and the results.
+
+use super::BucketRow;
+use crate::transact::{Ran, Run, Taken};
+use crate::{Failure, Put};
+use bytes::Bytes;
+use gramme_core::{Dot, Key, PartitionId};
+use std::sync::Arc;
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Submission {
+    OpenSession,
+    /// Work that cannot write, so that it may run twice.
+    Read(Work),
+    Write(Ticket, Work),
+}
+
+/// Identifies work, so that it takes effect once however often its door sends it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ticket {
+    /// The index of the entry that has opened the door's session.
+    pub session: u64,
+    pub number: u64,
+    /// The lowest number that the door still waits for.
+    pub floor: u64,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Work {
+    /// Runs Redis commands.
+    Run(Arc<Run>),
+    Get(Key),
+    Put(Arc<Put>),
+    /// Returns the tag of a key's record, once it differs from this one or after a while.
+    Watch(Key, u64),
+    List(Listing),
+    /// Counts the voters that have the log up to this index.
+    Confirm(u64),
+    /// Returns the state of the bucket, at any stage.
+    Inspect,
+    /// Aborts a conversion, or closes an empty bucket.
+    Close,
+}
+
+/// Selects a page of the keys that hash to one partition of the ring.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Listing {
+    pub partition: PartitionId,
+    pub prefix: Bytes,
+    pub after: Option<Bytes>,
+    pub keys_max: u32,
+    pub has_values: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Served {
+    /// For `OpenSession`.
+    Opened(u64),
+    Done(WorkResult),
+    /// The session has ended, so nobody knows whether the work has taken effect.
+    UnknownSession,
+}
+
+pub type WorkResult = Result<Output, Box<Failure>>;
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Output {
+    /// For `Run`, with the elements that a blocking command has popped.
+    Ran(Ran, Option<Taken>),
+    /// For `Get`: the encoded record, which is empty if there is none, and the leader's time.
+    Found {
+        record: Bytes,
+        now_ms: u64,
+    },
+    /// For `Put`, with the sum after an addition. The dot is zero if an earlier attempt has been overwritten.
+    Written {
+        dot: Dot,
+        sum: Option<i64>,
+    },
+    /// For `Watch` and `Confirm`.
+    Number(u64),
+    Listed(Page),
+    /// For `Inspect` and `Close`, with the index of the last entry.
+    State(BucketRow, u64),
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Page {
+    /// The keys that have a value, with their encoded records.
+    pub entries: Vec<(Bytes, Bytes)>,
+    /// The key after which the next page begins; `None` if this page is the last.
+    pub next_after: Option<Bytes>,
+    pub now_ms: u64,
+}

@@ -1,0 +1,96 @@
+//! Strict buckets on the command line, and with backups, exports and imports.
+
+use crate::local::{Local, output_text};
+
+fn fill(cluster: &Local) {
+    let mut redis = cluster.redis(1);
+    let members: String = (0..3000).map(|member| format!(" {member} m{member}")).collect();
+    for command in [
+        "SET text pen PXAT 4000000000123",
+        "INCRBY number 7",
+        "RPUSH list a b",
+        &format!("ZADD board{members}"),
+    ] {
+        assert!(!redis.call(command).starts_with('-'), "{command}");
+    }
+}
+
+fn check_filled(cluster: &Local) {
+    let commands =
+        ["GET text", "PEXPIRETIME text", "GET number", "LRANGE list 0 -1", "ZCARD board", "DBSIZE"];
+    let mut redis = cluster.redis(0);
+    assert_eq!(
+        commands.map(|command| redis.call(command)),
+        ["pen", ":4000000000123", "7", "[a b]", ":3000", ":4"]
+    );
+}
+
+fn strict_cluster(nodes: u16) -> Local {
+    let cluster = Local::start(nodes);
+    let converted = cluster.ok(0, &["bucket", "set", "default", "consistency=strict"], b"");
+    assert!(converted.contains("strict"), "{converted}");
+    cluster
+}
+
+#[test]
+fn a_backup_fills_the_absent_keys_of_a_strict_bucket_and_an_ordinary_one() {
+    let cluster = strict_cluster(3);
+    let dir = cluster.dir.path().join("backups");
+    let backups = dir.to_str().unwrap();
+    cluster.ok(0, &["backup", "create", backups], b"");
+    fill(&cluster);
+    cluster.ok(2, &["backup", "create", backups], b"");
+    cluster.ok(0, &["backup", "verify", backups], b"");
+
+    assert_eq!(cluster.redis(0).call("INCR number"), ":8");
+    cluster.ok(1, &["restore", backups], b"");
+    assert_eq!(cluster.redis(2).call("GET number"), "8", "a newer value stays");
+
+    for other in [strict_cluster(1), Local::start(1)] {
+        other.ok(0, &["restore", backups, "--anew"], b"");
+        check_filled(&other);
+    }
+}
+
+#[test]
+fn an_export_and_an_import_take_the_data_through_a_conversion_back() {
+    let cluster = strict_cluster(3);
+    fill(&cluster);
+    let status = cluster.run(2, &["status"], b"");
+    assert!(output_text(&status).contains("STRICT BUCKET"), "{}", output_text(&status));
+    let exported = cluster.ok(0, &["export", "default", "--format", "entries"], b"");
+    let import =
+        || cluster.ok(0, &["import", "-", "--format", "entries", "--bucket", "default"], exported.as_bytes());
+
+    assert_eq!(cluster.redis(0).call("FLUSHDB"), "+OK");
+    import();
+    check_filled(&cluster);
+
+    assert_eq!(cluster.redis(0).call("FLUSHDB"), "+OK");
+    cluster.ok(0, &["bucket", "set", "default", "consistency=eventual"], b"");
+    import();
+    check_filled(&cluster);
+}
+
+#[test]
+fn a_recovery_needs_its_flag_and_a_lost_majority() {
+    let cluster = strict_cluster(1);
+    let unconfirmed = cluster.run(0, &["bucket", "recover", "default"], b"");
+    assert!(output_text(&unconfirmed).contains("--yes-majority-is-lost"), "{}", output_text(&unconfirmed));
+    let needless = cluster.run(0, &["bucket", "recover", "default", "--yes-majority-is-lost"], b"");
+    assert!(
+        !needless.status.success() && output_text(&needless).contains("majority"),
+        "{}",
+        output_text(&needless)
+    );
+}
+
+#[test]
+fn a_cluster_with_regions_refuses_a_strict_bucket() {
+    let refusal = Local::start_regions(1).run(0, &["bucket", "set", "default", "consistency=strict"], b"");
+    assert!(
+        !refusal.status.success() && output_text(&refusal).contains("several regions"),
+        "{}",
+        output_text(&refusal)
+    );
+}
