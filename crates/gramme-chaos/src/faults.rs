@@ -68,8 +68,12 @@ pub(super) struct Plan {
 
 /// Chooses the node and the links for a fault of this kind.
 pub(super) fn draw(fault: Fault, topology: Topology, rng: &mut Rng) -> Plan {
+    draw_at(rng.usize(..topology.nodes()), fault, topology, rng)
+}
+
+/// Chooses the links for a fault that hits `node`.
+pub(super) fn draw_at(node: usize, fault: Fault, topology: Topology, rng: &mut Rng) -> Plan {
     let nodes = topology.nodes();
-    let node = rng.usize(..nodes);
     let others = || (0..nodes).filter(move |other| *other != node);
     let other = (node + 1 + rng.usize(..nodes - 1)) % nodes;
     let both = |a: usize, b: usize, link: Link| [((a, b), link), ((b, a), link)];

@@ -43,7 +43,7 @@ use verdict::Grade;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme chaos                     five nodes, ten rounds of every fault\n  gramme chaos --faults stop --stop-secs 15 --rounds 5\n  gramme chaos --faults wipe,old-copy --copy-age-secs 600 --json\n  gramme chaos --faults ocean,kill,wipe    two regions\n  gramme chaos --scenario events   what ordinary faults cost clients\n  gramme chaos --scenario catch-up --writes 100000\n  gramme chaos --scenario deletes\n  gramme chaos --scenario ring\n  gramme chaos --scenario direct\n  gramme chaos --workload redis    transfers, locks and queues of Redis clients\n  gramme chaos --workload redis --scenario ring\n  gramme chaos --redis 127.0.0.1:7401,127.0.0.1:7411\n\nExits with 1 if a guarantee was violated or something took too long; the directory with all logs is then kept."
+    after_help = "Examples:\n  gramme chaos                     five nodes, ten rounds of every fault\n  gramme chaos --faults stop --stop-secs 15 --rounds 5\n  gramme chaos --faults wipe,old-copy --copy-age-secs 600 --json\n  gramme chaos --faults ocean,kill,wipe    two regions\n  gramme chaos --scenario events   what ordinary faults cost clients\n  gramme chaos --scenario catch-up --writes 100000\n  gramme chaos --scenario deletes\n  gramme chaos --scenario ring\n  gramme chaos --scenario direct\n  gramme chaos --workload redis    transfers, locks and queues of Redis clients\n  gramme chaos --workload redis --scenario ring\n  gramme chaos --workload strict   the same in a strict bucket\n  gramme chaos --redis 127.0.0.1:7401,127.0.0.1:7411\n\nExits with 1 if a guarantee was violated or something took too long; the directory with all logs is then kept."
 )]
 pub struct Chaos {
     /// The initial number of nodes [default: 5, 3 for ring, 9 for direct, 3 in each region for ocean]
@@ -111,6 +111,8 @@ enum Workload {
     Http,
     /// Transfers, locks, queues and counters with Redis commands, transactions and scripts
     Redis,
+    /// The same as `redis`, in a strict bucket: no fault may change a reply
+    Strict,
 }
 
 /// A scenario that runs instead of rounds.
@@ -147,14 +149,13 @@ impl Chaos {
                 runtime()?.block_on(LocalSet::new().run_until(redis::at_servers(&self.redis, &self)))?;
             return grade.failure().map_or(Ok(()), |message| Err(Failure::failed(message)));
         }
-        if self.workload == Workload::Redis
-            && self.scenario.is_some_and(|scenario| scenario != Scenario::Ring)
+        if self.workload != Workload::Http && self.scenario.is_some_and(|scenario| scenario != Scenario::Ring)
         {
             return Err(Failure::usage(
-                "the redis workload supports only the ring scenario: leave out --workload",
+                "the redis and strict workloads support only the ring scenario: leave out --workload",
             ));
         }
-        if self.has_regions() && (self.scenario.is_some() || self.workload == Workload::Redis) {
+        if self.has_regions() && (self.scenario.is_some() || self.workload != Workload::Http) {
             return Err(Failure::usage(
                 "the fault ocean supports only rounds of HTTP clients: leave out --scenario and --workload",
             ));
@@ -181,7 +182,8 @@ impl Chaos {
         let timeout = Duration::from_secs(self.settle_secs);
         let grade = match self.scenario {
             None if self.workload == Workload::Redis => redis::with_faults(&mut cluster, self).await,
-            Some(_) if self.workload == Workload::Redis => redis::with_ring_changes(&mut cluster, self).await,
+            None if self.workload == Workload::Strict => redis::strict::with_faults(&mut cluster, self).await,
+            Some(_) if self.workload != Workload::Http => redis::with_ring_changes(&mut cluster, self).await,
             Some(Scenario::CatchUp) => {
                 let writes = self.writes.unwrap_or(CATCH_UP_WRITES);
                 catch_up::catch_up(&mut cluster, writes, timeout, self.json).await

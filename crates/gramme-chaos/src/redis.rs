@@ -2,15 +2,16 @@
 //!
 //! A run is a series of phases, each with its own keys. While all nodes can reach each other, even during a ring change, the replies must
 //! be ones that a single Redis server could have given. A phase with a fault is checked against the weaker guarantees that apply during
-//! faults, and is followed by a healthy phase.
+//! faults, and is followed by a healthy phase. The `strict` workload has the same clients in a strict bucket.
 
 pub(super) mod clients;
 mod report;
+pub(super) mod strict;
 
 use super::ring::{self, Kills, Resize};
 use super::test_cluster::TestCluster;
 use super::verdict::Grade;
-use super::{Chaos, faults, settle};
+use super::{Chaos, Workload, faults, settle};
 use clients::{Clients, History};
 use fastrand::Rng;
 use gramme_check::redis::{Operation, Verdict, check_strict, check_with_faults, final_reads};
@@ -52,6 +53,9 @@ pub(super) async fn with_faults(cluster: &mut TestCluster, options: &Chaos) -> R
 /// Runs one phase in which nodes join, and one in which the first nodes leave. No node is killed.
 pub(super) async fn with_ring_changes(cluster: &mut TestCluster, options: &Chaos) -> Result<Grade, Failure> {
     let mut run = Run::new(options);
+    if options.workload == Workload::Strict {
+        strict::convert(cluster, run.deadline()).await?;
+    }
     for resize in Resize::grow_then_shrink(cluster.members().len()) {
         settle::recover(cluster, run.deadline()).await?;
         let mut nodes = cluster.redis_addresses();

@@ -87,7 +87,7 @@ impl Row {
     pub(super) fn new(event: Event, times: usize, redis: &[&History], http: &Round) -> Row {
         let operations = || redis.iter().flat_map(|history| &history.operations);
         let failed = || operations().filter(|operation| operation.has_failed());
-        let first_error = redis.iter().find_map(|history| history.first_failure.clone());
+        let first_error = redis.iter().find_map(|history| history.failure(&[]));
         let redis = Traffic {
             requests: operations().count() as u64,
             errors: failed().count() as u64,

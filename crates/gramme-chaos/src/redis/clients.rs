@@ -29,7 +29,8 @@ pub(crate) struct History {
     pub(crate) unanswered: usize,
     /// How many requests got `not_applied` or `maybe_applied` as their reply.
     pub(crate) failed: usize,
-    pub(crate) first_failure: Option<String>,
+    /// For each node, the first of those replies.
+    pub(crate) first_failures: Vec<Option<String>>,
 }
 
 pub(crate) struct Clients {
@@ -221,7 +222,20 @@ impl Client {
 
 impl History {
     pub(crate) fn new(nodes: usize) -> History {
-        History { longest_waits: vec![Duration::ZERO; nodes], ..History::default() }
+        History {
+            longest_waits: vec![Duration::ZERO; nodes],
+            first_failures: vec![None; nodes],
+            ..History::default()
+        }
+    }
+
+    /// Returns a failure at a node that is not among `excepted`.
+    pub(crate) fn failure(&self, excepted: &[usize]) -> Option<String> {
+        self.first_failures
+            .iter()
+            .enumerate()
+            .filter(|(node, _)| !excepted.contains(node))
+            .find_map(|(_, failure)| failure.clone())
     }
 
     /// Adds a request that has ended, and returns its replies.
@@ -238,7 +252,7 @@ impl History {
             Ok(raw_replies) => {
                 if let Some(error) = failure_in(raw_replies) {
                     self.failed += 1;
-                    self.first_failure.get_or_insert_with(|| format!("{request}: {error}"));
+                    self.first_failures[node].get_or_insert_with(|| format!("{request}: {error}"));
                 }
                 raw_replies.iter().map(reply).collect()
             }

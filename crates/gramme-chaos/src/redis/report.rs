@@ -51,7 +51,7 @@ impl Phase {
             requests: history.operations.len(),
             succeeded: history.operations.iter().filter(|operation| !operation.has_failed()).count(),
             failed: history.failed,
-            first_failure: history.first_failure.clone(),
+            first_failure: history.failure(if rules == Rules::Strict { faulty_nodes } else { &[] }),
             unanswered: history.unanswered,
             longest_wait: waits.map(|(_, wait)| *wait).max().unwrap_or_default(),
             checked: Default::default(),
@@ -64,7 +64,11 @@ impl Phase {
         verdict.add(anomalies > 0, Grade::Broken, counted(anomalies, "anomaly", "anomalies"));
         if let Some(failure) = self.first_failure.as_ref().filter(|_| self.rules == Rules::Strict) {
             let requests = counted(self.failed as u64, "request", "requests");
-            verdict.add(true, Grade::Broken, format!("{requests} failed without a fault, first {failure}"));
+            verdict.add(
+                true,
+                Grade::Broken,
+                format!("{requests} failed, one at a node without a fault: {failure}"),
+            );
         }
         let (wait, allowed) = (self.longest_wait.as_millis(), WAIT_MAX.as_millis());
         verdict.add(wait >= allowed, Grade::Slow, format!("a reply took {wait} ms (allowed: {allowed})"));
@@ -160,14 +164,19 @@ mod tests {
 
     #[test]
     fn a_failed_request_breaks_the_promise_only_without_a_fault() {
-        let history =
-            History { failed: 1, first_failure: Some("GET k: TRYAGAIN".into()), ..History::default() };
-        let verdict =
-            |rules| Phase { succeeded: 99, ..Phase::new(String::new(), rules, &history, &[]) }.verdict();
-        assert_eq!(verdict(Rules::WithFaults).to_string(), "kept");
+        let history = History {
+            failed: 1,
+            first_failures: vec![None, Some("GET k: TRYAGAIN".into())],
+            ..History::default()
+        };
+        let verdict = |rules, faulty| {
+            Phase { succeeded: 99, ..Phase::new(String::new(), rules, &history, &[faulty]) }.verdict()
+        };
+        assert_eq!(verdict(Rules::WithFaults, 0).to_string(), "kept");
+        assert_eq!(verdict(Rules::Strict, 1).to_string(), "kept");
         assert_eq!(
-            verdict(Rules::Strict).to_string(),
-            "BROKEN: 1 request failed without a fault, first GET k: TRYAGAIN"
+            verdict(Rules::Strict, 0).to_string(),
+            "BROKEN: 1 request failed, one at a node without a fault: GET k: TRYAGAIN"
         );
     }
 }
