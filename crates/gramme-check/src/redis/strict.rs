@@ -6,8 +6,11 @@ use super::model::{Execution, Interval, Model};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-/// The search of one group gives up after this many positions.
-const MAX_POSITIONS: usize = 500_000;
+/// A search gives up after so many positions. All penalties get a short search before any gets a long one.
+const MAX_POSITIONS: [usize; 2] = [10_000, 500_000];
+/// A search counts each `maybe_applied` step that it uses as so many steps backwards. Without a penalty, it tries all orders of those steps
+/// at a dead end, before it revises an earlier choice.
+const PENALTIES: [usize; 3] = [0, 4, 64];
 /// How many preceding writes, and how many concurrent operations, an anomaly's description shows.
 const SHOWN: usize = 6;
 
@@ -18,10 +21,12 @@ pub fn check_strict(history: &[Operation], clock_error: u64) -> Verdict {
     let mut verdict = Verdict::default();
     for (group, operations) in by_group(history) {
         let search = Search { steps: steps(&operations), clock_error };
-        match search.run() {
-            Outcome::Ordered => {}
-            Outcome::GaveUp => verdict.undecided.push(group.to_owned()),
-            Outcome::Stuck(furthest) => verdict.anomalies.push(Anomaly {
+        let run =
+            |positions_max| PENALTIES.into_iter().find_map(|penalty| search.run(penalty, positions_max));
+        match MAX_POSITIONS.into_iter().find_map(run) {
+            Some(Outcome::Ordered) => {}
+            None => verdict.undecided.push(group.to_owned()),
+            Some(Outcome::Stuck(furthest)) => verdict.anomalies.push(Anomaly {
                 kind: AnomalyKind::NotSerializable,
                 group: group.to_owned(),
                 description: search.describe(&furthest),
@@ -98,13 +103,14 @@ struct Position {
     next: usize,
     /// The number of steps ordered so far, not counting optional ones.
     ordered: usize,
+    /// The number of optional ones.
+    optional: usize,
     last_writes: [Option<usize>; SHOWN],
 }
 
 enum Outcome {
     Ordered,
     Stuck(Position),
-    GaveUp,
 }
 
 struct Search<'a> {
@@ -114,30 +120,40 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    fn run(&self) -> Outcome {
+    /// Returns `None` if the search gives up.
+    fn run(&self, penalty: usize, positions_max: usize) -> Option<Outcome> {
         let required = self.steps.iter().filter(|step| !step.is_optional()).count();
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let mut visited = BTreeSet::new();
         let mut furthest = Position::default();
         self.admit(&mut furthest);
-        let mut stack = vec![furthest.clone()];
-        while let Some(position) = stack.pop() {
+        // The positions by their score, and then by their age. Without a penalty, this is a stack.
+        let (mut open, mut count) = (BTreeMap::from([((0, 0), furthest.clone())]), 0);
+        while let Some((_, position)) = open.pop_last() {
             if position.ordered == required {
-                return Outcome::Ordered;
+                return Some(Outcome::Ordered);
             }
             let remaining = hasher.hash_one((&position.pending, position.next));
             if !visited.insert((remaining, hasher.hash_one(&position.model))) {
                 continue;
             }
-            if visited.len() > MAX_POSITIONS + self.steps.len() {
-                return Outcome::GaveUp;
+            if visited.len() > positions_max + self.steps.len() {
+                return None;
             }
-            stack.extend(self.successors(&position).into_iter().rev());
+            for successor in self.successors(&position).into_iter().rev() {
+                let score = if penalty == 0 {
+                    0
+                } else {
+                    successor.ordered as i64 - (penalty * successor.optional) as i64
+                };
+                count += 1;
+                open.insert((score, count), successor);
+            }
             if position.ordered > furthest.ordered {
                 furthest = position;
             }
         }
-        Outcome::Stuck(furthest)
+        Some(Outcome::Stuck(furthest))
     }
 
     /// Adds to `pending` each step that was invoked before the earliest pending step returned.
@@ -209,6 +225,7 @@ impl Search<'_> {
             pending: from.pending.iter().copied().filter(|&other| other != index).collect(),
             next: from.next,
             ordered: from.ordered + usize::from(!self.steps[index].is_optional()),
+            optional: from.optional + usize::from(self.steps[index].is_optional()),
             last_writes: from.last_writes,
         };
         if execution.has_written {
