@@ -27,6 +27,9 @@ pub fn start(settings: &Settings) -> Result<(), String> {
         filter(&settings.log_level).unwrap_or_else(|_| Targets::new().with_default(LevelFilter::INFO));
     // Admin commands are logged at every log level.
     let filter = filter.with_target(audit::TARGET, LevelFilter::INFO);
+    // The Raft library logs a dozen lines for each election, and each failed request as an error.
+    let filter =
+        if settings.log_level.contains(RAFT) { filter } else { filter.with_target(RAFT, LevelFilter::OFF) };
     // Lets the `log` crate drop filtered messages before it formats them.
     let shown = ENGINE_LEVELS.iter().rev().find(|(_, level)| filter.would_enable(ENGINE, level));
     log::set_max_level(shown.map_or(log::LevelFilter::Off, |(level, _)| level.to_level_filter()));
@@ -108,6 +111,7 @@ fn engine_level(theirs: log::Level, message: &str) -> Level {
 }
 
 const ENGINE: &str = "fjall";
+const RAFT: &str = "openraft";
 const ENGINE_CRATES: [&str; 2] = ["fjall", "lsm_tree"];
 const ENGINE_LEVELS: [(log::Level, Level); 5] = [
     (log::Level::Error, Level::ERROR),
