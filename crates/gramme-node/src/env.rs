@@ -466,7 +466,7 @@ pub trait Runtime: 'static {
         self.sleep_until(self.now() + Duration::from_micros(1))
     }
 
-    /// Runs a slow script on a thread of its own. Drops the work if no thread can be started.
+    /// Runs slow work, such as a script, on a thread of its own. Drops the work if no thread can be started.
     fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>);
 
     /// One permit for each such thread that the node has memory for. All shards share them.

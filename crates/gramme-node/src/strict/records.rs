@@ -48,6 +48,8 @@ struct Loaded {
 #[derive(Default)]
 pub(super) struct Changes {
     pub(super) removed_prefixes: Vec<Bytes>,
+    /// How many elements those prefixes remove.
+    pub(super) removed_elements: usize,
     pub(super) records: Vec<(Bytes, Rc<StoredRecord>)>,
     pub(super) other_rows: Vec<(Bytes, Option<Bytes>)>,
     /// The bucket's new stage, and the sizes of the values that are replaced and of those that replace them.
@@ -74,6 +76,7 @@ impl Changes {
         // Naming each removed element could exceed the limit of an entry.
         if elements(before.record()) > 2 * elements(after) + NAMED_REMOVALS_MAX {
             self.removed_prefixes.push(rows::element_row(row, &[]));
+            self.removed_elements += elements(before.record());
             self.other_rows.extend(changed_elements(row, &StoredRecord::default(), after));
         } else {
             self.other_rows.extend(changed_elements(row, before, after));

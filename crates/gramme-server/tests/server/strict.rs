@@ -142,6 +142,21 @@ fn clients_count_exactly_and_get_no_error_while_leaders_stop() {
     }
 }
 
+/// Regression test: with a million elements, each leader was silent for so long that it was deposed, and its successor began again.
+#[test]
+fn a_new_leader_loads_a_large_collection() {
+    let mut cluster = strict_cluster(&ClusterConfig { engine: "log", ..ONE });
+    let members: Vec<String> = ["SADD".to_owned(), "large".to_owned()]
+        .into_iter()
+        .chain((0..50_000).map(|n| n.to_string()))
+        .collect();
+    assert_eq!(Redis::connect(cluster.resp(0)).call_words(&members), ":50000");
+    cluster.stop(0);
+    cluster.restart(0);
+    cluster.wait_connected(&[0]);
+    transcript(&mut Redis::connect(cluster.resp(0)), &[("SREM large 7", ":1"), ("SCARD large", ":49999")]);
+}
+
 #[test]
 fn http_conditions_have_one_winner_and_a_retry_is_one_write() {
     let cluster = strict_cluster(&on_disks());

@@ -4,10 +4,12 @@ use crate::store::rows::{KIND_DATA, KIND_HINT, decode_element, decode_hint, elem
 use crate::store::{Pages, Store, StoredRecord};
 use bytes::Bytes;
 use gramme_core::Record;
-use gramme_core::codec::decode_record;
+use gramme_core::codec::{BadBytes, decode_record};
+use gramme_core::collection::rows::Row;
 use gramme_core::collection::{self, Elements};
 use gramme_storage::EngineError;
 use std::rc::Rc;
+use tokio::sync::oneshot;
 
 impl Store {
     /// Reads a large collection of about `len` elements into memory. Returns `None` if its row has changed meanwhile.
@@ -43,7 +45,11 @@ impl Store {
         if has_changed.get() {
             return Ok(None);
         }
-        let record = match collection::rows::filled(stored.record(), all) {
+        let filled = self.fill(stored.record(), all).await?;
+        if has_changed.get() {
+            return Ok(None);
+        }
+        let record = match filled {
             Ok(record) if is_intact => record,
             _ if was_changing => return Ok(None),
             _ => return Err(self.damaged(row, "a collection whose elements do not add up".to_string())),
@@ -53,6 +59,21 @@ impl Store {
             self.state.borrow_mut().large.note(row, &loaded);
         }
         Ok(Some(loaded))
+    }
+
+    /// Builds a record's collections from their rows. For many rows it does so on a thread: a shard that is silent for so long would lose
+    /// the lead of its strict buckets, and each successor would load the same collection.
+    async fn fill(
+        &self,
+        record: &Record,
+        rows: Vec<(Bytes, Row)>,
+    ) -> Result<Result<Record, BadBytes>, EngineError> {
+        if rows.len() < THREAD_FROM_ROWS || self.env.waits_for_threads() {
+            return Ok(collection::rows::filled(record, rows));
+        }
+        let (record, (sender, receiver)) = (record.clone(), oneshot::channel());
+        self.env.spawn_thread(Box::new(move || _ = sender.send(collection::rows::filled(&record, rows))));
+        receiver.await.map_err(|_| EngineError::Busy)
     }
 
     /// Returns the changes that remove all element rows of a record, for use when its own row cannot be read.
@@ -99,3 +120,4 @@ pub(crate) fn changed_elements(
 
 /// How many elements the engine reads at a time.
 const PAGE_ROWS: usize = 4096;
+const THREAD_FROM_ROWS: usize = 50_000;
