@@ -234,6 +234,10 @@ fn is_home(node: &Node, group: &Group) -> bool {
     node.strict_homes(&group.bucket.name).contains(&node.id())
 }
 
+fn is_responsive(node: &Node, peer: NodeId) -> bool {
+    node.reaches(peer) && !node.is_silent(peer)
+}
+
 /// Asks a peer, or this node itself. Returns `None` after a refusal or a timeout.
 async fn ask(
     node: &Node,

@@ -125,7 +125,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 121] = [
+pub const ALL: [Scenario; 122] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -470,6 +470,7 @@ pub const ALL: [Scenario; 121] = [
     redis::conversion::CONVERT,
     redis::conversion::CONVERT_POWER,
     redis::conversion::CONVERT_CUT,
+    redis::conversion::CONVERT_LATE,
     redis::conversion::ABORT,
     redis::conversion::FORGOTTEN,
     redis::conversion::RECOVER,

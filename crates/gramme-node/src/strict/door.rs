@@ -5,7 +5,7 @@
 
 use super::draft::not_open;
 use super::raft::Scoped;
-use super::{Group, ask};
+use super::{Group, ask, is_responsive};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::peers::Arrival;
@@ -244,7 +244,7 @@ impl Sender<'_> {
         let (node, group) = (self.node, self.group);
         let known = group.replica().and_then(|replica| replica.consensus.leader()).map(|leader| leader.node);
         let leader = known.or(group.door.leader.get().map(|(leader, _)| leader));
-        let is_responsive = |&peer: &NodeId| node.reaches(peer) && !node.is_silent(peer);
+        let is_responsive = |&peer: &NodeId| is_responsive(node, peer);
         if let Some(leader) = leader.filter(|leader| attempts == 0 && is_responsive(leader)) {
             return Some(leader);
         }

@@ -1,18 +1,50 @@
-//! Hands the leadership to another replica, if this one's node is stopping, or its disk is full, stalled or damaged. That is quicker than
-//! an election, which a leader with a working network would not even let begin.
+//! Hands the leadership to another replica, if this one's node is stopping or no longer a home, or its disk is full, stalled or damaged.
+//! That is quicker than an election, which a leader with a working network would not even let begin. It happens between two rounds, so no
+//! round loses its messages.
 
 use super::describe;
 use super::replica::Replica;
 use crate::probe::Probe;
 use crate::shard::Node;
 use futures_util::future::join_all;
+use gramme_core::NodeId;
+use gramme_wire::strict::Description;
 use std::time::Duration;
 
-pub(super) fn is_fit(node: &Node, replica: &Replica) -> bool {
-    node.is_fit() && !replica.parts.disk.has_damaged_rows.get()
+/// How well a replica is suited to lead. A leader can repair damaged rows as it meets them, so those are better than a full disk.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Suitability {
+    is_fit: bool,
+    is_intact: bool,
+    is_home: bool,
 }
 
-/// Does nothing if this replica does not lead, or no other is fit to. Otherwise waits for the successor's election.
+impl Suitability {
+    const BEST: Suitability = Suitability { is_fit: true, is_intact: true, is_home: true };
+
+    fn own(node: &Node, replica: &Replica) -> Suitability {
+        let is_intact = !replica.parts.disk.has_damaged_rows.get();
+        Suitability { is_fit: node.is_fit(), is_intact, is_home: is_home(node, replica, node.id()) }
+    }
+
+    fn described(node: &Node, replica: &Replica, other: &Description) -> Suitability {
+        Suitability {
+            is_fit: other.is_fit,
+            is_intact: !other.has_damaged_rows,
+            is_home: is_home(node, replica, other.id.node),
+        }
+    }
+}
+
+fn is_home(node: &Node, replica: &Replica, member: NodeId) -> bool {
+    node.live().newest().is_home(replica.placement, member)
+}
+
+pub(super) fn is_needed(node: &Node, replica: &Replica) -> bool {
+    Suitability::own(node, replica) < Suitability::BEST
+}
+
+/// Does nothing if this replica does not lead, or no other is better suited to. Otherwise waits for the successor's election.
 pub(super) async fn hand_over(node: &Node, replica: &Replica) {
     let (consensus, group) = (&replica.consensus, replica.parts.disk.group);
     if consensus.leading_term().is_none() {
@@ -23,10 +55,9 @@ pub(super) async fn hand_over(node: &Node, replica: &Replica) {
     let described = join_all(responsive.map(|voter| describe(node, voter.node, group))).await;
     let fit =
         described.into_iter().flatten().flatten().filter(|other| other.is_fit && voters.contains(&other.id));
-    // A leader can repair damaged rows as it meets them, so those are better than a full disk.
-    let better = fit.filter(|other| !other.has_damaged_rows || !node.is_fit());
-    if let Some(successor) = better.max_by_key(|other| (!other.has_damaged_rows, other.last)) {
-        consensus.transfer_leadership(successor.id).await;
+    let best = fit.map(|other| (Suitability::described(node, replica, &other), other.last, other.id)).max();
+    if let Some((_, _, successor)) = best.filter(|(other, ..)| *other > Suitability::own(node, replica)) {
+        consensus.transfer_leadership(successor).await;
         let timeout = node.0.env.sleep_until(node.0.env.now() + ELECTION_TIMEOUT);
         if consensus.leading_term().is_none() || consensus.while_leader_stays(timeout).await.is_none() {
             node.0.env.probe(Probe::StrictHandedOver);

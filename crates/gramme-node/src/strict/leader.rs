@@ -37,7 +37,10 @@ pub(super) async fn run_loop(node: &Node, replica: &Replica) {
             // The other runs of this wake-up join the round.
             env.yield_now().await;
         }
-        if !handover::is_fit(node, replica) && env.now() >= handover_at {
+        if env.now() >= handover_at
+            && replica.consensus.leading_term().is_some()
+            && handover::is_needed(node, replica)
+        {
             handover::hand_over(node, replica).await;
             handover_at = env.now() + HANDOVER_INTERVAL;
         }
@@ -175,7 +178,8 @@ impl<'l> Leader<'l> {
     async fn commit(&mut self, base: u64, mut changes: Changes) -> bool {
         let (node, Replica { consensus, parts, .. }) = (self.node, self.replica);
         changes.other_rows.extend(self.change_state(&changes));
-        announce_work(node, elements_ms(changes.other_rows.len(), changes.bytes() as u64)).await;
+        let elements = changes.other_rows.len() + changes.removed_elements / REMOVALS_PER_WRITE;
+        announce_work(node, elements_ms(elements, changes.bytes() as u64)).await;
         let Changes { removed_prefixes, records, mut other_rows, messages, .. } = changes;
         let has_succeeded = if removed_prefixes.is_empty() && records.is_empty() && other_rows.is_empty() {
             consensus.read_index().await == Some(base)
@@ -248,5 +252,7 @@ const HANDOVER_INTERVAL: Duration = Duration::from_secs(1);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 /// About how many bytes of values one round of cleanup reads.
 const CLEANUP_BYTES: usize = 1 << 20;
+/// Removing so many elements by their prefix blocks a shard about as long as writing one.
+const REMOVALS_PER_WRITE: usize = 10;
 /// The pause after a failure, and between two rounds of cleanup while more is due.
 const PAUSE: Duration = Duration::from_millis(5);

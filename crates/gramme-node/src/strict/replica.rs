@@ -16,6 +16,7 @@ use crate::store::loss;
 use crate::store::rows::{KIND_RAFT_LOG, KIND_STRICT_BUCKET};
 use bytes::Bytes;
 use futures_util::future::{Either, join, join_all, join5, select};
+use gramme_core::PartitionId;
 use gramme_core::strict::StrictBucket;
 use gramme_wire::strict::{Description, ReplicaId};
 use std::cell::Cell;
@@ -26,6 +27,8 @@ use std::time::Duration;
 
 pub(super) struct Replica {
     pub(super) bucket: StrictBucket,
+    /// The partition of the ring whose homes should be the voters.
+    pub(super) placement: PartitionId,
     pub(super) parts: Parts,
     pub(super) consensus: Consensus,
     pub(super) queue: Queue,
@@ -156,7 +159,14 @@ async fn serve(node: &Node, group: &Group, parts: Parts) {
     // A node that restarts often must reread its rows too.
     let first_reread = Duration::from_millis(node.0.env.random() % node.0.options.upkeep.scrub_ms.max(1));
     let (bucket, reread_at) = (group.bucket.clone(), Cell::new(node.0.env.now() + first_reread));
-    let replica = Rc::new(Replica { bucket, parts, consensus, queue: Queue::default(), reread_at });
+    let replica = Rc::new(Replica {
+        placement: node.strict_placement(&bucket.name),
+        bucket,
+        parts,
+        consensus,
+        queue: Queue::default(),
+        reread_at,
+    });
     group.replica.replace(Some(replica.clone()));
     {
         let work = join5(

@@ -291,6 +291,10 @@ async fn read_with_quorum(
             (result, has_timed_out) = read(r).await;
         }
         match result {
+            // This node has started on an empty or old directory, and has learned of the conversion only since the round began.
+            Err(_) if node.live().is_strict_everywhere(key.bucket()) => {
+                return Err(Box::new(Failure::not_applied(Reason::StaleLayout)));
+            }
             // A write that replaces the whole value can do without the read.
             Err(_) if wanted.read == Read::Nothing => return Ok(own.unwrap_or_default()),
             // Homes that still reply to pings are only overloaded, so retry. The round releases its locks at its deadline.

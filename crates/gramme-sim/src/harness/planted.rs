@@ -150,7 +150,7 @@ pub const ALL: &[Planted] = &[
     within(Bug::RepairFromBehind, "strict-disks", 50),
     within(Bug::NoStrictRelay, "strict-failover", 200),
     within(Bug::FoundedTwice, "strict-wipe", 50),
-    within(Bug::OpenBeforeAdopted, "strict-convert-cut", 200),
+    within(Bug::OpenBeforeAdopted, "strict-convert-late", 200),
 ];
 
 const fn of(bug: Bug, budget: u64) -> Planted {

@@ -4,9 +4,10 @@ use super::Raft;
 use super::types::{Id, Mirror, Types};
 use crate::shard::Node;
 use crate::strict::replica::Parts;
-use crate::strict::{ask, copy};
+use crate::strict::{ask, copy, is_responsive};
 use futures_util::future::{Either, ready, select};
 use futures_util::{Stream, StreamExt};
+use gramme_core::paxos::majority;
 use gramme_wire::strict::{Applied, LogEntry, Payload, RaftRequest, ReplicaId, StrictReply, StrictRequest};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -48,6 +49,16 @@ impl Link {
         ask(node, to.node, parts.disk.group, StrictRequest::Raft { to, request }, timeout).await
     }
 
+    /// Whether this leader hears neither the receiver nor a majority. If it can still send, its heartbeats would prevent an election.
+    fn is_cut_off(&self) -> bool {
+        let Network { node, parts } = &self.network;
+        let lacks_majority = |voters: &Vec<ReplicaId>| {
+            voters.iter().filter(|voter| is_responsive(node, voter.node)).count() < majority(voters.len())
+        };
+        !is_responsive(node, self.to.node)
+            && parts.state_machine.applied().membership.voters.iter().any(lacks_majority)
+    }
+
     async fn request_vote(
         &self,
         request: VoteRequest<Types>,
@@ -78,6 +89,10 @@ impl RaftNetworkV2<Types> for Link {
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        if self.is_cut_off() {
+            self.network.node.ping_if_quiet(self.to.node);
+            return Err(no_reply().into());
+        }
         let entries: Vec<LogEntry> = Mirror::from_raft(&request.entries);
         let timeout = append_timeout(&entries);
         let append = RaftRequest::Append {

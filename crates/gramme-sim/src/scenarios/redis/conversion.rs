@@ -63,6 +63,20 @@ pub(crate) const CONVERT_CUT: Scenario = Scenario {
     )
 };
 
+pub(crate) const CONVERT_LATE: Scenario = Scenario {
+    set: CONVERT_POWER.set,
+    must_cover: &["made strict", "strict opened"],
+    ..scenario(
+        "strict-convert-late",
+        "messages are late, so that some nodes learn of a conversion long after others",
+        |s| {
+            let (at, permille) = (order(s, AdminCommand::MakeStrict), s.rng.pick(&[30, 100]));
+            s.at(at, Fault::Hold { permille, up_to_ms: 900 });
+            s.at(at + CONVERSION_MS / 4, Fault::Hold { permille: 0, up_to_ms: 0 });
+        },
+    )
+};
+
 pub(crate) const ABORT: Scenario = Scenario {
     set: |options, rng| {
         begin_ordinary(options, rng, HOSTS, 5_000);

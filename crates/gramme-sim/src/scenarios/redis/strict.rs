@@ -41,8 +41,9 @@ pub(crate) const FAILOVER: Scenario = Scenario {
             let (host, span) =
                 (redis(&mut s.options).avoided_hosts[0], s.span(FAULT_MS, FAULT_MS + 300, 2_500));
             let (other, is_one_way) = ((host + 1 + s.rng.index(s.hosts - 1)) % s.hosts, s.rng.chance(300));
-            match s.rng.below(5) {
+            match s.rng.below(6) {
                 0 | 1 => s.down(span, host),
+                5 => s.cut(span, |from, to| to == host && from != host),
                 2 => s.frozen(span, host),
                 3 => s.cut_off(span, &[host], is_one_way),
                 _ => s.cut(span, |from, to| {
