@@ -1,7 +1,7 @@
 //! The checker of strict serializability. It searches depth-first for an order of the operations that respects real time, and in which the
 //! model gives the recorded replies. Each combination of a model state and remaining steps is visited only once.
 
-use super::history::{Anomaly, AnomalyKind, Operation, Reply, Request, Verdict, by_group};
+use super::history::{Anomaly, AnomalyKind, Operation, Reply, Request, Verdict, Words, by_group};
 use super::model::{Execution, Interval, Model};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -43,7 +43,12 @@ struct Step<'a> {
     part: usize,
     /// The same client's last step that got a reply.
     after: Option<usize>,
+    /// Which of several optional steps is tried first.
+    rank: Rank,
 }
+
+/// Whether the reply that first shows a value is unordered, and the value's position among all that the replies show.
+type Rank = (bool, usize);
 
 impl Step<'_> {
     fn reply(&self) -> &Reply {
@@ -60,7 +65,6 @@ impl Step<'_> {
     }
 
     fn accepts(&self, expected: &Reply) -> bool {
-        let is_unordered = |words: &Vec<String>| matches!(words[0].as_str(), "SMEMBERS" | "HKEYS");
         match (self.reply(), expected) {
             (Reply::Error(text), Reply::Error(start)) => text.starts_with(start.as_str()),
             (reply @ Reply::Array(_), Reply::Array(_))
@@ -75,13 +79,36 @@ impl Step<'_> {
     }
 }
 
+fn is_unordered(words: &Words) -> bool {
+    matches!(words[0].as_str(), "SMEMBERS" | "HKEYS")
+}
+
+/// Ranks the values in the replies. Writes without a reply have most likely taken effect in that order, and not at all if none is shown.
+fn ranks<'a>(operations: &[&'a Operation]) -> BTreeMap<&'a str, Rank> {
+    let commands = operations.iter().flat_map(|operation| operation.commands_with_replies());
+    let shown = commands
+        .flat_map(|(words, reply)| reply.texts().into_iter().map(move |text| (text, is_unordered(words))));
+    let mut ranks = BTreeMap::new();
+    for (position, (text, is_unordered)) in shown.enumerate() {
+        let rank = ranks.entry(text).or_insert((is_unordered, position));
+        *rank = (*rank).min((is_unordered, position));
+    }
+    ranks
+}
+
 fn steps<'a>(operations: &[&'a Operation]) -> Vec<Step<'a>> {
-    let mut steps: Vec<Step<'a>> = Vec::new();
+    let (mut steps, ranks) = (Vec::<Step<'a>>::new(), ranks(operations));
     let mut last_of_client = BTreeMap::new();
     for &operation in operations {
         let parts = if let Request::Pipeline(commands) = &operation.request { commands.len() } else { 1 };
         for part in (0..parts).filter(|&part| *operation.reply(part) != Reply::NotApplied) {
-            let step = Step { operation, part, after: last_of_client.get(&operation.client).copied() };
+            // Of a request's words, the one that is shown last is most likely its own value.
+            let words = operation.request.commands().iter().flatten();
+            let rank = words
+                .filter_map(|word| ranks.get(word.as_str()).copied())
+                .max()
+                .unwrap_or((true, usize::MAX));
+            let step = Step { operation, part, after: last_of_client.get(&operation.client).copied(), rank };
             if !step.is_optional() {
                 last_of_client.insert(operation.client, steps.len());
             } else if matches!(operation.request, Request::Watch(_)) {
@@ -173,7 +200,7 @@ impl Search<'_> {
         let mut candidates = position.pending.clone();
         candidates
             .retain(|&index| self.steps[index].after.is_none_or(|after| !position.pending.contains(&after)));
-        candidates.sort_by_key(|&index| self.steps[index].deadline());
+        candidates.sort_by_key(|&index| (self.steps[index].deadline(), self.steps[index].rank));
         candidates
     }
 

@@ -243,3 +243,15 @@ fn the_mixes_for_a_cluster_of_formats_2_need_no_later_format() {
         assert!(["PFADD", "PFMERGE", "XGROUP"].iter().all(|name| !request.contains(name)), "{request}");
     }
 }
+
+/// Regression test: the search gave up on the orders of the pushes.
+#[test]
+fn many_pushes_without_a_reply_are_ordered_as_the_list_shows_them() {
+    let mut lines: Vec<String> =
+        (0..14).map(|client| format!("{client} 0 1 | RPUSH k v{client} | maybe_applied")).collect();
+    lines.push("0 2 3 | LLEN k | :12".to_owned());
+    let items: Vec<String> = (1..13).rev().map(|client| format!("v{client}")).collect();
+    lines.push(format!("0 4 5 | LRANGE k 0 -1 | [{}]", items.join(" ")));
+    let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
+    assert_eq!(check_strict(&history(&lines), 0), Verdict::default());
+}
