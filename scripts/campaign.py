@@ -25,6 +25,7 @@ SIM = str(ROOT / "target/planted/release/gramme-sim")
 PREVIOUS = "0.2.0"
 # The programs that a part needs. Without them, it is skipped by name.
 NEEDS = {"statefulset": ["ip", "root"], "package": ["dpkg-deb"], "machines": ["dpkg-deb", "debootstrap", "systemd-nspawn", "ip", "root"]}
+STRICT_CHAOS = "--workload strict --round-secs 3 --stop-secs 2 --copy-age-secs 1"
 REGION_CHAOS = "--faults ocean,kill,ocean,wipe,ocean,cut,ocean,old-copy --round-secs 4 --copy-age-secs 3 --cold-keys 30"
 
 
@@ -53,7 +54,8 @@ def parts(first, scale):
         "repeat": [[SIM, "meta", "--first", str(first), "--seeds", runs(100)]],
         "scenarios": [[SIM, "scenario", "all", "--first", str(first), "--seeds", runs(50)]],
         "redis": [[SIM, "scenario", "redis", "--first", str(first), "--seeds", runs(500)]],
-        "strict": [[SIM, "scenario", "strict", "--first", str(first), "--seeds", runs(300)]],
+        "strict": [[SIM, "scenario", "strict", "--first", str(first), "--seeds", runs(2000)]],
+        "strict-chaos": [build, ["target/release/gramme", "chaos", "--rounds", runs(100), *STRICT_CHAOS.split()]],
         "huge": [[SIM, "scenario", "huge", "--first", str(first), "--seeds", runs(2)], [SIM, "scale", "--first", str(first)]],
         "kept": [[SIM, "replay"]],
         "walks": [[*walk, "--runs", runs(500_000)], [*walk, "--runs", runs(500_000), "--calm"]]
@@ -74,7 +76,7 @@ def parts(first, scale):
         "instructions": [["scripts/instructions.py"]],
         "processes": [["cargo", "test", "--release", "-p", "gramme-storage", "-p", "gramme", "--", "--ignored"]],
         "queues": [build]
-        + [["scripts/queues.py", "--with", "bullmq", "--jobs", runs(100_000), "--fault", fault] for fault in ["none", "ring", "chaos"]]
+        + [["scripts/queues.py", "--with", "bullmq", "--jobs", runs(100_000), "--fault", fault] for fault in ["none", "ring", "chaos", "leader"]]
         + [["scripts/queues.py", "--jobs", runs(1000), "--fault", fault] for fault in ["kill", "ring"]],
         "backups": [build, ["scripts/backups.py", "--keys", str(max(4000, round(1_000_000 * scale)))]],
         "dashboard": [build, ["scripts/ui.py"]],

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import urllib.request
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 # Without credentials, a command for S3 would ask the cloud's metadata service for some.
@@ -108,6 +109,21 @@ class Local:
     def plan(self):
         """Returns the hash of the plan that is staged, for `gramme cluster commit`."""
         return json.loads(self.order("cluster", "plan", "--json"))["hash"]
+
+    def make_strict(self) -> dict:
+        """Makes the bucket `default` strict, and returns its state."""
+        self.order("bucket", "set", "default", "consistency=strict")
+        return self.strict_bucket()
+
+    def strict_bucket(self) -> dict:
+        """Waits until the only strict bucket is open and all its homes vote. Returns its state."""
+        for _ in range(600):
+            with urllib.request.urlopen(f"{self.nodes[0]}/v1/cluster/strict", timeout=10) as response:
+                for bucket in json.load(response)["buckets"]:
+                    if (bucket["state"], bucket["colour"]) == ("open", "green") and bucket["leader"]:
+                        return bucket
+            time.sleep(0.1)
+        sys.exit("the strict bucket is not healthy after a minute")
 
     def disturb(self, workers, reports, total, faults):
         """Starts processes that report how much they have done, and at the end a tuple with their result. Meanwhile it gives each

@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 """Runs job queues that are made for Redis at a cluster of three nodes. While nodes are killed or paused, every job must be done
-at least once. Without a fault, and while the ring changes, every job must be done exactly once.
+at least once. Without a fault, while the ring changes, and in a strict bucket, every job must be done exactly once.
 
     scripts/queues.py                 300 jobs with each of rq, Celery, Sidekiq, bee-queue, dramatiq and BullMQ
     scripts/queues.py --quick         60 jobs with each
     scripts/queues.py --jobs 10000    so many jobs with each
     scripts/queues.py --fault none    all nodes stay up; with `ring` a fourth node joins and leaves; with `kill` (the default) one dies
     scripts/queues.py --fault chaos   each node in turn is killed for 5 s, and paused for 3 s
+    scripts/queues.py --fault leader  in a strict bucket, whose leader is killed and paused in turn; the clients use a fourth node
     scripts/queues.py --with rq       only this queue; may be given several times
     scripts/queues.py --redis         at one redis-server, which is not killed
     scripts/queues.py --throughput    jobs a second of one BullMQ queue, at the cluster and at a redis-server that syncs every write
@@ -53,8 +54,9 @@ FAULTS = {
         for percent, steps in [(8, ["dev kill {}", "sleep 5", "dev start {}"]), (20, ["dev pause {}", "sleep 3", "dev resume {}"])]
         for step in steps
     ],
+    "leader": [(percent, "kill leader" if percent % 20 else "pause leader") for percent in range(10, 100, 10)],
 }
-EXACTLY_ONCE = ("none", "ring")
+EXACTLY_ONCE = ("none", "ring", "leader")
 
 
 class Queue(typing.NamedTuple):
@@ -213,7 +215,12 @@ class Processes:
 def disturb(cluster: Local, step: str) -> None:
     """Takes one step of FAULTS."""
     words = step.split()
-    if words[0] == "sleep":
+    if words[-1] == "leader":
+        leader = cluster.strict_bucket()["leader"].removeprefix("node-")
+        cluster.order("dev", words[0], leader)
+        time.sleep(2)
+        cluster.order("dev", "start" if words[0] == "kill" else "resume", leader)
+    elif words[0] == "sleep":
         time.sleep(float(words[1]))
     elif words == ["cluster", "commit"]:
         cluster.order(*words, cluster.plan(), "--wait")
@@ -266,11 +273,15 @@ def compare_throughput(jobs: int) -> None:
         at_redis = run("redis", PLAIN_BULLMQ, server, jobs, "none")
     with Local() as cluster:
         at_gramme = run("gramme", PLAIN_BULLMQ, cluster, jobs, "none")
-    if not (at_redis and at_gramme):
+    with Local() as cluster:
+        cluster.make_strict()
+        at_strict = run("strict", PLAIN_BULLMQ, cluster, jobs, "none")
+    if not (at_redis and at_gramme and at_strict):
         sys.exit("not every job was done exactly once")
     print(f"redis-server, appendfsync always: {at_redis:.0f} jobs/s")
     print(f"gramme, three nodes, engine log:  {at_gramme:.0f} jobs/s")
-    print(f"ratio: {at_gramme / at_redis:.2f}")
+    print(f"the same in a strict bucket:      {at_strict:.0f} jobs/s")
+    print(f"ratio: {at_gramme / at_redis:.2f}, strict {at_strict / at_redis:.2f}")
 
 
 def install(names):
@@ -320,7 +331,10 @@ def main():
     failed = []
     jobs, fault = args.jobs or (60 if args.quick else 300), "none" if args.redis else args.fault or "kill"
     for name in names:
-        with Redis(name in ("rq", "celery", "sidekiq")) if args.redis else Local() as cluster:
+        with Redis(name in ("rq", "celery", "sidekiq")) if args.redis else Local(4 if fault == "leader" else 3) as cluster:
+            if fault == "leader":
+                homes = {replica["name"] for replica in cluster.make_strict()["replicas"]}
+                cluster.redis = [port for node, port in enumerate(cluster.redis) if f"node-{node}" not in homes]
             if not run(name, QUEUES[name], cluster, jobs, fault):
                 failed.append(name)
     if failed:

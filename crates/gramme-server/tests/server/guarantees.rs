@@ -101,7 +101,8 @@ fn count_named_tests(page: &str) -> usize {
     let page = std::fs::read_to_string(root.join(page)).unwrap();
     let scenarios: String =
         sources(&root.join("crates/gramme-sim/src/scenarios")).split_whitespace().collect();
-    let sources = sources(&root.join("crates")).replace("\n    fn ", "\nfn ");
+    let sources =
+        sources(&root.join("crates")).replace("\n    fn ", "\nfn ").replace("pub(crate) fn ", "fn ");
     let sources = sources.replace("#[tokio::test]\nasync fn ", "#[test]\nfn ");
     let rows = page.lines().skip_while(|line| !line.starts_with("## "));
     let is_header = |line: &str| line.ends_with("| test |") || line.ends_with("| scenario |");
