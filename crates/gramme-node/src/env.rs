@@ -4,6 +4,10 @@
 //! A node has S *shards*, and each has an [`Env`] of its own. Shard i is a single-threaded loop that owns the
 //! partitions p with p mod S = i. Its futures stay on that thread, so they need not be `Send`.
 
+mod shard_task;
+
+pub use shard_task::ShardTask;
+
 use crate::caches::CacheUsage;
 use crate::clocks::Clocks;
 use crate::data_state::DataState;
@@ -13,7 +17,6 @@ use crate::observations::Observations;
 use crate::paths::Paths;
 use crate::probe::Probe;
 use crate::request::Contacts;
-use crate::shard::ShardTask;
 use bytes::Bytes;
 use gramme_commands::script::{Meter, count_checks};
 use gramme_core::bucket::Buckets;

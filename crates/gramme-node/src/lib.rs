@@ -48,12 +48,12 @@ mod window;
 
 pub use caches::CacheUsage;
 pub use data_state::DataState;
-pub use env::{Accounts, Env, Envelope, Event, Fact, Mono, Peer, Ring, Runtime};
+pub use env::{Accounts, Env, Envelope, Event, Fact, Mono, Peer, Ring, Runtime, ShardTask};
 pub use memory::{Memory, MemoryLimits, Pressure};
 pub use observations::Observations;
 pub use probe::{Operation, Probe};
 pub use request::{Call, Request, Response};
-pub use shard::{Node, Options, ShardTask, Upkeep};
+pub use shard::{Node, Options, Upkeep};
 pub use store::rows;
 pub use timeouts::Timeouts;
 pub use transact::{Delivery, Popped};

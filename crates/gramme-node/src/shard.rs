@@ -44,7 +44,6 @@ mod tasks;
 mod time;
 
 pub use options::{Options, Upkeep};
-pub use tasks::ShardTask;
 pub(crate) use tasks::now_or_later;
 
 use crate::admission::Admission;

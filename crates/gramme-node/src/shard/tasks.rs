@@ -1,6 +1,6 @@
 //! Spawns a shard's tasks, and counts and limits the work in flight.
 
-use crate::env::{Fact, Mono};
+use crate::env::{Fact, Mono, ShardTask};
 use crate::peers::Arrival;
 use crate::probe::{Operation, Probe};
 use crate::shard::Node;
@@ -8,11 +8,9 @@ use crate::signal::Signal;
 use gramme_core::limits::IN_FLIGHT_MAX;
 use gramme_core::{Content, Record};
 use gramme_wire::{Failure, Reason};
-use std::fmt;
-use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::oneshot;
 
 impl Node {
     /// Calls `check` immediately and after every notification of `signal`, until it returns `Some`. Returns `None` if the time `until`
@@ -106,7 +104,7 @@ impl Node {
         let start = |node: &Node| {
             now_or_later(node, "for another shard", async |node| _ = sender.send(work(node).await))
         };
-        self.0.env.notify_shard(shard, Fact::Task(ShardTask(Arc::new(Mutex::new(Some(Box::new(start)))))));
+        self.0.env.notify_shard(shard, Fact::Task(ShardTask::new(start)));
         receiver.await.ok()
     }
 
@@ -141,32 +139,6 @@ impl Node {
         if self.0.in_flight.get() == 0 {
             self.0.idle.notify();
         }
-    }
-}
-
-/// Work that one shard passes to another. However often it is cloned, it starts once.
-#[derive(Clone)]
-pub struct ShardTask(Arc<Mutex<Option<Start>>>);
-
-type Start = Box<dyn FnOnce(&Node) + Send>;
-
-impl ShardTask {
-    pub(crate) fn start(&self, node: &Node) {
-        if let Some(start) = self.0.try_lock().ok().and_then(|mut start| start.take()) {
-            start(node);
-        }
-    }
-}
-
-impl fmt::Debug for ShardTask {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ShardTask")
-    }
-}
-
-impl PartialEq for ShardTask {
-    fn eq(&self, other: &ShardTask) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
     }
 }
 

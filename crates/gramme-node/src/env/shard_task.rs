@@ -1,0 +1,37 @@
+//! Work that one shard passes to another.
+
+use std::any::Any;
+use std::fmt;
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+/// However often it is cloned, it starts once. The type of its shard belongs to a higher layer.
+#[derive(Clone)]
+pub struct ShardTask(Arc<Mutex<Option<Start>>>);
+
+type Start = Box<dyn FnOnce(&dyn Any) + Send>;
+
+impl ShardTask {
+    pub(crate) fn new<Shard: Any>(start: impl FnOnce(&Shard) + Send + 'static) -> ShardTask {
+        let start = |shard: &dyn Any| start(shard.downcast_ref().expect("all shards have one type"));
+        ShardTask(Arc::new(Mutex::new(Some(Box::new(start)))))
+    }
+
+    pub(crate) fn start(&self, shard: &dyn Any) {
+        if let Some(start) = self.0.try_lock().ok().and_then(|mut start| start.take()) {
+            start(shard);
+        }
+    }
+}
+
+impl fmt::Debug for ShardTask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ShardTask")
+    }
+}
+
+impl PartialEq for ShardTask {
+    fn eq(&self, other: &ShardTask) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
