@@ -28,7 +28,12 @@ pub struct StrictBucket {
     /// `None` if no replica has answered.
     pub keys: Option<u64>,
     pub bytes: Option<u64>,
+    /// The replicas in this region.
     pub replicas: Vec<Replica>,
+    /// The region that has the leader and the voters, unless that is this one.
+    pub region: Option<String>,
+    /// If this region has the voters, the linked regions.
+    pub regions: Vec<RegionLag>,
     pub problems: Vec<Problem>,
 }
 
@@ -54,6 +59,16 @@ string_enum! {
     }
 }
 
+/// A region whose replicas follow a strict bucket as learners.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "StrictRegionLag"))]
+#[serde(default)]
+pub struct RegionLag {
+    pub name: String,
+    /// By how many entries its best replica lags; `None` if no replica with a log has answered.
+    pub lag: Option<u64>,
+}
+
 /// A node that has a replica of a strict bucket, or should have one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "StrictReplica"))]
@@ -70,7 +85,7 @@ string_enum! {
     Role {
         Leader = "leader",
         Voter = "voter",
-        /// The replica is catching up, and does not vote yet.
+        /// The replica does not vote: it is catching up, or the voters are in another region.
         Learner = "learner",
         /// The node has no usable replica.
         Missing = "missing",

@@ -268,14 +268,7 @@ impl BucketSettings {
 
     /// Returns the settings without those that a strict bucket cannot have.
     pub fn for_strict_bucket(self) -> BucketSettings {
-        BucketSettings {
-            mode: Mode::Lww,
-            buffered: false,
-            evict: Evict::None,
-            regions: 0,
-            commands_in: None,
-            ..self
-        }
+        BucketSettings { mode: Mode::Lww, buffered: false, evict: Evict::None, commands_in: None, ..self }
     }
 
     /// Checks that a strict bucket can have these settings. The error names the first that it cannot have.
@@ -286,8 +279,6 @@ impl BucketSettings {
             "a strict bucket acknowledges only what is on disk, so it needs buffered=false"
         } else if self.evict != Evict::None {
             "a strict bucket cannot be a cache, so it needs evict=none"
-        } else if self.uses_regions() {
-            "a strict bucket cannot span regions, so it needs regions=0 and commands_in=null"
         } else {
             return Ok(());
         })

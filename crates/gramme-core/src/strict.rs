@@ -2,8 +2,10 @@
 //!
 //! Invariant: no number is used twice, so the rows of a former strict bucket never mix with those of a later one.
 
+mod regions;
+
 use crate::codec::{BadBytes, Reader, Writer};
-use crate::id::{Incarnation, Key, NodeId, PartitionId, check_bucket};
+use crate::id::{Incarnation, Key, NodeId, PartitionId, RegionId, check_bucket};
 use crate::limits::{N_MAX, STRICT_BUCKETS_MAX};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -34,6 +36,10 @@ impl GroupId {
         GroupId { partition: PartitionId(FIRST_STRICT_PARTITION + number), incarnation }
     }
 
+    pub fn number(self) -> u16 {
+        self.partition.0 - FIRST_STRICT_PARTITION
+    }
+
     /// Whether a strict bucket can have this partition.
     pub fn is_valid(self) -> bool {
         (FIRST_STRICT_PARTITION..FIRST_STRICT_PARTITION + NUMBERS_MAX).contains(&self.partition.0)
@@ -44,13 +50,59 @@ impl GroupId {
 pub struct StrictBucket {
     pub name: String,
     pub group: GroupId,
-    /// The group's first voters.
+    /// The group's first voters; none if the group is in another region.
     pub founders: Vec<ReplicaId>,
-    /// Whether the only founder takes over the rows of an earlier group, which has lost its majority.
-    pub is_recovered: bool,
+    /// If set, the only founder has taken over the rows of an earlier group, which had lost its majority.
+    pub recovery: Option<Recovery>,
+    /// If set, another region has the voters, and the homes in this one are learners.
+    pub remote: Option<RemoteGroup>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Recovery {
+    /// 1 for the bucket's first recovery.
+    pub count: u64,
+    /// The incarnation of the bucket's first group.
+    pub first: Incarnation,
+}
+
+/// A strict bucket's place in the layout of the region that has its voters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RemoteGroup {
+    pub region: RegionId,
+    pub number: u16,
 }
 
 impl StrictBucket {
+    pub fn new(name: &str, group: GroupId, founders: Vec<ReplicaId>) -> StrictBucket {
+        StrictBucket { name: name.to_string(), group, founders, recovery: None, remote: None }
+    }
+
+    /// Returns the bucket after a recovery in this region.
+    #[must_use]
+    pub fn recovered(&self, group: GroupId, founder: ReplicaId) -> StrictBucket {
+        let recovery =
+            Recovery { count: self.recoveries().saturating_add(1), first: self.first_incarnation() };
+        StrictBucket {
+            recovery: Some(recovery),
+            ..StrictBucket::new(&self.name, group, alloc::vec![founder])
+        }
+    }
+
+    /// Identifies the bucket in all regions, and across recoveries.
+    pub fn first_incarnation(&self) -> Incarnation {
+        self.recovery.map_or(self.group.incarnation, |recovery| recovery.first)
+    }
+
+    fn recoveries(&self) -> u64 {
+        self.recovery.map_or(0, |recovery| recovery.count)
+    }
+
+    /// The region that has the voters, unless that is this one.
+    pub fn region(&self) -> Option<RegionId> {
+        self.remote.map(|remote| remote.region)
+    }
+
     /// The key whose homes are the bucket's homes.
     pub fn placement_key(name: &str) -> Key {
         Key::new(name, name.as_bytes()).expect("a bucket's name is a valid key")
@@ -81,6 +133,10 @@ impl StrictBuckets {
         self.buckets.iter().find(|bucket| bucket.group.partition == partition)
     }
 
+    pub fn with_incarnation(&self, incarnation: Incarnation) -> Option<&StrictBucket> {
+        self.buckets.iter().find(|bucket| bucket.group.incarnation == incarnation)
+    }
+
     /// The number that the next strict bucket gets. If it is 0, the cluster has never had one.
     pub fn next_number(&self) -> u16 {
         self.next_number
@@ -96,7 +152,7 @@ impl StrictBuckets {
     #[must_use]
     pub fn with(&self, bucket: StrictBucket) -> StrictBuckets {
         let mut changed = self.without(&bucket.name);
-        changed.next_number = changed.next_number.max(bucket.group.partition.0 - FIRST_STRICT_PARTITION + 1);
+        changed.next_number = changed.next_number.max(bucket.group.number() + 1);
         changed.buckets.insert(changed.buckets.partition_point(|other| other.name < bucket.name), bucket);
         changed
     }
@@ -110,15 +166,20 @@ impl StrictBuckets {
     pub(crate) fn write(&self, w: &mut Writer) {
         w.varint(self.next_number.into());
         w.varint(self.buckets.len() as u64);
-        for StrictBucket { name, group, founders, is_recovered } in &self.buckets {
+        for StrictBucket { name, group, founders, recovery, remote } in &self.buckets {
             w.slice(name.as_bytes());
-            w.varint((group.partition.0 - FIRST_STRICT_PARTITION).into());
+            w.varint(group.number().into());
             w.u64(group.incarnation.0);
-            w.u8((*is_recovered).into());
+            w.varint(recovery.map_or(0, |recovery| recovery.count));
+            recovery.iter().for_each(|recovery| w.u64(recovery.first.0));
             w.varint(founders.len() as u64);
             for founder in founders {
                 w.u64(founder.node.0);
                 w.u64(founder.disk);
+            }
+            if let Some(RemoteGroup { region, number }) = *remote {
+                w.u64(region.0);
+                w.varint(number.into());
             }
         }
     }
@@ -140,10 +201,18 @@ impl StrictBuckets {
 fn read_bucket(r: &mut Reader<'_>, last_number: u16) -> Result<StrictBucket, BadBytes> {
     let name = r.text()?.to_string();
     let group = GroupId::new(r.count(last_number.into())? as u16, Incarnation(r.u64()?));
-    let (is_recovered, count) = (r.flag()?, r.count(N_MAX)?);
+    let recovery = match r.varint()? {
+        0 => None,
+        count => Some(Recovery { count, first: Incarnation(r.u64()?) }),
+    };
+    let count = r.count(N_MAX)?;
     let founders = r.list(count, |r| Ok(ReplicaId { node: NodeId(r.u64()?), disk: r.u64()? }))?;
-    if check_bucket(&name).is_err() || founders.is_empty() || is_recovered && founders.len() > 1 {
+    let remote = match count {
+        0 => Some(RemoteGroup { region: RegionId(r.u64()?), number: r.count(NUMBERS_MAX.into())? as u16 }),
+        _ => None,
+    };
+    if check_bucket(&name).is_err() || recovery.is_some() && count > 1 {
         return Err(BadBytes::Malformed);
     }
-    Ok(StrictBucket { name, group, founders, is_recovered })
+    Ok(StrictBucket { name, group, founders, recovery, remote })
 }

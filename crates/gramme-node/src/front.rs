@@ -123,7 +123,7 @@ impl Node {
             self.admit().map_err(Failure::not_applied)?;
         }
         if strict::is_concerned(self, &call.request) {
-            return Box::pin(strict::dispatch(self, call.request, arrival, deadline)).await;
+            return Box::pin(strict::dispatch(self, call, arrival, deadline)).await;
         }
         let _ordinary = strict::delay_conversions(self, &call.request);
         let is_write = matches!(

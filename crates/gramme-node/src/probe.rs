@@ -307,6 +307,8 @@ pub enum Probe {
     StrictHandedOver,
     /// This node, as the leader, has finished copying a bucket that was made strict.
     StrictOpened,
+    /// This node, as the leader, has aborted a conversion because the bucket has keys and the cluster has other regions.
+    StrictNotEmpty,
 }
 
 /// The kind of request that a coordinator runs.

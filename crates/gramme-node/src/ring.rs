@@ -11,6 +11,7 @@
 //! greetings       keeps in touch with other regions, and shares settings and users with them
 //! region_changes  stages the linking, parking and removal of regions
 //! strict_buckets  makes a bucket strict or ordinary, and recovers a strict one
+//! strict_regions  keeps the strict buckets of linked regions alike
 //! transfers       reports what a shard pulls and hands over
 //! status          reports the state of the ring
 //! cluster_gossip  spreads layouts, users, and what each node publishes about itself
@@ -38,6 +39,7 @@ pub(crate) mod stage;
 pub(crate) mod status;
 pub(crate) mod steps;
 pub(crate) mod strict_buckets;
+pub(crate) mod strict_regions;
 pub(crate) mod transfers;
 pub(crate) mod upgrade;
 pub(crate) mod users;

@@ -5,12 +5,14 @@
 //! as a door     calls          turns clients' requests into work for the leader (`pages`: listings and backups)
 //!               door           resends work until a leader replies
 //!               status         asks the replicas for their state
+//!               remote         reaches the group's nodes in other regions
 //! as a leader   queue          holds the work that waits for a round
 //!               leader         runs rounds
 //!               draft          does a round's work (`execute`: commands; `direct`: the rest; `records`: their reads and rows)
 //!               sessions       recognises resent work
 //!               convert        moves the bucket's ordinary records into the group
 //!               members        makes the voters follow the ring
+//!               learners       finds the replicas in other regions
 //!               handover       gives up leading
 //! as a replica  replica        creates, runs and deletes the node's replica
 //!               found          creates the first replicas of a group
@@ -34,6 +36,7 @@ mod execute;
 mod found;
 mod handover;
 mod leader;
+mod learners;
 mod log;
 mod members;
 mod pages;
@@ -41,6 +44,7 @@ mod queue;
 mod raft;
 mod ranges;
 mod records;
+mod remote;
 mod repair;
 mod replica;
 mod serve;
@@ -54,8 +58,10 @@ mod testing;
 mod tests;
 
 pub(crate) use calls::{close, confirm, get, inspect, majority, put, restore, run, watch};
+pub(crate) use draft::being_converted;
 pub(crate) use found::prepare_founder;
 pub(crate) use pages::{copy, list};
+pub(crate) use remote::serve_region;
 pub(crate) use status::{best_survivor, locate, own_replica, statuses};
 
 use crate::env::{Env, Mono};
@@ -211,10 +217,13 @@ async fn serve_here(node: Node, id: GroupId, request: StrictRequest, deadline: M
 }
 
 /// Whether this shard votes in every group of which its node is a home, together with the other homes. A ring change waits for that,
-/// unless it declares members lost: a group may then have lost its majority, and must not hold up the ordinary buckets.
+/// unless it declares members lost: a group may then have lost its majority, and must not hold up the ordinary buckets. Nor must a group in
+/// another region.
 pub(crate) fn has_joined_all(node: &Node) -> bool {
     let has_joined = |group: &Rc<Group>| {
-        !is_home(node, group) || group.replica().is_some_and(|replica| members::is_settled(node, &replica))
+        group.bucket.remote.is_some()
+            || !is_home(node, group)
+            || group.replica().is_some_and(|replica| members::is_settled(node, &replica))
     };
     own_groups(node).iter().all(has_joined) || node.live().has_lost_member()
 }

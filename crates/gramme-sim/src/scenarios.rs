@@ -125,7 +125,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 122] = [
+pub const ALL: [Scenario; 127] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -474,6 +474,11 @@ pub const ALL: [Scenario; 122] = [
     redis::conversion::ABORT,
     redis::conversion::FORGOTTEN,
     redis::conversion::RECOVER,
+    redis::strict_regions::CUT,
+    redis::strict_regions::FAULTS,
+    redis::strict_regions::CONVERT,
+    redis::strict_regions::LINK,
+    redis::strict_regions::LOST,
     cache::HEALTHY,
     cache::RING,
     cache::FAULTS,

@@ -10,7 +10,7 @@ pub use work::{Listing, Output, Page, Served, Submission, Ticket, Work, WorkResu
 
 use crate::WireError;
 use bytes::Bytes;
-use gramme_core::{Incarnation, NodeId, PartitionId};
+use gramme_core::{Incarnation, NodeId, PartitionId, RegionId};
 use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +48,13 @@ impl Membership {
 pub struct LogEntry {
     pub id: LogId,
     pub payload: Payload,
+}
+
+impl LogEntry {
+    fn row_bytes(&self) -> usize {
+        let Payload::Round(round) = &self.payload else { return 0 };
+        round.rows.iter().map(|(row, value)| row.len() + value.as_ref().map_or(0, Bytes::len)).sum()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -99,6 +106,24 @@ pub enum StrictRequest {
     Fetch { prefix: Bytes, after: Option<Bytes>, rows_max: u64 },
     /// Asks a node for the id under which it will found the group, if a layout names that id.
     Prepare,
+    /// During a conversion, asks a node of another region whether the bucket has ordinary values there. It refuses until its region has
+    /// ended all ordinary requests, and unless `regions` are exactly the regions that it knows, its own included.
+    CheckEmpty { regions: Vec<RegionId> },
+}
+
+impl StrictRequest {
+    /// How many bytes of rows it carries.
+    pub fn row_bytes(&self) -> usize {
+        match self {
+            StrictRequest::Raft { request: RaftRequest::Append { entries, .. }, .. } => {
+                entries.iter().map(LogEntry::row_bytes).sum()
+            }
+            StrictRequest::Copy { page, .. } => {
+                page.page.rows.iter().map(|(row, value)| row.len() + value.len()).sum()
+            }
+            _ => 0,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -196,6 +221,10 @@ pub enum StrictReply {
     Prepared(ReplicaId),
     /// For `Describe`: the node may have rows, but no running replica.
     Stopped,
+    /// For `CheckEmpty`.
+    Checked {
+        is_empty: bool,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -306,18 +306,7 @@ fn a_staged_change_of_n_opens_and_is_written_alike() {
 
 #[test]
 fn a_layout_with_strict_buckets_opens_and_is_written_alike() {
-    use gramme_core::strict::{GroupId, ReplicaId, StrictBucket, StrictBuckets};
-    let bucket = |name: &str, number, founders: u64| StrictBucket {
-        name: name.to_owned(),
-        group: GroupId::new(number, gramme_core::Incarnation(77)),
-        founders: (1..=founders).map(|node| ReplicaId { node: NodeId(node), disk: 300 }).collect(),
-        is_recovered: founders == 1,
-    };
-    let all = [bucket("locks", 0, 3), bucket("former", 1, 3), bucket("default", 2, 1)];
-    let strict = all
-        .into_iter()
-        .fold(StrictBuckets::default(), |strict, bucket| strict.with(bucket))
-        .without("former");
+    let strict = crate::strict::sample_buckets();
     assert_eq!(Vec::from_iter(strict.former_partitions()), [gramme_core::PartitionId(0x8001)]);
     let next = layout().next_with_strict_buckets(strict.clone()).expect("a layout");
     let bytes = golden("layout_v5.bin", &next.encode());
@@ -348,6 +337,10 @@ fn the_formats_of_regions_open_and_are_written_alike() {
 
     description.levels = Some(Levels { used: 3, readable: 4, founded: 2 });
     let bytes = Bytes::from(golden("region_description_v1_levels.bin", &description.encode()));
+    assert_eq!((description.encode(), Description::decode(&bytes)), (bytes, Ok(description.clone())));
+
+    description.strict = crate::strict::sample_buckets();
+    let bytes = Bytes::from(golden("region_description_v1_strict.bin", &description.encode()));
     assert_eq!((description.encode(), Description::decode(&bytes)), (bytes, Ok(description)));
 
     let (name, mut fact) = bucket_fact();

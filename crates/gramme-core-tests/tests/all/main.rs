@@ -35,6 +35,7 @@ mod reclaim;
 mod regions;
 mod retries;
 mod skipping;
+mod strict;
 mod time;
 mod trees;
 mod users;

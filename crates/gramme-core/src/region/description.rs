@@ -10,6 +10,7 @@ use crate::layout::{Layout, Member};
 use crate::limits::{MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, N_MAX, PARTITIONS_MAX, REGION_ADDRESSES_MAX};
 use crate::paxos::{Decree, read_decree, write_decree};
 use crate::region::LinkState;
+use crate::strict::StrictBuckets;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -24,6 +25,8 @@ pub struct Description {
     pub regions: Regions,
     /// `None` while a member of the region runs release 0.2.0, so that all its members send the same description.
     pub levels: Option<Levels>,
+    /// The strict buckets of its newest layout.
+    pub strict: StrictBuckets,
     /// The peer addresses of its members.
     addresses: Vec<String>,
     n: usize,
@@ -44,7 +47,16 @@ impl Description {
         let homes =
             (0..layout.partitions()).flat_map(|partition| layout.homes(PartitionId(partition as u16)));
         let (addresses, slots) = (members.iter().map(address).collect(), homes.map(index).collect());
-        Description { id, decree, regions, levels: None, addresses, n: layout.n(), slots }
+        Description {
+            id,
+            decree,
+            regions,
+            levels: None,
+            strict: StrictBuckets::default(),
+            addresses,
+            n: layout.n(),
+            slots,
+        }
     }
 
     pub fn addresses(&self) -> &[String] {
@@ -96,8 +108,12 @@ impl Description {
         w.varint(self.n as u64);
         w.varint(self.partitions() as u64);
         self.slots.iter().for_each(|&slot| w.varint(slot.into()));
-        if let Some(Levels { used, readable, founded }) = self.levels {
+        let has_strict = self.strict.next_number() > 0;
+        if let Some(Levels { used, readable, founded }) = self.levels.or(has_strict.then(Levels::default)) {
             [used, readable, founded].into_iter().for_each(|level| w.varint(level.into()));
+        }
+        if has_strict {
+            self.strict.write(&mut w);
         }
         seal(&mut w, 0);
         w.into_bytes()
@@ -117,7 +133,8 @@ impl Description {
         let slots = r.list(n * partitions, |r| Ok(r.count(members - 1)? as u16))?;
         let mut level = || u32::try_from(r.varint().ok()?).ok();
         let levels = level().and_then(|used| Some(Levels { used, readable: level()?, founded: level()? }));
-        Ok(Description { id, decree, regions, levels, addresses, n, slots })
+        let strict = levels.and_then(|_| StrictBuckets::read(&mut r).ok()).unwrap_or_default();
+        Ok(Description { id, decree, regions, levels, strict, addresses, n, slots })
     }
 }
 

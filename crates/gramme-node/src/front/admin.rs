@@ -5,7 +5,8 @@ use crate::heal::exchange;
 use crate::heal::trees::repair;
 use crate::request::{Request, Response};
 use crate::ring::{
-    self, bucket_gossip, commit, notifications, stage, strict_buckets, transfers, upgrade, users,
+    self, bucket_gossip, commit, notifications, stage, strict_buckets, strict_regions, transfers, upgrade,
+    users,
 };
 use crate::shard::Node;
 use crate::strict;
@@ -62,7 +63,8 @@ impl Node {
             Request::Plan => match stage::planned(self) {
                 Ok(mut planned) => {
                     planned.bucket_warnings.extend(strict_buckets::plan_warnings(self, &planned).await);
-                    Response::Planned(Box::new(planned))
+                    let checked = strict_regions::check_links(self, &planned).await;
+                    checked.map_or_else(Response::Declined, |()| Response::Planned(Box::new(planned)))
                 }
                 Err(reason) => Response::Declined(reason),
             },

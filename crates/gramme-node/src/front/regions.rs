@@ -1,5 +1,6 @@
 //! Serves the requests of other regions, and starts the tasks that regions need. A cluster without regions runs none of them.
 
+use super::strict::{Route, route};
 use crate::env::Mono;
 use crate::heal::regions::{audit, compare, fill, push, requests, verify};
 use crate::heal::{closing, evict, exchange};
@@ -8,6 +9,7 @@ use crate::request::Get;
 use crate::ring::greetings;
 use crate::shard::state::Remote;
 use crate::shard::{Node, fetch, now_or_later};
+use crate::strict;
 use crate::transact::{self, regions as commands};
 use gramme_core::limits::{REGION_REQUEST_MS, SERVED_MAX};
 use gramme_core::{NodeId, PartitionId};
@@ -118,11 +120,18 @@ async fn serve(
         }
         RegionRequest::Run { id, expires_ms, run, handover } => {
             let confirmer = (handover == Handover::Confirmed).then_some((from, id));
-            Ok(commands::serve_run(node, *run, expires_ms, confirmer).await)
+            match route(node, &run) {
+                Route::Ordinary(_ordinary) => {
+                    Ok(commands::serve_run(node, *run, expires_ms, confirmer).await)
+                }
+                // The sender has yet to learn of the conversion.
+                Route::Strict(bucket) => Err(strict::being_converted(bucket)),
+            }
         }
         RegionRequest::Received { id } => Ok(transact::pop_received(node, id)),
         RegionRequest::Publish { messages } => Ok(commands::serve_publish(node, &messages)),
         RegionRequest::LastUsed { keys } => evict::last_used_in_region(node, partition, &keys).await,
+        RegionRequest::Strict(call) => Box::pin(strict::serve_region(node, *call, deadline)).await,
         RegionRequest::Ends => closing::ends_for_region(node, partition),
         RegionRequest::Survey { about, regions } => {
             closing::survey_for_region(node, partition, about, regions).await

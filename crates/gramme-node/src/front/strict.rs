@@ -3,7 +3,7 @@
 use crate::coordinate;
 use crate::env::Mono;
 use crate::peers::Arrival;
-use crate::request::{BucketSize, PartitionSizes, Request, Response};
+use crate::request::{BucketSize, Call, PartitionSizes, Request, Response};
 use crate::shard::Node;
 use crate::{strict, transact};
 use futures_util::stream::{self, StreamExt};
@@ -30,9 +30,7 @@ pub(super) fn is_concerned(node: &Node, request: &Request) -> bool {
             Request::RestoreNew(records) => records.iter().any(|pulled| is_strict(&pulled.key)),
             Request::List(page) => strict.get(&page.bucket).is_some(),
             Request::Flush(_, bucket) | Request::RandomKey(_, bucket) => strict.get(bucket).is_some(),
-            Request::Confirm(receipt, _) => {
-                strict.all().iter().any(|bucket| bucket.group.incarnation == receipt.incarnation)
-            }
+            Request::Confirm(receipt, _) => strict.with_incarnation(receipt.incarnation).is_some(),
             Request::Copy(_) | Request::Sizes(_) => true,
             _ => false,
         }
@@ -46,7 +44,7 @@ pub(super) fn delay_conversions(node: &Node, request: &Request) -> Option<Rc<Str
 
 pub(super) async fn dispatch(
     node: &Node,
-    request: Request,
+    Call { request, regions, .. }: Call,
     arrival: Arrival,
     deadline: Mono,
 ) -> Result<Response, Failure> {
@@ -55,7 +53,9 @@ pub(super) async fn dispatch(
     let run = async |key: &Key, run| Ok(strict::run(node, key.bucket(), run, arrival).await?.0);
     Ok(match request {
         Request::Get(get) => Response::Got(Box::new(strict::get(node, get, deadline).await?)),
-        Request::Put(put) => Response::Done(Box::new(strict::put(node, *put, arrival, deadline).await?)),
+        Request::Put(put) => {
+            Response::Done(Box::new(strict::put(node, *put, regions, arrival, deadline).await?))
+        }
         Request::GetString(get) => Response::Reply(
             transact::get_in_run(&get.key, get.r, async |commands| run(&get.key, commands).await).await?,
         ),
@@ -70,7 +70,7 @@ pub(super) async fn dispatch(
             Response::Restored(strict::majority(node))
         }
         Request::Create(puts) => {
-            let create = async |put| strict::put(node, put, arrival, deadline).await.map(|_| true);
+            let create = async |put| strict::put(node, put, regions, arrival, deadline).await.map(|_| true);
             let others =
                 async move |node: &Node, puts| coordinate::create(node, puts, arrival, deadline).await;
             Response::Created(write_batch(node, puts, |put: &Put| &put.key, create, others).await?)
@@ -133,7 +133,8 @@ async fn sizes(node: &Node, partition: PartitionId) -> PartitionSizes {
     let PartitionSizes::Counted { buckets, .. } = &mut sizes else { return sizes };
     buckets.retain(|size| strict.get(&size.bucket).is_none());
     for bucket in strict.all().iter().filter(|bucket| node.strict_placement(&bucket.name) == partition) {
-        let own = strict::own_replica(node, bucket.group).await.filter(|own| own.is_voter);
+        let own = strict::own_replica(node, bucket.group).await;
+        let own = own.filter(|own| own.is_voter || bucket.remote.is_some() && own.applied.last.is_some());
         let Some(row) = own.and_then(|own| own.bucket) else { return PartitionSizes::Unknown };
         buckets.extend((row.keys > 0).then(|| BucketSize {
             bucket: bucket.name.clone(),

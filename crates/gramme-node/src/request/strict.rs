@@ -12,6 +12,10 @@ pub struct StrictStatus {
     pub has_majority: bool,
     /// One for each home, and for each other node that is in the group.
     pub replicas: Vec<StrictReplica>,
+    /// The name of the region that has the voters, unless that is this one.
+    pub region: Option<String>,
+    /// If this region has the voters: the name of each linked region, and the lag of its best replica if one has replied.
+    pub regions: Vec<(String, Option<u64>)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -88,8 +88,15 @@ async fn store_and_send(
 ) -> Result<BucketSettings, Failure> {
     gramme_core::id::check_bucket(name).map_err(Failure::invalid)?;
     settings.check(node.layout().n()).map_err(Failure::invalid)?;
-    if node.is_strict(name) {
+    if let Some(region) =
+        node.strict_buckets().get(name).map(|bucket| bucket.region().unwrap_or(node.region_id()))
+    {
         settings.check_strict().map_err(Failure::invalid)?;
+        if settings.commands_in.is_some_and(|wanted| wanted != region) {
+            return Err(Failure::invalid(
+                "a strict bucket stays in the region that has made it strict, which `gramme status` shows: leave commands_in out",
+            ));
+        }
     }
     if settings.evict != Evict::None && node.0.cluster.known().level() < EVICTION_FROM {
         return Err(Failure::invalid(

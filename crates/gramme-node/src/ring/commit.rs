@@ -10,6 +10,7 @@ use crate::env::Mono;
 use crate::peers::{Gather, PeerOutcome, Step as Heard, refused};
 use crate::probe::Probe;
 use crate::request::Committed;
+use crate::ring::strict_regions;
 use crate::shard::Node;
 use crate::store::rows::{self, KIND_ACCEPTOR};
 use gramme_core::change::{Cause, Link};
@@ -28,6 +29,7 @@ use std::time::Duration;
 pub(crate) async fn commit(node: &Node, hash: LayoutHash) -> Result<Committed, String> {
     let _guard = CommitGuard::take(node)?;
     let planned = checked_plan(node, hash)?;
+    strict_regions::check_links(node, &planned).await?;
     let mut layouts = Vec::new();
     for layout in planned.plan.chain() {
         match settle(node, layout).await {
@@ -49,6 +51,7 @@ pub(crate) async fn commit(node: &Node, hash: LayoutHash) -> Result<Committed, S
 pub(crate) async fn force(node: &Node, hash: LayoutHash) -> Result<Committed, String> {
     let _guard = CommitGuard::take(node)?;
     let planned = checked_plan(node, hash)?;
+    strict_regions::check_links(node, &planned).await?;
     let (decree, head) = stage::head(node);
     let members: Vec<NodeId> = head.members().iter().map(|member| member.id).collect();
     let reachable = 1 + heads_of(node, &members).await.len();

@@ -7,7 +7,7 @@
 use crate::env::{Fact, Mono};
 use crate::heal::regions::reply;
 use crate::request::{Contact, Contacts, Health};
-use crate::ring::{bucket_gossip, cluster_gossip, stage, upgrade};
+use crate::ring::{bucket_gossip, cluster_gossip, stage, strict_regions, upgrade};
 use crate::shard::Node;
 use crate::shard::state::Remote;
 use bytes::Bytes;
@@ -46,6 +46,7 @@ pub(crate) async fn run_loop(node: Node) {
     let greeters = Greeters::default();
     loop {
         share_contacts(&node, &greeters);
+        strict_regions::follow(&node);
         let (_, head) = stage::head(&node);
         for region in head.regions().current().filter(|_| !node.is_leaving()) {
             let (greeters, region) = (greeters.clone(), region.clone());
@@ -241,6 +242,7 @@ fn own_description(node: &Node) -> Bytes {
         levels.founded = 0;
     }
     description.levels = Some(levels).filter(|levels| levels.readable >= LIFETIMES_FROM);
+    description.strict = head.strict_buckets().clone();
     description.encode()
 }
 

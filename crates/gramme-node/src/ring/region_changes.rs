@@ -6,7 +6,7 @@ use gramme_core::gossip::Name;
 use gramme_core::gossip::level::REGIONS_FROM;
 use gramme_core::layout::staged::Change;
 use gramme_core::region::{Description, LinkState, Region, Regions};
-use gramme_core::{Layout, NodeId};
+use gramme_core::{Layout, NodeId, RegionId};
 
 /// Returns the change for a region that is given by name or id, and the id under which to stage it.
 pub(super) fn change_of(
@@ -33,6 +33,11 @@ pub(super) fn change_of(
                 "region {name} is not connected, so it may have writes that this region lacks: bring it back first, or give them up with --lost"
             ));
         }
+        (RegionChange::Remove { lost: false }, _) if let Some(bucket) = strict_bucket_in(head, region.id) => {
+            return Err(format!(
+                "the strict bucket {bucket} runs in region {name}: stop its clients, remove the region with --lost, and run `gramme bucket recover {bucket}`"
+            ));
+        }
         (RegionChange::Remove { .. }, _) => LinkState::Removed,
         (_, None) => {
             return Err(format!("region {name} is not linked yet: run `gramme cluster region add {name}`"));
@@ -46,6 +51,14 @@ pub(super) fn change_of(
         (_, Some(_)) => return Err(format!("region {name} is linked already")),
     };
     Ok((NodeId(region.id.0), Change::Region { own_name, region: Region { state, ..region } }))
+}
+
+fn strict_bucket_in(head: &Layout, region: RegionId) -> Option<&str> {
+    head.strict_buckets()
+        .all()
+        .iter()
+        .find(|bucket| bucket.region() == Some(region))
+        .map(|bucket| &*bucket.name)
 }
 
 /// Finds a region in the layout, among those that ask to be linked, or among those that another region has linked. Also returns the name of

@@ -53,14 +53,6 @@ pub(crate) fn planned(node: &Node) -> Result<Planned, String> {
             size::OLD_LAYOUT_BYTES_MAX >> 10
         ));
     }
-    if let Some(bucket) =
-        head.strict_buckets().all().first().filter(|_| plan.last().regions().current().next().is_some())
-    {
-        return Err(format!(
-            "the plan links a region, but the strict bucket {} cannot span regions: discard the staged changes with `gramme cluster clear`, or first make the bucket eventual",
-            bucket.name
-        ));
-    }
     let live_homes_kept = plan.live_homes_kept(|id| is_up(node, id));
     let zones = (min_zones(&head), min_zones(plan.last()));
     let bucket_warnings = copies::bucket_warnings(&node.0.buckets.borrow(), head.n(), plan.last().n());

@@ -2,7 +2,7 @@
 //! (`docs/strict-design.md#conversion`). All functions but [`follow_layouts`] run on shard 0.
 
 use super::commit::{self, Quorum};
-use super::stage;
+use super::{stage, strict_regions};
 use crate::request::{Health, Planned};
 use crate::shard::Node;
 use crate::strict;
@@ -10,6 +10,7 @@ use futures_util::future::try_join_all;
 use gramme_core::gossip::level::STRICT_FROM;
 use gramme_core::id::check_bucket;
 use gramme_core::limits::{STAGE_MS, STRICT_BUCKETS_MAX};
+use gramme_core::region::LinkState;
 use gramme_core::strict::{GroupId, NUMBERS_MAX, ReplicaId, StrictBucket};
 use gramme_core::{Incarnation, Layout, NodeId};
 use gramme_wire::strict::Stage;
@@ -34,14 +35,10 @@ pub(crate) async fn make_strict(node: &Node, name: &str) -> Result<(), String> {
     wait_for(node, || is_ring_settled(node)).await;
     commit::change_strict_buckets(node, Quorum::Voting, async |head| {
         check_cluster(node, head)?;
+        strict_regions::check_conversion(node, head)?;
         let group = GroupId::new(head.strict_buckets().next_number(), new_incarnation(node));
         let founders = prepare(node, head.homes(node.strict_placement(name)), group).await?;
-        Ok(head.strict_buckets().with(StrictBucket {
-            name: name.to_owned(),
-            group,
-            founders,
-            is_recovered: false,
-        }))
+        Ok(head.strict_buckets().with(StrictBucket::new(name, group, founders)))
     })
     .await?;
     wait_for(node, || node.is_strict(name)).await;
@@ -52,9 +49,6 @@ fn check_cluster(node: &Node, head: &Layout) -> Result<(), String> {
     let strict = head.strict_buckets();
     Err(if node.0.cluster.known().level() < STRICT_FROM {
         "older releases have no strict buckets: once all nodes are up and run this release, run `gramme cluster upgrade`".to_owned()
-    } else if head.regions().current().next().is_some() {
-        "a cluster with several regions cannot have strict buckets: keep such data in a cluster of its own"
-            .to_owned()
     } else if strict.all().len() >= STRICT_BUCKETS_MAX {
         format!("{STRICT_BUCKETS_MAX} buckets are strict already, which is the maximum: use one of them")
     } else if strict.next_number() >= NUMBERS_MAX {
@@ -79,8 +73,14 @@ fn is_ring_settled(node: &Node) -> bool {
 pub(crate) async fn make_ordinary(node: &Node, name: &str) -> Result<(), String> {
     let Some(bucket) = committed(node, name) else { return Ok(()) };
     strict::close(node, name).await.map_err(|failure| failure.to_string())?;
-    // The group's leader may be doing the same.
-    let removed = remove(node, bucket.group).await;
+    let removed = match bucket.region() {
+        Some(region) => Err(format!(
+            "the bucket {name} is closed, and becomes eventual here once it has in region {}: try again",
+            node.region_name(region)
+        )),
+        // The group's leader may be doing the same.
+        None => remove(node, bucket.group).await,
+    };
     if wait_for(node, || !node.is_strict(name)).await { Ok(()) } else { removed }
 }
 
@@ -120,12 +120,7 @@ pub(crate) async fn recover(node: &Node, name: &str) -> Result<NodeId, String> {
             return Err("the bucket has changed meanwhile: see `gramme status`".to_owned());
         }
         let founders = prepare(node, &[survivor], group).await?;
-        Ok(head.strict_buckets().with(StrictBucket {
-            name: name.to_owned(),
-            group,
-            founders,
-            is_recovered: true,
-        }))
+        Ok(head.strict_buckets().with(bucket.recovered(group, founders[0])))
     })
     .await?;
     wait_for(node, || node.strict_buckets().get(name) != Some(&bucket)).await;
@@ -148,7 +143,16 @@ pub(crate) async fn plan_warnings(node: &Node, planned: &Planned) -> Vec<String>
                 names.join(" and ")
             ));
         }
-        if after.n() < 3 && after.n() != before.n() {
+        let region = before.strict_buckets().get(name).and_then(StrictBucket::region);
+        let is_linked = |layout: &Layout| {
+            region.and_then(|region| layout.regions().state(region)) == Some(LinkState::Linked)
+        };
+        if is_linked(&before) && !is_linked(after) {
+            warnings.push(format!(
+                "the strict bucket {name} runs in that region, and is unavailable here until the region returns or you run `gramme bucket recover {name}`"
+            ));
+        }
+        if region.is_none() && after.n() < 3 && after.n() != before.n() {
             warnings.push(format!(
                 "with N={}, the strict bucket {name} is unavailable while any of its homes is down",
                 after.n()

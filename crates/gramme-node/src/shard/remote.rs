@@ -39,11 +39,15 @@ impl Node {
 
     /// How many other regions must confirm a write of this key, if the client has asked for `requested`.
     pub(crate) fn regions_needed(&self, key: &Key, requested: Option<u8>) -> usize {
+        self.regions_needed_in(key.bucket(), requested)
+    }
+
+    pub(crate) fn regions_needed_in(&self, bucket: &str, requested: Option<u8>) -> usize {
         let linked = self.0.live.borrow().newest().regions().linked().count();
         if linked == 0 {
             0
         } else {
-            linked.min(requested.unwrap_or_else(|| self.settings(key.bucket()).regions).into())
+            linked.min(requested.unwrap_or_else(|| self.settings(bucket).regions).into())
         }
     }
 

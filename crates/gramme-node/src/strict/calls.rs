@@ -2,6 +2,7 @@
 
 use super::convert::put_of;
 use super::door::{self, Options};
+use super::serve::WATCH_MS;
 use crate::coordinate::check_put;
 use crate::env::Mono;
 use crate::peers::Arrival;
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use gramme_commands::round::{is_put_back, route};
 use gramme_core::bucket::Mode;
 use gramme_core::codec::decode_record;
-use gramme_core::limits::{ROUND_MS, elements_ms};
+use gramme_core::limits::{REGIONS_MAX, ROUND_MS, elements_ms};
 use gramme_core::{Context, Key, Record};
 use gramme_wire::strict::{BucketRow, Output, Work};
 use gramme_wire::transact::{Ran, Receipt, Run, Taken};
@@ -37,8 +38,50 @@ pub(crate) async fn run(
     // Even a script that only reads may publish.
     let writes = (route.writes || route.has_scripts || is_put_back(&run)).then_some(arrival);
     match door::submit(node, bucket, Work::Run(Arc::new(run)), Options { writes, work_ms, deadline }).await? {
-        Output::Ran(ran, taken) => Ok((ran, taken)),
+        Output::Ran(ran, taken) => {
+            if let Some(receipt) = ran.receipts.last() {
+                await_regions(node, bucket, receipt.last, None, deadline).await?;
+            }
+            Ok((ran, taken))
+        }
         _ => Err(wrong_output()),
+    }
+}
+
+/// Waits until enough other regions have the entry `index`: `requested` of them, or else as many as the bucket requires. Returns how many
+/// have it. With index 0, the entry is unknown.
+async fn await_regions(
+    node: &Node,
+    bucket: &str,
+    index: u64,
+    requested: Option<u8>,
+    deadline: Mono,
+) -> Result<u8, Failure> {
+    let regions = node.regions_needed_in(bucket, requested) as u64;
+    if regions == 0 {
+        return Ok(0);
+    }
+    let unconfirmed = || {
+        Failure::maybe_applied(Reason::Region(
+            "the write is committed, but too few other regions have confirmed it in time: it is sent there as soon as possible".to_owned(),
+        ))
+    };
+    let is_remote = node.strict_buckets().get(bucket).is_some_and(|bucket| bucket.remote.is_some());
+    if !is_remote && (node.connected_regions().len() as u64) < regions {
+        return Err(unconfirmed());
+    }
+    let index =
+        if index > 0 { index } else { inspect(node, bucket, deadline).await.map_err(|_| unconfirmed())?.1 };
+    let options = Options { writes: None, work_ms: WATCH_MS, deadline };
+    loop {
+        match door::submit(node, bucket, Work::AwaitRegions { index, regions }, options)
+            .await
+            .map_err(|_| unconfirmed())?
+        {
+            Output::Number(count) if count < regions => {}
+            Output::Number(count) => return Ok(count.min(REGIONS_MAX as u64) as u8),
+            _ => return Err(wrong_output()),
+        }
     }
 }
 
@@ -66,7 +109,13 @@ pub(super) fn decode(record: &Bytes) -> Result<Record, Failure> {
     if record.is_empty() { Ok(Record::new()) } else { decode_record(record).map_err(|_| wrong_output()) }
 }
 
-pub(crate) async fn put(node: &Node, put: Put, arrival: Arrival, deadline: Mono) -> Result<Done, Failure> {
+pub(crate) async fn put(
+    node: &Node,
+    put: Put,
+    regions: Option<u8>,
+    arrival: Arrival,
+    deadline: Mono,
+) -> Result<Done, Failure> {
     check_put(node, &put, &node.settings(put.key.bucket())).map_err(Failure::not_applied)?;
     let (began, work_ms, put) = (node.0.env.now(), put.work_ms(), Arc::new(put));
     announce_work(node, work_ms).await;
@@ -75,6 +124,7 @@ pub(crate) async fn put(node: &Node, put: Put, arrival: Arrival, deadline: Mono)
     let result = door::submit(node, put.key.bucket(), Work::Put(put.clone()), options).await;
     node.coordinated(Operation::Put, node.0.env.now().since(began), result.is_ok());
     let Output::Written { dot, sum } = result? else { return Err(wrong_output()) };
+    let regions = await_regions(node, put.key.bucket(), dot.n, regions, deadline).await?;
     let mut context = Context::blind();
     if dot.n > 0 {
         context.clock.add_dot(dot);
@@ -91,7 +141,7 @@ pub(crate) async fn put(node: &Node, put: Put, arrival: Arrival, deadline: Mono)
         coordinator: node.id(),
         explain,
         number: sum,
-        regions: 0,
+        regions,
     })
 }
 
@@ -109,7 +159,7 @@ pub(crate) async fn restore(
     let Some((restoring, _)) = put_of(key, record, node.reading_ms()).filter(|_| !is_own) else {
         return Ok(false);
     };
-    match put(node, Put { expect: Some(Expect::Absent), ..restoring }, arrival, deadline).await {
+    match put(node, Put { expect: Some(Expect::Absent), ..restoring }, None, arrival, deadline).await {
         Err(Failure { reason: Reason::Unexpected, .. }) => Ok(false),
         result => result.map(|_| true),
     }
@@ -117,7 +167,7 @@ pub(crate) async fn restore(
 
 /// Returns the tag of a key's record, once it differs from `tag` or at the deadline.
 pub(crate) async fn watch(node: &Node, key: Key, tag: u64, deadline: Mono) -> Result<u64, Failure> {
-    let work_ms = super::serve::WATCH_MS;
+    let work_ms = WATCH_MS;
     while node.0.env.now() + Duration::from_millis(2 * work_ms) < deadline {
         match door::submit(
             node,
@@ -137,12 +187,7 @@ pub(crate) async fn watch(node: &Node, key: Key, tag: u64, deadline: Mono) -> Re
 
 /// Returns how many voters have a receipt's writes on disk.
 pub(crate) async fn confirm(node: &Node, receipt: Receipt, deadline: Mono) -> Result<u8, Failure> {
-    let bucket = node
-        .strict_buckets()
-        .all()
-        .iter()
-        .find(|bucket| bucket.group.incarnation == receipt.incarnation)
-        .cloned();
+    let bucket = node.strict_buckets().with_incarnation(receipt.incarnation).cloned();
     let bucket = bucket.ok_or_else(|| Failure::not_applied(Reason::Unavailable))?;
     match door::submit(node, &bucket.name, Work::Confirm(receipt.last), Options::read(deadline)).await? {
         Output::Number(voters) => Ok(voters.min(node.layout().n() as u64) as u8),

@@ -3,6 +3,10 @@
 //!
 //! Invariant: an entry holds both the rows of a step and the stage after it, so any later leader can resume.
 
+mod empty;
+
+pub(super) use empty::is_empty_here;
+
 use super::pages::KeyRange;
 use super::queue::Task;
 use super::records::{Changes, data_row, due_row};
@@ -74,6 +78,14 @@ impl Conversion<'_> {
         let (mut stage, group) = (self.submit(Task::Direct(Work::Inspect)).await?, self.replica.bucket.group);
         loop {
             stage = match stage.clone() {
+                Stage::Waiting if !self.node.current_regions().is_empty() => {
+                    let is_empty = empty::is_empty_everywhere(self.node, &self.replica.bucket).await?;
+                    let stage = self
+                        .take(self.step(stage, if is_empty { Stage::Open } else { Stage::Closed }))
+                        .await?;
+                    self.node.0.env.probe(if is_empty { Probe::StrictOpened } else { Probe::StrictNotEmpty });
+                    stage
+                }
                 Stage::Waiting => {
                     self.node
                         .on_shard(0, async move |node| is_adopted_by_all(&node, group).then_some(()))

@@ -1,7 +1,6 @@
 //! Copies the leader's rows to a replica that needs entries which the leader has purged (`docs/strict-design.md#copies`). The leader goes
 //! on writing, so the rows are of different ages. Replaying the log from the copy's index makes them exact.
 
-use super::ask;
 use super::ranges::{self, SHARED_KINDS};
 use super::replica::Parts;
 use crate::probe::Probe;
@@ -45,7 +44,7 @@ pub(super) async fn send(node: &Node, parts: &Parts, to: ReplicaId, index: u64) 
             ranges::read(parts, disk.row(kind, &[]), after, node.0.options.upkeep.page_records_max).await?;
         let page = CopyPage { copy, index, kind, page };
         let following = Position::following(&page);
-        match ask(node, to.node, disk.group, StrictRequest::Copy { to, page }, PAGE_TIMEOUT).await? {
+        match parts.ask(node, to, StrictRequest::Copy { to, page }, PAGE_TIMEOUT).await? {
             StrictReply::Copied { is_complete: true } => return Some(()),
             StrictReply::Copied { is_complete: false } => position = following?,
             _ => return None,

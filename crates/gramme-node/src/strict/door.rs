@@ -5,14 +5,17 @@
 
 use super::draft::not_open;
 use super::raft::Scoped;
+use super::remote::{ask_remote, transit};
 use super::{Group, ask, is_responsive};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::shard::Node;
+use crate::shard::state::Source;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use gramme_core::NodeId;
+use gramme_core::limits::REGION_TRANSIT_MS;
+use gramme_core::{NodeId, RegionId};
 use gramme_wire::strict::{Output, Served, StrictReply, StrictRequest, Submission, Ticket, Work};
 use gramme_wire::{Failure, Reason};
 use std::cell::{Cell, RefCell};
@@ -25,9 +28,9 @@ use tokio::sync::Mutex;
 pub(super) struct Door {
     /// Locked while a session is being opened.
     session: Mutex<Option<Rc<Session>>>,
-    /// The node that has served the last submission, and when.
-    leader: Cell<Option<(NodeId, Mono)>>,
-    /// Whether the bucket has opened.
+    /// The node that has served the last submission, and when. In another region, it may have relayed that.
+    leader: RefCell<Option<(Source, Mono)>>,
+    /// Whether the bucket has opened, and no submission has timed out since.
     is_open: Cell<bool>,
     /// Why it had not, when the leader last said so. One client asks again for all, while it holds `polling`.
     not_open: RefCell<Option<Reason>>,
@@ -102,6 +105,9 @@ struct Sender<'s> {
 impl Sender<'_> {
     async fn submit(&self, work: Work) -> Result<Output, Failure> {
         let (node, unsent) = (self.node, || Failure::not_applied(self.no_reply()));
+        if let Some(region) = self.group.bucket.region() {
+            self.wait_for_link(region).await.ok_or_else(unsent)?;
+        }
         if !self.group.door.is_open.get() && !matches!(work, Work::Inspect | Work::Close) {
             self.wait_until_open().await.map_err(Failure::not_applied)?;
         }
@@ -131,15 +137,31 @@ impl Sender<'_> {
 
     fn no_reply(&self) -> Reason {
         let name = &self.group.bucket.name;
-        Reason::Strict(match self.group.is_retired.get() {
-            true => format!("the strict bucket {name} has just been recovered, or made eventual: try again"),
-            false => format!(
+        Reason::Strict(match self.group.bucket.region() {
+            _ if self.group.is_retired.get() => {
+                format!("the strict bucket {name} has just been recovered, or made eventual: try again")
+            }
+            Some(region) => format!(
+                "the strict bucket {name} runs in region {}, which has not answered in time: see `gramme status`",
+                self.node.region_name(region)
+            ),
+            None => format!(
                 "the strict bucket {name} needs a majority of its homes, and they have not answered in time: see `gramme status`"
             ),
         })
     }
 
-    /// No work is sent during a conversion, so that a timeout is certain to have written nothing.
+    /// A node that has just started has yet to greet the region.
+    async fn wait_for_link(&self, region: RegionId) -> Option<()> {
+        let node = self.node;
+        let until = self.options.deadline.min(node.0.env.now() + Duration::from_millis(REGION_TRANSIT_MS));
+        node.wait_until(until, &node.0.regions.news, || {
+            node.connected_regions().contains(&region).then_some(())
+        })
+        .await
+    }
+
+    /// No work is sent during a conversion or an outage, so that a timeout is certain to have written nothing.
     async fn wait_until_open(&self) -> Result<(), Reason> {
         let (env, door) = (&self.node.0.env, &self.group.door);
         let poll = async {
@@ -158,7 +180,7 @@ impl Sender<'_> {
             }
         };
         within(self.node, self.options.deadline, poll).await;
-        let has_leader = door.leader.get().is_some_and(|(_, at)| env.now().since(at) < PATIENCE)
+        let has_leader = door.leader.borrow().as_ref().is_some_and(|(_, at)| env.now().since(*at) < PATIENCE)
             && !self.group.is_retired.get();
         let reason =
             || door.not_open.borrow().clone().filter(|_| has_leader).unwrap_or_else(|| self.no_reply());
@@ -194,7 +216,8 @@ impl Sender<'_> {
     async fn send(&self, submission: impl Fn() -> Submission) -> Option<Served> {
         let (env, door, deadline) = (&self.node.0.env, &self.group.door, self.options.deadline);
         let (mut pending, mut asked, mut attempts) = (FuturesUnordered::new(), Vec::new(), 0);
-        let work = Duration::from_millis(self.options.work_ms);
+        let transit = self.group.bucket.region().map(|region| transit(self.node, region));
+        let work = Duration::from_millis(self.options.work_ms) + transit.unwrap_or_default();
         let (mut resend_at, mut patience) = (env.now(), PATIENCE + work);
         let mut patient_until = env.now() + patience;
         while env.now() < deadline && !self.group.is_retired.get() {
@@ -204,67 +227,84 @@ impl Sender<'_> {
                 (resend_at, patient_until) = (now, now + patience);
             }
             if now >= resend_at {
-                let is_served = door
-                    .leader
-                    .get()
-                    .is_some_and(|(leader, at)| asked.contains(&leader) && now.since(at) < RESEND_AFTER / 2);
+                let is_served =
+                    door.leader.borrow().as_ref().is_some_and(|(leader, at)| {
+                        asked.contains(leader) && now.since(*at) < RESEND_AFTER / 2
+                    });
                 resend_at = now + if is_served { RESEND_AFTER / 2 } else { RESEND_AFTER + work };
                 if let Some(target) = self.target(attempts, &asked).filter(|_| !is_served) {
-                    pending.push(self.send_to(target, submission()));
+                    pending.push(self.send_to(target.clone(), submission()));
                     asked.push(target);
                     attempts += 1;
                 }
             }
             match within(self.node, resend_at.min(patient_until).min(deadline), pending.next()).await {
-                Some(Some((_, Some(StrictReply::Served { leader, result })))) => {
-                    door.leader.set(Some((leader, env.now())));
+                Some(Some((target, Some(StrictReply::Served { leader, result })))) => {
+                    let leader = if let Source::Member(_) = target { leader.into() } else { target };
+                    door.leader.replace(Some((leader, env.now())));
                     return Some(result);
                 }
                 Some(Some((refuser, _))) => {
-                    asked.retain(|&target| target != refuser);
+                    asked.retain(|target| *target != refuser);
                     resend_at = resend_at.min(env.now() + RETRY_AFTER);
                 }
                 Some(None) => env.sleep_until(resend_at).await,
                 None => {}
             }
         }
+        if door.leader.borrow().as_ref().is_none_or(|(_, at)| env.now().since(*at) >= PATIENCE) {
+            door.is_open.set(false);
+        }
         None
     }
 
-    async fn send_to(&self, target: NodeId, submission: Submission) -> (NodeId, Option<StrictReply>) {
+    async fn send_to(&self, target: Source, submission: Submission) -> (Source, Option<StrictReply>) {
         let (request, timeout) = (
             StrictRequest::Submit { submission, may_relay: true },
             self.options.deadline.since(self.node.0.env.now()),
         );
-        (target, ask(self.node, target, self.group.bucket.group, request, timeout).await)
+        let reply = match &target {
+            Source::Member(member) => {
+                ask(self.node, *member, self.group.bucket.group, request, timeout).await
+            }
+            Source::Region(remote) => {
+                ask_remote(self.node, remote, self.group.bucket.group, request, timeout).await
+            }
+        };
+        (target, reply)
     }
 
     /// The leader comes first. Then come the other homes, which know a new leader sooner, and may reach one that this node cannot.
-    fn target(&self, attempts: usize, asked: &[NodeId]) -> Option<NodeId> {
+    fn target(&self, attempts: usize, asked: &[Source]) -> Option<Source> {
         let (node, group) = (self.node, self.group);
-        let known = group.replica().and_then(|replica| replica.consensus.leader()).map(|leader| leader.node);
-        let leader = known.or(group.door.leader.get().map(|(leader, _)| leader));
-        let is_responsive = |&peer: &NodeId| is_responsive(node, peer);
-        if let Some(leader) = leader.filter(|leader| attempts == 0 && is_responsive(leader)) {
-            return Some(leader);
+        let voter = group.replica().filter(|_| group.bucket.remote.is_none());
+        let known = voter.and_then(|replica| replica.consensus.leader()).map(|leader| leader.node.into());
+        let leader = known.or_else(|| group.door.leader.borrow().as_ref().map(|(leader, _)| leader.clone()));
+        let is_responsive =
+            |target: &Source| !matches!(*target, Source::Member(peer) if !is_responsive(node, peer));
+        if attempts == 0 && leader.as_ref().is_some_and(is_responsive) {
+            return leader;
         }
-        let mut homes = node.live().homes(node.strict_placement(&group.bucket.name));
-        // The founder of a recovered group need not be a home.
-        homes.extend(
-            group
-                .bucket
-                .founders
-                .first()
-                .map(|founder| founder.node)
-                .filter(|founder| group.bucket.is_recovered && !homes.contains(founder)),
-        );
-        let mut targets: Vec<NodeId> =
-            leader.into_iter().chain(homes.into_iter().filter(|&home| Some(home) != leader)).collect();
+        let homes = self.homes().into_iter().filter(|home| Some(home) != leader.as_ref());
+        let mut targets: Vec<Source> = leader.clone().into_iter().chain(homes).collect();
         if targets.iter().any(is_responsive) {
             targets.retain(is_responsive);
         }
         let mut in_turn = targets.iter().cycle().skip(attempts % targets.len().max(1)).take(targets.len());
-        in_turn.find(|target| !asked.contains(target)).copied()
+        in_turn.find(|target| !asked.contains(target)).cloned()
+    }
+
+    fn homes(&self) -> Vec<Source> {
+        let (node, bucket) = (self.node, &self.group.bucket);
+        let placement = node.strict_placement(&bucket.name);
+        if let Some(region) = bucket.region() {
+            return node.remote_homes(region, placement).into_iter().map(Source::Region).collect();
+        }
+        let mut homes: Vec<NodeId> = node.live().homes(placement);
+        // The founder of a recovered group need not be a home.
+        let founder = bucket.recovery.and(bucket.founders.first()).map(|founder| founder.node);
+        homes.extend(founder.filter(|founder| !homes.contains(founder)));
+        homes.into_iter().map(Source::Member).collect()
     }
 }
 

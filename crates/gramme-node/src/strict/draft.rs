@@ -226,12 +226,16 @@ fn check_size(jobs: &[Job], draft: &Draft) -> Result<(), Reason> {
 
 /// Why a bucket at this stage serves no clients.
 pub(super) fn not_open(name: &str, state: &BucketRow) -> Reason {
-    Reason::Strict(match state.stage {
-        Stage::Closed => format!("the bucket {name} is becoming eventual again: try again"),
-        _ => format!(
-            "the bucket {name} is being converted to a strict one: try again, and see `gramme status` for the progress"
-        ),
-    })
+    match state.stage {
+        Stage::Closed => Reason::Strict(format!("the bucket {name} is becoming eventual again: try again")),
+        _ => being_converted(name),
+    }
+}
+
+pub(crate) fn being_converted(name: &str) -> Reason {
+    Reason::Strict(format!(
+        "the bucket {name} is being converted to a strict one: try again, and see `gramme status` for the progress"
+    ))
 }
 
 /// An entry is one row. The rest of that limit is for the encoding, which takes a few bytes for each row and reply.

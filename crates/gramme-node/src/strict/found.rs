@@ -44,9 +44,9 @@ pub(super) async fn create_if_founder(node: &Node, bucket: &StrictBucket) {
     if disk.retry(async || loss::last(&node.0.env).await).await != Some(loss) {
         return;
     }
-    let rows = match bucket.is_recovered {
-        true => take_over(&disk, id).await,
-        false => {
+    let rows = match bucket.recovery {
+        Some(_) => take_over(&disk, id).await,
+        None => {
             disk.wipe().await;
             vec![disk.replica_row(id, None, None)]
         }

@@ -17,6 +17,7 @@ use crate::probe::Probe;
 use crate::shard::Node;
 use crate::store::rows::{self, KIND_DUE, KIND_STRICT_BUCKET};
 use crate::transact::announce_work;
+use crate::transact::regions::publish_in_all_regions;
 use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::limits::elements_ms;
@@ -193,9 +194,7 @@ impl<'l> Leader<'l> {
             consensus.write(round).await
         };
         if has_succeeded {
-            messages
-                .iter()
-                .for_each(|(subject, channel, message)| node.0.env.publish(*subject, channel, message));
+            publish_in_all_regions(node, &messages);
         } else {
             node.0.env.probe(Probe::StrictRoundFailed);
         }

@@ -21,7 +21,9 @@ pub(super) async fn follow_ring(node: &Node, replica: &Replica) -> bool {
     let homes = join_all(node.strict_homes(&replica.bucket.name).into_iter().map(id_at)).await;
     let has_caught_up =
         |id| consensus.matched_index(id).is_some_and(|index| index + LAG_ENTRIES_MAX >= last_index);
-    let Some(change) = next_change(&consensus.membership(), &homes, has_caught_up) else {
+    let Some(change) =
+        next_change(&consensus.membership(), &homes, &parts.remote_learners.ids(), has_caught_up)
+    else {
         return !is_settled(node, replica);
     };
     let changes_voters = matches!(change, MembershipChange::SetVoters(_));
@@ -31,10 +33,11 @@ pub(super) async fn follow_ring(node: &Node, replica: &Replica) -> bool {
     true
 }
 
-/// `homes` has the id of each home's replica, if the home has replied with one.
+/// `homes` has the id of each home's replica, if the home has replied with one. The replicas of other regions, `remote`, never vote.
 fn next_change(
     membership: &Membership,
     homes: &[(NodeId, Option<ReplicaId>)],
+    remote: &[ReplicaId],
     has_caught_up: impl Fn(ReplicaId) -> bool,
 ) -> Option<MembershipChange> {
     let voters = match &membership.voters[..] {
@@ -46,9 +49,14 @@ fn next_change(
     let mut wanted: Vec<ReplicaId> =
         homes.iter().filter_map(|&(home, id)| id.or_else(|| voter_at(home))).collect();
     wanted.sort_unstable();
-    let new: Vec<ReplicaId> = wanted.iter().copied().filter(|&id| !membership.contains(id)).collect();
-    let unwanted: Vec<ReplicaId> =
-        membership.learners.iter().copied().filter(|id| !wanted.contains(id)).collect();
+    let new: Vec<ReplicaId> =
+        wanted.iter().chain(remote).copied().filter(|&id| !membership.contains(id)).collect();
+    let unwanted: Vec<ReplicaId> = membership
+        .learners
+        .iter()
+        .copied()
+        .filter(|id| !wanted.contains(id) && !remote.contains(id))
+        .collect();
     if !new.is_empty() {
         Some(MembershipChange::AddLearners(new))
     } else if wanted.len() < homes.len() {
@@ -69,7 +77,7 @@ pub(super) fn is_settled(node: &Node, replica: &Replica) -> bool {
     matches!(&membership.voters[..], [voters] if voters.contains(&replica.id()) && voters.iter().map(|voter| voter.node).eq(homes))
 }
 
-/// Whether this node is no longer a home, and the group has removed its replica.
+/// Whether this node is no longer a home, and the group no longer needs its replica.
 pub(super) async fn is_removed(node: &Node, replica: &Replica) -> bool {
     let homes = node.strict_homes(&replica.bucket.name);
     if homes.contains(&node.id()) {
@@ -77,11 +85,15 @@ pub(super) async fn is_removed(node: &Node, replica: &Replica) -> bool {
     }
     let replies =
         join_all(homes.into_iter().map(|home| describe(node, home, replica.parts.disk.group))).await;
-    // An older membership proves nothing: the group may have added this replica since, and counted its entries.
-    let last_index = replica.parts.log.last().map(|last| last.index);
-    let proves = |Description { applied, .. }: Description| {
-        applied.last.is_some_and(|applied| Some(applied.index) >= last_index)
-            && !applied.membership.contains(replica.id())
+    let own_last = replica.parts.log.last();
+    let proves = |Description { last, applied, .. }: Description| match replica.bucket.remote {
+        // This region must keep every entry that it has confirmed.
+        Some(_) => last >= own_last,
+        // An older membership proves nothing: the group may have added this replica since, and counted its entries.
+        None => {
+            applied.last.is_some_and(|applied| Some(applied.index) >= own_last.map(|last| last.index))
+                && !applied.membership.contains(replica.id())
+        }
     };
     replies.into_iter().flatten().flatten().any(proves)
 }
@@ -113,7 +125,7 @@ mod tests {
             voters: voters.iter().map(|set| set.to_vec()).collect(),
             learners: learners.to_vec(),
         };
-        next_change(&membership, &[(C.node, third), (A.node, Some(A)), (B.node, None)], |_| is_caught_up)
+        next_change(&membership, &[(C.node, third), (A.node, Some(A)), (B.node, None)], &[], |_| is_caught_up)
     }
 
     #[test]
@@ -128,6 +140,17 @@ mod tests {
     fn a_silent_home_keeps_its_vote_and_a_silent_new_home_holds_up_the_change() {
         assert_eq!(change(&[&[A, B, C]], &[], None, true), None);
         assert_eq!(change(&[&[A, B, id(4, 7)]], &[C], None, true), None);
+    }
+
+    #[test]
+    fn a_replica_of_another_region_stays_a_learner() {
+        let (homes, remote) = ([(A.node, Some(A))], id(9, 7));
+        let change = |learners: &[ReplicaId]| {
+            let membership = Membership { voters: vec![vec![A]], learners: learners.to_vec() };
+            next_change(&membership, &homes, &[remote], |_| true)
+        };
+        assert_eq!(change(&[]), Some(AddLearners(vec![remote])));
+        assert_eq!(change(&[remote]), None);
     }
 
     #[test]

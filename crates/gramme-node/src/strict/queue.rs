@@ -41,6 +41,10 @@ impl Task {
     pub(super) fn from_submission(submission: Submission) -> Option<(Task, Option<Ticket>)> {
         let (work, ticket) = match submission {
             Submission::OpenSession => return Some((Task::OpenSession, None)),
+            // No round replies to this.
+            Submission::Read(Work::AwaitRegions { .. }) | Submission::Write(_, Work::AwaitRegions { .. }) => {
+                return None;
+            }
             Submission::Read(work) => (work, None),
             Submission::Write(ticket, work) => (work, Some(ticket)),
         };

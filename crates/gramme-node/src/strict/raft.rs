@@ -147,6 +147,12 @@ impl Consensus {
         matched.map(|id| id.index)
     }
 
+    /// Resolves once `is_done`, which may depend on the progress of any member.
+    pub(super) async fn wait_for_progress(&self, is_done: impl Fn() -> bool) {
+        let mut metrics = self.0.metrics();
+        while !is_done() && metrics.changed().await.is_ok() {}
+    }
+
     /// Returns whether the change is committed.
     pub(super) async fn change_membership(&self, change: MembershipChange) -> bool {
         let ids = |ids: Vec<ReplicaId>| ids.into_iter().map(Id);
@@ -171,8 +177,10 @@ impl Consensus {
 fn config() -> Config {
     let config = Config {
         heartbeat_interval: 50,
-        election_timeout_min: 150,
-        election_timeout_max: 300,
+        election_timeout_min: 120,
+        election_timeout_max: 220,
+        // A learner in another region gets one append per round trip.
+        max_payload_entries: 4096,
         enable_pre_vote: Some(true),
         // A follower may return with an old copy of its disk.
         allow_log_reversion: Some(true),

@@ -86,9 +86,15 @@ async fn repair_page(
     Some(page)
 }
 
-/// Asks the other voters, until one has reached this replica's level.
+/// Asks the other replicas of this region, until one has reached this replica's level.
 async fn fetch(node: &Node, replica: &Replica, request: StrictRequest) -> Option<(u64, RowPage)> {
-    let (env, parts, peers) = (&node.0.env, &replica.parts, replica.other_voters());
+    let (env, parts) = (&node.0.env, &replica.parts);
+    let peers: Vec<NodeId> = match replica.bucket.remote {
+        Some(_) => {
+            node.strict_homes(&replica.bucket.name).into_iter().filter(|&home| home != node.id()).collect()
+        }
+        None => replica.other_voters().into_iter().map(|voter| voter.node).collect(),
+    };
     let fetch_from = async |peer: NodeId| loop {
         let reply = ask(node, peer, parts.disk.group, request.clone(), FETCH_TIMEOUT).await;
         match reply {
@@ -99,7 +105,7 @@ async fn fetch(node: &Node, replica: &Replica, request: StrictRequest) -> Option
         }
     };
     replica.consensus.send_heartbeats().await;
-    let mut fetches = FuturesUnordered::from_iter(peers.iter().map(|peer| fetch_from(peer.node)));
+    let mut fetches = FuturesUnordered::from_iter(peers.into_iter().map(fetch_from));
     within(node, env.now() + FETCH_TIMEOUT, fetches.next()).await?
 }
 

@@ -3,12 +3,14 @@
 //! Invariant: a replica that may have lost a vote or an entry is never used again. The node gets a new one, with another id.
 
 use super::disk::{Damaged, Disk};
+use super::learners::{self, RemoteLearners};
 use super::log::Log;
 use super::queue::Queue;
 use super::raft::Consensus;
+use super::remote::{ask_remote, describe_region};
 use super::startup::{self, Startup};
 use super::state_machine::StateMachine;
-use super::{Group, convert, describe, found, leader, members, repair};
+use super::{Group, ask, convert, describe, found, leader, members, repair};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Node;
@@ -18,7 +20,7 @@ use bytes::Bytes;
 use futures_util::future::{Either, join, join_all, join5, select};
 use gramme_core::PartitionId;
 use gramme_core::strict::StrictBucket;
-use gramme_wire::strict::{Description, ReplicaId};
+use gramme_wire::strict::{Description, ReplicaId, StrictReply, StrictRequest};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -43,8 +45,25 @@ pub(super) struct Parts {
     pub(super) log: Rc<Log>,
     pub(super) state_machine: Rc<StateMachine>,
     pub(super) startup: Rc<Startup>,
+    pub(super) remote_learners: Rc<RemoteLearners>,
     /// Every running copy holds a weak reference to this.
     pub(super) outgoing_copies: Rc<()>,
+}
+
+impl Parts {
+    /// Asks another replica of the group, in any region.
+    pub(super) async fn ask(
+        &self,
+        node: &Node,
+        to: ReplicaId,
+        request: StrictRequest,
+        timeout: Duration,
+    ) -> Option<StrictReply> {
+        match self.remote_learners.address(to) {
+            Some(remote) => ask_remote(node, &remote, self.disk.group, request, timeout).await,
+            None => ask(node, to.node, self.disk.group, request, timeout).await,
+        }
+    }
 }
 
 impl Replica {
@@ -112,6 +131,10 @@ async fn replace(node: &Node, group: &Group, is_unusable: bool) {
 }
 
 async fn has_other_leader(node: &Node, bucket: &StrictBucket) -> bool {
+    if let Some(region) = bucket.region() {
+        let described = describe_region(node, bucket, region).await;
+        return described.into_iter().filter_map(|(_, other)| other).any(|other| other.leader.is_some());
+    }
     let mut others = BTreeSet::from_iter(bucket.founders.iter().map(|founder| founder.node));
     others.extend(node.strict_homes(&bucket.name));
     others.remove(&node.id());
@@ -139,7 +162,8 @@ async fn open(node: &Node, bucket: &StrictBucket, disk: &Rc<Disk>) -> Result<Opt
     let startup =
         Startup::new(voters.chain(node.strict_homes(&bucket.name)).filter(|&peer| peer != node.id()));
     let (log, state_machine, startup) = (Rc::new(log), Rc::new(state_machine), Rc::new(startup));
-    Ok(Some(Parts { disk: disk.clone(), log, state_machine, startup, outgoing_copies: Rc::default() }))
+    let (remote_learners, outgoing_copies) = Default::default();
+    Ok(Some(Parts { disk: disk.clone(), log, state_machine, startup, remote_learners, outgoing_copies }))
 }
 
 pub(super) async fn unhandled_loss(node: &Node, disk: &Disk) -> Option<(Bytes, Bytes)> {
@@ -173,7 +197,7 @@ async fn serve(node: &Node, group: &Group, parts: Parts) {
             join(initialize(node, &replica), startup::check(node, &replica.parts)),
             leader::run_loop(node, &replica),
             convert::run_loop(node, &replica),
-            follow_ring_loop(node, &replica),
+            join(follow_ring_loop(node, &replica), learners::find_loop(node, &replica)),
             repair_loop(node, &replica),
         );
         let end = async {

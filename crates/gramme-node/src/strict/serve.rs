@@ -3,7 +3,7 @@
 use super::queue::Task;
 use super::records::data_row;
 use super::replica::{Parts, Replica};
-use super::{Group, ask_peer, copy, ranges, repair};
+use super::{Group, ask_peer, convert, copy, learners, ranges, repair};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::probe::Probe;
@@ -31,6 +31,11 @@ pub(super) async fn serve(
             None => StrictReply::Described(None),
         }),
         StrictRequest::Prepare => None,
+        StrictRequest::CheckEmpty { regions } => {
+            let is_empty =
+                within(node, deadline, convert::is_empty_here(node, &group.bucket, &regions)).await??;
+            Some(StrictReply::Checked { is_empty })
+        }
         StrictRequest::Submit { submission, may_relay } => {
             submit(node, &*replica?, submission, may_relay, deadline).await
         }
@@ -88,6 +93,12 @@ async fn submit(
     if consensus.leading_term().is_some() {
         let result = match submission {
             Submission::Read(Work::Watch(key, tag)) => watch(node, replica, key, tag, deadline).await?,
+            Submission::Read(Work::AwaitRegions { index, regions }) => {
+                let until = node.0.env.now() + Duration::from_millis(WATCH_MS);
+                Served::Done(Ok(Output::Number(
+                    learners::await_regions(node, replica, index, regions, until).await,
+                )))
+            }
             submission => queue(node, replica, submission, deadline).await?,
         };
         return Some(StrictReply::Served { leader: node.id(), result });
@@ -117,5 +128,5 @@ async fn watch(node: &Node, replica: &Replica, key: Key, known: u64, deadline: M
     Some(Served::Done(Ok(Output::Number(store.cached(&row).map_or(known, |stored| stored.record().tag())))))
 }
 
-/// How long a leader watches a key. A door notices a paused or deposed leader only after that.
+/// How long a leader watches a key, or waits for other regions. A door notices a paused or deposed leader only after that.
 pub(super) const WATCH_MS: u64 = 300;

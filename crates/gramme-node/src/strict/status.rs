@@ -2,15 +2,16 @@
 
 use super::calls::decode;
 use super::records::data_row;
+use super::remote::describe_region;
 use super::{DESCRIBE_TIMEOUT, Group, ask, describe};
 use crate::env::Mono;
 use crate::request::{Located, Role, StrictReplica, StrictStatus};
 use crate::shard::Node;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use gramme_core::paxos::majority;
 use gramme_core::strict::{GroupId, StrictBucket};
-use gramme_core::{Key, NodeId};
-use gramme_wire::strict::{Description, StrictReply, StrictRequest};
+use gramme_core::{Key, NodeId, RegionId};
+use gramme_wire::strict::{Description, LogId, ReplicaId, StrictReply, StrictRequest};
 use gramme_wire::{Failure, Reason};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,18 +26,22 @@ pub(crate) async fn statuses(node: &Node) -> Vec<StrictStatus> {
 }
 
 async fn status(node: &Node, bucket: &StrictBucket) -> StrictStatus {
-    let mut replies = Replies::default();
-    let homes = node.strict_homes(&bucket.name);
-    replies.ask(node, bucket, homes.iter().copied()).await;
-    let members = replies.voters(bucket).into_iter().flatten().map(|voter| voter.node);
-    replies.ask(node, bucket, members).await;
-    let longest = replies.running().filter_map(|replica| replica.last).map(|last| last.index).max();
-    let leaders = replies.running().filter(|replica| replica.leader == Some(replica.id));
-    let (leader, has_majority) =
-        (leaders.max_by_key(|replica| replica.last).map(|replica| replica.id), replies.has_majority(bucket));
+    let (mut local, homes) = (Replies::default(), node.strict_homes(&bucket.name));
+    let regions = bucket.region().map_or_else(|| node.linked_regions(), |region| vec![region]);
+    let ((), remote) =
+        join(local.ask(node, bucket, homes.into_iter()), ask_regions(node, bucket, regions)).await;
+    local.ask_voters(node, bucket).await;
+    let voters = bucket.region().map_or(&local, |region| &remote[&region]);
+    let (longest, has_majority) = (voters.longest().max(local.longest()), voters.has_majority(bucket));
+    let lag = |last: Option<LogId>| {
+        longest.zip(last).map(|(longest, last)| longest.index.saturating_sub(last.index))
+    };
+    let leaders = local.running().filter(|replica| replica.leader == Some(replica.id));
+    let leader =
+        leaders.max_by_key(|replica| replica.last).map(|replica| replica.id).filter(|_| has_majority);
     let replica = |(&node, reply): (&NodeId, &Option<StrictReply>)| {
         let (role, last) = match reply {
-            Some(StrictReply::Described(Some(replica))) if Some(replica.id) == leader && has_majority => {
+            Some(StrictReply::Described(Some(replica))) if Some(replica.id) == leader => {
                 (Role::Leader, replica.last)
             }
             Some(StrictReply::Described(Some(replica))) => {
@@ -45,36 +50,70 @@ async fn status(node: &Node, bucket: &StrictBucket) -> StrictStatus {
             Some(_) => (Role::Missing, None),
             None => (Role::Unreachable, None),
         };
-        StrictReplica { node, role, lag: longest.zip(last).map(|(longest, last)| longest - last.index) }
+        StrictReplica { node, role, lag: lag(last) }
     };
-    let state = replies.most_applied().and_then(|replica| replica.bucket.clone());
+    let following = remote.iter().filter(|_| bucket.remote.is_none());
     StrictStatus {
         name: bucket.name.clone(),
-        state,
+        state: voters.most_applied().or(local.most_applied()).and_then(|replica| replica.bucket.clone()),
         has_majority,
-        replicas: replies.0.iter().map(replica).collect(),
+        replicas: local.0.iter().map(replica).collect(),
+        region: bucket.region().map(|region| node.region_name(region)),
+        regions: following
+            .map(|(&region, replies)| (node.region_name(region), lag(replies.longest())))
+            .collect(),
     }
 }
 
-/// Returns the node with the longest log. Fails if the group can still do without a recovery.
+/// Returns the node with the longest log. Fails if the group can still do without a recovery, or another region has a longer log.
 pub(crate) async fn best_survivor(node: &Node, bucket: &StrictBucket) -> Result<NodeId, String> {
-    let (mut replies, name) = (Replies::default(), &bucket.name);
-    replies.ask(node, bucket, node.peers().chain([node.id()])).await;
-    let has_log = replies.running().any(|replica| replica.last.is_some());
-    if has_log && replies.has_majority(bucket) {
+    let (mut local, name) = (Replies::default(), &bucket.name);
+    if let Some(region) = bucket.region().filter(|region| {
+        node.current_regions().contains(region) && !node.connected_regions().contains(region)
+    }) {
+        let region = node.region_name(region);
+        return Err(format!(
+            "region {region} may still serve the strict bucket {name}: if that region is gone for good, first run `gramme cluster region remove {region} --lost`"
+        ));
+    }
+    local.ask(node, bucket, node.peers().chain([node.id()])).await;
+    let remote = ask_regions(node, bucket, node.connected_regions()).await;
+    let voters = bucket.region().map_or(Some(&local), |region| remote.get(&region));
+    if voters.is_some_and(|voters| voters.longest().is_some() && voters.has_majority(bucket)) {
         return Err(format!(
             "the strict bucket {name} still has a majority of its voters, so nothing was done"
         ));
     }
-    let running =
-        replies.running().filter(|replica| replica.last.is_some()).max_by_key(|replica| replica.last);
+    let best = remote.iter().map(|(&region, replies)| (replies.longest(), region)).max();
+    if let Some((_, region)) = best.filter(|(longest, _)| *longest > local.longest()) {
+        return Err(format!(
+            "region {} has later writes of the strict bucket {name}: run this command at one of its nodes",
+            node.region_name(region)
+        ));
+    }
+    let running = local.running().filter(|replica| replica.last.is_some()).max_by_key(|replica| replica.last);
     // A replica whose log is damaged does not run, but has rows.
     let stopped =
-        replies.0.iter().find(|(_, reply)| **reply == Some(StrictReply::Stopped)).map(|(&node, _)| node);
-    let home = node.strict_homes(name).into_iter().find(|home| matches!(replies.0.get(home), Some(Some(_))));
+        local.0.iter().find(|(_, reply)| **reply == Some(StrictReply::Stopped)).map(|(&node, _)| node);
+    let home = node.strict_homes(name).into_iter().find(|home| matches!(local.0.get(home), Some(Some(_))));
     running.map(|replica| replica.id.node).or(stopped).or(home).ok_or_else(|| {
         format!("none of the nodes that store the strict bucket {name} is up: start one, or replace them to go on with an empty bucket")
     })
+}
+
+/// Returns the replies of the running replicas in each of these regions.
+async fn ask_regions(
+    node: &Node,
+    bucket: &StrictBucket,
+    regions: Vec<RegionId>,
+) -> BTreeMap<RegionId, Replies> {
+    let ask = async |region| {
+        let running =
+            describe_region(node, bucket, region).await.into_iter().filter_map(|(_, replica)| replica);
+        let replies = running.map(|replica| (replica.id.node, Some(StrictReply::Described(Some(replica)))));
+        (region, Replies(replies.collect()))
+    };
+    join_all(regions.into_iter().map(ask)).await.into_iter().collect()
 }
 
 /// Each node's reply to [`StrictRequest::Describe`].
@@ -91,6 +130,16 @@ impl Replies {
         self.0.extend(join_all(new.into_iter().map(ask)).await);
     }
 
+    /// Asks the voters that are no longer homes.
+    async fn ask_voters(&mut self, node: &Node, bucket: &StrictBucket) {
+        let voters = self.voters(bucket).into_iter().flatten().map(|voter| voter.node);
+        self.ask(node, bucket, voters.filter(|_| bucket.remote.is_none())).await;
+    }
+
+    fn longest(&self) -> Option<LogId> {
+        self.running().filter_map(|replica| replica.last).max()
+    }
+
     fn running(&self) -> impl Iterator<Item = &Description> {
         self.0.values().filter_map(|reply| {
             if let Some(StrictReply::Described(replica)) = reply { replica.as_ref() } else { None }
@@ -102,7 +151,7 @@ impl Replies {
     }
 
     /// One set, or two during a change.
-    fn voters(&self, bucket: &StrictBucket) -> Vec<Vec<gramme_wire::strict::ReplicaId>> {
+    fn voters(&self, bucket: &StrictBucket) -> Vec<Vec<ReplicaId>> {
         let applied = self.most_applied().map(|replica| replica.applied.membership.voters.clone());
         applied.filter(|voters| !voters.is_empty()).unwrap_or_else(|| vec![bucket.founders.clone()])
     }

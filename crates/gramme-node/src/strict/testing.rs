@@ -37,6 +37,7 @@ pub(super) async fn empty_replica(env: &Env, number: u16, tail_bytes_max: u64) -
         log: Rc::new(Log::open(&disk, tail_bytes_max).await.unwrap().unwrap()),
         state_machine: Rc::new(StateMachine::open(&disk).await.unwrap()),
         startup: Rc::new(Startup::new([].into_iter())),
+        remote_learners: Rc::default(),
         outgoing_copies: Rc::default(),
         disk,
     }

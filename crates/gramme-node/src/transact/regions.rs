@@ -173,9 +173,17 @@ pub(super) fn publish<'a>(
     runs: impl Iterator<Item = &'a Run>,
     messages: &[(Subject, Bytes, Bytes)],
 ) {
-    serve_publish(node, messages);
     let mut commands = runs.flat_map(|run| &run.commands);
-    if !node.has_regions() || commands.all(|command| node.settings(command.bucket()).commands_in.is_none()) {
+    if node.has_regions() && commands.any(|command| node.settings(command.bucket()).commands_in.is_some()) {
+        publish_in_all_regions(node, messages);
+    } else {
+        serve_publish(node, messages);
+    }
+}
+
+pub(crate) fn publish_in_all_regions(node: &Node, messages: &[(Subject, Bytes, Bytes)]) {
+    serve_publish(node, messages);
+    if messages.is_empty() {
         return;
     }
     // All messages of this shard go to the same remote shard, which keeps them in order.

@@ -73,7 +73,7 @@ impl Cluster {
     /// Returns a cluster whose hosts are all down.
     pub fn new(world: Rc<World>, options: &RunOptions) -> Cluster {
         let layouts: Vec<_> = (0..options.region_count())
-            .map(|region| Arc::new(strict::found(&world, options, first_layout(options, region))))
+            .map(|region| Arc::new(strict::found(&world, options, region)))
             .collect();
         world.net.borrow_mut().regions = options.region_count();
         world.links.borrow_mut().bytes_per_s = options.regions.map_or(0, |regions| regions.link_bytes_per_s);

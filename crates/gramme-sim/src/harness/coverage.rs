@@ -114,6 +114,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::StrictRowsRepaired => "strict rows repaired",
         Probe::StrictHandedOver => "strict handed over",
         Probe::StrictOpened => "strict opened",
+        Probe::StrictNotEmpty => "strict not empty",
         Probe::RoundOnThread => "round on thread",
         Probe::RoundWounded => "round wounded",
         Probe::ChangeSentAgain => "change sent again",

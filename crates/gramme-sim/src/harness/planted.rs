@@ -151,6 +151,8 @@ pub const ALL: &[Planted] = &[
     within(Bug::NoStrictRelay, "strict-failover", 200),
     within(Bug::FoundedTwice, "strict-wipe", 50),
     within(Bug::OpenBeforeAdopted, "strict-convert-late", 200),
+    within(Bug::RegionNotAwaited, "strict-regions-lost", 20),
+    within(Bug::OpenBeforeRegions, "strict-regions-convert", 100),
 ];
 
 const fn of(bug: Bug, budget: u64) -> Planted {

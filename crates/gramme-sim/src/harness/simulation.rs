@@ -151,7 +151,10 @@ impl<'a> Simulation<'a> {
         if self.plan.knobs.cache.is_some() {
             self.advance(self.now_ms() + SETTLE_MS);
         }
-        history.redis = self.redis.as_ref().map(|redis| redis.finish(asker.hosts.clone(), &asker.layout));
+        history.redis = self
+            .redis
+            .as_ref()
+            .map(|redis| redis.finish(asker.hosts.clone(), std::slice::from_ref(&asker.layout)));
         history.cache = self.cache.take();
         let evidence = Evidence {
             unread,

@@ -4,6 +4,7 @@
 pub(crate) mod conversion;
 pub(super) mod everyday;
 pub(super) mod strict;
+pub(super) mod strict_regions;
 
 use super::{BEGIN_MS, Scenario, scenario};
 use crate::scenarios::faults::Script;

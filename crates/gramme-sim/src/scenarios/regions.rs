@@ -375,11 +375,11 @@ fn ordinary_faults_and_cut(s: &mut Script) {
     }
 }
 
-fn hosts_of(s: &Script, region: usize) -> Vec<usize> {
+pub(super) fn hosts_of(s: &Script, region: usize) -> Vec<usize> {
     (0..s.hosts).filter(|&host| s.options.region_of(host) == region).collect()
 }
 
-fn cut_region(s: &mut Script, span: Range<u64>, region: usize) {
+pub(super) fn cut_region(s: &mut Script, span: Range<u64>, region: usize) {
     let hosts = hosts_of(s, region);
     s.cut_off(span, &hosts, false);
 }

@@ -64,6 +64,9 @@ pub struct StrictOptions {
     /// Whether the bucket is an ordinary one until an administrator converts it.
     #[serde(default)]
     pub begins_ordinary: bool,
+    /// The region that has the voters at first.
+    #[serde(default)]
+    pub region: usize,
 }
 
 /// A guarantee that holds under the faults of some scenarios, on top of those that always hold.

@@ -3,6 +3,7 @@
 
 use super::{Generation, Pulled};
 use crate::pubsub::Subject;
+use crate::strict::StrictCall;
 use crate::transact::{Ran, Run, Taken};
 use bytes::Bytes;
 use gramme_core::bucket::BucketFact;
@@ -120,6 +121,8 @@ pub enum RegionRequest {
     LastUsed {
         keys: Vec<Key>,
     },
+    /// A request for a strict bucket's group, or for its learner. The reply is `Strict`.
+    Strict(Box<StrictCall>),
     /// Within a region: a coordinator asks a home whether the other regions' old data has arrived. The reply is `Merge`, or
     /// the refusal `Stale`.
     IsFilled,
@@ -138,6 +141,7 @@ impl RegionRequest {
             RegionRequest::Verify { siblings, .. } => {
                 siblings.iter().map(|(key, _)| key.as_bytes().len() + size_of::<Dot>()).sum()
             }
+            RegionRequest::Strict(call) => call.request.row_bytes(),
             _ => 0,
         };
         bytes > BULK_BYTES_MIN

@@ -45,6 +45,7 @@ enums! {
         16 => Overwritten(overwritten),
         25 => Received { id },
         26 => LastUsed { keys },
+        27 => Strict(call),
     }
     Subject { 0 => Channel, 1 => Pattern, 2 => ShardChannel, }
     RegionReply {

@@ -43,6 +43,7 @@ enums! {
         4 => Submit { submission, may_relay },
         5 => Fetch { prefix, after, rows_max },
         6 => Prepare,
+        7 => CheckEmpty { regions },
     }
     RaftRequest {
         1 => Append { vote, previous, entries, committed },
@@ -60,6 +61,7 @@ enums! {
         6 => Confirm(index),
         7 => Inspect,
         8 => Close,
+        9 => AwaitRegions { index, regions },
     }
     StrictReply {
         1 => Appended(matched),
@@ -74,6 +76,7 @@ enums! {
         10 => Fetched { level, page },
         11 => Prepared(id),
         12 => Stopped,
+        13 => Checked { is_empty },
     }
     Served { 1 => Opened(session), 2 => Done(result), 3 => UnknownSession, }
     Output {

@@ -40,6 +40,11 @@ pub enum Work {
     Inspect,
     /// Aborts a conversion, or closes an empty bucket.
     Close,
+    /// Counts the other regions that have the log up to this index, once there are so many or after a while.
+    AwaitRegions {
+        index: u64,
+        regions: u64,
+    },
 }
 
 /// Selects a page of the keys that hash to one partition of the ring.
@@ -77,7 +82,7 @@ pub enum Output {
         dot: Dot,
         sum: Option<i64>,
     },
-    /// For `Watch` and `Confirm`.
+    /// For `Watch`, `Confirm` and `AwaitRegions`.
     Number(u64),
     Listed(Page),
     /// For `Inspect` and `Close`, with the index of the last entry.

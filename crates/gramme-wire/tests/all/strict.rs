@@ -3,7 +3,7 @@
 use crate::common::{framed, golden};
 use bytes::Bytes;
 use gramme_core::collection::Kind;
-use gramme_core::{Content, Dot, Incarnation, Key, NodeId, PartitionId, RequestId};
+use gramme_core::{Content, Dot, Incarnation, Key, NodeId, PartitionId, RegionId, RequestId};
 use gramme_damage::Samples;
 use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::resp::Reply;
@@ -13,7 +13,9 @@ use gramme_wire::strict::{
     Stage, StrictCall, StrictReply, StrictRequest, Submission, Ticket, Vote, Work, WorkResult,
 };
 use gramme_wire::transact::{Command, End, Ran, Run, Taken};
-use gramme_wire::{Body, Failure, Message, PeerReply, PeerRequest, Put, Reason, peer};
+use gramme_wire::{
+    Body, Failure, Message, PeerReply, PeerRequest, Put, Reason, RegionCall, RegionRequest, peer,
+};
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -92,6 +94,8 @@ fn requests() -> Vec<(&'static str, StrictRequest)> {
         ("write", submit(Submission::Write(ticket, run))),
         ("put", submit(Submission::Write(ticket, put))),
         ("close", submit(Submission::Write(ticket, Work::Close))),
+        ("await_regions", read(Work::AwaitRegions { index: 200, regions: 1 })),
+        ("check_empty", StrictRequest::CheckEmpty { regions: vec![RegionId(1), RegionId(2)] }),
     ]
 }
 
@@ -122,6 +126,7 @@ fn replies() -> Vec<(&'static str, StrictReply)> {
         ("opened", served(Served::Opened(5))),
         ("prepared", StrictReply::Prepared(A)),
         ("stopped", StrictReply::Stopped),
+        ("checked", StrictReply::Checked { is_empty: true }),
         ("ran", served(Served::Done(ran))),
         ("failed", served(Served::Done(failed))),
         ("found", done(Output::Found { record: "record".into(), now_ms: 9 })),
@@ -145,7 +150,21 @@ fn messages() -> Vec<(&'static str, Message)> {
     let requests = requests().into_iter().map(|(name, request)| (name, call(request).into()));
     let replies =
         replies().into_iter().map(|(name, reply)| (name, PeerReply::Strict(Box::new(reply)).into()));
-    requests.chain(replies).map(|(name, body)| (name, message(body))).collect()
+    let request = RegionRequest::Strict(Box::new(StrictCall {
+        incarnation: Incarnation(6),
+        request: StrictRequest::Describe,
+    }));
+    let region = PeerRequest::Region(Box::new(RegionCall {
+        from: RegionId(1),
+        to: RegionId(2),
+        reply_to: "a:1".into(),
+        request,
+    }));
+    requests
+        .chain(replies)
+        .chain([("to_region", region.into())])
+        .map(|(name, body)| (name, message(body)))
+        .collect()
 }
 
 #[test]

@@ -21,14 +21,14 @@ pub(crate) fn wait_for(expected: &[&str], mut observe: impl FnMut() -> String) {
 }
 
 /// Runs a command against the node with this HTTP port, and returns all its output.
-fn run(port: u16, line: &str) -> String {
+pub(crate) fn run(port: u16, line: &str) -> String {
     let mut command = gramme(&line.split(' ').collect::<Vec<_>>());
     command.env("GRAMME_TIMEOUT_FACTOR", gramme_testing::TIMEOUT_FACTOR);
     output_text(&command.env("GRAMME_NODE", format!("http://127.0.0.1:{port}")).output().unwrap())
 }
 
 /// Sends an inline Redis command to the node with this HTTP port, and returns the last line of the reply.
-fn redis(port: u16, command: &str) -> String {
+pub(crate) fn redis(port: u16, command: &str) -> String {
     let mut socket = TcpStream::connect(("127.0.0.1", port + 1)).unwrap();
     write!(socket, "{command}\r\n").unwrap();
     let mut lines = BufReader::new(socket).lines().map(Result::unwrap);
@@ -41,7 +41,7 @@ fn metrics(port: u16) -> String {
 }
 
 /// Sends an HTTP request, and returns the whole response.
-fn http(port: u16, request: &str, body: &str) -> String {
+pub(crate) fn http(port: u16, request: &str, body: &str) -> String {
     let (mut socket, length) = (TcpStream::connect(("127.0.0.1", port)).unwrap(), body.len());
     let head = format!("{request} HTTP/1.1\r\nhost: test\r\nconnection: close\r\ncontent-length: {length}");
     socket.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();

@@ -84,13 +84,3 @@ fn a_recovery_needs_its_flag_and_a_lost_majority() {
         output_text(&needless)
     );
 }
-
-#[test]
-fn a_cluster_with_regions_refuses_a_strict_bucket() {
-    let refusal = Local::start_regions(1).run(0, &["bucket", "set", "default", "consistency=strict"], b"");
-    assert!(
-        !refusal.status.success() && output_text(&refusal).contains("several regions"),
-        "{}",
-        output_text(&refusal)
-    );
-}

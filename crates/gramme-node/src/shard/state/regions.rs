@@ -27,7 +27,7 @@ pub(crate) struct Remote {
     pub(crate) address: Rc<str>,
 }
 
-/// The node from which a record came.
+/// A node of this region, or of another one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Source {
     Member(NodeId),

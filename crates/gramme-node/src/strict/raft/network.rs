@@ -2,13 +2,14 @@
 
 use super::Raft;
 use super::types::{Id, Mirror, Types};
+use crate::env::Mono;
 use crate::shard::Node;
 use crate::strict::replica::Parts;
-use crate::strict::{ask, copy, is_responsive};
+use crate::strict::{copy, is_responsive};
 use futures_util::future::{Either, ready, select};
 use futures_util::{Stream, StreamExt};
 use gramme_core::paxos::majority;
-use gramme_wire::strict::{Applied, LogEntry, Payload, RaftRequest, ReplicaId, StrictReply, StrictRequest};
+use gramme_wire::strict::{Applied, LogEntry, RaftRequest, ReplicaId, StrictReply, StrictRequest};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
@@ -33,7 +34,7 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, to: Id, (): &()) -> Link {
-        Link { network: self.clone(), to: to.0 }
+        Link { network: self.clone(), to: to.0, last_heartbeat: None }
     }
 }
 
@@ -41,12 +42,29 @@ impl RaftNetworkFactory<Types> for Network {
 pub(super) struct Link {
     network: Network,
     to: ReplicaId,
+    /// The last request without entries to another region, and when it was sent.
+    last_heartbeat: Option<(RaftRequest, Mono)>,
 }
 
 impl Link {
     async fn ask(&self, request: RaftRequest, timeout: Duration) -> Option<StrictReply> {
         let (Network { node, parts }, to) = (&self.network, self.to);
-        ask(node, to.node, parts.disk.group, StrictRequest::Raft { to, request }, timeout).await
+        let request = StrictRequest::Raft { to, request };
+        let storing = Duration::from_millis(request.row_bytes() as u64 / SLOW_BYTES_PER_MS);
+        parts.ask(node, to, request, timeout + storing).await
+    }
+
+    /// Whether a heartbeat has no news for another region. Its learners begin no election, so they need few.
+    fn is_redundant(&mut self, heartbeat: &RaftRequest) -> bool {
+        let now = self.network.node.0.env.now();
+        let is_same = |(last, at): &(RaftRequest, Mono)| {
+            last == heartbeat && now.since(*at) < REMOTE_HEARTBEAT_INTERVAL
+        };
+        let is_redundant = self.last_heartbeat.as_ref().is_some_and(is_same);
+        if !is_redundant {
+            self.last_heartbeat = Some((heartbeat.clone(), now));
+        }
+        is_redundant
     }
 
     /// Whether this leader hears neither the receiver nor a majority. If it can still send, its heartbeats would prevent an election.
@@ -89,19 +107,25 @@ impl RaftNetworkV2<Types> for Link {
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        if self.is_cut_off() {
-            self.network.node.ping_if_quiet(self.to.node);
+        let is_remote = self.network.parts.remote_learners.address(self.to).is_some();
+        if !is_remote && self.is_cut_off() {
+            if self.network.node.live().participants().contains(&self.to.node) {
+                self.network.node.ping_if_quiet(self.to.node);
+            }
             return Err(no_reply().into());
         }
         let entries: Vec<LogEntry> = Mirror::from_raft(&request.entries);
-        let timeout = append_timeout(&entries);
+        let is_heartbeat = entries.is_empty();
         let append = RaftRequest::Append {
             vote: Mirror::from_raft(&request.vote),
             previous: Mirror::from_raft(&request.prev_log_id),
             entries,
             committed: Mirror::from_raft(&request.leader_commit),
         };
-        match self.ask(append, timeout).await {
+        if is_remote && is_heartbeat && self.is_redundant(&append) {
+            return Err(no_reply().into());
+        }
+        match self.ask(append, APPEND_TIMEOUT).await {
             Some(StrictReply::Appended(matched)) => Ok(Ok(matched.into_raft())),
             Some(StrictReply::Conflict { previous, samples }) => {
                 let hint = samples.into_raft().map(ConflictHint::new);
@@ -228,23 +252,14 @@ pub(super) async fn serve(raft: &Raft, request: RaftRequest) -> Option<StrictRep
     })
 }
 
-/// A lost append delays its follower by this long, so small ones time out soon.
-fn append_timeout(entries: &[LogEntry]) -> Duration {
-    let rounds = entries
-        .iter()
-        .filter_map(|entry| if let Payload::Round(round) = &entry.payload { Some(round) } else { None });
-    let bytes = rounds
-        .flat_map(|round| &round.rows)
-        .map(|(row, value)| row.len() + value.as_ref().map_or(0, |value| value.len()));
-    APPEND_TIMEOUT + Duration::from_millis(bytes.sum::<usize>() as u64 / SLOW_BYTES_PER_MS)
-}
-
 fn no_reply() -> Unreachable<Types> {
     Unreachable::new(&io::Error::other("the replica has not replied"))
 }
 
+/// A lost append delays its follower by this long.
 const APPEND_TIMEOUT: Duration = Duration::from_millis(250);
 /// The time for a request whose receiver must sync before it replies.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 /// How fast a slow follower receives and stores entries.
 const SLOW_BYTES_PER_MS: u64 = 4 << 10;
+const REMOTE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);

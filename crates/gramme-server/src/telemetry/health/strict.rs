@@ -3,7 +3,7 @@
 use super::problems::problem;
 use gramme_api::overview::{Level, Overview, Problem, Verdict};
 use gramme_api::status::Colour;
-use gramme_api::strict::{Replica, Role, StrictBucket, StrictState};
+use gramme_api::strict::{RegionLag, Replica, Role, StrictBucket, StrictState};
 use gramme_core::{NodeId, PartitionId};
 use gramme_node::request::{self, StrictReplica, StrictStatus};
 use gramme_wire::strict::Stage;
@@ -26,7 +26,14 @@ pub(crate) fn assess(
         |StrictReplica { node, role, lag }| Replica { name: name_of(node), role: role_of(role), lag };
     let mut replicas: Vec<Replica> = status.replicas.into_iter().map(replica).collect();
     replicas.sort_by(|one, other| one.name.cmp(&other.name));
-    let problems = Vec::from_iter(problem_of(&status.name, &state, &replicas));
+    let regions: Vec<RegionLag> =
+        status.regions.into_iter().map(|(name, lag)| RegionLag { name, lag }).collect();
+    let problem = match &status.region {
+        Some(region) if state == StrictState::NoMajority => Some(unreachable_region(&status.name, region)),
+        Some(_) if state == StrictState::Open => missing_learners(&replicas),
+        _ => problem_of(&status.name, &state, &replicas).or_else(|| missing_regions(&regions)),
+    };
+    let problems = Vec::from_iter(problem);
     StrictBucket {
         colour: match state {
             StrictState::NoMajority => Colour::Red,
@@ -43,6 +50,8 @@ pub(crate) fn assess(
         state,
         percent,
         replicas,
+        region: status.region,
+        regions,
         problems,
     }
 }
@@ -83,6 +92,30 @@ fn problem_of(name: &str, state: &StrictState, replicas: &[Replica]) -> Option<P
     })
 }
 
+fn unreachable_region(name: &str, region: &str) -> Problem {
+    problem(
+        format!("it serves no clients here, because too few of its voters in region {region} answer"),
+        format!(
+            "restore the link or those nodes; if they are lost for good, run `gramme bucket recover {name}`"
+        ),
+    )
+}
+
+fn missing_learners(replicas: &[Replica]) -> Option<Problem> {
+    let missing =
+        Vec::from_iter(replicas.iter().filter(|replica| replica.lag.is_none()).map(|replica| &*replica.name));
+    let advice = "start the nodes that are down; a new replica catches up by itself";
+    (!missing.is_empty()).then(|| problem(format!("it has no copy at {}", missing.join(", ")), advice))
+}
+
+fn missing_regions(regions: &[RegionLag]) -> Option<Problem> {
+    let missing = regions.iter().find(|region| region.lag.is_none())?;
+    Some(problem(
+        format!("no copy in region {} answers", missing.name),
+        "restore the link or that region's nodes; a new region catches up by itself",
+    ))
+}
+
 /// Adds the buckets to an overview, and lowers its verdict for the worst of them.
 pub(crate) fn add(overview: &mut Overview, buckets: Vec<StrictBucket>) {
     let Verdict { level, sentence } = &mut overview.verdict;
@@ -113,6 +146,8 @@ mod tests {
             state: Some(BucketRow { stage, ..BucketRow::default() }),
             has_majority,
             replicas,
+            region: None,
+            regions: Vec::new(),
         };
         let mut overview = Overview {
             verdict: Verdict { level: Level::Healthy, sentence: "all up".to_owned() },

@@ -105,6 +105,7 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::StrictRowsRepaired => "strict_rows_repaired",
         Probe::StrictHandedOver => "strict_handed_over",
         Probe::StrictOpened => "strict_opened",
+        Probe::StrictNotEmpty => "strict_not_empty",
         Probe::Deposed => "deposed",
         Probe::ProposalFinished => "proposal_finished",
         Probe::ProposalWithdrawn => "proposal_withdrawn",

@@ -8,14 +8,15 @@ use bytes::Bytes;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_core::codec::decode_record;
 use gramme_core::ring::partition_of;
-use gramme_core::strict::{FIRST_STRICT_PARTITION, GroupId, StrictBucket, StrictBuckets};
-use gramme_core::{Incarnation, Layout};
+use gramme_core::strict::{FIRST_STRICT_PARTITION, GroupId, RemoteGroup, StrictBucket, StrictBuckets};
+use gramme_core::{Incarnation, Layout, RegionId};
 use gramme_node::rows::{
     self, KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_RAFT_REPLICA, KIND_SESSION, KIND_STRICT_BUCKET,
 };
 use gramme_wire::strict::{BucketRow, ReplicaId, ReplicaRow, RowValue, Stage};
 use std::collections::BTreeMap;
 use std::hash::RandomState;
+use std::sync::Arc;
 
 /// The database that is strict, in the runs that have one.
 pub const STRICT_DATABASE: u8 = 1;
@@ -27,7 +28,7 @@ pub(super) fn limits(options: &RunOptions) -> Option<StrictOptions> {
 
 /// Returns the hosts that found the strict bucket. The first is likely to lead.
 pub fn strict_founders(options: &RunOptions) -> Vec<usize> {
-    homes_in(&first_layout(options, 0))
+    homes_in(&first_layout(options, limits(options).map_or(0, |limits| limits.region)))
 }
 
 fn homes_in(layout: &Layout) -> Vec<usize> {
@@ -36,14 +37,26 @@ fn homes_in(layout: &Layout) -> Vec<usize> {
 }
 
 /// If the run begins with a strict bucket, adds that to the first layout, and puts an open replica on each founder's disk.
-pub(super) fn found(world: &World, options: &RunOptions, layout: Layout) -> Layout {
+pub(super) fn found(world: &World, options: &RunOptions, region: usize) -> Layout {
+    let layout = first_layout(options, region);
     let Some(limits) = limits(options) else { return layout };
     // The Raft library creates one map with a random hasher, which stays empty. A thread's first such map asks the system for a seed.
     armed::exempt(RandomState::new);
     if limits.begins_ordinary {
         return layout;
     }
-    let (group, mut founders) = (GroupId::new(1, Incarnation(1)), Vec::new());
+    // Each region has another number for the bucket.
+    let (group, mut founders) = (GroupId::new(1 + region as u16, Incarnation(1)), Vec::new());
+    if region != limits.region {
+        let remote =
+            RemoteGroup { region: RegionId(node_id(limits.region).0), number: 1 + limits.region as u16 };
+        let bucket =
+            StrictBucket { remote: Some(remote), ..StrictBucket::new(STRICT_BUCKET, group, founders) };
+        return match options.regions.is_some_and(|regions| regions.are_linked) {
+            true => layout.with_strict_buckets(StrictBuckets::default().with(bucket)),
+            false => layout,
+        };
+    }
     for host in homes_in(&layout) {
         let id = ReplicaId { node: node_id(host), disk: 0 };
         let replica = ReplicaRow { id, incarnation: group.incarnation, vote: None, purged: None }.encode();
@@ -57,8 +70,11 @@ pub(super) fn found(world: &World, options: &RunOptions, layout: Layout) -> Layo
         });
         founders.push(id);
     }
-    let bucket = StrictBucket { name: STRICT_BUCKET.to_owned(), group, founders, is_recovered: false };
-    layout.with_strict_buckets(StrictBuckets::default().with(bucket))
+    layout.with_strict_buckets(StrictBuckets::default().with(StrictBucket::new(
+        STRICT_BUCKET,
+        group,
+        founders,
+    )))
 }
 
 impl Cluster {
@@ -67,20 +83,20 @@ impl Cluster {
         limits(self.options()).is_some()
     }
 
-    /// Waits until all homes have the same rows of the strict bucket, no other member has any, and its ordinary records are gone.
+    /// Waits until the homes in all regions have the same rows of the strict bucket, and no other member has any.
     /// Describes what is still wrong, if that takes too long.
-    pub fn strict_difference(&self, layout: &Layout) -> Option<String> {
+    pub fn strict_difference(&self, layouts: &[Arc<Layout>]) -> Option<String> {
         let world = Some(self.world()).filter(|_| self.uses_strict_bucket())?;
         for _ in 0..POLLS {
-            self.difference_now(layout)?;
+            self.difference_now(layouts)?;
             world.run_until(world.now() + POLL_NS);
         }
-        self.difference_now(layout)
+        self.difference_now(layouts)
     }
 
-    fn difference_now(&self, layout: &Layout) -> Option<String> {
-        let is_strict = !layout.strict_buckets().is_empty();
-        let homes = if is_strict { homes_in(layout) } else { Vec::new() };
+    fn difference_now(&self, layouts: &[Arc<Layout>]) -> Option<String> {
+        let is_strict = layouts.iter().any(|layout| !layout.strict_buckets().is_empty());
+        let homes = Vec::from_iter(layouts.iter().filter(|_| is_strict).flat_map(|layout| homes_in(layout)));
         let rows_at = |host: usize| -> Vec<(Bytes, Bytes)> {
             let is_compared = |row: &Bytes| match u16::from_be_bytes([row[0], row[1]]) {
                 u16::MAX => false,
@@ -93,30 +109,32 @@ impl Cluster {
             };
             self.world().with_disk(host, |disk| {
                 let rows = disk.rows().iter().filter(|(row, _)| is_compared(row));
-                rows.map(|(row, value)| (row.clone(), value.clone())).collect()
+                rows.map(|(row, value)| (row.slice(2..), value.clone())).collect()
             })
         };
         let first = homes.first().map(|&home| rows_at(home)).unwrap_or_default();
         let state = first
             .iter()
-            .find(|(row, _)| row[2] == KIND_STRICT_BUCKET)
+            .find(|(row, _)| row[0] == KIND_STRICT_BUCKET)
             .and_then(|(_, value)| BucketRow::decode(value).ok());
-        let keys = first.iter().filter(|(row, value)| row[2] == KIND_DATA && has_value(value)).count() as u64;
+        let keys = first.iter().filter(|(row, value)| row[0] == KIND_DATA && has_value(value)).count() as u64;
         if is_strict && state.as_ref().is_none_or(|state| (&state.stage, state.keys) != (&Stage::Open, keys))
         {
             return Some(format!("the bucket should be open with {keys} keys, but its state is {state:?}"));
         }
-        layout.members().iter().filter_map(|member| host_of(member.id)).find_map(|host| {
-            let (rows, expected) = (rows_at(host), if homes.contains(&host) { &first[..] } else { &[] });
-            (rows != expected).then(|| {
-                format!(
-                    "{} has {} rows, which differ from the {} that it should have",
-                    name(host),
-                    rows.len(),
-                    expected.len()
-                )
-            })
-        })
+        layouts.iter().flat_map(|layout| layout.members()).filter_map(|member| host_of(member.id)).find_map(
+            |host| {
+                let (rows, expected) = (rows_at(host), if homes.contains(&host) { &first[..] } else { &[] });
+                (rows != expected).then(|| {
+                    format!(
+                        "{} has {} rows, which differ from the {} that it should have",
+                        name(host),
+                        rows.len(),
+                        expected.len()
+                    )
+                })
+            },
+        )
     }
 }
 

@@ -1,6 +1,7 @@
 //! Starts the clients of a run.
 
 use super::Simulation;
+use super::regions::SETTINGS_MS;
 use crate::harness::cluster::STRICT_BUCKET;
 use crate::workload::cache::{self};
 use crate::workload::client::Client;
@@ -11,8 +12,10 @@ use crate::workload::redis::phases::Phases;
 use crate::workload::watcher::Watcher;
 use crate::workload::{self, LWW, OWN};
 use crate::world::executor::Owner;
+use crate::world::node_id;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
+use gramme_core::RegionId;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::limits::SIBLINGS_MAX;
 use gramme_node::request::{Call, Request};
@@ -38,21 +41,38 @@ impl Simulation<'_> {
         }
     }
 
-    /// Gives a bucket that becomes strict later the mode `lww`, as SELECT does.
-    fn spawn_select(&self) {
-        let strict = self.plan.knobs.redis.as_ref().and_then(|redis| redis.strict);
-        if strict.is_some_and(|strict| strict.begins_ordinary) {
+    /// Gives a bucket that is or becomes strict its settings, if it needs any.
+    fn spawn_strict_settings(&self) {
+        let Some(redis) = &self.plan.knobs.redis else { return };
+        let Some(strict) = redis.strict else { return };
+        let lww = BucketSettings::default_for(LWW);
+        let in_first_region = BucketSettings { commands_in: Some(RegionId(node_id(0).0)), ..lww };
+        let changes = match self.plan.knobs.regions {
+            None if strict.begins_ordinary => vec![(SELECT_MS, lww)],
+            Some(regions) if regions.are_writes_confirmed => {
+                vec![(SETTINGS_MS, BucketSettings { regions: 1, ..lww })]
+            }
+            // If the conversion is aborted, clients in several regions still expect a single server.
+            Some(_) if strict.begins_ordinary && redis.avoided_hosts.is_empty() => {
+                vec![(SETTINGS_MS, in_first_region)]
+            }
+            Some(_) if strict.begins_ordinary => {
+                vec![(SETTINGS_MS, lww), (self.plan.knobs.length_ms, in_first_region)]
+            }
+            _ => Vec::new(),
+        };
+        for (at_ms, settings) in changes {
             let cluster = self.cluster.clone();
             self.world.spawn(Owner::Harness, "select", async move {
-                Sleep::until(cluster.world().clone(), SELECT_MS * 1_000_000).await;
-                let request = Request::SetBucket(STRICT_BUCKET.to_owned(), BucketSettings::default_for(LWW));
+                Sleep::until(cluster.world().clone(), at_ms * 1_000_000).await;
+                let request = Request::SetBucket(STRICT_BUCKET.to_owned(), settings);
                 cluster.call(0, Call::new(1000, request), Box::new(|_, _| {})).await;
             });
         }
     }
 
     pub(super) fn spawn_clients(&self) {
-        self.spawn_select();
+        self.spawn_strict_settings();
         for (number, steps) in self.plan.clients.iter().enumerate() {
             let client = Client::new(
                 number,

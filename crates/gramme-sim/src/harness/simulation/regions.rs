@@ -88,7 +88,8 @@ impl Simulation<'_> {
         self.history.borrow_mut().cache = self.cache.take();
         let listed: Vec<_> = regions.iter().map(|region| region.asker().list_all()).collect();
         let members = regions.iter().flat_map(|region| region.asker().hosts).collect();
-        let redis = self.redis.as_ref().map(|redis| redis.finish(members, &regions[0].asker().layout));
+        let layouts = Vec::from_iter(regions.iter().map(Simulation::layout));
+        let redis = self.redis.as_ref().map(|redis| redis.finish(members, &layouts));
         self.history.borrow_mut().redis = redis;
         let (mut last, mut by_region): (Option<Evidence>, _) = (None, Vec::new());
         for (((region, dumps), unread), listed) in regions.iter().zip(dumps).zip(unread).zip(listed).rev() {
@@ -234,7 +235,7 @@ fn stored_values(dumps: &[Dump], includes_expiring: bool) -> BTreeMap<Key, BTree
 }
 
 /// When the Redis database gets its settings.
-const SETTINGS_MS: u64 = 1_000;
+pub(super) const SETTINGS_MS: u64 = 1_000;
 /// Enough time for the second home of a partition to pull in place of the first.
 const PULLS_DONE_MS: u64 = 90_000;
 const PUSHED: &str = "region push confirmed";

@@ -216,7 +216,7 @@ pub(super) fn make_strict(options: &mut RunOptions, rng: &mut Rng) {
     // A request whose session ends gets an error, so a fault outlasts a session only where errors are allowed.
     let allows_errors = !redis.is_healthy && !redis.promises.contains(&Promise::NoErrors);
     let session_ms = if allows_errors { rng.pick(&[300, 600_000]) } else { rng.pick(&[5_000, 600_000]) };
-    redis.strict = Some(StrictOptions { log_bytes, session_ms, page_rows_max, begins_ordinary: false });
+    redis.strict = Some(StrictOptions { log_bytes, session_ms, page_rows_max, ..StrictOptions::default() });
     redis.promises.extend([Promise::Serializable, Promise::Atomic, Promise::AddsOnce]);
     // They explain a missed write by the nodes that had it. Here no write may be missed.
     redis.tracers = 0;

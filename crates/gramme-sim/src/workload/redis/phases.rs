@@ -19,6 +19,7 @@ use gramme_core::notifications::{Flags, Notifications};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// The Redis clients of one run.
 pub(crate) struct Phases<'a> {
@@ -106,7 +107,7 @@ impl<'a> Phases<'a> {
     }
 
     /// Runs the last phases at the members of a cluster that has converged.
-    pub(crate) fn finish(&self, members: Vec<usize>, layout: &Layout) -> RedisHistory {
+    pub(crate) fn finish(&self, members: Vec<usize>, layouts: &[Arc<Layout>]) -> RedisHistory {
         let cluster = &self.work.cluster;
         cluster.world().net.borrow_mut().end_stragglers();
         self.pause(RELEASE_MS);
@@ -158,7 +159,7 @@ impl<'a> Phases<'a> {
                 .strict
                 .filter(|strict| strict.begins_ordinary)
                 .map(|_| cluster.world().strict_opened_us.get().map_or(0..=u64::MAX, |at| at..=at)),
-            strict_difference: cluster.strict_difference(layout),
+            strict_difference: cluster.strict_difference(layouts),
         }
     }
 

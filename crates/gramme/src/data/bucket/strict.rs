@@ -27,7 +27,11 @@ pub(super) async fn follow_conversion(client: &Client, name: &str, is_quiet: boo
             }
             // The node that has answered may not know the layout yet.
             _ if missing_since.get_or_insert_with(Instant::now).elapsed() < GOSSIP_WAIT => {}
-            _ => return Err(Failure::failed(format!("the conversion of {name} was aborted"))),
+            _ => {
+                return Err(Failure::failed(format!(
+                    "the conversion of {name} was aborted, by an administrator or because the bucket has keys and the cluster has several regions"
+                )));
+            }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

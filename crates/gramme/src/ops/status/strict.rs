@@ -10,16 +10,17 @@ use gramme_text::figures::bytes;
 pub(super) fn render(overview: &Overview) -> Option<String> {
     overview.strict.first()?;
     let mut rows = table(["STRICT BUCKET", "STATE", "LEADER", "VOTERS", "LAG", "KEYS", "SIZE"]);
-    for bucket @ StrictBucket { replicas, .. } in &overview.strict {
+    for bucket @ StrictBucket { replicas, regions, .. } in &overview.strict {
         let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_string());
         let voters = replicas.iter().filter(|replica| matches!(replica.role, Role::Leader | Role::Voter));
         let voters: Vec<String> = voters.map(|voter| voter.name.clone()).collect();
+        let lags = replicas.iter().map(|replica| replica.lag).chain(regions.iter().map(|region| region.lag));
         rows.add_row([
             bucket.bucket.clone(),
             bucket.state_text(),
-            or_dash(bucket.leader.clone()),
+            or_dash(bucket.leader.clone().or(bucket.region.as_ref().map(|region| format!("in {region}")))),
             or_dash((!voters.is_empty()).then(|| natural::joined(&voters))),
-            or_dash(replicas.iter().filter_map(|replica| replica.lag).max().map(grouped)),
+            or_dash(lags.flatten().max().map(grouped)),
             or_dash(bucket.keys.map(grouped)),
             or_dash(bucket.bytes.map(bytes)),
         ]);

@@ -45,6 +45,9 @@ pub(super) async fn convert(
             "a strict bucket needs a disk, but this node uses the engine memory: set storage.engine to log",
         ));
     }
+    if !service.is_strict(bucket) {
+        check_regions(service, bucket, settings).await?;
+    }
     if settings.mode == Mode::Siblings && !names_mode {
         if buckets::has_keys(service, bucket).await? {
             return Err(Problem::bad_request(format!(
@@ -64,6 +67,22 @@ pub(super) async fn convert(
     };
     // The conversion goes on by itself.
     let _ = tokio::time::timeout(OPENING_WAIT, opened).await;
+    Ok(())
+}
+
+async fn check_regions(service: &Service, bucket: &str, settings: &BucketSettings) -> Result<(), Problem> {
+    let layout = service.layout();
+    if let Some(region) = settings.commands_in.filter(|&region| region != service.region_id()) {
+        return Err(Problem::bad_request(format!(
+            "a strict bucket runs in the region that makes it strict, but commands_in is {}: convert it at a node there, or add commands_in=null",
+            super::regions::name_of(&layout, service.region_id(), region)
+        )));
+    }
+    if layout.regions().current().next().is_some() && buckets::has_keys(service, bucket).await? {
+        return Err(Problem::bad_request(format!(
+            "with several regions, only an empty bucket can become strict, and {bucket} has keys: export them, delete them, convert the bucket and import them"
+        )));
+    }
     Ok(())
 }
 

@@ -11,15 +11,18 @@ import { count } from './model.js';
  * @property {number | null} percent
  * @property {number | null} keys
  * @property {{ name: string, role: string, lag: number | null }[]} replicas
+ * @property {string | null} region
+ * @property {{ name: string, lag: number | null }[]} regions
  */
 
 /**
  * @param {StrictBucket} strict
  * @returns {import('./cards.js').Card}
  */
-function cardOf({ bucket, state, colour, percent, keys, replicas }) {
+function cardOf({ bucket, state, colour, percent, keys, replicas, region, regions }) {
   const roles = replicas.map(({ name, role, lag }) => [name, lag ? `${role}, ${count(lag)} behind` : role]);
-  const figures = [['Keys', keys === null ? '?' : count(keys)], ...roles];
+  const lags = regions.map(({ name, lag }) => [`Region ${name}`, lag === null ? 'unreachable' : `${count(lag)} behind`]);
+  const figures = [['Keys', keys === null ? '?' : count(keys)], ...(region ? [['Runs in', region]] : []), ...roles, ...lags];
   return { name: `Strict bucket ${bucket}`, state: percent === null ? state : `${state} ${percent}%`, colour, figures };
 }
 
