@@ -325,11 +325,18 @@ impl Round {
         }
     }
 
-    /// Refuses the jobs that are past their deadline. Returns whether any are left.
+    /// Refuses the jobs that are past their deadline, or can no longer get their locks. Returns whether any are left.
     fn drop_overdue_jobs(&mut self) -> bool {
         let now = self.node.0.env.now();
         for job in self.jobs.extract_if(.., |job| now >= job.deadline) {
             queue::refuse(&self.node, job, Reason::Unavailable);
+        }
+        for job in self.jobs.extract_if(.., |job| lock::is_for_strict_bucket(&self.node, job)) {
+            queue::refuse(
+                &self.node,
+                job,
+                Reason::Strict("the bucket has become strict: try again".to_owned()),
+            );
         }
         if self.jobs.is_empty() {
             self.end();

@@ -87,6 +87,9 @@ impl Round {
             Mail::Tick if self.node.0.env.now() >= self.deadline() || self.is_held_up() => {
                 return Err(Abort::Retry);
             }
+            Mail::Tick if self.jobs.iter().any(|job| is_for_strict_bucket(&self.node, job)) => {
+                return Err(Abort::Retry);
+            }
             Mail::Tick => self.watch_requests(),
         }
         Ok(())
@@ -337,6 +340,14 @@ fn shared_door_copy(node: &Node, key: &Key, jobs: &[Job]) -> Option<Latest> {
 /// Returns the limit on the total size of the strings that a round reads.
 pub(super) fn value_bytes_max(run: &Run) -> usize {
     RESP_COMMAND_BYTES_MAX.min(run.buffer_bytes_max as usize)
+}
+
+/// Whether this node has taken a job for an ordinary one, because it had started on an empty or old directory. Its peers ignore the job's
+/// requests for locks.
+pub(super) fn is_for_strict_bucket(node: &Node, job: &Job) -> bool {
+    let live = node.0.live.borrow();
+    !live.strict_buckets().is_empty()
+        && job.program.run().commands.iter().any(|command| live.is_strict_everywhere(command.bucket()))
 }
 
 const RESEND_AFTER: Duration = Duration::from_millis(400);
