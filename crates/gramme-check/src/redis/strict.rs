@@ -21,8 +21,14 @@ pub fn check_strict(history: &[Operation], clock_error: u64) -> Verdict {
     let mut verdict = Verdict::default();
     for (group, operations) in by_group(history) {
         let search = Search { steps: steps(&operations), clock_error };
-        let run =
-            |positions_max| PENALTIES.into_iter().find_map(|penalty| search.run(penalty, positions_max));
+        // An order without some optional steps is valid too, but the lack of one proves nothing.
+        let likely = Search { steps: steps(&without_unseen_writes(&operations)), clock_error };
+        let run = |positions_max| {
+            let is_ordered = || matches!(likely.try_penalties(positions_max), Some(Outcome::Ordered));
+            search.try_penalties(positions_max).or_else(|| {
+                (likely.steps.len() < search.steps.len() && is_ordered()).then_some(Outcome::Ordered)
+            })
+        };
         match MAX_POSITIONS.into_iter().find_map(run) {
             Some(Outcome::Ordered) => {}
             None => verdict.undecided.push(group.to_owned()),
@@ -57,6 +63,16 @@ impl Step<'_> {
 
     fn is_optional(&self) -> bool {
         *self.reply() == Reply::MaybeApplied
+    }
+
+    /// Returns the step's command, if its effect depends neither on its client nor on the time.
+    fn lone_command(&self) -> Option<&Words> {
+        let is_lone = matches!(self.operation.request, Request::Command(_) | Request::Pipeline(_));
+        self.operation
+            .request
+            .commands()
+            .get(self.part)
+            .filter(|words| is_lone && matches!(words[0].as_str(), "INCR" | "LPOP" | "RPOP"))
     }
 
     /// Returns the latest time at which the step can have taken effect.
@@ -94,6 +110,24 @@ fn ranks<'a>(operations: &[&'a Operation]) -> BTreeMap<&'a str, Rank> {
         *rank = (*rank).min((is_unordered, position));
     }
     ranks
+}
+
+/// Leaves out the operations that are `maybe_applied` and have a word of their own which no reply shows.
+fn without_unseen_writes<'a>(operations: &[&'a Operation]) -> Vec<&'a Operation> {
+    let words = |operation: &'a Operation| BTreeSet::from_iter(operation.request.commands().iter().flatten());
+    let (shown, mut users) = (ranks(operations), BTreeMap::<&String, usize>::new());
+    operations
+        .iter()
+        .flat_map(|operation| words(operation))
+        .for_each(|word| *users.entry(word).or_default() += 1);
+    let is_unseen = |word: &String| {
+        users[word] == 1 && word.parse::<i64>().is_err() && !shown.contains_key(word.as_str())
+    };
+    let is_likely = |operation: &&'a Operation| {
+        operation.replies.iter().any(|reply| *reply != Reply::MaybeApplied)
+            || !words(operation).into_iter().any(is_unseen)
+    };
+    operations.iter().copied().filter(is_likely).collect()
 }
 
 fn steps<'a>(operations: &[&'a Operation]) -> Vec<Step<'a>> {
@@ -147,11 +181,15 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
+    fn try_penalties(&self, positions_max: usize) -> Option<Outcome> {
+        PENALTIES.into_iter().find_map(|penalty| self.run(penalty, positions_max))
+    }
+
     /// Returns `None` if the search gives up.
     fn run(&self, penalty: usize, positions_max: usize) -> Option<Outcome> {
         let required = self.steps.iter().filter(|step| !step.is_optional()).count();
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        let mut visited = BTreeSet::new();
+        let (mut visited, mut visits) = (BTreeMap::<_, Vec<Vec<usize>>>::new(), 0);
         let mut furthest = Position::default();
         self.admit(&mut furthest);
         // The positions by their score, and then by their age. Without a penalty, this is a stack.
@@ -160,11 +198,18 @@ impl Search<'_> {
             if position.ordered == required {
                 return Some(Outcome::Ordered);
             }
-            let remaining = hasher.hash_one((&position.pending, position.next));
-            if !visited.insert((remaining, hasher.hash_one(&position.model))) {
+            let (optional, required): (Vec<usize>, Vec<usize>) =
+                position.pending.iter().partition(|&&index| self.steps[index].is_optional());
+            // A position that differs only by having more optional steps left allows every order that this one does.
+            let alike = visited
+                .entry((hasher.hash_one((required, position.next)), hasher.hash_one(&position.model)))
+                .or_default();
+            if alike.iter().any(|other| optional.iter().all(|index| other.binary_search(index).is_ok())) {
                 continue;
             }
-            if visited.len() > positions_max + self.steps.len() {
+            alike.push(optional);
+            visits += 1;
+            if visits > positions_max + self.steps.len() {
                 return None;
             }
             for successor in self.successors(&position).into_iter().rev() {
@@ -207,8 +252,14 @@ impl Search<'_> {
     fn successors(&self, position: &Position) -> Vec<Position> {
         let mut successors = Vec::new();
         let expiry: &[bool] = if position.model.has_expiring_keys() { &[false, true] } else { &[false] };
+        let mut optional_commands = BTreeSet::new();
         for index in self.candidates(position) {
             let step = &self.steps[index];
+            // Of several equal optional commands, it does not matter which is used first.
+            if step.is_optional() && step.lone_command().is_some_and(|words| !optional_commands.insert(words))
+            {
+                continue;
+            }
             for &expires_early in expiry {
                 let (execution, expected) = self.execute(step, &position.model, expires_early);
                 if step.is_optional() {
