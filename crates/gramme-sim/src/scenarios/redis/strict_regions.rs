@@ -41,8 +41,9 @@ pub(crate) const FAULTS: Scenario = Scenario {
         "strict-regions-faults",
         "nodes of both regions crash, freeze, are cut off, join and leave",
         |s| {
-            for timed in nemesis::draw(s.rng.draw(), &s.options) {
-                s.at(timed.at_ms, timed.fault);
+            let while_clients_work = RunOptions { length_ms: s.length_ms - FROM_MS, ..s.options.clone() };
+            for timed in nemesis::draw(s.rng.draw(), &while_clients_work) {
+                s.at(FROM_MS + timed.at_ms, timed.fault);
             }
         },
     )
