@@ -189,11 +189,12 @@ impl Sender<'_> {
 
     /// Numbers the work, and first opens a session if there is no usable one.
     async fn number(&self) -> Option<Numbered> {
-        let (env, mut current) = (&self.node.0.env, self.group.door.session.lock().await);
+        // A session that is opened while this work waits for the lock is never too old for it.
+        let (env, began) = (&self.node.0.env, self.node.0.env.now());
+        let mut current = self.group.door.session.lock().await;
         let idle_max = Duration::from_millis(self.node.0.options.upkeep.strict_session_ms / SESSION_MARGIN);
-        let is_usable = |session: &Rc<Session>| {
-            !session.has_ended.get() && env.now().since(session.used_at.get()) < idle_max
-        };
+        let is_usable =
+            |session: &Rc<Session>| !session.has_ended.get() && began.since(session.used_at.get()) < idle_max;
         let session = match current.clone().filter(is_usable) {
             Some(session) => session,
             None => {

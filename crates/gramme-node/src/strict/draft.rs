@@ -39,8 +39,9 @@ pub(super) struct Base<'b> {
 impl Base<'_> {
     /// Runs the jobs. Changes the placement of those that need another kind of round.
     pub(super) async fn draft(&self, jobs: &mut [Job]) -> Result<Draft, Reason> {
-        let mut draft =
-            Draft { replies: jobs.iter().map(|job| self.immediate_reply(job)).collect(), ..Draft::default() };
+        let replies =
+            jobs.iter().enumerate().map(|(position, job)| self.immediate_reply(job, position)).collect();
+        let mut draft = Draft { replies, ..Draft::default() };
         if let ([job], [None]) = (&*jobs, &draft.replies[..])
             && let Some(changes) = self.change_stage(&job.task)
         {
@@ -55,6 +56,10 @@ impl Base<'_> {
         self.read(&mut records, jobs, &mut draft.replies).await?;
         let (positions, executed) = self.execute(&mut records, jobs, &draft.replies).await;
         if !records.damaged.is_empty() && jobs.iter().any(|job| job.repairs < REPAIRS_MAX) {
+            // A disk that keeps failing should leave the lead to another.
+            if jobs.iter().any(|job| job.repairs > 0) {
+                self.replica.parts.disk.has_damaged_rows.set(true);
+            }
             let is_repaired =
                 repair::repair_records(self.node, self.replica, &records.damaged).await.is_some();
             jobs.iter_mut().for_each(|job| {
@@ -100,9 +105,9 @@ impl Base<'_> {
     }
 
     /// Returns the reply to a job that needs no records. Even that waits for the round, since a deposed leader may be wrong.
-    fn immediate_reply(&self, job: &Job) -> Option<Served> {
+    fn immediate_reply(&self, job: &Job, position: usize) -> Option<Served> {
         Some(Served::Done(match &job.task {
-            Task::OpenSession => return Some(Served::Opened(self.index + 1)),
+            Task::OpenSession => return Some(Served::Opened(Sessions::new_id(self.index + 1, position))),
             _ if job.ticket.is_some_and(|ticket| self.sessions.look_up(ticket) == Known::NoSession) => {
                 return Some(Served::UnknownSession);
             }
@@ -241,4 +246,4 @@ pub(crate) fn being_converted(name: &str) -> Reason {
 /// An entry is one row. The rest of that limit is for the encoding, which takes a few bytes for each row and reply.
 const ENTRY_BYTES_MAX: usize = ROW_BYTES_MAX / 4 * 3;
 /// After this many repairs, a command fails if one of its keys is still damaged.
-const REPAIRS_MAX: u8 = 5;
+const REPAIRS_MAX: u8 = 20;

@@ -4,6 +4,7 @@
 
 use super::describe;
 use super::replica::Replica;
+use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Node;
 use futures_util::future::join_all;
@@ -40,8 +41,26 @@ fn is_home(node: &Node, replica: &Replica, member: NodeId) -> bool {
     node.live().newest().is_home(replica.placement, member)
 }
 
-pub(super) fn is_needed(node: &Node, replica: &Replica) -> bool {
-    Suitability::own(node, replica) < Suitability::BEST
+/// A leader's attempts to hand over. After one that has found no successor, it serves as well as it can for a while.
+#[derive(Default)]
+pub(super) struct Attempts {
+    /// The term, the leader's suitability and the time at the end of the last one.
+    last: Option<(u64, Suitability, Mono)>,
+}
+
+impl Attempts {
+    /// Hands over if that is needed, unless it has just failed and nothing has become worse since.
+    pub(super) async fn try_if_due(&mut self, node: &Node, replica: &Replica) {
+        let Some(term) = replica.consensus.leading_term() else { return };
+        let own = Suitability::own(node, replica);
+        let has_just_failed = |(last_term, last, at): &(u64, Suitability, Mono)| {
+            *last_term == term && own >= *last && node.0.env.now().since(*at) < RETRY_INTERVAL
+        };
+        if own < Suitability::BEST && !self.last.as_ref().is_some_and(has_just_failed) {
+            hand_over(node, replica).await;
+            self.last = Some((term, Suitability::own(node, replica), node.0.env.now()));
+        }
+    }
 }
 
 /// Does nothing if this replica does not lead, or no other is better suited to. Otherwise waits for the successor's election.
@@ -65,4 +84,5 @@ pub(super) async fn hand_over(node: &Node, replica: &Replica) {
     }
 }
 
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);

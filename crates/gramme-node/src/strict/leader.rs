@@ -6,7 +6,7 @@
 
 use super::disk::page_of;
 use super::draft::{Base, Draft};
-use super::queue::{Job, Placement, Task};
+use super::queue::{Job, Placement};
 use super::records::{Changes, Records};
 use super::replica::Replica;
 use super::sessions::{Known, Sessions};
@@ -30,21 +30,15 @@ use std::time::Duration;
 /// Runs rounds whenever this replica leads, forever.
 pub(super) async fn run_loop(node: &Node, replica: &Replica) {
     let (env, queue, state_machine) = (&node.0.env, &replica.queue, &replica.parts.state_machine);
-    let (mut leader, mut cleanup_at, mut handover_at) =
-        (None::<Leader<'_>>, Mono::default(), Mono::default());
+    let (mut leader, mut cleanup_at, mut handovers) =
+        (None::<Leader<'_>>, Mono::default(), handover::Attempts::default());
     loop {
         if queue.is_empty() {
             node.wait_until(cleanup_at, &queue.changed, || (!queue.is_empty()).then_some(())).await;
             // The other runs of this wake-up join the round.
             env.yield_now().await;
         }
-        if env.now() >= handover_at
-            && replica.consensus.leading_term().is_some()
-            && handover::is_needed(node, replica)
-        {
-            handover::hand_over(node, replica).await;
-            handover_at = env.now() + HANDOVER_INTERVAL;
-        }
+        handovers.try_if_due(node, replica).await;
         let Some(term) = replica.consensus.leading_term() else {
             (leader, cleanup_at) = (None, env.now() + CLEANUP_INTERVAL);
             queue.clear();
@@ -131,18 +125,17 @@ impl<'l> Leader<'l> {
         has_succeeded
     }
 
-    /// Returns the jobs that need this round. A second copy of a run waits for the next one, and so does a second new session.
+    /// Returns the jobs that need this round. A second copy of a run waits for the next one.
     fn deduplicate(&self, jobs: Vec<Job>) -> Vec<Job> {
         let (mut now, mut later, mut tickets) = (Vec::with_capacity(jobs.len()), Vec::new(), BTreeSet::new());
         for job in jobs {
-            let is_read = !matches!(job.task, Task::OpenSession) && job.ticket.is_none();
             match job.ticket.map(|ticket| self.sessions.look_up(ticket)) {
                 Some(Known::Ran(result)) => {
                     self.node.0.env.probe(Probe::StrictRunResent);
                     _ = job.reply.send(Served::Done(result.clone()));
                 }
                 Some(Known::BelowFloor) => {}
-                _ if is_read || tickets.insert(job.ticket.map(|ticket| (ticket.session, ticket.number))) => {
+                _ if job.ticket.is_none_or(|ticket| tickets.insert((ticket.session, ticket.number))) => {
                     now.push(job)
                 }
                 _ => later.push(job),
@@ -165,7 +158,7 @@ impl<'l> Leader<'l> {
         for (job, reply) in jobs.iter().zip(replies) {
             match (job.ticket, reply) {
                 (_, Some(Served::Opened(session))) => {
-                    changes.other_rows.extend(self.sessions.open(*session, now))
+                    changes.other_rows.extend(self.sessions.open(*session, base + 1, now))
                 }
                 (Some(ticket), Some(Served::Done(result))) => results.push((ticket, result.clone())),
                 _ => {}
@@ -246,8 +239,6 @@ impl<'l> Leader<'l> {
     }
 }
 
-/// The time between two attempts of an unfit leader to hand over. It serves as well as it can meanwhile.
-const HANDOVER_INTERVAL: Duration = Duration::from_secs(1);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 /// About how many bytes of values one round of cleanup reads.
 const CLEANUP_BYTES: usize = 1 << 20;

@@ -19,7 +19,7 @@ use gramme_core::{Clock, Content, Context, Dot, Key, PartitionId, Record, Reques
 use gramme_storage::EngineError;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::strict::Stage;
-use gramme_wire::transact::{Grant, Read, Refused};
+use gramme_wire::transact::{Capacity, Grant, Read, Refused};
 use gramme_wire::{Failure, Put, Reason};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -30,6 +30,8 @@ pub(super) struct Records<'r> {
     pub(super) now_ms: u64,
     /// The values for the commands. A leader takes no real locks, since it runs one round at a time.
     pub(super) locks: Locks,
+    /// As of the round's beginning, when the leader has decided against a handover.
+    capacity: Capacity,
     loaded: BTreeMap<Key, Loaded>,
     /// The rows of the records that could not be read.
     pub(super) damaged: Vec<Bytes>,
@@ -105,6 +107,7 @@ impl<'r> Records<'r> {
             bucket,
             now_ms: node.reading_ms(),
             locks,
+            capacity: node.0.store.capacity(),
             loaded,
             damaged,
             value_bytes,
@@ -142,7 +145,7 @@ impl<'r> Records<'r> {
     }
 
     fn insert(&mut self, key: &Key, row: Bytes, stored: Result<Rc<StoredRecord>, Failure>) {
-        let capacity = self.node.0.store.capacity();
+        let capacity = self.capacity;
         let refusal = shortage_reason(capacity.shortage).map(|reason| Box::new((Refused::Growth, reason)));
         let grant = stored.map_err(Box::new).map(|before| {
             let grant = Grant { refusal, ..self.grant(key, before.record()) };

@@ -7,6 +7,7 @@ use crate::env::Mono;
 use crate::store::rows::{self, KIND_SESSION};
 use bytes::Bytes;
 use gramme_core::PartitionId;
+use gramme_core::limits::ROUND_RUNS_MAX;
 use gramme_wire::strict::{RowValue, SessionRow, Ticket, WorkResult};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -60,9 +61,14 @@ impl Sessions {
         }
     }
 
-    /// Opens the session `index`, in the round with that index.
-    pub(super) fn open(&mut self, index: u64, now: Mono) -> Rows {
-        self.store(index, index, SessionRow::default(), now)
+    /// Returns the id of the session that the job at this position of a round opens.
+    pub(super) fn new_id(index: u64, position: usize) -> u64 {
+        index * ROUND_RUNS_MAX as u64 + position as u64
+    }
+
+    /// Opens a session in the round with this index.
+    pub(super) fn open(&mut self, id: u64, index: u64, now: Mono) -> Rows {
+        self.store(id, index, SessionRow::default(), now)
     }
 
     /// Stores the results of the round with this index.
@@ -134,7 +140,7 @@ mod tests {
 
     fn opened() -> Sessions {
         let mut sessions = Sessions { partition: PARTITION, open: BTreeMap::new() };
-        sessions.open(5, Mono(0));
+        sessions.open(5, 5, Mono(0));
         sessions
     }
 

@@ -18,7 +18,7 @@ pub enum Submission {
 /// Identifies work, so that it takes effect once however often its door sends it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
-    /// The index of the entry that has opened the door's session.
+    /// The id of the door's session, which the leader derives from the index of the entry that opens it.
     pub session: u64,
     pub number: u64,
     /// The lowest number that the door still waits for.
