@@ -120,7 +120,10 @@ fn missing_regions(regions: &[RegionLag]) -> Option<Problem> {
 pub(crate) fn add(overview: &mut Overview, buckets: Vec<StrictBucket>) {
     let Verdict { level, sentence } = &mut overview.verdict;
     if let Some(down) = buckets.iter().find(|bucket| bucket.state == StrictState::NoMajority) {
-        let what = format!("the strict bucket {} has no majority", down.bucket);
+        let what = match &down.region {
+            Some(region) => format!("the strict bucket {} is out of reach in region {region}", down.bucket),
+            None => format!("the strict bucket {} has no majority", down.bucket),
+        };
         *sentence = if *level == Level::Healthy { what } else { format!("{what}; {sentence}") };
         *level = Level::Critical;
     } else if let Some((bucket, problem)) =
