@@ -1,5 +1,6 @@
 """Whether two servers' answers mean the same."""
 
+import re
 from decimal import Decimal
 
 # Redis answers their elements in any order, and Gramme in the order of bytes.
@@ -60,6 +61,8 @@ def alike_lists(command, one, other):
         return same(*([row[:2] + row[3:] for row in rows] for rows in (one, other)))
     if name == "XINFO":
         return alike_info(one, other)
+    if name.startswith("GEO"):
+        return alike_places(command, one, other)
     if name in SCANS:
         if not len(one) == len(other) == 2 or {one[0], other[0]} != {b"0"}:
             return len(one) == len(other) == 2  # the rest is not known
@@ -78,6 +81,21 @@ def alike_lists(command, one, other):
                 return len(one) == len(other)
             together = max(words.count(b"GET"), 1)
             one, other = (sorted((it[at:at + together] for at in range(0, len(it), together)), key=repr) for it in (one, other))
+    return same(one, other)
+
+
+def alike_places(command, one, other):
+    """Compares coordinates as doubles, of which Redis 7 sends more digits. Unsorted places come in any order."""
+    def exact(part):
+        if isinstance(part, list):
+            return [exact(inner) for inner in part]
+        return float(part) if isinstance(part, bytes) and re.fullmatch(rb"-?\d+\.\d{5,}", part) else part
+    words = {arg.upper() for arg in command.args}
+    if b"ANY" in words:
+        return len(one) == len(other)
+    one, other = exact(one), exact(other)
+    if command.name.startswith(("GEOSEARCH", "GEORADIUS")) and not words & {b"ASC", b"DESC", b"COUNT"}:
+        one, other = sorted(one, key=repr), sorted(other, key=repr)
     return same(one, other)
 
 

@@ -30,6 +30,12 @@ INCRBY string number
 DECRBY string number
 INCRBYFLOAT string fraction
 LCS string string [LEN] [IDX] [MINMATCHLEN index] [WITHMATCHLEN]
+SET string value IFEQ|IFNE value [EX life|KEEPTTL] [GET]
+SET string value IFDEQ|IFDNE digest [PX life] [GET]
+DELEX key [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest]
+DIGEST string
+MSETEX 1 string value [NX|XX] [EX life|PX life|EXAT second|PXAT millisecond|KEEPTTL]
+MSETEX 2 string value string value [NX|XX] [EX life|KEEPTTL]
 
 SETBIT string offset bit
 BITCOUNT string
@@ -199,7 +205,10 @@ XADD stream new element value
 XTRIM stream MAXLEN [=] count
 XTRIM stream MINID [=] id
 XDEL stream id id
+XDELEX stream [KEEPREF|DELREF|ACKED] IDS id*
+XACKDEL stream group [KEEPREF|DELREF|ACKED] IDS id*
 XLEN stream
+XREAD [COUNT count] STREAMS stream stream after +
 XRANGE stream first last [COUNT index]
 XREVRANGE stream last first [COUNT index]
 XREAD [COUNT count] STREAMS stream after
@@ -222,6 +231,21 @@ XAUTOCLAIM stream group consumer idle first [COUNT count] [JUSTID]
 XINFO STREAM stream [FULL|FULL COUNT count]
 XINFO GROUPS stream
 XINFO CONSUMERS stream group
+
+GEOADD places [NX|XX] [CH] longitude latitude element longitude latitude element
+GEOPOS places element element
+GEOHASH places element element
+GEODIST places element element [unit]
+GEOSEARCH places FROMMEMBER element BYRADIUS length unit [ASC|DESC] [COUNT count] [WITHDIST] [WITHHASH] [WITHCOORD]
+GEOSEARCH places FROMLONLAT longitude latitude BYBOX length length unit [ASC|DESC] [COUNT count|COUNT count ANY] [WITHDIST]
+GEOSEARCHSTORE places places FROMMEMBER element BYBOX length length unit [ASC|DESC] [COUNT count]
+GEOSEARCHSTORE distances places FROMLONLAT longitude latitude BYRADIUS length unit [COUNT count] [STOREDIST] [WITHDIST]
+GEORADIUS places longitude latitude length unit [ASC|DESC] [COUNT count] [WITHDIST] [STORE places|STOREDIST distances]
+GEORADIUS_RO places longitude latitude length unit [ASC|DESC] [COUNT count] [WITHCOORD] [STORE places]
+GEORADIUSBYMEMBER places element length unit [ASC|DESC] [COUNT count] [WITHHASH] [STORE places|STOREDIST distances]
+GEORADIUSBYMEMBER_RO places element length unit [ASC|DESC] [COUNT count] [WITHDIST]
+ZRANGE places 0 -1 WITHSCORES
+ZRANGE distances 0 -1 WITHSCORES
 
 SORT sortable [BY by] [LIMIT index index] [GET get] [GET get] [ASC|DESC] [ALPHA]
 SORT sortable [BY by] [LIMIT index index] [GET get] [ASC|DESC] STORE list
@@ -247,6 +271,14 @@ POOLS = {
     "stream": [b"stream:1", b"stream:2"],
     "sortable": [b"list:1", b"list:2", b"set:1", b"set:2", b"zset:1", b"zset:2"],
     "sketch": [b"sketch:1", b"sketch:2", b"sketch:3"],
+    "places": [b"places:1", b"places:2"],
+    "distances": [b"distances"],
+    # There are so many that two places hardly ever have the same distance, in which case Redis sorts them in any order.
+    "longitude": [b"%.4f" % ((number * 0.0613) % 12 + base) for number in range(5000) for base in (168, -180)],
+    "latitude": [b"%.4f" % ((number * 0.0457) % 9 + 56) for number in range(5000)],
+    "length": [b"0", b"1", b"150", b"400", b"400", b"900", b"2500.5"],
+    "unit": [b"km", b"km", b"KM", b"mi", b"m", b"ft"],
+    "digest": [b"2d06800538d394c2", b"65cd25028f98f158", b"65CD25028F98F158", b"0123456789abcdef"],  # of "" and "1"
     "visitor": [b"visitor %d" % number for number in range(100_000)],
     "bit": [b"0", b"1", b"1"],
     "offset": [b"0", b"1", b"7", b"8", b"9", b"23", b"100", b"801", b"40000", b"4294967296"],
@@ -291,13 +323,15 @@ POOLS = {
     "type": [b"string", b"hash", b"set", b"zset", b"list", b"stream", b"banana"],
     "word": [b"NX", b"XX", b"GET", b"EX", b"GT", b"LT", b"MATCH", b"COUNT", b"LIMIT", b"WITHSCORES", b"nx", b"Get", b"banana"],
 }
-OF_KEYS = {"key", "string", "hash", "set", "zset", "zsets", "lexes", "list", "sortable", "sketch", "stream"}
+OF_KEYS = {"key", "string", "hash", "set", "zset", "zsets", "lexes", "list", "sortable", "sketch", "stream", "places", "distances"}
 # What is wrong in the place of some kinds. A wrong number to pop or time to wait must not be a right one by chance.
 WRONG = {"wait": [b"x", b"-1", b"", b"nan"], "all": [b"x", b"-1", b"0", b"1.5"], "cursor": [b"x", b"1.5"],
-         "idle": [b"x", b"1.5"], "fraction": [b"nan", b"inf", b" 1", b"1e", b"--1"],
+         "idle": [b"x", b"1.5"], "longitude": [b"x", b"181", b""], "latitude": [b"nan", b"86"], "length": [b"x", b"-1"],
+         "digest": [b"x" * 16],  # with another length and GET, Redis 8.8 sends two replies
+         "fraction": [b"nan", b"inf", b" 1", b"1e", b"--1"],
          "score": [b"nan", b"x", b"", b" 1", b"1 ", b"1e", b"1e400", b"(1"]}
 WRONG_ANYWHERE = [b"", b"x", b"-1", b"0", b"1.5", b"nan", b" 1", b"1 ", b"9223372036854775807", b"9223372036854775808"]
-OFTEN = {"HSET": 3, "SADD": 8, "ZADD": 16, "LPUSH": 4, "RPUSH": 8, "XADD": 8, "XGROUP": 3, "XREADGROUP": 3}  # so that there is something to read and remove
+OFTEN = {"GEOADD": 6, "HSET": 3, "SADD": 8, "ZADD": 16, "LPUSH": 4, "RPUSH": 8, "XADD": 8, "XGROUP": 3, "XREADGROUP": 3}  # so that there is something to read and remove
 RARE = {"FLUSHDB", "FLUSHALL", "SELECT", "KEYS", "MULTI", "EXEC", "DISCARD", "QUIT"}
 # Their arguments stay as they are: after a change they might wait for ever, take a random member, or mix the scores of lexes.
 FIXED = {"SPOP", "BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP"}
@@ -404,6 +438,7 @@ class Writer:
         is_wrong = self.dice.random() < 0.04
         if kind in OF_KEYS:
             foreign = [TEXT, b"nothing"] if kind == "lexes" else [TEXT, b"set:1"] if kind == "sketch" else KEYS + [TEXT]
+            foreign = [TEXT] if kind in ("places", "distances") else foreign
             return self.dice.choice(foreign if is_wrong else POOLS[kind]), True
         return self.dice.choice(WRONG.get(kind, WRONG_ANYWHERE) if is_wrong else POOLS[kind]), False
 

@@ -9,7 +9,7 @@ from .answers import SCANS, Error, NoList, alike, is_rounded, is_told
 from .commands import LINES, NOT_IN_SCRIPTS, TEXT, Writer
 from .servers import Client, packed
 
-ADDS = {"SADD", "SMOVE", "ZADD", "SETBIT", "BITFIELD", "PFADD", "XGROUP", "XSETID", "XREADGROUP", "XACK", "XCLAIM", "XAUTOCLAIM"}
+ADDS = {"SADD", "SMOVE", "ZADD", "SETBIT", "BITFIELD", "PFADD", "XGROUP", "XSETID", "XREADGROUP", "XACK", "XCLAIM", "XAUTOCLAIM", "GEOADD"}
 ROUND = 1000  # commands, until both begin again without keys
 
 
@@ -96,6 +96,11 @@ def choose(ports, only):
         for name in {"XINFO", "XSETID"} & set(lines):
             print(f"left out, since redis-server is older than 7.2.11: {name}")
             del lines[name]
+    if tuple(map(int, version.split(b"."))) < (8, 4):
+        is_new = lambda line: any(words[0] in ("IFEQ", "IFDEQ", "+") for _, choices in line for words in choices)
+        for name in sorted({"SET", "XREAD"} & set(lines)):
+            print(f"left out, since redis-server is older than 8.4: {name} with {'IFEQ' if name == 'SET' else '+'}")
+            lines[name] = [line for line in lines[name] if not is_new(line)]
     for server, port in zip(("redis-server", "Gramme"), ports):
         missing = []
         for name, entry in zip(list(lines), Client(port).ask([b"COMMAND", b"INFO", *map(str.encode, lines)])):

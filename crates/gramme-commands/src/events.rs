@@ -4,6 +4,7 @@
 //! collection that has lost its last element.
 
 use crate::table::Entry;
+use crate::types::strings::expires_and_reads;
 use crate::{Action, Expiry};
 use bytes::Bytes;
 use gramme_core::notifications::Event::{self, *};
@@ -26,6 +27,8 @@ pub(crate) enum Rule {
         expires: bool,
         reads: bool,
     },
+    /// MSETEX with a TTL, whose events come in another order than those of SET.
+    ExpireAndSet,
     /// The command deletes keys, or changes their TTL.
     Lifetime {
         reads: bool,
@@ -64,7 +67,6 @@ impl Rule {
             _ => {}
         }
         let is = |position: usize, word: &str| args[position].eq_ignore_ascii_case(word.as_bytes());
-        let has = |from: usize, word: &str| (from..args.len()).any(|position| is(position, word));
         // Whether `word` follows the keys whose count is at `position`.
         let follows_keys = |position: usize, word: &str| {
             crate::numbers::integer(&args[position])
@@ -72,11 +74,14 @@ impl Rule {
         };
         let either = |is_first, first, second| if is_first { first } else { second };
         match entry.name {
-            "set" => Rule::Set {
-                expires: ["ex", "px", "exat", "pxat"].iter().any(|word| has(3, word)),
-                reads: has(3, "get"),
-            },
-            "setnx" | "mset" | "msetnx" => Writes(Set),
+            "set" => {
+                let (expires, reads) = expires_and_reads(&args[3..]);
+                Rule::Set { expires, reads }
+            }
+            "msetex" if expires_and_reads(&args[2 + 2 * entry.keys_among(args).count()..]).0 => {
+                Rule::ExpireAndSet
+            }
+            "setnx" | "mset" | "msetnx" | "msetex" => Writes(Set),
             "getset" => ReadsAndWrites(Set),
             "append" => Writes(Append),
             "setrange" => Writes(Setrange),
@@ -90,6 +95,7 @@ impl Rule {
             "del" | "unlink" | "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => {
                 Lifetime { reads: false }
             }
+            "delex" => Lifetime { reads: args.len() > 2 },
             "getdel" | "getex" => Lifetime { reads: true },
             "rename" | "renamenx" => Rule::Rename,
             "copy" => Rule::Copy,
@@ -110,7 +116,7 @@ impl Rule {
             "sdiffstore" => Stores(0, Sdiffstore),
 
             // These raise their own events: they write a score even if it has not changed, so a write does not imply an event.
-            "zadd" | "zincrby" => Rule::Silent,
+            "zadd" | "zincrby" | "geoadd" => Rule::Silent,
             "zrem" => Writes(Zrem),
             "zpopmin" | "bzpopmin" => Writes(Zpopmin),
             "zpopmax" | "bzpopmax" => Writes(Zpopmax),
@@ -123,6 +129,8 @@ impl Rule {
             "zunionstore" => Stores(0, Zunionstore),
             "zinterstore" => Stores(0, Zinterstore),
             "zdiffstore" => Stores(0, Zdiffstore),
+            "geosearchstore" => Stores(0, Geosearchstore),
+            "georadius" | "georadiusbymember" => Stores(1, Georadiusstore),
 
             "lpush" | "lpushx" => Writes(Lpush),
             "rpush" | "rpushx" => Writes(Rpush),
@@ -185,11 +193,12 @@ impl Rule {
             // PFADD also writes when no register has changed.
             (Rule::Writes(Pfadd), _) if *reply == Reply::Integer(0) => &[],
             (Rule::Writes(event) | Rule::ReadsAndWrites(event) | Rule::Touches(event), _) => &[event],
-            (Rule::Set { .. }, _) if after.is_none() => {
+            (Rule::Set { .. } | Rule::ExpireAndSet, _) if after.is_none() => {
                 return before.is_none().then_some(New).into_iter().chain([Set, Expire, Expired]).collect();
             }
             (Rule::Set { expires: true, .. }, _) => &[Set, Expire],
             (Rule::Set { .. }, _) => &[Set],
+            (Rule::ExpireAndSet, _) => &[Expire, Set],
             (Rule::Lifetime { .. } | Rule::Stores(..), _) if after.is_none() => &[],
             (Rule::Lifetime { .. }, _) => &[if expires { Expire } else { Persist }],
             (Rule::Stores(_, event), _) => &[event],

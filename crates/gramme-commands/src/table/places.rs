@@ -17,6 +17,10 @@ pub(super) enum KeySpec {
     Streams,
     /// The first argument, and the one after the STORE option.
     Sorted,
+    /// Keys and values alternate, after the count of these pairs.
+    CountedPairs,
+    /// The first argument, and the one after the STORE or STOREDIST option. The options begin at this position.
+    Radius(usize),
 }
 
 impl KeySpec {
@@ -24,8 +28,8 @@ impl KeySpec {
     pub(super) fn first_last_step(self) -> (i64, i64, i64) {
         match self {
             KeySpec::At(first, last, step) => (first, last, step),
-            KeySpec::Stored | KeySpec::Sorted => (1, 1, 1),
-            KeySpec::NoKeys | KeySpec::Counted(_) | KeySpec::Streams => (0, 0, 0),
+            KeySpec::Stored | KeySpec::Sorted | KeySpec::Radius(_) => (1, 1, 1),
+            KeySpec::NoKeys | KeySpec::Counted(_) | KeySpec::CountedPairs | KeySpec::Streams => (0, 0, 0),
         }
     }
 
@@ -47,7 +51,9 @@ impl KeySpec {
             KeySpec::Counted(at) => (None, counted(at), 1),
             KeySpec::Streams => (None, streams(args), 1),
             KeySpec::Stored => (args.get(1).filter(|_| !counted(2).is_empty()), counted(2), 1),
-            KeySpec::Sorted => (args.get(1), stored(args), 1),
+            KeySpec::Sorted => (args.get(1), stored(args, 2), 1),
+            KeySpec::Radius(first_option) => (args.get(1), stored(args, first_option), 1),
+            KeySpec::CountedPairs => (None, args.get(2..2 + 2 * counted(1).len()).unwrap_or_default(), 2),
         };
         one.into_iter().chain(others.iter().step_by(step as usize))
     }
@@ -67,12 +73,12 @@ fn streams(args: &[Bytes]) -> &[Bytes] {
     &[]
 }
 
-/// Returns the key in which SORT stores its result.
-fn stored(args: &[Bytes]) -> &[Bytes] {
-    let (mut at, mut found) = (2, &[][..]);
+/// Returns the key in which SORT or GEORADIUS stores its result.
+fn stored(args: &[Bytes], first_option: usize) -> &[Bytes] {
+    let (mut at, mut found) = (first_option, &[][..]);
     while let Some(option) = args.get(at) {
         at += match &*word(option) {
-            "store" => {
+            "store" | "storedist" => {
                 found = args.get(at + 1..at + 2).unwrap_or_default();
                 2
             }

@@ -9,8 +9,6 @@ pub(super) const REFUSED: &[(&str, &str)] = &[
         "SELECT the database in each client; move a key with GET, SELECT, SET and DEL"),
     ("dump restore restore-asking migrate",
         "gramme export and import, or gramme backup and restore"),
-    ("geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore",
-        "store the locations in one value, or in a sorted set scored by geohash"),
     ("pfdebug pfselftest",
         "GET, which returns the registers in Redis's format"),
     ("failover psync replconf replicaof slaveof sync",

@@ -3,7 +3,7 @@
 use super::Run::{Door, Keys, Script, Strings};
 use super::{Entry, KeySpec, Needs, Run};
 use crate::types::bitmaps::{self, fields};
-use crate::types::sorted_sets::{ranges, unions};
+use crate::types::sorted_sets::{geo, ranges, unions};
 use crate::types::{blocking, expiry, generic, hashes, lists, sets, sort, sorted_sets, streams, strings};
 use crate::types::{hyperloglogs, lcs};
 use gramme_core::gossip::user::Right::{Admin, Metrics, Read, Write};
@@ -59,6 +59,9 @@ pub(super) const ROWS: &[Entry] = &[
     row("append", 3, WRITE_FAST, (ONE, WRITES), ("string", "2.0.0", "Appends to the string value of a key."), "", Strings(strings::append)),
     row("setrange", 4, WRITE, (ONE, WRITES), ("string", "2.2.0", "Overwrites a part of a string value."), "", Strings(strings::setrange)),
     row("msetnx", -3, WRITE, (PAIRS, WRITES), ("string", "1.0.1", "Sets the string values of one or more keys if none of them exists."), "", Keys(strings::msetnx)),
+    row("msetex", -4, &["write", "denyoom", "movablekeys"], (KeySpec::CountedPairs, WRITES), ("string", "8.4.0", "Sets the string values of one or more keys, and their time to live."), "", Keys(strings::msetex)),
+    row("delex", -2, &["write", "fast"], (ONE, BOTH), ("string", "8.4.0", "Deletes a key if its value or digest meets a condition."), "", Keys(strings::delex)),
+    row("digest", 2, READ_FAST, (ONE, READS), ("string", "8.4.0", "Returns the XXH3 hash of a string value."), "", Strings(strings::digest)),
     row("lcs", -3, READ, (PAIR, READS), ("string", "7.0.0", "Finds the longest common subsequence of two strings."), "", Keys(lcs::lcs)),
 
     row("getbit", 3, READ_FAST, (ONE, READS), ("bitmap", "2.2.0", "Returns a bit of a string value."), BITS, Strings(bitmaps::getbit)),
@@ -170,6 +173,7 @@ pub(super) const ROWS: &[Entry] = &[
     row("xadd", -5, WRITE_FAST, (ONE, BOTH), ("stream", "5.0.0", "Adds an entry to a stream, and returns its id."), APPENDS, Keys(streams::xadd)),
     row("xtrim", -4, &["write"], (ONE, BOTH), ("stream", "5.0.0", "Removes the first entries of a stream."), TRIMS, Keys(streams::xtrim)),
     row("xdel", -3, &["write", "fast"], (ONE, BOTH), ("stream", "5.0.0", "Removes entries from a stream."), "", Keys(streams::xdel)),
+    row("xdelex", -5, &["write", "fast"], (ONE, BOTH), ("stream", "8.2.0", "Removes entries from a stream, with regard to its consumer groups."), "", Keys(streams::xdelex)),
     row("xlen", 2, READ_FAST, (ONE, READS), ("stream", "5.0.0", "Returns the number of entries of a stream."), "", Keys(streams::xlen)),
     row("xrange", -4, READ, (ONE, READS), ("stream", "5.0.0", "Returns the entries in a range of ids."), "", Keys(streams::xrange)),
     row("xrevrange", -4, READ, (ONE, READS), ("stream", "5.0.0", "Returns the entries in a range of ids, in reverse order."), "", Keys(streams::xrevrange)),
@@ -181,9 +185,21 @@ pub(super) const ROWS: &[Entry] = &[
     row("xreadgroup", -7, &["write", "blocking", "movablekeys"], (KeySpec::Streams, BOTH), ("stream", "5.0.0", "Delivers entries to a consumer of a group."),
         "See Consumer groups.", Keys(streams::xreadgroup)),
     row("xack", -4, &["write", "fast"], (ONE, BOTH), ("stream", "5.0.0", "Acknowledges pending entries."), "", Keys(streams::xack)),
+    row("xackdel", -6, &["write", "fast"], (ONE, BOTH), ("stream", "8.2.0", "Acknowledges pending entries, and removes them from the stream."), "", Keys(streams::xackdel)),
     row("xpending", -3, READ, (ONE, READS), ("stream", "5.0.0", "Returns the pending entries of a group."), "", Keys(streams::xpending)),
     row("xclaim", -6, &["write", "fast"], (ONE, BOTH), ("stream", "5.0.0", "Transfers pending entries to another consumer."), "", Keys(streams::xclaim)),
     row("xautoclaim", -6, &["write", "fast"], (ONE, BOTH), ("stream", "6.2.0", "Transfers idle pending entries to another consumer."), "", Keys(streams::xautoclaim)),
+
+    row("geoadd", -5, WRITE, (ONE, BOTH), ("geo", "3.2.0", "Adds places to a sorted set."), "", Keys(geo::geoadd)),
+    row("geopos", -2, READ, (ONE, READS), ("geo", "3.2.0", "Returns the longitudes and latitudes of places."), "", Keys(geo::geopos)),
+    row("geohash", -2, READ, (ONE, READS), ("geo", "3.2.0", "Returns the geohashes of places."), "", Keys(geo::geohash)),
+    row("geodist", -4, READ, (ONE, READS), ("geo", "3.2.0", "Returns the distance between two places."), "", Keys(geo::geodist)),
+    row("geosearch", -7, READ, (ONE, READS), ("geo", "6.2.0", "Returns the places in a circle or a box."), PLACES, Keys(geo::geosearch)),
+    row("geosearchstore", -8, WRITE, (PAIR, BOTH), ("geo", "6.2.0", "Stores the places in a circle or a box."), PLACES, Keys(geo::geosearchstore)),
+    row("georadius", -6, &["write", "denyoom", "movablekeys"], (KeySpec::Radius(6), BOTH), ("geo", "3.2.0", "Returns or stores the places around a point."), PLACES, Keys(geo::georadius)),
+    row("georadius_ro", -6, READ, (ONE, READS), ("geo", "3.2.10", "Returns the places around a point."), PLACES, Keys(geo::georadius)),
+    row("georadiusbymember", -5, &["write", "denyoom", "movablekeys"], (KeySpec::Radius(5), BOTH), ("geo", "3.2.0", "Returns or stores the places around another."), PLACES, Keys(geo::georadiusbymember)),
+    row("georadiusbymember_ro", -5, READ, (ONE, READS), ("geo", "3.2.10", "Returns the places around another."), PLACES, Keys(geo::georadiusbymember)),
 
     row("sort_ro", -2, &["readonly", "movablekeys"], (ONE, Needs::Arguments), ("generic", "7.0.0", "Sorts the elements of a list, a set or a sorted set."), SORTS, Keys(sort::sort_ro)),
     row("sort", -2, &["write", "denyoom", "movablekeys"], (KeySpec::Sorted, Needs::Arguments), ("generic", "1.0.0", "Sorts the elements of a list, a set or a sorted set, and may store them."), SORTS, Keys(sort::sort)),
@@ -319,6 +335,7 @@ const WAITS: &str = "Waiting clients are served in order only within a node; see
 const BITS: &str = "A bitmap has the same size limit as any value: 8,388,608 bits by default; see Bitmaps.";
 const UNCACHED: &str = "PFCOUNT does not store its result in the value; see HyperLogLogs.";
 const SORTS: &str = "ALPHA sorts by bytes, regardless of the locale.";
+const PLACES: &str = "Without ASC or DESC, places come in another order, and ANY picks others.";
 const SCANS: &str = "A cursor works on any node; see Scans of collections.";
 const SORTED: &str = "Elements are returned in byte order.";
 const APPENDS: &str = "With `*`, the id's sequence number starts at a random value; see Streams.";

@@ -1,5 +1,6 @@
-//! Sorted set commands that address members by name, or pop them from an end. The submodules have ranges and unions.
+//! Sorted set commands that address members by name, or pop them from an end. The submodules have ranges, unions and places.
 
+pub(crate) mod geo;
 pub(crate) mod ranges;
 pub(crate) mod unions;
 

@@ -1,6 +1,7 @@
 //! Stream commands. The submodules implement consumer groups.
 
 mod claim;
+mod delete;
 mod groups;
 mod info;
 mod options;
@@ -8,6 +9,7 @@ mod pending;
 mod read_group;
 
 pub(crate) use claim::{xautoclaim, xclaim};
+pub(crate) use delete::{xackdel, xdelex};
 pub(crate) use groups::xgroup;
 pub(crate) use info::{xinfo, xsetid};
 pub(crate) use pending::{xack, xpending};
@@ -312,26 +314,31 @@ fn range(args: &[Bytes], [first, last]: [&Bytes; 2], is_reversed: bool) -> Resul
 }
 
 /// `XREAD [COUNT count] STREAMS key [key...] id [id...]`: returns the entries after these ids. `$` means the last id; the door replaces it
-/// before a client blocks.
+/// before a client blocks. `+` asks for the last entry.
 pub(crate) fn xread(args: &[Bytes]) -> Result<Action, Reply> {
     let ReadArgs { keys, ids, count_max, timeout, .. } = options::streams(&args[1..], false)?;
     let after = |text: &Bytes| match &text[..] {
-        b"$" => Ok(None),
+        b"$" => Ok(After::LastId),
+        b"+" => Ok(After::AllButLast),
         b">" => Err(Reply::err(
             "The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
         )),
-        _ => id(text, 0).map(Some),
+        _ => id(text, 0).map(After::Id),
     };
     let (keys, ids) = (keys.to_vec(), ids.iter().map(after).collect::<Vec<_>>());
     let read = read_only(move |draft| {
         let mut found = Vec::new();
         for (at, (key, after)) in keys.iter().zip(&ids).enumerate() {
             let stream = stream(draft, at)?;
-            let from = after.clone()?.unwrap_or_else(|| entries::last_id(&stream.0));
-            let list = from
-                .next()
-                .map(|first| stream.between(&draft.budget, [first, Id::MAX], count_max, false))
-                .transpose()?;
+            let after_id = |id: Id| {
+                id.next().map(|first| stream.between(&draft.budget, [first, Id::MAX], count_max, false))
+            };
+            let list = match after.clone()? {
+                After::Id(id) => after_id(id),
+                After::LastId => after_id(entries::last_id(&stream.0)),
+                After::AllButLast => Some(stream.between(&draft.budget, [Id::ZERO, Id::MAX], 1, true)),
+            };
+            let list = list.transpose()?;
             if let Some(list) = list.filter(|list| !list.is_empty()) {
                 found.push((Reply::Value(key.clone()), Reply::Array(list)));
             }
@@ -339,6 +346,14 @@ pub(crate) fn xread(args: &[Bytes]) -> Result<Action, Reply> {
         Ok(if found.is_empty() { Reply::NoArray } else { Reply::ByKey(found) })
     });
     Ok(blocking(timeout, read))
+}
+
+/// Where XREAD begins.
+#[derive(Clone, Copy)]
+enum After {
+    Id(Id),
+    LastId,
+    AllButLast,
 }
 
 /// The largest random step between sequence numbers. It is small enough that a double represents them exactly, for up to half a billion

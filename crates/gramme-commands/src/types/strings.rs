@@ -1,12 +1,18 @@
 //! String commands. Each parses its arguments, and returns the action on its keys.
 
+mod conditions;
+
+pub(crate) use conditions::{delex, digest};
+
 use crate::Access;
 use crate::action::{Action, WRONG_TYPE, value_reply};
 use crate::decimal::{Decimal, INFINITE};
 use crate::numbers::{ExpiryOption, integer};
+use crate::types::collections::parse_count;
 use crate::word;
 use crate::{Draft, Expiry, ReadMode};
 use bytes::{Bytes, BytesMut};
+use conditions::Condition;
 use gramme_core::limits::VALUE_BYTES_MAX;
 use gramme_wire::Expect;
 use gramme_wire::resp::Reply;
@@ -41,10 +47,10 @@ pub(crate) fn getrange(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// `SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
+/// `SET key value [NX | XX | condition] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
 pub(crate) fn set(args: &[Bytes]) -> Result<Action, Reply> {
     let value = args[2].clone();
-    let Options { expect, get, keep, persists, time } = Options::parse(&args[3..])?;
+    let Options { expect, condition, get, keep, persists, time } = Options::parse(&args[3..])?;
     if persists {
         return Err(Reply::err("syntax error"));
     }
@@ -52,7 +58,7 @@ pub(crate) fn set(args: &[Bytes]) -> Result<Action, Reply> {
         Some((option, time)) => option.expiry("set", time)?,
         None => Expiry::ByBucket,
     };
-    if !get && !keep {
+    if !get && !keep && condition.is_none() {
         match expect {
             None => return Ok(Action::Set(value, expiry)),
             Some(Expect::Absent) => return Ok(set_new(value, expiry, (Reply::Ok, Reply::Null))),
@@ -61,11 +67,14 @@ pub(crate) fn set(args: &[Bytes]) -> Result<Action, Reply> {
     }
     Ok(Action::change(move |draft| {
         let current = draft.current(0);
-        if get && current.kind().is_some() {
+        if (get || condition.is_some()) && current.kind().is_some() {
             return Reply::Error(WRONG_TYPE.into());
         }
-        let is_allowed =
-            expect.is_none_or(|expect| current.sibling().is_some() == (expect == Expect::Present));
+        let is_allowed = match condition.as_ref().map(|condition| condition.holds(current.value())) {
+            Some(Ok(holds)) => holds,
+            Some(Err(error)) => return error,
+            None => expect.is_none_or(|expect| current.sibling().is_some() == (expect == Expect::Present)),
+        };
         let reply = match (get, is_allowed) {
             (true, _) => value_reply(current),
             (false, true) => Reply::Ok,
@@ -77,6 +86,11 @@ pub(crate) fn set(args: &[Bytes]) -> Result<Action, Reply> {
         }
         reply
     }))
+}
+
+/// Returns whether these options of SET or MSETEX give a TTL, and whether they read the value.
+pub(crate) fn expires_and_reads(options: &[Bytes]) -> (bool, bool) {
+    Options::parse(options).map_or((false, false), |options| (options.time.is_some(), options.get))
 }
 
 /// Sets a key if it is missing. Replies with `done` if it set the key, and with `refused` otherwise.
@@ -127,6 +141,36 @@ pub(crate) fn msetnx(args: &[Bytes]) -> Result<Action, Reply> {
         Reply::Integer(is_free.into())
     };
     Ok(Action::Run { read_mode: ReadMode::Presence, access: Access::Write, run: Box::new(run) })
+}
+
+/// `MSETEX numkeys key value [key value...] [NX | XX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`: returns whether it has set the keys.
+pub(crate) fn msetex(args: &[Bytes]) -> Result<Action, Reply> {
+    let count = parse_count(&args[1], 1, "invalid numkeys value")?;
+    let (pairs, options) = args[2..]
+        .split_at_checked(count.saturating_mul(2))
+        .ok_or_else(|| Reply::err("wrong number of key-value pairs"))?;
+    let Options { expect, condition: None, get: false, keep, persists: false, time } =
+        Options::parse(options)?
+    else {
+        return Err(Reply::err("syntax error"));
+    };
+    let expiry = time.map_or(Ok(Expiry::ByBucket), |(option, time)| option.expiry("msetex", time))?;
+    let values: Vec<Bytes> = pairs.iter().skip(1).step_by(2).cloned().collect();
+    let run = move |draft: &mut Draft<'_>| {
+        let is_allowed = expect
+            .is_none_or(|expect| (0..draft.len()).all(|at| draft.exists(at) == (expect == Expect::Present)));
+        for (at, value) in values.iter().enumerate().filter(|_| is_allowed) {
+            let expiry = if keep { draft.current(at).expiry() } else { expiry };
+            draft.set(at, value.clone(), expiry);
+        }
+        Reply::Integer(is_allowed.into())
+    };
+    let read_mode = match expect {
+        _ if keep => ReadMode::Values,
+        Some(_) => ReadMode::Presence,
+        None => ReadMode::Nothing,
+    };
+    Ok(Action::Run { read_mode, access: Access::Write, run: Box::new(run) })
 }
 
 fn values(command: &str, args: &[Bytes]) -> Result<Vec<Bytes>, Reply> {
@@ -243,7 +287,7 @@ pub(crate) fn setrange(args: &[Bytes]) -> Result<Action, Reply> {
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`.
 pub(crate) fn getex(args: &[Bytes]) -> Result<Action, Reply> {
     let expiry = match Options::parse(&args[2..])? {
-        Options { expect: None, get: false, keep: false, persists, time } => match time {
+        Options { expect: None, condition: None, get: false, keep: false, persists, time } => match time {
             // As in Redis, an invalid time is an error only if the key exists.
             Some((option, time)) => option.expiry("getex", time),
             None if persists => Ok(Expiry::Never),
@@ -264,10 +308,11 @@ pub(crate) fn getex(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// The options of SET and GETEX, in any order. Repeating an option changes nothing.
+/// The options of SET, MSETEX and GETEX, in any order. Repeating an option changes nothing.
 #[derive(Default)]
 struct Options<'a> {
     expect: Option<Expect>,
+    condition: Option<Condition>,
     get: bool,
     keep: bool,
     persists: bool,
@@ -305,10 +350,16 @@ impl<'a> Options<'a> {
                             && !options.persists
                             && before.is_none_or(|(before, _)| before == option)
                     }
+                    (None, Some(operand)) => Condition::new(other, operand).is_some_and(|condition| {
+                        options
+                            .condition
+                            .replace(condition.clone())
+                            .is_none_or(|before| before.is_same_kind(&condition))
+                    }),
                     _ => false,
                 },
             };
-            if !fits {
+            if !fits || options.expect.is_some() && options.condition.is_some() {
                 return Err(Reply::err("syntax error"));
             }
         }

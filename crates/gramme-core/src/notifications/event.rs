@@ -33,6 +33,7 @@ events! {
     b'n': New "new";
     b'm': Keymiss "keymiss";
     b'e': Evicted "evicted";
+    b'z': Geosearchstore "geosearchstore", Georadiusstore "georadiusstore";
 }
 
 impl Event {

@@ -41,7 +41,7 @@ pub(crate) fn scripts_run_as_one_command() {
         ("while true do xpcall(error, function() while true do end end) end", "took more than 200 ms"),
         ("local s = 'x' while true do s = s .. s end", "changed nothing"),
         ("return redis.call('incr', 'text')", "value is not an integer"),
-        ("return redis.call('geoadd', 'l', 1, 1, 'a')", "does not support this command"),
+        ("return redis.call('move', 'l', 1)", "does not support this command"),
         ("return nothing.at.all", "nonexistent global variable 'nothing'"),
         ("\x1bLua", "Error compiling script"),
     ] {

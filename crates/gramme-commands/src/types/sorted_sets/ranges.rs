@@ -197,17 +197,17 @@ pub(crate) fn zrangestore(args: &[Bytes]) -> Result<Action, Reply> {
     let (range, _) = Range::parse(&args[3..], None, None, false)?;
     Ok(change(move |draft| {
         let found = range.find(&draft.budget, &*members(draft, 1)?)?;
-        store(draft, found)
+        store(draft, 0, found)
     }))
 }
 
-/// Overwrites the destination (the command's first key) with these members, and returns their count.
-pub(super) fn store(draft: &mut crate::Draft<'_>, found: Vec<Member>) -> Result<Reply, Reply> {
+/// Overwrites the command's key at this position with these members, and returns their count.
+pub(super) fn store(draft: &mut crate::Draft<'_>, at: usize, found: Vec<Member>) -> Result<Reply, Reply> {
     let count = found.len() as i64;
-    draft.delete(0);
+    draft.delete(at);
     if count > 0 {
         let edits = found.into_iter().map(set_to).collect();
-        draft.edit_members(0, Kind::Sorted, edits).map_err(error_reply)?;
+        draft.edit_members(at, Kind::Sorted, edits).map_err(error_reply)?;
     }
     Ok(Reply::Integer(count))
 }

@@ -198,7 +198,7 @@ fn join_and_store(args: &[Bytes], command: &str, join: Join) -> Result<Action, R
         let sources = sources(draft, 1)?;
         let (join_args, _) = join_args.as_ref().map_err(Reply::clone)?;
         let found = join_args.run(&draft.budget, &sources)?;
-        store(draft, found)
+        store(draft, 0, found)
     }))
 }
 

@@ -6,7 +6,7 @@ use gramme_commands::table::{self, Entry, Needs};
 use gramme_core::gossip::user::Right;
 
 /// Commands whose permission depends on their arguments, each with a user who may not run it.
-const BY_ARGUMENTS: [(&str, &str); 37] = [
+const BY_ARGUMENTS: [(&str, &str); 38] = [
     ("acl list", "no-administrator"),
     ("acl setuser no-reader allkeys +@all", "no-administrator"),
     ("client list", "no-administrator"),
@@ -15,6 +15,7 @@ const BY_ARGUMENTS: [(&str, &str); 37] = [
     ("config set notify-keyspace-events KEA", "no-administrator"),
     ("config get *", "shopkeeper"),
     ("set k v", "no-writer"),
+    ("set k v ifeq guess", "no-reader"),
     ("set k v ex 9 get", "no-reader"),
     ("scan 0", "no-reader"),
     ("scan 0 match a*", "no-reader"),
@@ -112,6 +113,7 @@ fn line(entry: &Entry, context: &str) -> String {
             format!("{} 1 k min", entry.name)
         }
         "zdiffstore" | "zinterstore" | "zunionstore" => format!("{} k 1 k", entry.name),
+        "msetex" => "msetex 1 k v".to_owned(),
         "lmpop" => "lmpop 1 k left".to_owned(),
         "blmpop" | "bzmpop" => format!("{} 1 1 k min", entry.name),
         name => {

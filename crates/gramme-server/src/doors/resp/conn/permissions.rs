@@ -79,7 +79,11 @@ fn missing_permission(
         Needs::All(_) if entry.name == "config" && word(&args[1]) == "set" => check_global(Admin),
         Needs::All(right) => check_global(right),
         Needs::Arguments => match entry.name {
-            "set" if args[3..].iter().any(|option| option.eq_ignore_ascii_case(b"get")) => {
+            "set"
+                if args[3..]
+                    .iter()
+                    .any(|option| matches!(&*word(option), "get" | "ifeq" | "ifne" | "ifdeq" | "ifdne")) =>
+            {
                 check_keys(&[Read, Write])
             }
             "set" => check_keys(&[Write]),

@@ -129,6 +129,7 @@ fn is_nothing(reply: &Reply) -> bool {
 }
 
 /// Returns the XREAD with each `$` replaced by the id of its stream's last entry, so that every retry reads from the same position.
+/// A `+` of an empty stream waits for all new entries.
 async fn with_last_ids(
     shard: &RespShard,
     scope: Scope,
@@ -136,8 +137,10 @@ async fn with_last_ids(
     keys: &[Key],
 ) -> Result<Command, Reply> {
     let mut args = args.to_vec();
-    for (id, key) in args.iter_mut().rev().zip(keys.iter().rev()).filter(|(id, _)| **id == "$") {
+    for (id, key) in args.iter_mut().rev().zip(keys.iter().rev()).filter(|(id, _)| **id == "$" || **id == "+")
+    {
         *id = match run(shard, scope, "XREVRANGE", key, &["+", "-", "COUNT", "1"]).await {
+            Reply::Array(entries) if *id == "+" && !entries.is_empty() => continue,
             Reply::Array(entries) => first_text(&entries).unwrap_or_else(|| "0-0".into()),
             error => return Err(error),
         };
