@@ -73,6 +73,12 @@ impl Clients {
         Clients { tasks: tasks.collect(), shared }
     }
 
+    /// Returns the clock of the clients' history, in microseconds.
+    pub(crate) fn clock(&self) -> impl Fn() -> u64 + use<> {
+        let started = self.shared.started;
+        move || started.elapsed().as_micros() as u64
+    }
+
     /// Stops the clients after their current requests.
     pub(crate) async fn stop(self) -> Result<History, Failure> {
         self.shared.is_stopped.set(true);
@@ -83,15 +89,26 @@ impl Clients {
     }
 }
 
-/// Sends each read until it succeeds.
+/// Sends each read until it succeeds. The reads count as later than everything else.
 pub(crate) async fn read(
     nodes: &[String],
     reads: Vec<Request>,
     deadline: Instant,
 ) -> Result<Vec<Operation>, Failure> {
+    read_with_clock(nodes, reads, deadline, || u64::MAX).await
+}
+
+/// Like [`read`], but records the real times. Only those show whether a key with a TTL may still exist.
+pub(crate) async fn read_with_clock(
+    nodes: &[String],
+    reads: Vec<Request>,
+    deadline: Instant,
+    now_us: impl Fn() -> u64,
+) -> Result<Vec<Operation>, Failure> {
     let mut client = Client::new(nodes, 0);
     let mut operations = Vec::new();
     for request in reads {
+        let invoked = now_us();
         let replies = loop {
             match client.send(&request).await {
                 Ok(answers) if failure_in(&answers).is_none() => break answers.iter().map(reply).collect(),
@@ -99,8 +116,7 @@ pub(crate) async fn read(
                 _ => return Err(Failure::failed(format!("{request} still fails after the fault has ended"))),
             }
         };
-        // These reads come after everything else.
-        operations.push(Operation { client: 0, invoked: u64::MAX, returned: u64::MAX, request, replies });
+        operations.push(Operation { client: 0, invoked, returned: now_us(), request, replies });
     }
     Ok(operations)
 }

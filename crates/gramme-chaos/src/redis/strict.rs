@@ -34,6 +34,7 @@ pub(crate) async fn with_faults(cluster: &mut TestCluster, options: &Chaos) -> R
         sleep(plan.lead(options.quarter(), &times)).await;
         let injected = plan.inject(cluster, &times).await;
         sleep(options.quarter()).await;
+        let clock = clients.clock();
         let mut history = clients.stop().await?;
         injected?;
         settle::recover(cluster, run.deadline()).await?;
@@ -41,9 +42,9 @@ pub(crate) async fn with_faults(cluster: &mut TestCluster, options: &Chaos) -> R
         let name = format!("{}; node {leader} led", plan.description);
         // Both ends of a single broken link still reach a majority.
         let phase = Phase::new(name, Rules::Strict, &history, if hit.len() == 1 { &hit } else { &[] });
-        history
-            .operations
-            .extend(clients::read(&nodes, final_reads(&history.operations), run.deadline()).await?);
+        history.operations.extend(
+            clients::read_with_clock(&nodes, final_reads(&history.operations), run.deadline(), clock).await?,
+        );
         run.check(phase, history, |history| check_strict(history, CLOCK_ERROR_US)).await?;
     }
     run.report.print(cluster.dead(), options.json)
