@@ -93,7 +93,7 @@ fn commands_tell_of_themselves() {
     transcript(
         &mut redis,
         &[
-            ("COMMAND LIST FILTERBY PATTERN ge*t", "[get getbit getset]"),
+            ("COMMAND LIST FILTERBY PATTERN ge*t", "[geodist get getbit getset]"),
             ("COMMAND LIST FILTERBY MODULE x", "[]"),
             ("COMMAND LIST FILTERBY ACLCAT transaction", "[discard exec multi unwatch watch]"),
             ("COMMAND LIST FILTERBY BANANA x", "-ERR syntax error"),

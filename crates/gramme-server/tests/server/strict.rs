@@ -250,6 +250,37 @@ fn a_bucket_that_has_lost_its_majority_stays_closed_until_it_is_recovered() {
 }
 
 #[test]
+fn conditional_writes_and_places_work_across_nodes_in_both_kinds_of_bucket() {
+    let cluster = strict_cluster(&on_disks());
+    for select in ["SELECT 0", "SELECT 1"] {
+        let [mut one, mut other] = [0, 1].map(|node| Redis::connect(cluster.resp(node)));
+        assert_eq!(one.call(select), other.call(select));
+        transcript(
+            &mut one,
+            &[
+                ("MSETEX 2 lock ann spare bob NX EX 900", ":1"),
+                ("GEOADD shops 4.9 52.37 a 13.4 52.52 b", ":2"),
+            ],
+        );
+        transcript(
+            &mut other,
+            &[
+                ("MSETEX 2 lock bob new 1 NX", ":0"),
+                ("DELEX lock IFEQ bob", ":0"),
+                ("DELEX lock IFEQ ann", ":1"),
+                ("GEORADIUS shops 5 52 100 km STORE near", ":1"),
+                ("XADD jobs 1 a 1", "1-0"),
+                ("XADD jobs 2 a 2", "2-0"),
+            ],
+        );
+        transcript(
+            &mut one,
+            &[("ZRANGE near 0 -1", "[a]"), ("XREAD BLOCK 0 STREAMS jobs +", "[[jobs [[2-0 [a 2]]]]]")],
+        );
+    }
+}
+
+#[test]
 fn permissions_apply_as_in_other_buckets() {
     let cluster = strict_cluster(&ClusterConfig { engine: "log", ..ONE });
     let admin = add(&cluster, "", "ada", &["admin"]);
