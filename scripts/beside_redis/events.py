@@ -39,7 +39,8 @@ def compare_events(ports: tuple[int, int], lines: dict[str, Any], count: int, di
         subscriber.ask([b"CONFIG", b"SET", b"notify-keyspace-events", b"KAnm"])
         subscriber.ask([b"PSUBSCRIBE", PREFIX + b"*"])
     # Before 7.2, a claim that finds no entry creates no consumer.
-    if b"redis_version:7.0." in Client(ports[0]).ask([b"INFO", b"server"]):
+    is_before_7_2 = b"redis_version:7.0." in Client(ports[0]).ask([b"INFO", b"server"])
+    if is_before_7_2:
         print("notifications left out, since redis-server is older than 7.2: XAUTOCLAIM, XCLAIM")
         lines = {name: line for name, line in lines.items() if name not in ("XAUTOCLAIM", "XCLAIM")}
     differences: Counter[str] = Counter()
@@ -72,6 +73,9 @@ def compare_events(ports: tuple[int, int], lines: dict[str, Any], count: int, di
             left = 0
         elif comparable(expected, with_misses) == comparable(found, with_misses):
             seen.update(name for names in found.values() for name in names)
+        elif is_before_7_2 and not expected and set(names) == {"xgroup-createconsumer"} and "XREADGROUP" in repr(asked):
+            # Before 7.2, a read that finds no entry creates no consumer either.
+            left = 0
         else:
             differences[asked.name] += 1
             if differences[asked.name] <= shows:
