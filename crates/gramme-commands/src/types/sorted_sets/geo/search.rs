@@ -110,7 +110,14 @@ impl Search {
         }
         Err(Reply::err(
             if self.destination.is_some() && (self.with_distance || self.with_hash || self.with_position) {
-                "STORE option in GEORADIUS is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
+                match syntax {
+                    Syntax::Search => {
+                        "GEOSEARCHSTORE is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
+                    }
+                    _ => {
+                        "STORE option in GEORADIUS is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
+                    }
+                }
             } else if self.centre.is_none() {
                 "exactly one of FROMMEMBER or FROMLONLAT can be specified for GEOSEARCH"
             } else if self.area.is_none() {
