@@ -29,14 +29,18 @@ impl RemoteLearners {
 /// Keeps the learners up to date, forever. Followers do so too, so that a new leader can go on at once.
 pub(super) async fn find_loop(node: &Node, replica: &Replica) {
     while replica.bucket.remote.is_none() {
-        let regions = node.connected_regions();
+        let (regions, learners) = (node.connected_regions(), &replica.parts.remote_learners.0);
+        if regions.is_empty() && learners.borrow().is_empty() {
+            node.0.regions.news.wait_for(|| (!node.connected_regions().is_empty()).then_some(())).await;
+            continue;
+        }
         let replies =
             join_all(regions.iter().map(|&region| describe_region(node, &replica.bucket, region))).await;
         let homes =
             Vec::from_iter(regions.iter().flat_map(|&region| node.remote_homes(region, replica.placement)));
         let now = node.0.env.now();
         {
-            let mut learners = replica.parts.remote_learners.0.borrow_mut();
+            let mut learners = learners.borrow_mut();
             for (home, description) in replies.into_iter().flatten() {
                 match description {
                     Some(description) => learners.insert(home, (description.id, now)),

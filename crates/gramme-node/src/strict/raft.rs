@@ -84,6 +84,15 @@ impl Consensus {
         self.0.is_leader().then(|| self.0.server_metrics().borrow_watched().vote.leader_id.term)
     }
 
+    pub(super) async fn wait_until_leading(&self) {
+        let mut metrics = self.0.server_metrics();
+        while !self.0.is_leader() {
+            if metrics.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
     /// Runs `work`, but gives up once there is another leader or term.
     pub(super) async fn while_leader_stays<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut metrics = self.0.server_metrics();

@@ -229,8 +229,8 @@ async fn initialize(node: &Node, replica: &Replica) {
 
 async fn follow_ring_loop(node: &Node, replica: &Replica) {
     loop {
-        let is_changing =
-            replica.consensus.leading_term().is_none() || members::follow_ring(node, replica).await;
+        replica.consensus.wait_until_leading().await;
+        let is_changing = members::follow_ring(node, replica).await;
         node.sleep_with_jitter(if is_changing { BUSY_MS } else { IDLE_MS }).await;
     }
 }
@@ -253,17 +253,19 @@ async fn repair_loop(node: &Node, replica: &Replica) {
 /// Purges the log. Resolves once the replica must be deleted.
 async fn maintain(node: &Node, replica: &Replica) {
     let Parts { disk, log, outgoing_copies, .. } = &replica.parts;
+    let mut last_entry = None;
     while !disk.has_damaged_log.get() && !members::is_removed(node, replica).await {
         // The receiver of a copy needs all entries since its beginning.
         let factor = if Rc::weak_count(outgoing_copies) > 0 { LOG_FACTOR_DURING_COPIES } else { 1 };
         if let Some(last) = log.purgeable(node.0.options.upkeep.strict_log_bytes * factor) {
             replica.consensus.purge_log(last).await;
         }
-        node.sleep_with_jitter(BUSY_MS).await;
+        let is_idle = std::mem::replace(&mut last_entry, log.last()) == log.last();
+        node.sleep_with_jitter(if is_idle { IDLE_MS } else { BUSY_MS }).await;
     }
 }
 
-/// The time between two checks of the ring and the log, and between two checks of a leader whose voters are settled.
+/// The time between two checks of the ring and the log, and that time while nothing changes.
 const BUSY_MS: u64 = 200;
 const IDLE_MS: u64 = 1000;
 const FOUNDER_DELAY: Duration = Duration::from_secs(1);
