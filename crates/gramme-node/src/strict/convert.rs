@@ -185,7 +185,7 @@ impl Conversion<'_> {
     /// Returns the stage after the task.
     async fn submit(&self, task: Task) -> Option<Stage> {
         let now = self.node.0.env.now();
-        match self.replica.queue.push(task, None, now, now + TIMEOUT)?.await.ok()? {
+        match self.replica.queue.push(task, None, None, now, now + TIMEOUT)?.await.ok()? {
             Served::Done(Ok(Output::State(state, _))) => Some(state.stage),
             _ => None,
         }

@@ -6,7 +6,7 @@
 use super::draft::not_open;
 use super::raft::Scoped;
 use super::remote::{ask_remote, transit};
-use super::{Group, ask, is_responsive};
+use super::{Group, ask, is_home, is_responsive};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::peers::Arrival;
@@ -15,6 +15,7 @@ use crate::shard::state::Source;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use gramme_core::limits::REGION_TRANSIT_MS;
+use gramme_core::strict::GroupId;
 use gramme_core::{NodeId, RegionId};
 use gramme_wire::strict::{Output, Served, StrictReply, StrictRequest, Submission, Ticket, Work};
 use gramme_wire::{Failure, Reason};
@@ -180,8 +181,7 @@ impl Sender<'_> {
             }
         };
         within(self.node, self.options.deadline, poll).await;
-        let has_leader = door.leader.borrow().as_ref().is_some_and(|(_, at)| env.now().since(*at) < PATIENCE)
-            && !self.group.is_retired.get();
+        let has_leader = self.has_heard_leader_lately() && !self.group.is_retired.get();
         let reason =
             || door.not_open.borrow().clone().filter(|_| has_leader).unwrap_or_else(|| self.no_reply());
         if door.is_open.get() { Ok(()) } else { Err(reason()) }
@@ -212,20 +212,20 @@ impl Sender<'_> {
 
     /// Sends a submission to one node after another, and waits for all of them. Returns the first result, or `None` at the deadline.
     ///
-    /// A slow leader must not get ever more copies. So no node is asked twice until it refuses or the door's patience ends, and no other
+    /// A slow leader must not get ever more copies. So no node is asked twice until it refuses or times out, and no other
     /// node is asked while the leader serves other work.
     async fn send(&self, submission: impl Fn() -> Submission) -> Option<Served> {
         let (env, door, deadline) = (&self.node.0.env, &self.group.door, self.options.deadline);
         let (mut pending, mut asked, mut attempts) = (FuturesUnordered::new(), Vec::new(), 0);
         let transit = self.group.bucket.region().map(|region| transit(self.node, region));
         let work = Duration::from_millis(self.options.work_ms) + transit.unwrap_or_default();
-        let (mut resend_at, mut patience) = (env.now(), PATIENCE + work);
-        let mut patient_until = env.now() + patience;
+        let (mut resend_at, mut timeout) = (env.now(), RESEND_TIMEOUT + work);
+        let mut timeout_at = env.now() + timeout;
         while env.now() < deadline && !self.group.is_retired.get() {
             let now = env.now();
-            if now >= patient_until {
-                (asked, patience) = (Vec::new(), 2 * patience);
-                (resend_at, patient_until) = (now, now + patience);
+            if now >= timeout_at {
+                (asked, timeout) = (Vec::new(), 2 * timeout);
+                (resend_at, timeout_at) = (now, now + timeout);
             }
             if now >= resend_at {
                 let is_served =
@@ -239,7 +239,7 @@ impl Sender<'_> {
                     attempts += 1;
                 }
             }
-            match within(self.node, resend_at.min(patient_until).min(deadline), pending.next()).await {
+            match within(self.node, resend_at.min(timeout_at).min(deadline), pending.next()).await {
                 Some(Some((target, Some(StrictReply::Served { leader, result })))) => {
                     let leader = if let Source::Member(_) = target { leader.into() } else { target };
                     door.leader.replace(Some((leader, env.now())));
@@ -253,26 +253,35 @@ impl Sender<'_> {
                 None => {}
             }
         }
-        if door.leader.borrow().as_ref().is_none_or(|(_, at)| env.now().since(*at) >= PATIENCE) {
+        if !self.has_heard_leader_lately() {
             door.is_open.set(false);
         }
         None
     }
 
     async fn send_to(&self, target: Source, submission: Submission) -> (Source, Option<StrictReply>) {
-        let (request, timeout) = (
-            StrictRequest::Submit { submission, may_relay: true },
-            self.options.deadline.since(self.node.0.env.now()),
-        );
-        let reply = match &target {
-            Source::Member(member) => {
-                ask(self.node, *member, self.group.bucket.group, request, timeout).await
+        let (node, id) = (self.node, self.group.bucket.group);
+        let timeout = self.options.deadline.since(node.0.env.now());
+        let reply = match (&target, submission) {
+            (&Source::Member(peer), Submission::Read(work @ (Work::Run(_) | Work::Get(_))))
+                if peer != node.id() && is_home(node, self.group) =>
+            {
+                let read = async move |node| read_with_vote(&node, peer, id, work, timeout).await;
+                node.on_shard(node.shard_of(id.partition), read).await.flatten()
             }
-            Source::Region(remote) => {
-                ask_remote(self.node, remote, self.group.bucket.group, request, timeout).await
+            (&Source::Member(member), submission) => {
+                ask(node, member, id, request(submission), timeout).await
+            }
+            (Source::Region(remote), submission) => {
+                ask_remote(node, remote, id, request(submission), timeout).await
             }
         };
         (target, reply)
+    }
+
+    fn has_heard_leader_lately(&self) -> bool {
+        let now = self.node.0.env.now();
+        self.group.door.leader.borrow().as_ref().is_some_and(|(_, at)| now.since(*at) < RESEND_TIMEOUT)
     }
 
     /// The leader comes first. Then come the other homes, which know a new leader sooner, and may reach one that this node cannot.
@@ -309,11 +318,31 @@ impl Sender<'_> {
     }
 }
 
+/// Runs on the shard of this node's replica.
+async fn read_with_vote(
+    node: &Node,
+    peer: NodeId,
+    id: GroupId,
+    work: Work,
+    timeout: Duration,
+) -> Option<StrictReply> {
+    let own = Group::find(node, id).and_then(|group| group.replica()).map(|own| own.parts.log.replica());
+    let submission = match own.and_then(|own| Some((own.id, own.vote?))) {
+        Some((follower, vote)) => Submission::ReadWithVote(follower, vote, work),
+        None => Submission::Read(work),
+    };
+    ask(node, peer, id, request(submission), timeout).await
+}
+
+fn request(submission: Submission) -> StrictRequest {
+    StrictRequest::Submit { submission, may_relay: true }
+}
+
 /// How long a door waits for a reply before it asks another node too, and how long after a refusal.
 const RESEND_AFTER: Duration = Duration::from_millis(150);
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 /// How long it waits before it asks the same nodes again. The time doubles with each turn.
-const PATIENCE: Duration = Duration::from_millis(600);
+const RESEND_TIMEOUT: Duration = Duration::from_millis(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A door replaces an idle session this many times sooner than the leader ends it.
 const SESSION_MARGIN: u64 = 10;

@@ -21,8 +21,9 @@ use crate::transact::regions::publish_in_all_regions;
 use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::limits::elements_ms;
+use gramme_core::paxos::majority;
 use gramme_wire::Failure;
-use gramme_wire::strict::{BucketRow, Round, RowValue, Served};
+use gramme_wire::strict::{BucketRow, Membership, ReplicaId, Round, RowValue, Served, Vote};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,7 +114,7 @@ impl<'l> Leader<'l> {
         };
         let has_replies = replies.iter().any(Option::is_some);
         let changes = self.with_sessions(changes, base, &jobs, &replies);
-        let has_succeeded = !has_replies || self.commit(base, changes).await;
+        let has_succeeded = !has_replies || self.commit(base, changes, &jobs).await;
         if !has_succeeded {
             replies.fill(None);
         }
@@ -169,14 +170,14 @@ impl<'l> Leader<'l> {
     }
 
     /// Returns whether the round has taken effect directly after `base`. One without changes needs no entry.
-    async fn commit(&mut self, base: u64, mut changes: Changes) -> bool {
+    async fn commit(&mut self, base: u64, mut changes: Changes, jobs: &[Job]) -> bool {
         let (node, Replica { consensus, parts, .. }) = (self.node, self.replica);
         changes.other_rows.extend(self.change_state(&changes));
         let elements = changes.other_rows.len() + changes.removed_elements / REMOVALS_PER_WRITE;
         announce_work(node, elements_ms(elements, changes.bytes() as u64)).await;
         let Changes { removed_prefixes, records, mut other_rows, messages, .. } = changes;
         let has_succeeded = if removed_prefixes.is_empty() && records.is_empty() && other_rows.is_empty() {
-            consensus.read_index().await == Some(base)
+            self.is_confirmed_by_doors(base, jobs) || consensus.read_index().await == Some(base)
         } else {
             let (rows, records): (Vec<Bytes>, Vec<_>) = records.into_iter().unzip();
             let values =
@@ -192,6 +193,20 @@ impl<'l> Leader<'l> {
             node.0.env.probe(Probe::StrictRoundFailed);
         }
         has_succeeded
+    }
+
+    /// Whether the votes that came with the jobs make a ReadIndex unnecessary.
+    fn is_confirmed_by_doors(&self, base: u64, jobs: &[Job]) -> bool {
+        let Replica { parts, consensus, .. } = self.replica;
+        let Some(followers) = jobs.iter().map(|job| job.follower).collect::<Option<Vec<_>>>() else {
+            return false;
+        };
+        let own_vote = Vote { term: self.term, candidate: self.replica.id(), is_committed: true };
+        let membership = consensus.membership();
+        !followers.is_empty()
+            && parts.log.replica().vote == Some(own_vote)
+            && parts.log.last().is_some_and(|last| last.index == base)
+            && followers.iter().all(|&follower| confirms(follower, own_vote, &membership))
     }
 
     /// Returns the bucket's row, if the changes alter it.
@@ -233,10 +248,19 @@ impl<'l> Leader<'l> {
         let mut changes = records.into_changes(base + 1);
         let idle = Duration::from_millis(self.node.0.options.upkeep.strict_session_ms);
         changes.other_rows.extend(self.sessions.end_idle(self.node.0.env.now(), idle));
-        let has_succeeded = changes.bytes() == 0 || self.commit(base, changes).await;
+        let has_succeeded = changes.bytes() == 0 || self.commit(base, changes, &[]).await;
         repair::repair_records(self.node, self.replica, &damaged).await;
         (has_succeeded, has_more)
     }
+}
+
+/// Whether a follower's vote and the leader's own are those of a majority. No other leader was then elected before the follower sent it.
+fn confirms((follower, vote): (ReplicaId, Vote), leader: Vote, membership: &Membership) -> bool {
+    let is_majority = |voters: &Vec<ReplicaId>| {
+        voters.iter().filter(|&&voter| voter == follower || voter == leader.candidate).count()
+            >= majority(voters.len())
+    };
+    vote == leader && membership.voters.iter().all(is_majority)
 }
 
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
@@ -246,3 +270,27 @@ const CLEANUP_BYTES: usize = 1 << 20;
 const REMOVALS_PER_WRITE: usize = 10;
 /// The pause after a failure, and between two rounds of cleanup while more is due.
 const PAUSE: Duration = Duration::from_millis(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gramme_core::NodeId;
+
+    #[test]
+    fn a_follower_confirms_only_its_current_leader_and_only_as_part_of_a_majority() {
+        let [a, b, c, d] = [1, 2, 3, 4].map(|node| ReplicaId { node: NodeId(node), disk: 7 });
+        let leader = Vote { term: 4, candidate: a, is_committed: true };
+        let confirms = |follower, vote, voters: &[&[ReplicaId]]| {
+            let voters = voters.iter().map(|set| set.to_vec()).collect();
+            confirms((follower, vote), leader, &Membership { voters, learners: vec![d] })
+        };
+        assert!(confirms(b, leader, &[&[a, b, c]]));
+        assert!(!confirms(b, Vote { term: 5, candidate: c, is_committed: false }, &[&[a, b, c]]));
+        assert!(!confirms(b, Vote { term: 3, ..leader }, &[&[a, b, c]]));
+        assert!(!confirms(a, leader, &[&[a, b, c]]), "the leader counts once");
+        assert!(!confirms(d, leader, &[&[a, b, c]]), "a learner does not count");
+        assert!(!confirms(ReplicaId { disk: 8, ..b }, leader, &[&[a, b, c]]), "nor does a new disk");
+        assert!(!confirms(b, leader, &[&[a, b, c, d]]));
+        assert!(!confirms(b, leader, &[&[a, b, c], &[a, c, d]]));
+    }
+}

@@ -6,7 +6,7 @@ use crate::signal::Signal;
 use gramme_commands::round::Program;
 use gramme_core::Key;
 use gramme_core::limits::{IN_FLIGHT_MAX, ROUND_INPUT_BYTES, ROUND_RUNS_MAX};
-use gramme_wire::strict::{Served, Submission, Ticket, Work};
+use gramme_wire::strict::{ReplicaId, Served, Submission, Ticket, Vote, Work};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
@@ -21,6 +21,8 @@ pub(super) struct Queue {
 pub(super) struct Job {
     pub(super) task: Task,
     pub(super) ticket: Option<Ticket>,
+    /// The follower that has sent a read, and its vote at that time.
+    pub(super) follower: Option<(ReplicaId, Vote)>,
     pub(super) placement: Placement,
     /// How often the job's round has waited for a repair of damaged records.
     pub(super) repairs: u8,
@@ -41,13 +43,13 @@ impl Task {
     pub(super) fn from_submission(submission: Submission) -> Option<(Task, Option<Ticket>)> {
         let (work, ticket) = match submission {
             Submission::OpenSession => return Some((Task::OpenSession, None)),
-            // No round replies to this.
-            Submission::Read(Work::AwaitRegions { .. }) | Submission::Write(_, Work::AwaitRegions { .. }) => {
-                return None;
-            }
-            Submission::Read(work) => (work, None),
+            Submission::Read(work) | Submission::ReadWithVote(_, _, work) => (work, None),
             Submission::Write(ticket, work) => (work, Some(ticket)),
         };
+        // No round replies to this.
+        if matches!(work, Work::AwaitRegions { .. }) {
+            return None;
+        }
         let task = if let Work::Run(run) = work { Task::Run(Program::new(run)) } else { Task::Direct(work) };
         let writes = matches!(&task, Task::Run(program) if program.writes())
             || matches!(task, Task::Direct(Work::Put(_) | Work::Close));
@@ -91,6 +93,7 @@ impl Queue {
         &self,
         task: Task,
         ticket: Option<Ticket>,
+        follower: Option<(ReplicaId, Vote)>,
         now: Mono,
         deadline: Mono,
     ) -> Option<oneshot::Receiver<Served>> {
@@ -105,7 +108,7 @@ impl Queue {
             return None;
         }
         let (reply, replied) = oneshot::channel();
-        jobs.push_back(Job { task, ticket, placement, repairs: 0, deadline, reply });
+        jobs.push_back(Job { task, ticket, follower, placement, repairs: 0, deadline, reply });
         self.changed.notify();
         Some(replied)
     }

@@ -111,8 +111,12 @@ async fn submit(
 }
 
 async fn queue(node: &Node, replica: &Replica, submission: Submission, deadline: Mono) -> Option<Served> {
+    let follower =
+        if let Submission::ReadWithVote(id, vote, _) = submission { Some((id, vote)) } else { None };
     let (task, ticket) = Task::from_submission(submission)?;
-    within(node, deadline, replica.queue.push(task, ticket, node.0.env.now(), deadline)?).await?.ok()
+    within(node, deadline, replica.queue.push(task, ticket, follower, node.0.env.now(), deadline)?)
+        .await?
+        .ok()
 }
 
 /// Reads a key's tag in a round. If it is the known one, waits a while for the record to change.

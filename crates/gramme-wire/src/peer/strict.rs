@@ -51,7 +51,7 @@ enums! {
         3 => Transfer { vote, successor, last },
         4 => Install { vote, applied },
     }
-    Submission { 1 => OpenSession, 2 => Read(work), 3 => Write(ticket, work), }
+    Submission { 1 => OpenSession, 2 => Read(work), 3 => Write(ticket, work), 4 => ReadWithVote(follower, vote, work), }
     Work {
         1 => Run(run),
         2 => Get(key),

@@ -1,6 +1,6 @@
 //! What a door submits to the leader of a strict bucket, and the results.
 
-use super::BucketRow;
+use super::{BucketRow, ReplicaId, Vote};
 use crate::transact::{Ran, Run, Taken};
 use crate::{Failure, Put};
 use bytes::Bytes;
@@ -13,6 +13,8 @@ pub enum Submission {
     /// Work that cannot write, so that it may run twice.
     Read(Work),
     Write(Ticket, Work),
+    /// A read from a follower, with the vote that it had after the read began. That can save the leader from asking for it.
+    ReadWithVote(ReplicaId, Vote, Work),
 }
 
 /// Identifies work, so that it takes effect once however often its door sends it.

@@ -91,6 +91,7 @@ fn requests() -> Vec<(&'static str, StrictRequest)> {
         ("list", read(Work::List(listing))),
         ("confirm", read(Work::Confirm(200))),
         ("inspect", read(Work::Inspect)),
+        ("read_with_vote", submit(Submission::ReadWithVote(VOTE.candidate, VOTE, Work::Inspect))),
         ("write", submit(Submission::Write(ticket, run))),
         ("put", submit(Submission::Write(ticket, put))),
         ("close", submit(Submission::Write(ticket, Work::Close))),
