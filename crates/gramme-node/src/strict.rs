@@ -58,6 +58,7 @@ mod testing;
 mod tests;
 
 pub(crate) use calls::{close, confirm, get, inspect, majority, put, restore, run, watch};
+pub(crate) use convert::has_ordinary_values;
 pub(crate) use draft::being_converted;
 pub(crate) use found::prepare_founder;
 pub(crate) use pages::{copy, list};

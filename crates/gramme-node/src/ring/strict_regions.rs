@@ -24,7 +24,10 @@ pub(super) fn follow(node: &Node) {
         || node.0.env.random().is_multiple_of(2 * head.members().len() as u64)
     {
         node.spawn("follow strict buckets", async |node| {
-            let change = async |head: &Layout| wanted(&node, head).ok_or_else(String::new);
+            let change = async |head: &Layout| {
+                let wanted = wanted(&node, head).ok_or_else(String::new)?;
+                if would_hide_values(&node, head, &wanted).await { Err(String::new()) } else { Ok(wanted) }
+            };
             // After a failure, the next greeting tries again.
             let _ = commit::change_strict_buckets(&node, Quorum::Voting, change).await;
         });
@@ -42,6 +45,19 @@ fn wanted(node: &Node, head: &Layout) -> Option<StrictBuckets> {
         .strict_buckets()
         .following(&head.regions().current().filter_map(described).collect(), is_ignored);
     (wanted != *head.strict_buckets()).then_some(wanted)
+}
+
+/// Whether clients have written to a bucket that is strict in a region which has not linked this one yet. Its conversion has not checked
+/// this region, and nothing would move these values into it.
+async fn would_hide_values(node: &Node, head: &Layout, wanted: &StrictBuckets) -> bool {
+    for bucket in wanted.all().iter().filter(|bucket| head.strict_buckets().get(&bucket.name).is_none()) {
+        let description = bucket.region().and_then(|region| node.contact(region).description);
+        let is_linked = description.is_some_and(|theirs| theirs.regions.get(node.region_id()).is_some());
+        if !is_linked && strict::has_ordinary_values(node, &bucket.name).await != Some(false) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Checks that all regions can take part in a conversion.
@@ -78,7 +94,7 @@ pub(crate) async fn check_links(node: &Node, planned: &Planned) -> Result<(), St
         };
         if let Some(region) = new.iter().find(|region| !knows(region)) {
             return Err(format!(
-                "region {} does not know the strict bucket {} yet, which takes a few seconds once all its nodes run: try again",
+                "region {} does not know the strict bucket {} yet, which takes a few seconds once all its nodes run and it has no keys of its own in a strict bucket: export and delete any such keys there, and try again",
                 region.name, bucket.name
             ));
         }

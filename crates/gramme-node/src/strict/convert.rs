@@ -5,6 +5,7 @@
 
 mod empty;
 
+pub(crate) use empty::has_ordinary_values;
 pub(super) use empty::is_empty_here;
 
 use super::pages::KeyRange;

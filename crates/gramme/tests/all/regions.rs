@@ -250,23 +250,14 @@ fn a_client_that_moves_reads_its_own_write_or_is_refused() {
 #[test]
 fn a_new_region_asks_to_be_linked_and_then_gets_the_old_data() {
     let cluster = Local::start(1);
-    let (us, eu, dir) = (cluster.port, free_ports(1), cluster.dir.path());
+    let (us, eu) = (cluster.port, free_ports(1));
     cluster.ok(0, &["put", "carts", "ann", "pen"], b"");
     // At 1 MiB per second, these take a while to arrive.
     let photos = (0..24).map(|number| format!("photo-{number}"));
     photos.clone().for_each(|key| _ = cluster.ok(0, &["put", "default", &key], &[b'x'; 400_000]));
     assert!(!run(us, "status --json").contains("\"region") && !metrics(us).contains("gramme_region"));
 
-    let list =
-        format!("[[node]]\nname = \"e1\"\naddress = \"127.0.0.1:{}\"\nhttp = \"127.0.0.1:{eu}\"\n", eu + 2);
-    std::fs::write(dir.join("eu.toml"), list).unwrap();
-    let init = "cluster init --nodes eu.toml --n 1 --region eu --of us=dev --out eu";
-    let output = gramme(&init.split(' ').collect::<Vec<_>>()).current_dir(dir).output().unwrap();
-    assert!(output.status.success(), "{}", output_text(&output));
-    // The server stops when its stdin closes, also if this test fails.
-    let mut server = gramme(&["server", "--with-parent", "--config", "eu/e1/gramme.toml"]);
-    server.env("GRAMME_REGIONS__MB_PER_S", "1");
-    let mut server = server.current_dir(dir).stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let mut server = start_new_region(&cluster, eu);
     wait_for(&["region eu: it asks to be linked"], || run(us, "status"));
     wait_for(&["region us: it has not linked this region"], || run(eu, "status"));
 
@@ -284,4 +275,19 @@ fn a_new_region_asks_to_be_linked_and_then_gets_the_old_data() {
     wait_for(&["melon"], || run(us, "get carts bob"));
     server.kill().unwrap();
     server.wait().unwrap();
+}
+
+/// Starts a region `eu` with one node, which the cluster has not linked.
+pub fn start_new_region(cluster: &Local, eu: u16) -> std::process::Child {
+    let dir = cluster.dir.path();
+    let list =
+        format!("[[node]]\nname = \"e1\"\naddress = \"127.0.0.1:{}\"\nhttp = \"127.0.0.1:{eu}\"\n", eu + 2);
+    std::fs::write(dir.join("eu.toml"), list).unwrap();
+    let init = "cluster init --nodes eu.toml --n 1 --region eu --of us=dev --out eu";
+    let output = gramme(&init.split(' ').collect::<Vec<_>>()).current_dir(dir).output().unwrap();
+    assert!(output.status.success(), "{}", output_text(&output));
+    // The server stops when its stdin closes, also if this test fails.
+    let mut server = gramme(&["server", "--with-parent", "--config", "eu/e1/gramme.toml"]);
+    server.env("GRAMME_REGIONS__MB_PER_S", "1");
+    server.current_dir(dir).stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap()
 }

@@ -1,7 +1,7 @@
 //! A strict bucket with clients in two regions, with real processes.
 
-use crate::local::Local;
-use crate::regions::{http, redis, run, wait_for};
+use crate::local::{Local, free_ports};
+use crate::regions::{http, redis, run, start_new_region, wait_for};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
@@ -67,4 +67,25 @@ fn with_regions_only_an_empty_bucket_is_converted_in_either_direction() {
     assert!(!run(us, "status").contains("STRICT") && !run(eu, "status").contains("STRICT"));
     assert_eq!(redis(us, "SET pen red"), "+OK");
     wait_for(&["red"], || redis(eu, "GET pen"));
+}
+
+#[test]
+fn a_new_region_keeps_its_own_keys_of_a_strict_bucket_and_is_not_linked_with_them() {
+    let cluster = Local::start(1);
+    let (us, eu) = (cluster.port, free_ports(1));
+    let mut server = start_new_region(&cluster, eu);
+    wait_for(&["region eu: it asks to be linked"], || run(us, "status"));
+    wait_for(&["+OK"], || redis(eu, "SET pen blue"));
+    wait_for(&["\"strict\""], || run(us, "bucket set default consistency=strict --json"));
+    assert_eq!(redis(us, "SET lock us"), "+OK");
+    cluster.ok(0, &["cluster", "region", "add", "eu"], b"");
+    assert!(run(us, "cluster plan").contains("no keys of its own in a strict bucket"));
+    assert_eq!([redis(eu, "GET pen"), redis(eu, "DEL pen")], ["blue", ":1"]);
+
+    wait_for(&["links region eu"], || run(us, "cluster plan --json"));
+    let plan: Json = serde_json::from_str(&cluster.ok(0, &["cluster", "plan", "--json"], b"")).unwrap();
+    cluster.ok(0, &["cluster", "commit", plan["hash"].as_str().unwrap(), "--wait"], b"");
+    wait_for(&["us"], || redis(eu, "GET lock"));
+    server.kill().unwrap();
+    server.wait().unwrap();
 }

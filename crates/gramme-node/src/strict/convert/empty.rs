@@ -44,18 +44,23 @@ pub(in crate::strict) async fn is_empty_here(
     if !is_adopted || all_regions(node) != regions {
         return None;
     }
+    Some(!has_ordinary_values(node, &bucket.name).await?)
+}
+
+/// Returns `None` unless all homes reply.
+pub(crate) async fn has_ordinary_values(node: &Node, bucket: &str) -> Option<bool> {
     let check = |partition: usize| {
-        let (partition, name) = (PartitionId(partition as u16), bucket.name.clone());
+        let (partition, name) = (PartitionId(partition as u16), bucket.to_owned());
         node.on_shard(node.shard_of(partition), async move |node| has_values(&node, &name, partition).await)
     };
     let mut results =
         stream::iter(0..node.layout().partitions()).map(check).buffer_unordered(CONCURRENT_PARTITIONS);
     while let Some(has_values) = results.next().await {
         if has_values?? {
-            return Some(false);
+            return Some(true);
         }
     }
-    Some(true)
+    Some(false)
 }
 
 async fn has_values(node: &Node, bucket: &str, partition: PartitionId) -> Option<bool> {
