@@ -305,6 +305,12 @@ impl Gossip {
         Difference { send: self.within_bytes(send.into_iter()), want }
     }
 
+    /// Whether this node has some version of each entry in another node's listing.
+    pub fn has_all_names(&self, theirs: &[Line]) -> bool {
+        let names: BTreeSet<u64> = self.entries.values().map(|hashed| hashed.name_hash).collect();
+        theirs.iter().all(|line| names.contains(&line.name))
+    }
+
     /// Returns the entries whose names have these hashes, as many as fit into one message.
     pub fn wanted(&self, names: &[u64]) -> Vec<(Name, Entry)> {
         let names: BTreeSet<u64> = names.iter().copied().collect();

@@ -117,6 +117,8 @@ pub enum Fact {
     Layouts(Arc<NewLayouts>),
     /// A shard's progress in switching to new layouts. Only shard 0 uses it.
     Report(SwitchReport),
+    /// The newest layout that this node knows, now that it has compared its gossip with a peer's. Only shard 0 sends it, once.
+    NewestLayout(gramme_core::paxos::Decree),
     /// A peer uses different layouts than this node. Only shard 0 acts on this.
     Differs(NodeId),
     /// A peer has rejected this node because it was removed from the cluster. The server sends this after a handshake. A shard ignores it

@@ -29,7 +29,7 @@ use crate::heal::trees;
 use crate::heal::{closing, exchange, handoff, hint_holders, merge_siblings, reclaim, repair_row};
 use crate::peers::Arrival;
 use crate::request::{Call, Request, Response};
-use crate::ring::{cluster_gossip, commit, install, leave, steps, strict_buckets};
+use crate::ring::{cluster_gossip, commit, install, leave, startup, steps, strict_buckets};
 use crate::ring::{notifications, upgrade, users};
 use crate::shard::{Node, Options};
 use crate::transact::{self, Delivery, Popped};
@@ -51,6 +51,7 @@ impl Node {
     pub fn open(env: Env, options: Options) -> Pending<Result<Node, EngineError>> {
         Box::pin(async move {
             let node = Node::open_shard(env, options).await?;
+            node.0.startup.began.set(node.0.env.now());
             if node.0.options.shard == 0 {
                 if node.0.options.directory == DataState::Refilling {
                     commit::forget(&node);
@@ -113,6 +114,9 @@ impl Node {
     }
 
     async fn dispatch_call(&self, call: Call) -> Result<Response, Failure> {
+        if call.request.accesses_data() {
+            self.wait_for_startup().await;
+        }
         let arrival = Arrival::from_client(self.0.env.now(), call.emptied);
         let timeout = self.timeouts().scale_request(call.timeout_ms);
         let mut deadline = arrival.at + timeout;
@@ -238,6 +242,12 @@ impl Node {
         })
     }
 
+    async fn wait_for_startup(&self) {
+        if !self.0.startup.is_over.get() {
+            Box::pin(startup::wait(self)).await;
+        }
+    }
+
     fn note_restore(&self, key: &Key) {
         self.0.holes.note_restore(self.partition_of(key), self.0.env.now());
     }
@@ -269,6 +279,7 @@ impl Node {
     pub fn submit(&self, run: Run, emptied: Option<Mono>) -> Pending<Result<Ran, Failure>> {
         let node = self.clone();
         Box::pin(async move {
+            node.wait_for_startup().await;
             let arrival = Arrival::from_client(node.0.env.now(), emptied);
             if node.is_busy() {
                 node.wait_for_intake().await.map_err(Failure::not_applied)?;
@@ -287,6 +298,7 @@ impl Node {
     pub fn submit_blocking(&self, run: Run, emptied: Option<Mono>) -> Pending<Popped> {
         let (node, run) = (self.clone(), Run { is_blocking: true, ..run });
         Box::pin(async move {
+            node.wait_for_startup().await;
             node.admit().map_err(Failure::not_applied)?;
             let arrival = Arrival::from_client(node.0.env.now(), emptied);
             node.task("blocking command", async move |node| match strict::route(node, &run) {

@@ -6,6 +6,7 @@
 //! commit          the members agree on each layout in turn, by Paxos
 //! steps           shard 0 reads every node's progress, and takes the next step when it may
 //! install         a shard switches to the layouts from shard 0: it opens new replicas and retires old ones
+//! startup         delays the first requests until the node knows the newest layout
 //! leave           a former home offers its data to the homes, and deletes it once all of them have it
 //! copies          when N shrinks, a dropped home offers its data before reads switch; checks buckets against a new N
 //! greetings       keeps in touch with other regions, and shares settings and users with them
@@ -36,6 +37,7 @@ pub(crate) mod leave;
 pub(crate) mod notifications;
 mod region_changes;
 pub(crate) mod stage;
+pub(crate) mod startup;
 pub(crate) mod status;
 pub(crate) mod steps;
 pub(crate) mod strict_buckets;

@@ -95,6 +95,7 @@ pub(crate) struct Inner {
     /// The partitions that this node still keeps although it is no longer a home of them.
     pub(crate) former_homes: RefCell<BTreeMap<PartitionId, Rc<FormerHome>>>,
     pub(crate) layout_switch: LayoutSwitch,
+    pub(crate) startup: state::Startup,
     pub(crate) ring_change: RingChange,
     pub(crate) transfers: Transfers,
     pub(crate) ended: Rc<EndedByPartition>,

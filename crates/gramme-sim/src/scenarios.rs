@@ -125,7 +125,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 127] = [
+pub const ALL: [Scenario; 128] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -473,6 +473,7 @@ pub const ALL: [Scenario; 127] = [
     redis::conversion::CONVERT_LATE,
     redis::conversion::ABORT,
     redis::conversion::FORGOTTEN,
+    redis::conversion::FORGOTTEN_ALONE,
     redis::conversion::RECOVER,
     redis::strict_regions::CUT,
     redis::strict_regions::FAULTS,

@@ -6,7 +6,7 @@ use crate::env::{Event, Fact};
 use crate::front::{regions, relay, serve};
 use crate::heal::exchange::{self, refill};
 use crate::heal::{evict, handoff, trees};
-use crate::ring::{bucket_gossip, cluster_gossip, commit, greetings, install, steps};
+use crate::ring::{bucket_gossip, cluster_gossip, commit, greetings, install, startup, steps};
 use crate::shard::Node;
 use crate::transact;
 use gramme_core::NodeId;
@@ -32,6 +32,7 @@ impl Node {
             Event::Fact(Fact::Directory(state)) => set_directory_state(self, state),
             Event::Fact(Fact::Level(level)) => self.0.env.raise_level(level),
             Event::Fact(Fact::Layouts(installing)) => self.0.layout_switch.enqueue(installing),
+            Event::Fact(Fact::NewestLayout(newest)) => startup::on_newest_layout(self, newest),
             Event::Fact(Fact::Report(report)) => steps::on_report(self, report),
             Event::Fact(Fact::Differs(peer)) if self.0.options.shard == 0 => {
                 cluster_gossip::send_digest(self, peer)

@@ -12,7 +12,7 @@
 //! and entries about nodes that were removed long ago.
 
 use crate::probe::Probe;
-use crate::ring::{bucket_gossip, commit, notifications, steps, upgrade, users};
+use crate::ring::{bucket_gossip, commit, notifications, startup, steps, upgrade, users};
 use crate::shard::Node;
 use crate::shard::state::row;
 use crate::store::rows::{self, KIND_CLUSTER};
@@ -88,6 +88,7 @@ pub(crate) async fn apply_loop(node: Node) {
         }
         node.0.ring_change.news.notify();
         steps::advance(&node);
+        startup::on_gossip(&node);
         accepted.iter().for_each(|_| node.0.env.probe(Probe::NodeFactTaken));
         for peer in random_peers(&node, GOSSIP_PUSHES) {
             send_step(
@@ -245,6 +246,13 @@ pub(crate) fn reconcile(node: &Node, from: NodeId, step: Reconcile) {
                 .map(|send| Reconcile::Entries(Difference { send, want: Vec::new() })),
         }
     };
+    match &step {
+        Reconcile::Digest { .. } | Reconcile::Sums { .. } if reply.is_none() => {
+            startup::on_comparison(node, &[])
+        }
+        Reconcile::Listing { lines, .. } => startup::on_comparison(node, lines),
+        _ => {}
+    }
     let agrees = reply.is_none() && matches!(step, Reconcile::Digest { .. });
     let is_news = agrees && node.0.cluster.agreeing.borrow_mut().insert(from);
     if is_news && (!is_large(node) || !node.0.cluster.unheard(node.live().newest()).is_empty()) {

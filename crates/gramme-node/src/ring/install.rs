@@ -50,6 +50,7 @@ async fn install(node: &Node, installing: &NewLayouts) -> Result<(), EngineError
     retry_on_disk_error(node, || node.0.store.wait_all()).await?;
     let (added, removed) = switch_over(node, live, fresh);
     node.0.layout_switch.epoch.set(installing.epoch);
+    node.0.startup.news.notify();
     (0..added).for_each(|_| node.0.env.probe(Probe::HomeCame));
     (0..removed).for_each(|_| node.0.env.probe(Probe::HomeLeft));
     // The homes to pull from may have changed even where this node got no new partition.

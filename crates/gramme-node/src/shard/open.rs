@@ -120,6 +120,7 @@ impl Node {
             homes: RefCell::new(homes.into_iter().collect()),
             former_homes: RefCell::new(former_homes),
             layout_switch: LayoutSwitch::default(),
+            startup: Default::default(),
             ring_change,
             transfers: Transfers::default(),
             ended,

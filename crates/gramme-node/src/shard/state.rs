@@ -21,6 +21,7 @@ mod regions;
 mod repairs;
 mod ring_change;
 mod rounds;
+mod startup;
 mod transfers;
 mod votes;
 
@@ -47,4 +48,5 @@ pub(crate) use rounds::{
     Accepted, ClaimState, Coalescing, Guard, Job, Mail, Mailbox, QueueName, Rounds, RunClass, RunUpdate,
     Submitted, Turn,
 };
+pub(crate) use startup::Startup;
 pub(crate) use transfers::Transfers;

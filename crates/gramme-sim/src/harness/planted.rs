@@ -137,6 +137,7 @@ pub const ALL: &[Planted] = &[
     within(Bug::CreatedUnchecked, "flush-faults", 200),
     within(Bug::ReplyBeforeCommit, "strict-elections", 200),
     within(Bug::ReadUnconfirmed, "strict-deposed", 100),
+    within(Bug::ServesAtStartup, "strict-forgotten-alone", 100),
     within(Bug::ReplyNotStored, "strict-healthy", 50),
     within(Bug::NoOpNotStored, "strict-elections", 200),
     within(Bug::FloorIgnored, "strict-elections", 200),

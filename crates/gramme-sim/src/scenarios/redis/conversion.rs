@@ -11,6 +11,7 @@ use crate::workload::nemesis::Fault;
 use crate::workload::options::RunOptions;
 use crate::workload::redis::Promise;
 use crate::world::rng::Rng;
+use gramme_check::redis::Mix;
 
 pub(crate) const CONVERT: Scenario = Scenario {
     set: |options, rng| begin_ordinary(options, rng, HOSTS, 5_000),
@@ -96,16 +97,41 @@ pub(crate) const FORGOTTEN: Scenario = Scenario {
     ..scenario(
         "strict-forgotten",
         "a node returns on a directory that knows nothing of the conversion",
+        |s| _ = forget(s),
+    )
+};
+
+pub(crate) const FORGOTTEN_ALONE: Scenario = Scenario {
+    set: |options, rng| {
+        begin_ordinary(options, rng, &[3], 7_000);
+        (options.r, options.w) = (1, 1);
+        // The quorums do not overlap, so the clients begin once the bucket is strict.
+        let redis = redis(options);
+        (redis.from_ms, redis.clients) = (FAULT_MS + 3 * CONVERSION_MS, 8);
+        redis.set_mixes(&[Mix::Registers]);
+    },
+    must_cover: FORGOTTEN.must_cover,
+    ..scenario(
+        "strict-forgotten-alone",
+        "such a node gets requests with r=1 and w=1, which it could serve without its peers",
         |s| {
-            let host = s.host();
-            s.at(FAULT_MS - 100, Fault::Copy { host });
-            let at = order(s, AdminCommand::MakeStrict) + 3 * CONVERSION_MS;
-            let fault = if s.rng.chance(500) { Fault::Wipe { host } } else { Fault::Restore { host } };
-            s.at(at, fault);
-            s.at(at + 10, Fault::Start { host });
+            let at = forget(s);
+            s.at(at, Fault::Hold { permille: 1000, up_to_ms: 40 });
+            s.at(at + 400, Fault::Hold { permille: 0, up_to_ms: 0 });
         },
     )
 };
+
+/// Converts the bucket, and then restarts a node on a directory from before that. Returns when.
+fn forget(s: &mut Script) -> u64 {
+    let host = s.host();
+    s.at(FAULT_MS - 100, Fault::Copy { host });
+    let at = order(s, AdminCommand::MakeStrict) + 3 * CONVERSION_MS;
+    let fault = if s.rng.chance(500) { Fault::Wipe { host } } else { Fault::Restore { host } };
+    s.at(at, fault);
+    s.at(at + 10, Fault::Start { host });
+    at
+}
 
 pub(crate) const RECOVER: Scenario = Scenario {
     set: |options, rng| {
