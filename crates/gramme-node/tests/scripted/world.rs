@@ -212,6 +212,8 @@ impl Harness {
         let node = opened.borrow_mut().take().expect("it opens at once").expect("the disk is healthy");
         world.spawn(Box::pin(node.clone().run()));
         let harness = Harness { world, node, list, copies };
+        // Scripted peers do not gossip.
+        harness.post(Event::Fact(gramme_node::Fact::NewestLayout(Default::default())));
         for peer in harness.others() {
             harness.post(Event::PeerUp(peer));
         }
