@@ -140,6 +140,19 @@ pub struct Load {
     pub imbalance: f64,
     pub partitions: Vec<PartitionLoad>,
     pub busy: Vec<BusyCollection>,
+    /// The keys with the most requests, as far as the user may read them.
+    pub hot_keys: Vec<HotKey>,
+}
+
+/// A key that gets many requests.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct HotKey {
+    #[serde(flatten)]
+    pub key: KeyName,
+    /// An estimate from a sample of one request in 32.
+    pub requests: u64,
 }
 
 /// The requests to one partition.

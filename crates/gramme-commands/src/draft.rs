@@ -16,7 +16,7 @@ pub use budget::{Budget, Exceeded};
 use bytes::Bytes;
 pub use change::{Change, Expires, Replaces, Sum, new_sibling};
 use gramme_core::Key;
-use gramme_core::collection::Elements;
+use gramme_core::collection::{Elements, field_ttls};
 use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::record::Sibling;
 use gramme_wire::pubsub::Subject;
@@ -138,7 +138,10 @@ impl<'s> Draft<'s> {
         if self.changes.contains_key(key) || self.loaded.contains_key(key) {
             return true;
         }
-        self.source.load(key).map(|value| self.loaded.insert(key.clone(), value)).is_some()
+        let Some(mut value) = self.source.load(key) else { return false };
+        value.iter_mut().for_each(|value| field_ttls::hide_expired(value, self.now_ms));
+        self.loaded.insert(key.clone(), value);
+        true
     }
 
     /// See [`Source::pending_entries_max`].

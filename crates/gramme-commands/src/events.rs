@@ -104,6 +104,7 @@ impl Rule {
 
             "hset" | "hmset" | "hsetnx" => Writes(Hset),
             "hdel" => Writes(Hdel),
+            "hgetdel" => ReadsAndWrites(Hdel),
             "hincrby" => Writes(Hincrby),
             "hincrbyfloat" => Writes(Hincrbyfloat),
 

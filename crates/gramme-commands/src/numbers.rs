@@ -102,7 +102,7 @@ fn check_range(command: &str, ms: u64) -> Result<(), Reply> {
         ..TIME_MS_MAX => Ok(()),
         _ if ms > i64::MAX as u64 - TIME_MS_MAX => Err(bad_time(command)),
         _ => Err(Reply::Unsupported(format!(
-            "invalid expire time in '{command}' command: at most 2,200 years"
+            "invalid expire time in '{command}' command: at most 8,900 years"
         ))),
     }
 }
@@ -112,8 +112,8 @@ fn bad_time(command: &str) -> Reply {
     Reply::err(format_args!("invalid expire time in '{command}' command"))
 }
 
-/// The longest TTL. Adding a longer one to a timestamp could overflow it.
-const TIME_MS_MAX: u64 = 1 << 46;
+/// The longest TTL and the latest expiry time, which lies in the year 10889.
+const TIME_MS_MAX: u64 = 1 << 48;
 
 #[cfg(test)]
 mod tests {

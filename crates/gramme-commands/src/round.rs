@@ -290,7 +290,9 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
     fn check_watched(&self, program: &Program) -> Result<(), Stop> {
         for watched in &program.run().watched {
             let current = self.values.watched(&watched.key, self.conditions.now_ms).map_err(Stop::Failed)?;
-            if watched.differs_from(&current) || self.draft.change_of(&watched.key).is_some() {
+            if watched.differs_from(&current)
+                || self.draft.change_of(&watched.key).is_some_and(|change| !change.is_no_op)
+            {
                 return Err(Stop::Ended(End::Aborted));
             }
         }

@@ -70,7 +70,12 @@ pub fn parse(
     let reads_only = !flags.map_or(entry.writes(), |flags| flags.may_write);
     // An invalid key, such as an empty one, is just a string to the script.
     let declared: Rc<[Option<Key>]> = keys.iter().map(|name| Key::new(bucket, name).ok()).collect();
-    let rules = Rules { bucket, reads_only, declared_only: declared_only.then(|| declared.clone()) };
+    let rules = Rules {
+        bucket,
+        reads_only,
+        source: body.clone(),
+        declared_only: declared_only.then(|| declared.clone()),
+    };
     let script = Script { text: body, name: text.name, keys, arguments };
     let run = Box::new(move |draft: &mut Draft<'_>| run(&script, &rules, draft));
     let access = if reads_only { Access::Read } else { Access::Write };

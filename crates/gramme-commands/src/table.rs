@@ -71,13 +71,18 @@ pub fn all() -> &'static [&'static Entry] {
 
 /// Returns the command with this name, in upper or lower case.
 pub fn find(name: &[u8]) -> Option<&'static Entry> {
+    position(name).map(|position| all()[position])
+}
+
+/// Returns the position of a command in [`all`].
+pub fn position(name: &[u8]) -> Option<usize> {
     /// The first eight bytes of each name, in the order of [`all`]. Searching these numbers touches little memory.
     static PREFIXES: LazyLock<Vec<u64>> =
         LazyLock::new(|| all().iter().map(|entry| prefix(entry.name.as_bytes())).collect());
     let wanted = prefix(name);
     let first = PREFIXES.partition_point(|&other| other < wanted);
-    let candidates = all()[first..].iter().zip(&PREFIXES[first..]).take_while(|(_, other)| **other == wanted);
-    candidates.map(|(entry, _)| *entry).find(|entry| entry.name.as_bytes().eq_ignore_ascii_case(name))
+    let mut candidates = (first..PREFIXES.len()).take_while(|&position| PREFIXES[position] == wanted);
+    candidates.find(|&position| all()[position].name.as_bytes().eq_ignore_ascii_case(name))
 }
 
 fn prefix(name: &[u8]) -> u64 {
@@ -104,7 +109,7 @@ impl Entry {
 
     /// Returns whether the arguments may hold a password, which no log may show.
     pub fn may_hold_password(&self) -> bool {
-        self.needs_no_auth() || self.name == "acl"
+        self.needs_no_auth() || matches!(self.name, "acl" | "config")
     }
 
     /// Returns whether Redis would put the command into this category.

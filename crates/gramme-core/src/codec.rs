@@ -477,5 +477,5 @@ const KIND_SUMMARY: u8 = 4;
 const INTERVAL_BYTES_MIN: usize = 10;
 /// The fewest bytes that a sibling can take. Decoders refuse a count for which the input is too short.
 const SIBLING_BYTES_MIN: usize = 53;
-/// A client's metadata entries, plus those for counters, collections, removed totals, HyperLogLogs and lifetimes.
-const STORED_META_ENTRIES_MAX: usize = META_ENTRIES_MAX + 5;
+/// A client's metadata entries, plus those for counters, collections, removed totals, HyperLogLogs, lifetimes and WATCH.
+const STORED_META_ENTRIES_MAX: usize = META_ENTRIES_MAX + 6;

@@ -15,6 +15,7 @@ pub mod entries;
 mod expected;
 pub(crate) mod expiry;
 pub mod fetch;
+pub mod field_ttls;
 pub mod groups;
 mod history;
 pub mod items;
@@ -102,7 +103,7 @@ impl Edit {
         match &self.to {
             EditOp::Remove => self.clone(),
             EditOp::Value(value) => Edit { name: copy(&self.name), to: EditOp::Value(copy(value)) },
-            EditOp::Sum(by) => Edit { name: copy(&self.name), to: EditOp::Sum(*by) },
+            EditOp::Sum(_) | EditOp::Expire(_) => Edit { name: copy(&self.name), to: self.to.clone() },
         }
     }
 }
@@ -113,6 +114,8 @@ pub enum EditOp {
     Value(Bytes),
     /// Adds this number to the value. Concurrent additions on several nodes all count.
     Sum(i64),
+    /// Sets when a field of a hash expires, in Unix milliseconds; 0 means never. Needs format level 4.
+    Expire(u64),
     Remove,
 }
 
@@ -122,10 +125,29 @@ pub struct Edits {
     pub kind: Kind,
     /// Whether to clear the key first, whatever its type.
     pub clears: bool,
+    /// In a hash, an edit first removes its field if that has expired, and an empty list removes all expired fields.
     pub list: Vec<Edit>,
 }
 
 impl Edits {
+    /// Returns the edits that overwrite a key with a collection.
+    pub fn replace_with(elements: &Elements) -> Edits {
+        let values = elements.iter().map(|(name, value)| (name, EditOp::Value(value)));
+        let ttls = elements.expiries().map(|(name, at_ms)| (name, EditOp::Expire(at_ms)));
+        let list = values.chain(ttls).map(|(name, to)| Edit { name: name.clone(), to }).collect();
+        Edits { kind: elements.kind(), clears: true, list }
+    }
+
+    /// Returns the edits that remove the expired fields of a hash.
+    pub fn remove_expired() -> Edits {
+        Edits { kind: Kind::Hash, clears: false, list: Vec::new() }
+    }
+
+    /// Whether the edits need format level 4.
+    pub fn has_ttls(&self) -> bool {
+        self.list.iter().any(|edit| matches!(edit.to, EditOp::Expire(_)))
+    }
+
     /// Whether the edits only remove elements. An edit of a stream's header is allowed too, because the header counts the removals.
     pub fn only_remove(&self) -> bool {
         self.list.iter().all(|edit| {
@@ -199,21 +221,34 @@ pub fn write(
 ) -> Result<bool, EditError> {
     let mut merged = Merged::from_record(record, now_ms);
     merged.history.add_write(sibling.dot);
+    let edited = if let Change::Edit { edits, .. } = change {
+        Some(edits).filter(|edits| !edits.clears)
+    } else {
+        None
+    };
+    let stored = edited.filter(|_| !merged.is_string).and_then(|_| merged.elements());
+    let has_fields_left = stored.as_ref().is_none_or(|stored| !stored.have_all_expired(now_ms));
+    let current = stored.filter(|_| has_fields_left);
+    let list = match change {
+        Change::Edit { edits, .. } => {
+            field_ttls::with_expired_removed(&edits.list, current.as_deref(), now_ms)
+        }
+        Change::Extend(_) | Change::Replace => Default::default(),
+    };
     if let Some(horizon) = retention.timed {
         let edits = match change {
-            _ if merged.has_expired() => None,
-            Change::Edit { edits, .. } if !edits.clears => Some(&edits.list[..]),
+            _ if merged.has_expired() || !has_fields_left => None,
+            _ if edited.is_some() => Some(&list[..]),
             Change::Extend(_) if !merged.is_string => Some(&[][..]),
             _ => None,
         };
         removed::remember(record, sibling, edits, horizon, retention.runs);
     }
     let elements = match change {
-        Change::Edit { edits: &Edits { kind, clears, ref list }, first, expiry } => {
+        Change::Edit { edits: &Edits { kind, clears, .. }, first, expiry } => {
             if merged.is_string && !clears {
                 return Err(EditError::WrongKind);
             }
-            let current = if clears { None } else { merged.elements() };
             if current.as_ref().is_some_and(|current| current.kind() != kind) {
                 return Err(EditError::WrongKind);
             }
@@ -228,7 +263,7 @@ pub fn write(
             let apply = |elements: &mut Elements, edit: Edit| {
                 elements.apply(&edit, sibling.dot, sibling.stamp, retention).map_err(EditError::NoSum)
             };
-            for edit in list {
+            for edit in list.iter() {
                 let replacement = guard.as_mut().and_then(|guard| guard.check(&elements, edit));
                 apply(&mut elements, replacement.unwrap_or_else(|| edit.detached()))?;
             }
@@ -302,6 +337,7 @@ fn visible_aligned(record: &Record, now_ms: u64) -> Option<Arc<Elements>> {
         .then(|| Merged::from_record(record, now_ms))
         .filter(|merged| !merged.is_string)?
         .elements()
+        .and_then(|elements| field_ttls::unexpired(elements, now_ms))
 }
 
 /// Prepares a record for clients: its latest sibling gets the merged elements, and the other collection siblings become tombstones. The
@@ -312,7 +348,8 @@ pub(crate) fn resolve(record: &mut Record, now_ms: u64) {
     }
     let merged = Merged::from_record(record, now_ms);
     let (is_string, expiry) = (merged.is_string, merged.expiry);
-    let mut elements = if is_string { None } else { merged.elements() };
+    let elements = if is_string { None } else { merged.elements() };
+    let mut elements = elements.and_then(|elements| field_ttls::unexpired(elements, now_ms));
     let last = record.last_written().map(|last| last.dot);
     record.amend(|sibling| {
         sibling.set_meta(NAME, None);
@@ -341,15 +378,13 @@ pub fn render(record: &mut Record, text: impl Fn(&Elements) -> Bytes) {
         sibling.set_meta(NAME, None);
         sibling.set_meta(removed::NAME, None);
         lifetime::remove_from(sibling);
+        crate::watch::remove_from(sibling);
     });
 }
 
 /// Returns the edits that overwrite a key with this sibling's collection; `None` if the sibling is not a collection.
 pub fn to_edits(sibling: &Sibling) -> Option<Edits> {
-    let elements = elements_of(sibling)?;
-    let list =
-        elements.iter().map(|(name, value)| Edit { name: name.clone(), to: EditOp::Value(value) }).collect();
-    Some(Edits { kind: elements.kind(), clears: true, list })
+    elements_of(sibling).map(|elements| Edits::replace_with(elements))
 }
 
 /// Returns the edits that turn one collection into another. `None` if they are of different kinds, or neither is a collection.

@@ -55,6 +55,7 @@ pub mod small_bytes;
 pub mod strict;
 pub mod terms;
 pub mod view;
+pub mod watch;
 
 pub use clock::{Clock, Interval};
 pub use context::Context;

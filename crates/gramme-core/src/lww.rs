@@ -13,6 +13,7 @@ use crate::hyperloglog::siblings as hyperloglog;
 use crate::id::{Dot, RequestId};
 use crate::lifetime::{self, Aligned, Expired, Lifetime};
 use crate::record::{Content, Record, Sibling};
+use crate::watch;
 use alloc::vec::Vec;
 
 /// What a write does to its key. `Add` and `Edit` apply their expiry if they create the key, or if `sets_ttl` is true.
@@ -85,6 +86,7 @@ impl Write<'_> {
             self.saw.clock.join(&all.clock);
             self.saw.requests.extend(all.requests);
         }
+        watch::inherit_tag(self.stored, &mut self.sibling);
         if let Some(Horizon { frontier, .. }) = self.retention.timed {
             self.store_lifetime(&aligned, operation, frontier);
         }

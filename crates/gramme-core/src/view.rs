@@ -3,7 +3,7 @@
 use crate::bucket::Mode;
 use crate::lifetime::{self, Aligned};
 use crate::record::{Record, Sibling};
-use crate::{collection, counter, hyperloglog};
+use crate::{collection, counter, hyperloglog, watch};
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
@@ -28,6 +28,7 @@ impl Record {
         counter::resolve(self, now_ms);
         collection::resolve(self, now_ms);
         self.amend(lifetime::remove_from);
+        self.amend(watch::remove_from);
     }
 
     /// Like [`Record::resolve`], but merges only collections.

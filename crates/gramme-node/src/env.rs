@@ -357,6 +357,16 @@ impl Env {
         self.runtime.subscribers(subject, channel)
     }
 
+    /// See [`Runtime::is_tracked`].
+    pub fn is_tracked(&self) -> bool {
+        self.runtime.is_tracked()
+    }
+
+    /// See [`Runtime::report_change`].
+    pub fn report_change(&self, row: &Bytes, value: Option<&Bytes>) {
+        self.runtime.report_change(row, value);
+    }
+
     /// See [`Runtime::copy_to_older_release`].
     pub fn copy_to_older_release(&self, taken: &Taken) -> Option<Box<dyn FnOnce()>> {
         self.runtime.copy_to_older_release(taken)
@@ -501,6 +511,14 @@ pub trait Runtime: 'static {
     fn subscribers(&self, _subject: Subject, _channel: &Bytes) -> u64 {
         0
     }
+
+    /// Whether clients of some node cache keys, and must hear of this node's changes.
+    fn is_tracked(&self) -> bool {
+        false
+    }
+
+    /// Tells those clients that a row of any kind has a new value. Without one, it was removed or has expired.
+    fn report_change(&self, _row: &Bytes, _value: Option<&Bytes>) {}
 
     /// Sends popped elements to a peer of release 0.2.0, which puts them back unless the returned callback runs in time.
     fn copy_to_older_release(&self, _taken: &Taken) -> Option<Box<dyn FnOnce()>> {

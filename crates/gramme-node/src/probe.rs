@@ -232,6 +232,8 @@ pub enum Probe {
     PageDamaged,
     /// A home has deleted a record that held nothing but tombstones, because every home had seen all of it.
     Reclaimed,
+    /// An expired value was removed, or replaced with a tombstone.
+    Expired,
     /// A home has pruned a record's clock to its siblings' dots, because every home had seen all of it.
     Stripped,
     /// A home has ignored a late copy, whose values were overwritten or reclaimed before.

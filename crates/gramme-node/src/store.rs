@@ -335,7 +335,13 @@ impl Store {
         if state.pending.is_empty() {
             state.filling_since = self.env.now();
         }
-        rows.into_iter().for_each(|(row, value)| state.put(row, value));
+        let is_tracked = self.env.is_tracked();
+        for (row, value) in rows {
+            if is_tracked {
+                self.env.report_change(&row, value.as_ref());
+            }
+            state.put(row, value);
+        }
         let batch = state.filling;
         state.seal_if_full();
         self.work.notify();

@@ -16,6 +16,7 @@
 //! Invariant: a shard receives messages only from peers that have proved that they know the cluster's secret, and that are not
 //! decommissioned. At most one process per node may be connected at a time ([`super::net::roster`]).
 
+mod changes;
 pub(crate) mod channels;
 mod cluster_state;
 mod connection;

@@ -225,6 +225,7 @@ impl Server {
             HostReport::new(&settings, warnings, tls),
             files_max,
             memory,
+            settings.redis_role,
         );
         let (presence, connection_limit) =
             (service.cluster.presence.clone(), service.connection_limit.clone());

@@ -6,6 +6,7 @@ pub(crate) mod regions;
 pub(crate) mod sampling;
 pub(crate) mod user_changes;
 
+use crate::config::settings::RedisRole;
 use crate::config::settings::Token;
 use crate::config::store::Store;
 use crate::net::Addresses;
@@ -75,6 +76,7 @@ pub(crate) struct Service {
     pub(crate) host: HostReport,
     pub(crate) memory: Arc<MemoryGauge>,
     pub(crate) load: Load,
+    pub(crate) redis_role: RedisRole,
     pub(crate) started: Instant,
     /// Limits the number of clients at both doors.
     pub(crate) connection_limit: Arc<ConnectionLimit>,
@@ -101,6 +103,7 @@ impl Service {
         host: HostReport,
         files_max: usize,
         memory: Arc<MemoryGauge>,
+        redis_role: RedisRole,
     ) -> Arc<Service> {
         let load = Load::new(cluster.first.partitions(), shards.count());
         cluster.channels.limit_memory(memory.budget.buffer_bytes(usize::MAX));
@@ -116,6 +119,7 @@ impl Service {
             location,
             host,
             load,
+            redis_role,
             started: Instant::now(),
             connection_limit: ConnectionLimit::new(files_max),
             request_memory: MemoryLimit::new(

@@ -150,6 +150,9 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
         receipts: Rc::default(),
     };
     spawn_local(put_back_loop(shard.clone(), put_back));
+    if index == 0 {
+        spawn_local(resp::follow_changes(shard.clone(), doors.redis.clone()));
+    }
     let router = http::router(service.clone(), doors.overview)
         .layer(map_response_with_state(service.clone(), close_if_stopping));
     let receiver = Receiver { start, serve, router, shard, redis: doors.redis, inbox, peers, links };
@@ -307,6 +310,7 @@ async fn measure(
         metrics.inbox.set(from_usize(inbox.len()));
         metrics.outgoing.set(from_usize(links.waiting_bytes()));
         if index == 0 {
+            service.cluster.changes.drop_if_unused();
             let (_, requests) = service.load.recent(Instant::now());
             service.metrics.imbalance.set(imbalance_of(&service.layout(), &requests));
             let is_up = |id: NodeId| {

@@ -3,10 +3,12 @@
 pub(crate) mod audit;
 pub(crate) mod health;
 pub(crate) mod host_report;
+pub(crate) mod hot_keys;
 pub mod load;
 pub mod logs;
 pub(crate) mod memory;
 pub(crate) mod metrics;
 pub(crate) mod outage;
 pub(crate) mod recent;
+pub(crate) mod redis;
 pub(crate) mod tally;

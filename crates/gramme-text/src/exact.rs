@@ -44,6 +44,8 @@ pub struct ExactValue<'j> {
     #[serde(borrow)]
     meta_base64: Option<&'j RawValue>,
     expires: Option<String>,
+    #[serde(borrow)]
+    fields_expire: Option<&'j RawValue>,
 }
 
 /// A decoded value.
@@ -79,8 +81,9 @@ impl<'j> ExactValue<'j> {
             && (self.groups.is_some() || self.max_deleted_id.is_some() || self.entries_added.is_some())
     }
 
+    /// Whether the value or one of its fields expires.
     pub fn has_expiry(&self) -> bool {
-        self.expires.is_some()
+        self.expires.is_some() || self.fields_expire.is_some()
     }
 
     pub fn content_type(&self) -> &str {
@@ -108,11 +111,7 @@ impl<'j> ExactValue<'j> {
         };
         options::check_content_type("content type", &content_type)?;
         check_header_value("content type", &content_type)?;
-        let read_time = |text: &String| {
-            time::parse_iso(text)
-                .ok_or_else(|| format!("{text:?} is not a timestamp such as {}", time::iso(0)))
-        };
-        let expires_ms = self.expires.as_ref().map(read_time).transpose()?;
+        let expires_ms = self.expires.as_deref().map(read_time).transpose()?;
         let meta = self.metadata()?;
         if matches!(data, Data::Collection(_)) && !(meta.is_empty() && content_type.is_empty()) {
             return Err("a collection has neither a content type nor metadata".to_owned());
@@ -184,6 +183,10 @@ impl<'j> ExactValue<'j> {
             .map_err(|reason| format!("the {} is malformed: {reason}", kind.name()))?;
         Ok(Edits { kind, clears: true, list })
     }
+}
+
+fn read_time(text: &str) -> Result<u64, String> {
+    time::parse_iso(text).ok_or_else(|| format!("{text:?} is not a timestamp such as {}", time::iso(0)))
 }
 
 /// Rejects a value that a read could not return in a header.

@@ -1,11 +1,11 @@
-//! Messages that nodes exchange on behalf of Redis clients: pub/sub, delivery of blocking pops, and the script cache. Byte table:
+//! Messages that nodes exchange on behalf of Redis clients: pub/sub, delivery of blocking pops, the script cache, and changes of cached keys. Byte table:
 //! `docs/format/wire.md`.
 
 use crate::frame::{Kind, WireError};
 use crate::outgoing::{FrameWriter, Outgoing};
 use bytes::Bytes;
 use gramme_core::codec::Reader;
-use gramme_core::{Key, collection};
+use gramme_core::{Dot, Incarnation, Key, collection};
 
 /// What a client subscribes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +54,25 @@ pub enum PubSub {
     Interests { number: u64, filter: Bytes },
     /// The sender uses this version of the filter from now on.
     InterestsApplied { number: u64 },
+    /// The sender's clients cache keys, so it asks which have changed. The reply is `Changes`, at once if there are any.
+    PollChanges { number: u64, after: ChangeCursor },
+    /// The changes up to `next`. They follow the request's cursor without a gap if `next` has the same epoch.
+    Changes { number: u64, next: ChangeCursor, changes: Vec<KeyChange> },
+}
+
+/// A position in a node's list of recent changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ChangeCursor {
+    /// Differs whenever changes may have been skipped. 0 is no epoch.
+    pub epoch: u64,
+    pub position: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyChange {
+    pub key: Key,
+    /// The only write that the key now holds. Its number is 0 if there is none, or several.
+    pub dot: Dot,
 }
 
 impl PubSub {
@@ -126,6 +145,20 @@ impl PubSub {
                 w.bytes(filter);
             }
             PubSub::InterestsApplied { number } => begin(w, INTERESTS_APPLIED, *number),
+            PubSub::PollChanges { number, after } => {
+                begin(w, POLL_CHANGES, *number);
+                write_cursor(w, *after);
+            }
+            PubSub::Changes { number, next, changes } => {
+                begin(w, CHANGES, *number);
+                write_cursor(w, *next);
+                w.varint(changes.len() as u64);
+                for KeyChange { key, dot } in changes {
+                    w.slice(key.as_bytes());
+                    w.u64(dot.incarnation.0);
+                    w.varint(dot.n);
+                }
+            }
         }
     }
 
@@ -168,6 +201,15 @@ impl PubSub {
             WATCH_INTERESTS => PubSub::WatchInterests { number },
             INTERESTS => PubSub::Interests { number, filter: r.bytes_of(body)? },
             INTERESTS_APPLIED => PubSub::InterestsApplied { number },
+            POLL_CHANGES => PubSub::PollChanges { number, after: read_cursor(&mut r)? },
+            CHANGES => {
+                let (next, count) = (read_cursor(&mut r)?, r.count_of(10)?);
+                let changes = (0..count).map(|_| {
+                    let key = Key::from_joined(r.bytes_of(body)?).map_err(|_| WireError::Malformed)?;
+                    Ok(KeyChange { key, dot: Dot::new(Incarnation(r.u64()?), r.varint()?) })
+                });
+                PubSub::Changes { number, next, changes: changes.collect::<Result<_, WireError>>()? }
+            }
             unknown => return Err(WireError::UnknownMessage(unknown)),
         })
     }
@@ -176,6 +218,15 @@ impl PubSub {
 fn begin(w: &mut FrameWriter<'_>, tag: u8, number: u64) {
     w.u8(tag);
     w.u64(number);
+}
+
+fn write_cursor(w: &mut FrameWriter<'_>, cursor: ChangeCursor) {
+    w.u64(cursor.epoch);
+    w.varint(cursor.position);
+}
+
+fn read_cursor(r: &mut Reader<'_>) -> Result<ChangeCursor, WireError> {
+    Ok(ChangeCursor { epoch: r.u64()?, position: r.varint()? })
 }
 
 fn write_slices(w: &mut FrameWriter<'_>, slices: &[Bytes]) {
@@ -208,3 +259,5 @@ const COMPARE_SCRIPTS: u8 = 24;
 const WATCH_INTERESTS: u8 = 25;
 const INTERESTS: u8 = 26;
 const INTERESTS_APPLIED: u8 = 27;
+const POLL_CHANGES: u8 = 28;
+const CHANGES: u8 = 29;

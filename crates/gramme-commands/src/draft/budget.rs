@@ -180,7 +180,7 @@ impl Draft<'_> {
     pub(crate) fn charge_edits(&mut self, edits: &[Edit]) -> Result<(), Exceeded> {
         let bytes = |edit: &Edit| match &edit.to {
             EditOp::Value(value) => edit.name.len() + value.len(),
-            EditOp::Sum(_) => edit.name.len(),
+            EditOp::Sum(_) | EditOp::Expire(_) => edit.name.len(),
             EditOp::Remove => 0,
         };
         self.budget.visit(edits.len())?;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use gramme_core::collection::{Edit, EditOp, Edits};
 use gramme_core::record::{Content, Sibling};
-use gramme_core::{Clock, Context, Dot, Key, NodeId, RequestId, Stamp, counter};
+use gramme_core::{Clock, Context, Dot, Key, NodeId, RequestId, Stamp, counter, watch};
 use gramme_wire::{Op, Put, Reason};
 
 /// The new content of a key.
@@ -16,6 +16,8 @@ pub struct Change {
     pub sum: Option<Sum>,
     /// Set if the commands have changed elements of a collection.
     pub edits: Option<(Edits, Expires)>,
+    /// Whether the commands have only rewritten what the key had: see [`gramme_core::watch`].
+    pub is_no_op: bool,
 }
 
 /// Whether commands have changed a collection's TTL.
@@ -45,7 +47,7 @@ impl Change {
         let grows = self.edits.as_ref().is_some_and(|(edits, _)| !edits.only_remove());
         edits.try_for_each(|Edit { name, to }| match to {
             EditOp::Value(value) => check(name.len().max(value.len())),
-            EditOp::Sum(_) | EditOp::Remove => check(name.len()),
+            EditOp::Sum(_) | EditOp::Expire(_) | EditOp::Remove => check(name.len()),
         })?;
         match &self.sibling.content {
             Content::Value(value) => check(value.len()),
@@ -58,7 +60,8 @@ impl Change {
 
     /// Returns the write that stores this change under the key's lock. `clock` covers what the commands have seen of the key.
     pub fn into_put(self, key: Key, request: RequestId, clock: Clock) -> Put {
-        let Change { sibling, replaces, sum, edits, .. } = self;
+        let Change { sibling, replaces, sum, edits, is_no_op } = self;
+        let no_op = is_no_op.then_some((Bytes::from_static(watch::UNCHANGED), Bytes::new()));
         let value = if let Content::Value(value) = &sibling.content { value.clone() } else { Bytes::new() };
         let op = match (edits, &sibling.content, sum, replaces) {
             (Some((edits, expires)), ..) => Op::Edit { edits, sets_ttl: expires == Expires::Changed },
@@ -74,7 +77,12 @@ impl Change {
             ttl_ms: Some(sibling.ttl_ms),
             expires_ms: sibling.expires_ms().filter(|_| op.kept_stamp().is_none()),
             content_type: sibling.content_type,
-            meta: sibling.meta.into_iter().filter(|(name, _)| !name.starts_with(b"\0")).collect(),
+            meta: sibling
+                .meta
+                .into_iter()
+                .filter(|(name, _)| !name.starts_with(b"\0"))
+                .chain(no_op)
+                .collect(),
             context: (replaces != Replaces::Nothing).then(|| Context { clock, ..Context::blind() }),
             ..Put::with_op(key, op, request)
         }

@@ -1,7 +1,7 @@
 //! Reads and edits the elements of collections in a draft.
 
 use super::{Change, Draft, Expires, Replaces, new_sibling};
-use gramme_core::collection::{self, Edit, EditError, Edits, Elements, Kind, elements_of};
+use gramme_core::collection::{self, Edit, EditError, EditOp, Edits, Elements, Kind, elements_of};
 use gramme_core::record::Content;
 use gramme_core::{Dot, Stamp};
 use std::sync::Arc;
@@ -11,6 +11,15 @@ impl Draft<'_> {
     pub(crate) fn members(&self, at: usize, kind: Kind) -> Result<Arc<Elements>, EditError> {
         let Some(elements) = self.current(at).sibling() else { return Ok(Arc::new(Elements::new(kind))) };
         elements_of(elements).filter(|elements| elements.kind() == kind).cloned().ok_or(EditError::WrongKind)
+    }
+
+    /// Like [`Draft::edit_members`], for a command that in Redis leaves an element alone which already has its value.
+    pub(crate) fn add_members(&mut self, at: usize, kind: Kind, list: Vec<Edit>) -> Result<(), EditError> {
+        let members = self.members(at, kind)?;
+        let is_present = |edit: &Edit| matches!(&edit.to, EditOp::Value(value) if members.get(&edit.name).as_ref() == Some(value));
+        let has_changed = !list.iter().all(is_present);
+        drop(members);
+        self.rewrite(at, |draft| (draft.edit_members(at, kind, list), has_changed))
     }
 
     /// Edits elements of a collection, and keeps its other elements and its expiry.

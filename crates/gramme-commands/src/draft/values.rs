@@ -6,6 +6,7 @@ use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::collection::Edits;
 use gramme_core::counter::{self, IncrementError};
+use gramme_core::gossip::level::NO_OPS_FROM;
 use gramme_core::record::{Content, Sibling};
 
 impl Draft<'_> {
@@ -25,7 +26,18 @@ impl Draft<'_> {
         replaces: Replaces,
         edits: (Edits, Expires),
     ) {
-        self.change(at, Change { sibling, replaces, sum: None, edits: Some(edits) });
+        self.change(at, Change { sibling, replaces, sum: None, edits: Some(edits), is_no_op: false });
+    }
+
+    /// Runs a write of a key. `write` also returns whether it has changed the value; WATCH ignores it otherwise.
+    pub(crate) fn rewrite<T>(&mut self, at: usize, write: impl FnOnce(&mut Self) -> (T, bool)) -> T {
+        let was_unchanged = self.changed(at).is_none_or(|change| change.is_no_op) && self.exists(at);
+        let (result, has_changed) = write(self);
+        let is_no_op = was_unchanged && !has_changed && self.level >= NO_OPS_FROM;
+        if is_no_op && let Some(change) = self.keys[at].as_ref().and_then(|key| self.changes.get_mut(key)) {
+            change.is_no_op = true;
+        }
+        result
     }
 
     /// Returns how many keys the command has.
@@ -63,7 +75,10 @@ impl Draft<'_> {
     pub(crate) fn set(&mut self, at: usize, value: Bytes, expiry: Expiry) {
         let (content, ttl_ms) = (expiry.content(value, self.now_ms), expiry.ttl_ms(self.now_ms));
         let sibling = new_sibling(content, self.now_ms, ttl_ms.unwrap_or(self.ttl_ms));
-        self.change(at, Change { sibling, replaces: self.replaces(at), sum: None, edits: None });
+        self.change(
+            at,
+            Change { sibling, replaces: self.replaces(at), sum: None, edits: None, is_no_op: false },
+        );
     }
 
     /// Replaces the value of a key, and keeps its expiry, content type and metadata.
@@ -110,7 +125,10 @@ impl Draft<'_> {
         let Sibling { content_type, meta, .. } = existing.clone();
         let new = new_sibling(content, self.now_ms, ttl_ms);
         let sibling = Sibling { content_type, meta, ..new };
-        self.change(at, Change { sibling, replaces: self.replaces(at), sum: None, edits: None });
+        self.change(
+            at,
+            Change { sibling, replaces: self.replaces(at), sum: None, edits: None, is_no_op: false },
+        );
     }
 
     /// Changes a key's TTL.
@@ -127,7 +145,7 @@ impl Draft<'_> {
         let (sum, edits) = before.map_or((None, None), |change| (change.sum, change.edits));
         let sum = sum.map(|sum| Sum { expires: true, ..sum });
         let edits = edits.map(|(edits, _)| (edits, Expires::Changed));
-        self.change(at, Change { sibling, replaces, sum, edits });
+        self.change(at, Change { sibling, replaces, sum, edits, is_no_op: false });
     }
 
     /// Deletes a key, and returns whether it existed. Concurrent writes survive.
@@ -135,7 +153,7 @@ impl Draft<'_> {
         let exists = self.exists(at);
         if exists {
             let (sibling, replaces) = (new_sibling(Content::Tombstone, 0, 0), self.replaces(at));
-            self.change(at, Change { sibling, replaces, sum: None, edits: None });
+            self.change(at, Change { sibling, replaces, sum: None, edits: None, is_no_op: false });
         }
         exists
     }

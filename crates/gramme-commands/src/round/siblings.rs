@@ -32,7 +32,7 @@ pub(super) fn check(change: &Change) -> Result<(), Reason> {
 
 /// Turns a change into a plain write, which replaces only the values that its commands have read.
 pub(super) fn make_plain(change: &mut Change) {
-    change.sum = None;
+    (change.sum, change.is_no_op) = (None, false);
     change.replaces = match change.replaces {
         _ if adds_sibling(change) => Replaces::Nothing,
         Replaces::TtlOnly(stamp) => Replaces::TtlOnly(stamp),

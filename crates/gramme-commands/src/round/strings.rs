@@ -99,6 +99,7 @@ impl LastSet<'_> {
             replaces: Replaces::Anything,
             sum: None,
             edits: None,
+            is_no_op: false,
         }
     }
 }

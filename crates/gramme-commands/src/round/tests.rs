@@ -227,7 +227,7 @@ fn a_script_that_is_quick_but_needs_much_memory_leaves_its_shard() {
 fn an_aborted_script_writes_and_publishes_nothing() {
     let mut executor = Executor::after(&[]);
     executor.conditions.are_limits_final = true;
-    let publish = r#"EVAL 'return redis.call("publish", "c", "kept")' 0"#;
+    let publish = r#"EVAL 'redis.call("publish", "c", "kept") return 2' 0"#;
     let executed = executor.run([pipeline(&[publish]), pipeline(&[ENDLESS])]);
     assert_eq!(ran(&executed, 0).replies, [Reply::Integer(2)]);
     assert!(

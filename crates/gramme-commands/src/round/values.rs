@@ -5,7 +5,7 @@ use crate::Source;
 use bytes::Bytes;
 use gramme_core::collection::Elements;
 use gramme_core::locks::Address;
-use gramme_core::{Key, PartitionId, Sibling};
+use gramme_core::{Key, PartitionId, Sibling, watch};
 use gramme_wire::Failure;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::{Grant, Watched};
@@ -52,7 +52,8 @@ impl<'v> Values<'v> {
     pub(super) fn watched(&self, key: &Key, now_ms: u64) -> Result<Watched, Box<Failure>> {
         let grant = self.locks[key].grant.as_ref().map_err(Clone::clone)?;
         let has_value = grant.value.as_ref().is_some_and(|value| value.is_live(now_ms));
-        Ok(Watched { key: key.clone(), has_value, tag: grant.tag })
+        let tag = grant.tag.map(|tag| watch::tag(tag, grant.value.as_ref()));
+        Ok(Watched { key: key.clone(), has_value, tag })
     }
 
     /// Returns the lock of a key that a command changes; `None` if the key has yet to be locked.

@@ -2,6 +2,7 @@
 
 mod databases;
 mod queries;
+mod results;
 
 use super::watchdog::Abort;
 use crate::errors::wrong_arity;
@@ -9,15 +10,18 @@ use crate::table::{self, Entry, Run};
 use crate::{Draft, Exceeded, Interrupt, KeyCommand, word};
 use bytes::Bytes;
 use gramme_core::Key;
+use gramme_core::gossip::level::NO_OPS_FROM;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 pub use queries::{Query, scan_page};
+use std::cell::OnceCell;
 use std::rc::Rc;
 
 /// What a script may do.
 pub(super) struct Rules {
     pub(super) bucket: &'static str,
     pub(super) reads_only: bool,
+    pub(super) source: Bytes,
     /// The declared keys, if the script may use no others.
     pub(super) declared_only: Option<Rc<[Option<Key>]>>,
 }
@@ -28,17 +32,20 @@ pub(super) struct Calls<'r> {
     bucket: &'static str,
     /// How many times the script has called RANDOMKEY.
     random_keys: usize,
+    /// Whether the script may look at the reply to PUBLISH.
+    uses_publish_reply: OnceCell<bool>,
 }
 
 impl<'r> Calls<'r> {
     pub(super) fn new(rules: &'r Rules) -> Calls<'r> {
-        Calls { rules, bucket: rules.bucket, random_keys: 0 }
+        Calls { rules, bucket: rules.bucket, random_keys: 0, uses_publish_reply: OnceCell::new() }
     }
 
     pub(super) fn call(&mut self, draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Reply, Abort> {
         let Some(entry) = table::find(&words[0]) else {
             let name = word(&words[0].slice(..words[0].len().min(NAME_BYTES_MAX)));
-            return match table::alternative_to(&name).is_some() || is_beyond_redis_7_2(&name) {
+            // Redis 7.2 lacks all other commands too, so a script can test for them.
+            return match table::alternative_to(&name).is_some() {
                 true => refuse(&name),
                 false => Ok(Reply::err("Unknown Redis command called from script")),
             };
@@ -151,7 +158,7 @@ impl<'r> Calls<'r> {
     fn publish(
         &self,
         draft: &mut Draft<'_>,
-        name: &str,
+        name: &'static str,
         channel: &Bytes,
         message: &Bytes,
     ) -> Result<Reply, Abort> {
@@ -162,8 +169,15 @@ impl<'r> Calls<'r> {
             return Err(failed(name, "the user needs permission to publish on all channels"));
         }
         let subject = if name == "publish" { Subject::Channel } else { Subject::ShardChannel };
-        let subscribers = draft.publish(subject, channel, message);
-        subscribers.map_or_else(|| refuse(name), |count| Ok(Reply::Integer(count as i64)))
+        let Some(here) = draft.publish(subject, channel, message) else { return refuse(name) };
+        // Only the door can count the subscribers of all nodes, and the script then runs again.
+        let is_used =
+            *self.uses_publish_reply.get_or_init(|| results::may_use_publish_reply(&self.rules.source));
+        let query = self.query(name, std::slice::from_ref(channel));
+        if is_used && draft.level >= NO_OPS_FROM && queries::may_ask(draft, &query, PUBLISH_QUERIES_MAX) {
+            return queries::door_reply(draft, name, query);
+        }
+        Ok(Reply::Integer(here as i64))
     }
 }
 
@@ -177,11 +191,6 @@ fn refuse(name: &str) -> Result<Reply, Abort> {
         "it calls {}, and Gramme does not support this command in scripts",
         name.escape_debug()
     )))
-}
-
-/// Returns whether a later release of Redis or Valkey has this command, or a module may have it.
-fn is_beyond_redis_7_2(name: &str) -> bool {
-    name.contains('.') || NEWER_COMMANDS.split(' ').any(|newer| newer == name)
 }
 
 fn abort_if_unsupported(name: &str, reply: Reply) -> Result<Reply, Abort> {
@@ -201,9 +210,6 @@ const READS_ONLY: &str = "Write commands are not allowed from read-only scripts.
 const FORBIDDEN_IN_REDIS: &str = "acl auth bgrewriteaof bgsave client config debug discard eval eval_ro evalsha evalsha_ro exec \
     failover fcall fcall_ro function hello latency module monitor multi psubscribe psync punsubscribe quit replconf replicaof reset \
     role save script shutdown slaveof ssubscribe subscribe sunsubscribe sync unsubscribe unwatch waitaof watch";
-const NEWER_COMMANDS: &str = "delex delifeq digest hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat \
-    hpexpiretime hpttl hsetex httl msetex vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim \
-    xackdel xdelex";
 /// Subcommands of key commands that scripts can call in Redis, but not in Gramme.
 const MISSING_SUBCOMMANDS: [(&str, &[&str]); 4] = [
     ("memory", &["doctor", "help", "malloc-stats", "purge", "stats"]),
@@ -211,5 +217,7 @@ const MISSING_SUBCOMMANDS: [(&str, &[&str]); 4] = [
     ("xgroup", &["help"]),
     ("xinfo", &["help"]),
 ];
+/// A script that has made this many queries gets only its node's count for further channels.
+const PUBLISH_QUERIES_MAX: usize = 32;
 /// How many bytes of an unknown command's name are considered.
 const NAME_BYTES_MAX: usize = 128;

@@ -72,8 +72,8 @@ for name, library in pairs({
   globals[name] = read_only(library)
 end
 
--- The globals that scripts have in other releases of Redis or Valkey.
-local missing = { getfenv = true, os = true, server = true, setfenv = true }
+-- The globals that scripts have in Redis 7.2.5, but not here.
+local missing = { getfenv = true, setfenv = true }
 
 local guard = {}
 function guard.__index(_, name)

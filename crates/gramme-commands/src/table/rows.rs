@@ -3,6 +3,7 @@
 use super::Run::{Door, Keys, Script, Strings};
 use super::{Entry, KeySpec, Needs, Run};
 use crate::types::bitmaps::{self, fields};
+use crate::types::hashes::ttls;
 use crate::types::sorted_sets::{geo, ranges, unions};
 use crate::types::{blocking, expiry, generic, hashes, lists, sets, sort, sorted_sets, streams, strings};
 use crate::types::{hyperloglogs, lcs};
@@ -102,6 +103,18 @@ pub(super) const ROWS: &[Entry] = &[
     row("hscan", -3, READ, (ONE, READS), ("hash", "2.8.0", "Iterates over the fields of a hash."), SCANS, Keys(hashes::hscan)),
     row("sscan", -3, READ, (ONE, READS), ("set", "2.8.0", "Iterates over the members of a set."), SCANS, Keys(sets::sscan)),
     row("zscan", -3, READ, (ONE, READS), ("sorted-set", "2.8.0", "Iterates over the members of a sorted set."), SCANS, Keys(sorted_sets::zscan)),
+    row("hexpire", -6, &["write", "fast"], (ONE, BOTH), ("hash", "7.4.0", "Sets the TTL of fields of a hash in seconds."), FIELD_TTLS, Keys(ttls::hexpire)),
+    row("hpexpire", -6, &["write", "fast"], (ONE, BOTH), ("hash", "7.4.0", "Sets the TTL of fields of a hash in milliseconds."), FIELD_TTLS, Keys(ttls::hexpire)),
+    row("hexpireat", -6, &["write", "fast"], (ONE, BOTH), ("hash", "7.4.0", "Sets when fields of a hash expire, as a Unix time in seconds."), FIELD_TTLS, Keys(ttls::hexpire)),
+    row("hpexpireat", -6, &["write", "fast"], (ONE, BOTH), ("hash", "7.4.0", "Sets when fields of a hash expire, as a Unix time in milliseconds."), FIELD_TTLS, Keys(ttls::hexpire)),
+    row("httl", -5, READ_FAST, (ONE, READS), ("hash", "7.4.0", "Returns the TTL of fields of a hash in seconds."), FIELD_TTLS, Keys(ttls::httl)),
+    row("hpttl", -5, READ_FAST, (ONE, READS), ("hash", "7.4.0", "Returns the TTL of fields of a hash in milliseconds."), FIELD_TTLS, Keys(ttls::httl)),
+    row("hexpiretime", -5, READ_FAST, (ONE, READS), ("hash", "7.4.0", "Returns when fields of a hash expire, as a Unix time in seconds."), FIELD_TTLS, Keys(ttls::httl)),
+    row("hpexpiretime", -5, READ_FAST, (ONE, READS), ("hash", "7.4.0", "Returns when fields of a hash expire, as a Unix time in milliseconds."), FIELD_TTLS, Keys(ttls::httl)),
+    row("hpersist", -5, &["write", "fast"], (ONE, BOTH), ("hash", "7.4.0", "Removes the TTL of fields of a hash."), FIELD_TTLS, Keys(ttls::hpersist)),
+    row("hgetex", -5, &["write", "fast"], (ONE, BOTH), ("hash", "8.0.0", "Returns fields of a hash, and changes their TTL."), FIELD_TTLS, Keys(ttls::hgetex)),
+    row("hsetex", -6, WRITE_FAST, (ONE, BOTH), ("hash", "8.0.0", "Sets fields of a hash, and their TTL."), FIELD_TTLS, Keys(ttls::hsetex)),
+    row("hgetdel", -5, &["write", "fast"], (ONE, BOTH), ("hash", "8.0.0", "Removes fields of a hash, and returns their values."), "", Keys(ttls::hgetdel)),
     row("hsetnx", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Sets a field that does not exist."), "", Keys(hashes::hsetnx)),
     row("hincrby", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Increments the integer value of a field by a number."), "", Keys(hashes::hincrby)),
     row("hincrbyfloat", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.6.0", "Increments the floating-point value of a field by a number."), "", Keys(hashes::hincrbyfloat)),
@@ -196,9 +209,9 @@ pub(super) const ROWS: &[Entry] = &[
     row("geodist", -4, READ, (ONE, READS), ("geo", "3.2.0", "Returns the distance between two places."), "", Keys(geo::geodist)),
     row("geosearch", -7, READ, (ONE, READS), ("geo", "6.2.0", "Returns the places in a circle or a box."), PLACES, Keys(geo::geosearch)),
     row("geosearchstore", -8, WRITE, (PAIR, BOTH), ("geo", "6.2.0", "Stores the places in a circle or a box."), PLACES, Keys(geo::geosearchstore)),
-    row("georadius", -6, &["write", "denyoom", "movablekeys"], (KeySpec::Radius(6), BOTH), ("geo", "3.2.0", "Returns or stores the places around a point."), PLACES, Keys(geo::georadius)),
+    row("georadius", -6, &["write", "denyoom", "movablekeys"], (KeySpec::Radius(6), Needs::Arguments), ("geo", "3.2.0", "Returns or stores the places around a point."), PLACES, Keys(geo::georadius)),
     row("georadius_ro", -6, READ, (ONE, READS), ("geo", "3.2.10", "Returns the places around a point."), PLACES, Keys(geo::georadius)),
-    row("georadiusbymember", -5, &["write", "denyoom", "movablekeys"], (KeySpec::Radius(5), BOTH), ("geo", "3.2.0", "Returns or stores the places around another."), PLACES, Keys(geo::georadiusbymember)),
+    row("georadiusbymember", -5, &["write", "denyoom", "movablekeys"], (KeySpec::Radius(5), Needs::Arguments), ("geo", "3.2.0", "Returns or stores the places around another."), PLACES, Keys(geo::georadiusbymember)),
     row("georadiusbymember_ro", -5, READ, (ONE, READS), ("geo", "3.2.10", "Returns the places around another."), PLACES, Keys(geo::georadiusbymember)),
 
     row("sort_ro", -2, &["readonly", "movablekeys"], (ONE, Needs::Arguments), ("generic", "7.0.0", "Sorts the elements of a list, a set or a sorted set."), SORTS, Keys(sort::sort_ro)),
@@ -256,13 +269,15 @@ pub(super) const ROWS: &[Entry] = &[
     row("hello", -1, BEFORE_AUTH, (NONE, ANYONE), ("connection", "6.0.0", "Handshakes with the server."),
         "Reports `server gramme`.", Door),
     row("client", -2, &[], (NONE, Needs::Arguments), ("connection", "2.4.0", "A container for client connection commands."),
-        "ID, INFO, LIST, KILL, GETNAME, SETNAME, SETINFO, UNBLOCK, REPLY (not in MULTI), NO-EVICT and NO-TOUCH.", Door),
+        "ID, INFO, LIST, KILL, GETNAME, SETNAME, SETINFO, UNBLOCK, REPLY (not in MULTI), NO-EVICT and NO-TOUCH. TRACKING, CACHING, GETREDIR and TRACKINGINFO: see client-caches.md.", Door),
     row("command", -1, ALWAYS, (NONE, ANYONE), ("server", "2.8.13", "Returns detailed information about all commands."),
         "COUNT, LIST, INFO, DOCS and GETKEYS, for the commands in this table.", Door),
     row("config", -2, &[], (NONE, Needs::All(Metrics)), ("server", "2.0.0", "A container for server configuration commands."),
-        "GET supports the settings that tools read, such as databases and maxmemory. SET supports notify-keyspace-events and maxmemory-policy, and accepts but ignores Redis's encoding settings, such as hash-max-listpack-entries.", Door),
+        "GET supports the settings that tools read, such as databases and maxmemory. SET supports notify-keyspace-events and maxmemory-policy, and accepts but ignores Redis's encoding settings, such as hash-max-listpack-entries. RESETSTAT resets the counters of INFO.", Door),
     row("info", -1, ALWAYS, (NONE, ANYONE), ("server", "1.0.0", "Returns information and statistics about the server."),
         "`redis_version:7.2.5`, `server_name:gramme`, and a Gramme section. The Keyspace section counts keys as DBSIZE does, and may be a few seconds old. After a start it is empty until the first count.", Door),
+    row("monitor", 1, &["admin", "noscript", "loading", "stale", "no_multi"], (NONE, Needs::All(Admin)), ("server", "1.0.0", "Shows the commands that this node's clients send."),
+        "See Monitoring tools.", Door),
     row("slowlog", -2, ALWAYS, (NONE, Needs::All(Admin)), ("server", "2.2.12", "A container for slow log commands."),
         "The last 128 commands that took 100 ms or longer.", Door),
     row("latency", -2, ALWAYS, (NONE, Needs::All(Metrics)), ("server", "2.8.13", "A container for latency diagnostics commands."),
@@ -336,6 +351,7 @@ const BITS: &str = "A bitmap has the same size limit as any value: 8,388,608 bit
 const UNCACHED: &str = "PFCOUNT does not store its result in the value; see HyperLogLogs.";
 const SORTS: &str = "ALPHA sorts by bytes, regardless of the locale.";
 const PLACES: &str = "Without ASC or DESC, places come in another order, and ANY picks others.";
+const FIELD_TTLS: &str = "See TTLs of fields.";
 const SCANS: &str = "A cursor works on any node; see Scans of collections.";
 const SORTED: &str = "Elements are returned in byte order.";
 const APPENDS: &str = "With `*`, the id's sequence number starts at a random value; see Streams.";

@@ -28,7 +28,7 @@ pub(crate) fn setbit(args: &[Bytes]) -> Result<Action, Reply> {
         _ => return Err(Reply::err("bit is not an integer or out of range")),
     };
     Ok(Action::change(move |draft| {
-        patch_bits(draft, offset + 1, |bytes| {
+        patch_bits(draft, offset..offset + 1, |bytes| {
             let before = bit_at(bytes, offset);
             set_bit(bytes, offset, bit);
             Reply::Integer(before.into())
@@ -209,15 +209,22 @@ fn set_bit(bytes: &mut [u8], offset: u64, bit: bool) {
 }
 
 /// Pads the string at the command's key to at least `bits` bits, and lets `patch` change it.
-fn patch_bits(draft: &mut Draft<'_>, bits: u64, patch: impl FnOnce(&mut [u8]) -> Reply) -> Reply {
-    let (bytes, max) = (bits.div_ceil(8), VALUE_BYTES_MAX as u64);
+fn patch_bits(
+    draft: &mut Draft<'_>,
+    bits: std::ops::Range<u64>,
+    patch: impl FnOnce(&mut [u8]) -> Reply,
+) -> Reply {
+    let (bytes, max) = (bits.end.div_ceil(8), VALUE_BYTES_MAX as u64);
     // The bucket's own limit is checked when the command has run.
     if bytes > max {
         return Reply::Unsupported(format!(
             "the value would have {bytes} bytes, but no bucket allows more than {max}"
         ));
     }
-    draft.patch(0, bytes as usize, patch)
+    let span = (bits.start / 8) as usize..bytes as usize;
+    let before = draft.current(0).bytes().get(span.clone()).map(<[u8]>::to_vec);
+    let patch = |value: &mut [u8]| (patch(value), before.as_deref() != Some(&value[span]));
+    draft.rewrite(0, |draft| draft.patch(0, bytes as usize, patch))
 }
 
 fn syntax_error() -> Reply {

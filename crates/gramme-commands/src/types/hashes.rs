@@ -1,5 +1,7 @@
 //! Hash commands. Concurrent changes to different fields are all kept.
 
+pub(crate) mod ttls;
+
 use super::collections::{self, change, error_reply, parse_random_args, remove, sample, scan};
 use crate::Draft;
 use crate::action::Action;
@@ -103,7 +105,9 @@ pub(crate) fn hincrbyfloat(args: &[Bytes]) -> Result<Action, Reply> {
         let current = current.ok_or_else(|| Reply::err("hash value is not a float"))?;
         let sum = current.plus(by.clone()).ok_or_else(|| Reply::err(INFINITE))?;
         let text = Bytes::from(sum.to_string());
+        let expires_ms = fields(draft)?.expires_ms(&field);
         set_one(draft, &field, EditOp::Value(text.clone()))?;
+        expires_ms.map(|at_ms| set_one(draft, &field, EditOp::Expire(at_ms))).transpose()?;
         Ok(Reply::Value(text))
     }))
 }

@@ -46,7 +46,7 @@ fn add(draft: &mut Draft<'_>, elements: &[Bytes]) -> Result<Reply, Reply> {
     if has_changed {
         value.invalidate_count();
     }
-    draft.add_registers(0, value.into_bytes());
+    draft.rewrite(0, |draft| (draft.add_registers(0, value.into_bytes()), has_changed));
     Ok(Reply::Integer(has_changed.into()))
 }
 

@@ -31,7 +31,7 @@ pub(crate) fn sadd(args: &[Bytes]) -> Result<Action, Reply> {
     Ok(change(move |draft| {
         let before = members(draft, 0)?.len();
         // An existing member is added again, so that it survives a concurrent removal.
-        draft.edit_members(0, Kind::Set, added(names.iter().cloned())).map_err(error_reply)?;
+        draft.add_members(0, Kind::Set, added(names.iter().cloned())).map_err(error_reply)?;
         Ok(Reply::Integer((members(draft, 0)?.len() - before) as i64))
     }))
 }
@@ -184,7 +184,7 @@ pub(crate) fn smove(args: &[Bytes]) -> Result<Action, Reply> {
         let exists = members(draft, 0)?.contains(&name);
         members(draft, 1)?;
         if exists && !draft.is_same(0, 1) {
-            draft.edit_members(1, Kind::Set, added([name.clone()].into_iter())).map_err(error_reply)?;
+            draft.add_members(1, Kind::Set, added([name.clone()].into_iter())).map_err(error_reply)?;
             let gone = vec![Edit { name: name.clone(), to: EditOp::Remove }];
             draft.edit_members(0, Kind::Set, gone).map_err(error_reply)?;
         }

@@ -131,7 +131,9 @@ impl ZaddArgs {
             last = Some(score);
         }
         if !edits.is_empty() {
-            draft.edit_members(0, Kind::Sorted, edits).map_err(error_reply)?;
+            draft
+                .rewrite(0, |draft| (draft.edit_members(0, Kind::Sorted, edits), new + others > 0))
+                .map_err(error_reply)?;
         }
         if new + others > 0 {
             draft.raise(0, if self.increments { Event::Zincr } else { Event::Zadd });

@@ -229,9 +229,9 @@ fn what_cannot_be_a_record_is_refused_though_its_checksum_is_right() {
 
     let many =
         |n: usize| Sibling { meta: vec![(Bytes::new(), Bytes::new()); n], ..sibling(dot(1, 1), 1, "v") };
-    // Counters, collections, removed totals, HyperLogLogs and lifetimes each add an entry to the client's metadata.
-    assert!(decode_record(&encode_record(&record_with(many(META_ENTRIES_MAX + 5)))).is_ok());
-    refused(body(&record_with(many(META_ENTRIES_MAX + 6))), "more metadata than allowed");
+    // Counters, collections, removed totals, HyperLogLogs, lifetimes and WATCH each add an entry to the client's metadata.
+    assert!(decode_record(&encode_record(&record_with(many(META_ENTRIES_MAX + 6)))).is_ok());
+    refused(body(&record_with(many(META_ENTRIES_MAX + 7))), "more metadata than allowed");
 
     // One sibling, with dot (1, 1), and a clock that does not cover it, has an empty interval, or overflows.
     let one_sibling = body(&simple)[11..].to_vec();

@@ -362,6 +362,21 @@ fn lifetimes_and_removed_totals_keep_their_bytes() {
 }
 
 #[test]
+fn the_ttls_of_fields_keep_their_bytes() {
+    let record = crate::merges::field_ttls::record_with_ttls();
+    let bytes = Bytes::from(golden("field_ttls_v1.bin", &encode_record(&record)));
+    assert_eq!((encode_record(&record), decode_record(&bytes)), (bytes, Ok(record)));
+}
+
+#[test]
+fn the_tag_that_a_write_inherits_keeps_its_bytes() {
+    let mut sibling = crate::merges::field_ttls::record_with_ttls().siblings()[0].clone();
+    let entry = [1, 7, 0, 0, 0, 0, 0, 0, 0, 9, 1, 0, 0, 0, 0, 0, 0];
+    sibling.meta = vec![("\0same".into(), Bytes::copy_from_slice(&entry))];
+    assert_eq!([7, 8].map(|tag| gramme_core::watch::tag(tag, Some(&sibling))), [0x109, 8]);
+}
+
+#[test]
 fn progress_ends_with_two_more_layouts_only_if_a_member_was_skipped() {
     let at = |version| Decree { lineage: 0, version };
     let plain = Progress { emptied: at(2), ..Progress::at(at(3)) };

@@ -4,6 +4,7 @@ mod codec;
 mod run;
 mod scan;
 mod sums;
+pub(super) mod ttl;
 
 pub use codec::{read_versions, write_versions};
 pub(super) use run::{Checkpoint, Run};
@@ -62,7 +63,7 @@ impl Element {
     }
 
     fn value(&self) -> Bytes {
-        visible_value(&self.versions)
+        visible_value(ttl::split(&self.versions).1)
     }
 
     /// Like [`Element::value`], but applies the rules of streams for concurrent writes.
@@ -93,6 +94,8 @@ pub struct Elements {
     by_score: Sorted<(Score, Bytes), ()>,
     /// The pending entries of a stream by group and consumer.
     by_consumer: Sorted<Assignment, ()>,
+    /// The fields of a hash that have a TTL, by expiry time.
+    by_expiry: Sorted<(u64, Bytes), ()>,
     /// The names of a large hash, set or sorted set, in scan order.
     by_hash: Option<HashIndex>,
     bytes: u64,
@@ -111,13 +114,14 @@ impl Eq for Elements {}
 
 impl Elements {
     pub fn new(kind: Kind) -> Elements {
-        let (by_name, by_score, by_consumer) = Default::default();
+        let (by_name, by_score, by_consumer, by_expiry) = Default::default();
         let checksum = kind.letter().into();
         Elements {
             kind,
             by_name,
             by_score,
             by_consumer,
+            by_expiry,
             by_hash: None,
             bytes: 0,
             checksum,
@@ -270,7 +274,7 @@ impl Elements {
     /// Sets an element's versions. An empty list removes the element.
     pub fn put(&mut self, name: &Bytes, mut versions: Vec<Version>) {
         assert!(!self.is_summary(), "the elements of a summary are elsewhere");
-        versions.sort_unstable_by_key(|version| (version.stamp, version.dot));
+        versions.sort_unstable_by_key(|version| (version.stamp, !ttl::is_ttl(version), version.dot));
         let new = (!versions.is_empty()).then(|| Element::new(name, versions.into()));
         let old = match new.clone() {
             Some(new) => self.by_name.insert(name.clone(), new),
@@ -298,6 +302,12 @@ impl Elements {
                 [new, old].map(|element| groups::assignment(name, || element.as_ref().map(Element::value)));
             old.map(|old| self.by_consumer.remove(&old));
             new.map(|new| self.by_consumer.insert(new, ()));
+        } else if self.kind == Kind::Hash {
+            let [new, old] = [new, old].map(|element| ttl::expires_ms(&element?.versions));
+            if new != old {
+                old.map(|old| self.by_expiry.remove(&(old, name.clone())));
+                new.map(|new| self.by_expiry.insert((new, name.clone()), ()));
+            }
         }
     }
 
@@ -322,7 +332,14 @@ impl Elements {
         let versions = match &edit.to {
             EditOp::Remove => Vec::new(),
             EditOp::Value(value) => Vec::from([Version { dot, stamp, adds: false, value: value.clone() }]),
-            EditOp::Sum(by) => increment(self.versions_of(&edit.name), *by, dot, retention)?,
+            EditOp::Sum(by) => {
+                let (ttls, values) = ttl::split(self.versions_of(&edit.name));
+                let mut versions = increment(values, *by, dot, retention)?;
+                versions.extend_from_slice(ttls);
+                versions
+            }
+            EditOp::Expire(_) if self.kind != Kind::Hash => return Ok(()),
+            EditOp::Expire(at_ms) => ttl::change(self.versions_of(&edit.name), *at_ms, dot, stamp),
         };
         self.put(&edit.name, versions);
         Ok(())
@@ -362,6 +379,13 @@ impl Elements {
             let mut assignments: Vec<_> = assigned.map(|assignment| (assignment, ())).collect();
             assignments.sort_unstable();
             elements.by_consumer = Sorted::from_sorted(assignments);
+        } else if kind == Kind::Hash {
+            let expiry = |(name, element): &(Bytes, Element)| {
+                Some(((ttl::expires_ms(&element.versions)?, name.clone()), ()))
+            };
+            let mut expiries: Vec<_> = all.iter().filter_map(expiry).collect();
+            expiries.sort_unstable();
+            elements.by_expiry = Sorted::from_sorted(expiries);
         }
         elements.by_name = Sorted::from_sorted(all);
         elements.index_if_large();

@@ -1,5 +1,6 @@
 //! Merges the siblings of a collection.
 
+use super::elements::ttl::{self, Side};
 use super::elements::{is_fold_of, subtract_removed};
 use super::history::History;
 use super::removed::RemovedTotals;
@@ -63,16 +64,17 @@ impl<'r> Merged<'r> {
         let kind = self.history.kind?;
         let totals =
             self.is_timed.then(|| RemovedTotals::from_siblings(self.parts.iter().map(|part| part.0)));
-        let (mut all, mut known) = (Elements::new(kind), Clock::new());
+        let (mut all, mut known, mut written_ms) = (Elements::new(kind), Clock::new(), 0);
         for (sibling, history) in &self.parts {
             let own =
                 elements_of(sibling).map_or_else(|| Elements::new(kind), |elements| elements.or_empty(kind));
             all = if known.is_empty() {
                 own
             } else {
-                join((all, &known), (own, &history.writes), totals.as_ref())
+                join((all, &known, written_ms), (own, &history.writes, sibling.stamp.ms()), totals.as_ref())
             };
             known.join(&history.writes);
+            written_ms = written_ms.max(sibling.stamp.ms());
         }
         (!all.is_empty()).then(|| Arc::new(all))
     }
@@ -86,36 +88,22 @@ impl<'r> Merged<'r> {
     }
 }
 
-/// Joins two collections, each with the writes that it has seen. Visits only the elements in which they differ.
+/// Joins two collections, each with the writes that it has seen and the time of its last one. Visits only the elements in which they
+/// differ.
 fn join(
-    (one, one_seen): (Elements, &Clock),
-    (other, other_seen): (Elements, &Clock),
+    (one, one_seen, one_ms): (Elements, &Clock, u64),
+    (other, other_seen, other_ms): (Elements, &Clock, u64),
     totals: Option<&RemovedTotals>,
 ) -> Elements {
-    let has = |versions: &[Version], wanted: &Version| {
-        versions.iter().any(|version| (version.dot, version.adds) == (wanted.dot, wanted.adds))
-    };
-    let is_new_to = |versions: &[Version], seen: &Clock, version: &Version| {
-        !seen.covers(version.dot) || totals.is_some() && is_fold_of(version, versions)
-    };
     // The changes that would turn each side into the result. The shorter list is applied.
     let (mut for_one, mut for_other) = (Vec::new(), Vec::new());
     for (name, ones, others) in one.differences(&other) {
-        let kept =
-            ones.iter().filter(|version| has(others, version) || is_new_to(others, other_seen, version));
-        let new = others.iter().filter(|version| !has(ones, version) && is_new_to(ones, one_seen, version));
-        let mut merged: Vec<Version> = kept.chain(new).cloned().collect();
-        if let Some(totals) = totals {
-            subtract_removed(name, &mut merged, [(ones, one_seen), (others, other_seen)], totals);
-        }
-        merged.sort_unstable_by_key(|version| (version.stamp, version.dot));
-        // A fold includes the run whose dot it has.
-        merged.dedup_by(|later, earlier| {
-            if later.dot == earlier.dot && earlier.adds {
-                core::mem::swap(later, earlier);
-            }
-            later.dot == earlier.dot
-        });
+        let merged = join_element(
+            name,
+            Side { versions: ones, seen: one_seen, written_ms: one_ms },
+            Side { versions: others, seen: other_seen, written_ms: other_ms },
+            totals,
+        );
         for_one.extend((merged != ones).then(|| (name.clone(), merged.clone())));
         for_other.extend((merged != others).then(|| (name.clone(), merged)));
     }
@@ -126,4 +114,56 @@ fn join(
         groups::mark_late_entries([&one, &other], &mut all);
     }
     all
+}
+
+fn join_element(
+    name: &[u8],
+    mut one: Side<'_>,
+    mut other: Side<'_>,
+    totals: Option<&RemovedTotals>,
+) -> Vec<Version> {
+    if one.keeps_field_alive(other) || other.keeps_field_alive(one) {
+        return [one.versions, other.versions].concat();
+    }
+    // Such an expiry counts as a concurrent removal.
+    if one.has_expired_before(other) {
+        one.versions = &[];
+    } else if other.has_expired_before(one) {
+        other.versions = &[];
+    }
+    let ((one_ttls, ones), (other_ttls, others)) = (ttl::split(one.versions), ttl::split(other.versions));
+    let mut merged = unremoved([(ones, one.seen), (others, other.seen)], totals.is_some());
+    if let Some(totals) = totals {
+        subtract_removed(name, &mut merged, [(ones, one.seen), (others, other.seen)], totals);
+    }
+    merged.sort_unstable_by_key(|version| (version.stamp, version.dot));
+    // A fold includes the run whose dot it has.
+    merged.dedup_by(|later, earlier| {
+        if later.dot == earlier.dot && earlier.adds {
+            core::mem::swap(later, earlier);
+        }
+        later.dot == earlier.dot
+    });
+    if !merged.is_empty() {
+        let mut ttls = unremoved([(one_ttls, one.seen), (other_ttls, other.seen)], false);
+        ttls.sort_unstable_by_key(|version| version.dot);
+        merged.splice(..0, ttls);
+    }
+    merged
+}
+
+/// Returns the versions that both sides have, or that the side which lacks them has not seen.
+fn unremoved(
+    [(ones, one_seen), (others, other_seen)]: [(&[Version], &Clock); 2],
+    has_folds: bool,
+) -> Vec<Version> {
+    let has = |versions: &[Version], wanted: &Version| {
+        versions.iter().any(|version| (version.dot, version.adds) == (wanted.dot, wanted.adds))
+    };
+    let is_new_to = |versions: &[Version], seen: &Clock, version: &Version| {
+        !seen.covers(version.dot) || has_folds && is_fold_of(version, versions)
+    };
+    let kept = ones.iter().filter(|version| has(others, version) || is_new_to(others, other_seen, version));
+    let new = others.iter().filter(|version| !has(ones, version) && is_new_to(ones, one_seen, version));
+    kept.chain(new).cloned().collect()
 }

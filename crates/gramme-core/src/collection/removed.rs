@@ -130,7 +130,11 @@ pub(super) fn remember(
             Some(edits) => {
                 let folds =
                     |edit: &Edit| runs_kept.is_some_and(|kept| elements.versions_of(&edit.name).len() > kept);
-                let removals = edits.iter().filter(|edit| !matches!(edit.to, EditOp::Sum(_)) || folds(edit));
+                let removals = edits.iter().filter(|edit| match edit.to {
+                    EditOp::Value(_) | EditOp::Remove => true,
+                    EditOp::Sum(_) => folds(edit),
+                    EditOp::Expire(_) => false,
+                });
                 let removed = removals.map(|edit| (&edit.name, elements.versions_of(&edit.name)));
                 totals.add(removed, &Clock::new(), horizon.dot, own);
             }

@@ -64,6 +64,15 @@ pub const BULK_WRITES_FROM: u32 = 4;
 /// The level from which buckets can be strict.
 pub const STRICT_FROM: u32 = 4;
 
+/// The level from which the fields of a hash can have TTLs.
+pub const FIELD_TTLS_FROM: u32 = 4;
+
+/// The level from which all nodes report their changes to those whose clients cache keys.
+pub const TRACKING_FROM: u32 = 4;
+
+/// The level from which WATCH ignores writes that change nothing, and doors count the subscribers for a script's PUBLISH.
+pub const NO_OPS_FROM: u32 = 4;
+
 /// The feature of level 4: merges that respect time ([`crate::lww`]), and cache frontiers ([`crate::cache`]).
 pub const LIFETIMES: u64 = 1 << 16;
 

@@ -34,6 +34,7 @@ events! {
     b'm': Keymiss "keymiss";
     b'e': Evicted "evicted";
     b'z': Geosearchstore "geosearchstore", Georadiusstore "georadiusstore";
+    b'h': Hexpire "hexpire", Hpersist "hpersist", Hexpired "hexpired";
 }
 
 impl Event {

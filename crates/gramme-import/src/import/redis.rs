@@ -30,7 +30,7 @@ use gramme_client::{Client, Listing};
 use gramme_core::Key;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_core::collection::{entries, groups};
-use gramme_core::gossip::level::GROUPS_FROM;
+use gramme_core::gossip::level::{FIELD_TTLS_FROM, GROUPS_FROM};
 use gramme_core::limits::{DATABASES, KEY_BYTES_MAX};
 use gramme_core::record::Content;
 use report::{Difference, KeyName, Report};
@@ -82,8 +82,8 @@ struct RedisImport<'c> {
     progress: Progress,
     /// The databases whose buckets are ready for keys.
     is_open: [bool; DATABASES],
-    /// Whether the cluster's format level supports consumer groups. Checked when a stream first needs it.
-    supports_groups: Option<bool>,
+    /// The cluster's format level, once a value has needed it.
+    level: u64,
 }
 
 impl<'c> RedisImport<'c> {
@@ -95,7 +95,7 @@ impl<'c> RedisImport<'c> {
             report: Report::default(),
             progress: Progress::begin(None, is_json),
             is_open: [false; DATABASES],
-            supports_groups: None,
+            level: 0,
         })
     }
 
@@ -127,23 +127,25 @@ impl<'c> RedisImport<'c> {
         }
     }
 
-    /// Drops a stream's consumer groups and counters if the cluster has not been upgraded to store them.
+    /// Drops a stream's consumer groups and counters, or the TTLs of fields, if the cluster has not been upgraded to store them.
     async fn downgrade_if_needed(&mut self, value: &mut Value) -> Result<(), Failure> {
         let Content::Elements(elements) = &mut value.content else { return Ok(()) };
-        if !entries::needs_level_3(elements) {
-            return Ok(());
-        }
-        if self.supports_groups.is_none() {
-            let level = self.client.upgrade_status().await?["level"].as_u64().unwrap_or(0);
-            // A new cluster is briefly at level 0, so do not cache that. The cluster holds a row that arrives then until it knows its
-            // level.
-            self.supports_groups = (level > 0).then_some(level >= GROUPS_FROM.into());
-        }
-        if self.supports_groups == Some(false) {
+        if entries::needs_level_3(elements) && self.lacks_level(GROUPS_FROM).await? {
             value.losses.extend(groups::exist_in(elements).then_some(Difference::Groups));
             *elements = stream::without_groups(elements).into();
+        } else if elements.next_expiry_ms().is_some() && self.lacks_level(FIELD_TTLS_FROM).await? {
+            value.losses.push(Difference::FieldTtls);
+            *elements = copy::persist_fields(elements).into();
         }
         Ok(())
+    }
+
+    async fn lacks_level(&mut self, needed: u32) -> Result<bool, Failure> {
+        // A new cluster is briefly at level 0, and holds a row that arrives then until it knows its level.
+        if self.level == 0 {
+            self.level = self.client.upgrade_status().await?["level"].as_u64().unwrap_or(0);
+        }
+        Ok((1..needed.into()).contains(&self.level))
     }
 
     /// Deletes a key that the source does not have, if an import of the same source wrote it.

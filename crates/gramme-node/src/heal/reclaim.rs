@@ -25,6 +25,7 @@ use crate::replica::{EntryOutcome, Replica};
 use crate::shard::Node;
 use crate::store::Pages;
 use crate::store::rows::{self, KIND_DATA, KIND_DUE};
+use crate::transact;
 use futures_util::future::join_all;
 use gramme_core::gossip::level::CACHE_FRONTIERS_FROM;
 use gramme_core::limits::{
@@ -212,19 +213,25 @@ async fn check_due(
     let mut pages =
         Pages::new(rows::row(partition.0, KIND_DUE, &[]), 256, RECLAIM_SLICE_BYTES as usize).after(after);
     while let Some(page) = pages.next(|scan| node.0.store.scan(scan)).await? {
-        let mut cost = 0;
+        let (mut cost, mut hashes, mut next_s) = (0, Vec::new(), None);
         for (entry, _) in &page.rows {
             let Some((at_s, key)) = rows::parse_due_row(entry) else { continue };
             if at_s > until_s {
-                return Ok(at_s);
+                next_s = Some(at_s);
+                break;
             }
             cost += ROW_COST_BYTES;
             match replica.check_entry(entry, key).await? {
                 EntryOutcome::Removed | EntryOutcome::Deferred => {}
+                EntryOutcome::HasExpiredFields(key) => hashes.push(key),
                 EntryOutcome::Expired { key, expired_ms, is_dead } => {
                     expiry::replace(node, partition, replica, entry, key, expired_ms, is_dead).await?;
                 }
             }
+        }
+        join_all(hashes.iter().map(|key| transact::remove_expired_fields(node, replica, key))).await;
+        if let Some(next_s) = next_s {
+            return Ok(next_s);
         }
         match is_urgent(node) {
             true => node.0.env.yield_now().await,

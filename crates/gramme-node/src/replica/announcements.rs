@@ -110,6 +110,7 @@ fn events_of_operation(put: &Put) -> [Option<Event>; 2] {
         Op::SetTtl { .. } => [Some(if expires { Event::Expire } else { Event::Persist }), None],
         Op::AddRegisters(_) => [Some(Event::Pfadd), None],
         Op::Add { .. } => [Some(Event::Incrby), None],
+        Op::Edit { edits, .. } if *edits == Edits::remove_expired() => [Some(Event::Hexpired), None],
         Op::Edit { edits: Edits { kind, list, .. }, .. } => {
             let (added, removed) = match kind {
                 Kind::Hash => (Event::Hset, Event::Hdel),

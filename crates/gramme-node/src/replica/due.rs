@@ -16,6 +16,7 @@ use crate::store::rows::{self, KIND_DUE};
 use bytes::Bytes;
 use gramme_core::clock::Interval;
 use gramme_core::codec::RecordPeek;
+use gramme_core::collection::field_ttls;
 use gramme_core::limits::{RECLAIM_AGAIN_MS, SURVEY_MAX};
 use gramme_core::{Frontier, Incarnation, PartitionId, Record, reclaim};
 use std::cell::{Cell, RefCell};
@@ -93,6 +94,14 @@ impl ReclaimQueue {
     /// Returns when a record should be checked, in seconds since 1970, or `None` if nothing in it can be removed. Returns 0, meaning as
     /// soon as possible, if it has only tombstones.
     pub(super) fn due_s(&self, record: &Record) -> Option<u32> {
+        // Readers pay for each expired field, so these go at once.
+        let field_s = field_ttls::next_expiry_ms(record)
+            .map(|at_ms| at_ms.div_ceil(1000).try_into().unwrap_or(u32::MAX));
+        self.key_due_s(record).into_iter().chain(field_s).min()
+    }
+
+    /// Like [`ReclaimQueue::due_s`], without the TTLs of fields.
+    pub(super) fn key_due_s(&self, record: &Record) -> Option<u32> {
         if reclaim::is_dead(record, 0) {
             return Some(0);
         }

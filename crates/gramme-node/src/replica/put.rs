@@ -203,6 +203,7 @@ impl Replica {
         lww::tombstone_expired(local.record(), &mut tombstone, &self.reclaim.frontier());
         let record = local.record().put(&saw, tombstone);
         let minted = self.mint(row, &local, record, Vec::new(), dot, saw)?;
+        self.env.probe(Probe::Expired);
         let announcement = self.announce(key, Vec::from_iter(has_event.then_some(Event::Expired)));
         Ok(Some(Minted { announcement, ..minted }))
     }

@@ -13,6 +13,7 @@ use crate::store::rows::{self, KIND_FRONTIER};
 use bytes::Bytes;
 use gramme_core::bucket::Evict;
 use gramme_core::codec::{RecordPeek, decode_record};
+use gramme_core::collection::{Kind, field_ttls};
 use gramme_core::counter::RUNS_KEPT;
 use gramme_core::limits::{CLOCK_INTERVALS_KEPT, RECLAIM_DELAY_MS, RECLAIM_URGENT_DELAY_MS};
 use gramme_core::reclaim::{Settling, is_dead, reclaimable, strip_clock};
@@ -182,7 +183,16 @@ impl Replica {
         let Some(due_s) = self.due.due_s(record) else { return self.dequeue(entry, None) };
         if u64::from(due_s) * 1000 > self.env.time_ms() {
             self.watch_expiry(&row, || record.expires_ms(), true);
+            self.watch_expiry(&row, || field_ttls::next_expiry_ms(record), false);
             return self.dequeue(entry, Some((&key, due_s)));
+        }
+        let (now_ms, key_due_s) = (self.env.time_ms(), self.due.key_due_s(record));
+        if key_due_s.is_none_or(|due_s| u64::from(due_s) * 1000 > now_ms) {
+            if let Some(due_s) = key_due_s.filter(|_| is_dead(record, now_ms)) {
+                return self.dequeue(entry, Some((&key, due_s)));
+            }
+            self.dequeue(entry, Some((&key, (now_ms / 1000) as u32 + 1)))?;
+            return Ok(EntryOutcome::HasExpiredFields(key));
         }
         let frontier = self.reclaim.frontier();
         if reclaimable(record, &frontier, past_ms) {
@@ -192,7 +202,7 @@ impl Replica {
                 return Ok(EntryOutcome::Deferred);
             }
             self.remove(row.clone(), &local, [])?;
-            self.env.probe(Probe::Reclaimed);
+            self.count_reclaimed(record);
             return self.dequeue(entry, None);
         }
         if is_dead(record, past_ms) && (self.is_forgetting(key.bucket()) || self.may_get_stale(&key)) {
@@ -233,9 +243,16 @@ impl Replica {
         if may_remove {
             self.remove(row.clone(), &local, [])?;
             self.store.change_raw([(entry.clone(), None)])?;
-            self.env.probe(Probe::Reclaimed);
+            self.count_reclaimed(local.record());
         }
         Ok(may_remove)
+    }
+
+    fn count_reclaimed(&self, record: &Record) {
+        self.env.probe(Probe::Reclaimed);
+        if !is_dead(record, 0) {
+            self.env.probe(Probe::Expired);
+        }
     }
 
     /// Returns when a new tombstone should first be checked. It is unlikely that all homes have seen it any sooner.
@@ -254,7 +271,12 @@ impl Replica {
     pub(super) fn entry_for(&self, row: &Bytes, before: &Record, after: &Record) -> Option<(Bytes, Bytes)> {
         let (before_s, after_s) = (self.due.due_s(before), self.due.due_s(after)?);
         let entry = self.due.entry(self.partition, &rows::rest(row), before_s, after_s, self.soon_ms());
-        self.watch_expiry(row, || after.expires_ms(), entry.is_some());
+        self.watch_expiry(
+            row,
+            || after.expires_ms(),
+            entry.is_some() && after_s == self.due.key_due_s(after).unwrap_or(0),
+        );
+        self.watch_expiry(row, || field_ttls::next_expiry_ms(after), false);
         entry
     }
 
@@ -313,8 +335,11 @@ impl Replica {
     pub(crate) fn enqueue_all(&self, rows: &[(Bytes, Bytes)]) -> Result<(), EngineError> {
         let empty = Record::new();
         let entries = rows.iter().filter_map(|(row, value)| match decode_record(value) {
-            Ok(record) => self.entry_for(row, &empty, &record),
-            Err(_) => Some(self.due.enter(self.partition, &rows::rest(row), 0)),
+            // The summary of a hash does not say whether its fields have TTLs.
+            Ok(record) if record.summaries().all(|(_, summary)| summary.kind() != Kind::Hash) => {
+                self.entry_for(row, &empty, &record)
+            }
+            _ => Some(self.due.enter(self.partition, &rows::rest(row), 0)),
         });
         self.store.append_raw(entries.collect::<Vec<_>>()).map(drop)
     }
@@ -332,6 +357,8 @@ pub(crate) enum EntryOutcome {
     Removed,
     /// The record must stay for now, and so does the entry.
     Deferred,
+    /// The record is a hash with expired fields. Its entry comes due again soon, in case they stay.
+    HasExpiredFields(Key),
     /// The record must stay for now, and has a value that expired some time ago.
     Expired {
         key: Key,

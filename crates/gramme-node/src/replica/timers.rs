@@ -1,5 +1,5 @@
-//! Timers for the keys of a partition that expire soon, for the `expired` notification. Only the primary keeps them, and only while that
-//! event is enabled.
+//! Timers for the keys of a partition that expire soon, for the notifications `expired` and `hexpired`, and for client-side caches. They
+//! exist only while one of these needs them.
 //!
 //! The [reclaim queue](super::due) on disk has an entry for each expiring value, and the primary reads it a few seconds ahead. But when a
 //! TTL is extended, the entry does not move until [`crate::heal::reclaim`] reaches it, up to a minute later. So a key whose entry is too
@@ -9,6 +9,7 @@ use crate::replica::Replica;
 use crate::store::Pages;
 use crate::store::rows::{self, KIND_DUE};
 use bytes::Bytes;
+use gramme_core::collection::field_ttls;
 use gramme_core::limits::{RECLAIM_AGAIN_MS, RECLAIM_SLICE_BYTES};
 use gramme_core::notifications::database_of;
 use gramme_core::{Key, NodeId, Record};
@@ -156,9 +157,13 @@ impl Replica {
                 // A damaged row gets its timer when it is repaired.
                 if database_of(&key).is_some()
                     && let Ok(stored) = self.store.latest(&self.row(&key)).await
-                    && let Some(at_ms) = stored.record().expires_ms()
                 {
-                    self.set_timer(&key, at_ms);
+                    let times = stored
+                        .record()
+                        .expires_ms()
+                        .into_iter()
+                        .chain(field_ttls::next_expiry_ms(stored.record()));
+                    times.for_each(|at_ms| self.set_timer(&key, at_ms));
                 }
             }
             self.env.yield_now().await;

@@ -86,6 +86,11 @@ impl Node {
         connected.map(|(&region, _)| region).filter(|&region| self.is_linked(region)).collect()
     }
 
+    /// Whether another region is linked and reachable.
+    pub fn reaches_region(&self, region: RegionId) -> bool {
+        self.connected_regions().contains(&region)
+    }
+
     /// The homes of a partition in another region, best first.
     pub(crate) fn remote_homes(&self, region: RegionId, partition: PartitionId) -> Vec<Remote> {
         let contacts = self.0.regions.contacts();

@@ -75,10 +75,11 @@ impl Base<'_> {
                 return Ok(Draft { replies: immediate, ..draft });
             }
         };
+        let is_shared = jobs.iter().filter(|job| job.ticket.is_some()).count() > 1;
         for (position, outcome) in positions.into_iter().zip(outcomes) {
             match outcome {
                 Outcome::Finished(finished) => {
-                    draft.replies[position] = Some(Served::Done(self.output_of(finished)))
+                    draft.replies[position] = Some(Served::Done(self.output_of(finished, is_shared)))
                 }
                 Outcome::Deferred => {}
                 Outcome::Slow => self.move_to_thread(&mut jobs[position]),
@@ -188,11 +189,12 @@ impl Base<'_> {
         (positions, executed)
     }
 
-    fn output_of(&self, Finished { result, writers, taken, .. }: Finished) -> WorkResult {
+    fn output_of(&self, Finished { result, writers, taken, .. }: Finished, is_shared: bool) -> WorkResult {
         let mut ran = result?;
         if !writers.is_empty() {
             let (group, index, copies) =
                 (self.replica.bucket.group, self.index + 1, majority(self.voters) as u8);
+            ran.is_shared = is_shared;
             ran.receipts.push(Receipt {
                 partition: group.partition,
                 incarnation: group.incarnation,

@@ -1,6 +1,7 @@
 //! The records that a round reads, and the rows by which it changes them. A record has one sibling, whose dot is the group's incarnation
 //! and the index of the round's entry. It has a row in the expiry queue while it is a tombstone or has a TTL.
 
+use crate::probe::Probe;
 use crate::replica::{events_of, overwrite_alone};
 use crate::shard::Node;
 use crate::store::large::changed_elements;
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use gramme_commands::Change;
 use gramme_commands::round::{Locked, Locks, StoreLimits};
 use gramme_core::bucket::Mode;
+use gramme_core::collection::{Edits, field_ttls};
 use gramme_core::limits::DRAFT_BYTES_MAX;
 use gramme_core::notifications::Event;
 use gramme_core::size::Size;
@@ -20,7 +22,7 @@ use gramme_storage::EngineError;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::strict::Stage;
 use gramme_wire::transact::{Capacity, Grant, Read, Refused};
-use gramme_wire::{Failure, Put, Reason};
+use gramme_wire::{Failure, Op, Put, Reason};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -227,16 +229,37 @@ impl<'r> Records<'r> {
     pub(super) fn into_changes(mut self, index: u64) -> Changes {
         let (mut changes, flags) = (Changes::default(), self.node.0.env.notifications().flags);
         for (key, mut loaded) in std::mem::take(&mut self.loaded) {
-            let Some((after, events)) =
-                loaded.after.take().or_else(|| self.expire(loaded.before.record(), index))
-            else {
-                continue;
+            let written = loaded.after.take();
+            let (current, mut events) = match &written {
+                Some((record, events)) => (record, events.clone()),
+                None => (loaded.before.record(), Vec::new()),
             };
+            let after = match self.remove_expired_fields(&key, current, index) {
+                Some(after) => {
+                    events.insert(0, Event::Hexpired);
+                    events.extend(is_tombstone(&after).then_some(Event::Del));
+                    Some((after, events))
+                }
+                None => written.or_else(|| self.expire(loaded.before.record(), index)),
+            };
+            let Some((after, events)) = after else { continue };
             changes.replace(self.bucket.group, &key, &loaded, &after);
             let messages = events.into_iter().flat_map(|event| flags.messages(&key, event));
             changes.messages.extend(messages.map(|(channel, message)| (Subject::Channel, channel, message)));
         }
         changes
+    }
+
+    /// Returns a hash without its expired fields, if it has any.
+    fn remove_expired_fields(&self, key: &Key, record: &Record, index: u64) -> Option<Record> {
+        field_ttls::next_expiry_ms(record).filter(|&at_ms| at_ms <= self.now_ms)?;
+        record.values(self.now_ms).next()?;
+        let (node, dot) = (self.node, Dot::new(self.bucket.group.incarnation, index));
+        let put = Put::with_op(key.clone(), Op::edit(Edits::remove_expired()), NO_REQUEST);
+        let rules = (&node.settings(&self.bucket.name).for_strict_bucket(), Standing::Committed);
+        let sibling =
+            overwrite_alone(record, &put, rules, (dot, node.next_stamp(), node.id()), self.now_ms).ok()?;
+        Some(with_history(record, sibling))
     }
 
     /// Returns what replaces a record that is due.
@@ -246,6 +269,7 @@ impl<'r> Records<'r> {
             return Some((Record::new(), Vec::new()));
         }
         let (node, dot) = (self.node, Dot::new(self.bucket.group.incarnation, index));
+        node.0.env.probe(Probe::Expired);
         let has_event = node.0.env.notifications().owes_expired(record, Mode::Lww, self.now_ms);
         let tombstone = Sibling::tombstone(dot, node.next_stamp(), NO_REQUEST, node.id());
         Some((with_history(record, tombstone), Vec::from_iter(has_event.then_some(Event::Expired))))
@@ -290,10 +314,13 @@ fn is_tombstone(record: &Record) -> bool {
     record.siblings().iter().all(|sibling| sibling.content == Content::Tombstone)
 }
 
-/// When a record's value expires, or its tombstone may be removed.
+/// When a record's value or one of its fields expires, or its tombstone may be removed.
 fn due_ms(record: &Record) -> Option<u64> {
     let sibling = record.siblings().first()?;
-    if is_tombstone(record) { Some(sibling.stamp.ms() + TOMBSTONE_MS) } else { sibling.expires_ms() }
+    if is_tombstone(record) {
+        return Some(sibling.stamp.ms() + TOMBSTONE_MS);
+    }
+    sibling.expires_ms().into_iter().chain(field_ttls::next_expiry_ms(record)).min()
 }
 
 /// How long a tombstone stays, so that WATCH notices a key that was created and deleted.

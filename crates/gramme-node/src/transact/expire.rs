@@ -5,32 +5,37 @@
 //!
 //! Each region sends the event to its own subscribers, even if the tombstone of another has arrived first. With `commands_in`, only the
 //! region that it names does.
+//!
+//! The same timers remove expired fields for the `hexpired` event. While clients cache keys, every home keeps them, and reports each expiry.
 
 use super::takeover::{self, Role};
 use crate::coordinate::{self, within};
 use crate::env::Mono;
+use crate::peers::Arrival;
 use crate::replica::Replica;
 use crate::shard::Node;
 use futures_util::future::join_all;
+use gramme_core::collection::{Edits, field_ttls};
 use gramme_core::limits::{EXPIRING_TOGETHER_MAX, EXPIRY_TIMERS_MAX};
 use gramme_core::notifications::Event;
-use gramme_core::{Key, PartitionId, Record};
+use gramme_core::{Context, Key, PartitionId, Record};
 use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::Insist;
+use gramme_wire::{Op, Put};
 use std::rc::Rc;
 use std::time::Duration;
 
 /// Called ten times a second.
 pub(crate) fn watch_expiry(node: &Node) {
     let state = &node.0.expiring;
-    let is_wanted = node.0.env.notifications().flags.wants(Event::Expired);
+    let (flags, is_tracked) = (node.0.env.notifications().flags, node.0.env.is_tracked());
+    let is_wanted = flags.wants(Event::Expired) || flags.wants(Event::Hexpired) || is_tracked;
     if !state.is_wanted.replace(is_wanted) && !is_wanted {
         return;
     }
     let capacity = EXPIRY_TIMERS_MAX / node.layout().partitions();
     for (partition, home) in node.homes() {
-        let is_first = node.first_reachable(partition, &[]) == Some(node.id()) || node.is_primary(partition);
-        home.keep_timers((is_wanted && is_first).then_some(capacity));
+        home.keep_timers((is_tracked || is_wanted && is_first(node, partition)).then_some(capacity));
         publish_replaced(node, &home);
     }
     if !state.is_loading.replace(true) {
@@ -44,6 +49,24 @@ pub(crate) fn watch_expiry(node: &Node) {
             expire_due(&node).await;
             node.0.expiring.is_tombstoning.set(false);
         });
+    }
+}
+
+fn is_first(node: &Node, partition: PartitionId) -> bool {
+    node.first_reachable(partition, &[]) == Some(node.id()) || node.is_primary(partition)
+}
+
+/// Removes the expired fields of a hash, if this node is its first home. The write takes the key's lock, so it waits for any command that
+/// has still seen them. After a failure, the reclaim queue tries again.
+pub(crate) async fn remove_expired_fields(node: &Node, home: &Replica, key: &Key) {
+    let (env, partition) = (&node.0.env, home.partition());
+    let own = node.0.store.latest(&home.row(key)).await.ok();
+    let next_ms = own.and_then(|own| field_ttls::next_expiry_ms(own.record()));
+    if next_ms.is_some_and(|at_ms| at_ms <= env.past_ms(0)) && is_first(node, partition) {
+        let put = Put::with_op(key.clone(), Op::edit(Edits::remove_expired()), env.new_request_id());
+        let (put, now) = (Put { context: Some(Context::blind()), ..put }, env.now());
+        _ = coordinate::put(node, partition, put, Arrival::from_here(now), now + node.timeouts().request())
+            .await;
     }
 }
 
@@ -86,15 +109,25 @@ async fn expire_due(node: &Node) {
 
 /// Returns `None` if the key must be retried.
 async fn expire(node: &Node, home: &Replica, key: &Key, now_ms: u64) -> Option<()> {
-    if node.commands_region(key.bucket()).is_some() {
-        return Some(());
-    }
     let (env, partition, settings) = (&node.0.env, home.partition(), node.settings(key.bucket()));
-    let own = node.0.store.latest(&home.row(key)).await.ok()?;
-    if !env.notifications().owes_expired(own.record(), settings.mode, now_ms) {
-        let times = own.record().siblings().iter().filter_map(|sibling| sibling.expires_ms());
-        let next_ms = times.chain(own.record().expires_ms()).filter(|&at_ms| at_ms > now_ms).min();
-        next_ms.into_iter().for_each(|at_ms| home.set_timer(key, at_ms));
+    let (row, own) = (home.row(key), node.0.store.latest(&home.row(key)).await.ok()?);
+    let (record, field_ms) = (own.record(), field_ttls::next_expiry_ms(own.record()));
+    let times = record.siblings().iter().filter_map(|sibling| sibling.expires_ms());
+    let (past, future): (Vec<u64>, Vec<u64>) =
+        times.chain(record.expires_ms()).chain(field_ms).partition(|&at_ms| at_ms <= now_ms);
+    if !past.is_empty() {
+        env.report_change(&row, None);
+    }
+    let owes_event = env.notifications().owes_expired(record, settings.mode, now_ms)
+        && node.commands_region(key.bucket()).is_none()
+        && is_first(node, partition);
+    if !owes_event {
+        future.into_iter().min().into_iter().for_each(|at_ms| home.set_timer(key, at_ms));
+        if field_ms.is_some_and(|at_ms| at_ms <= now_ms)
+            && record.expires_ms().is_none_or(|at_ms| at_ms > now_ms)
+        {
+            remove_expired_fields(node, home, key).await;
+        }
         return Some(());
     }
     if takeover::resolve_role(node, partition, Insist::No, true, node.is_fit()) != Role::Primary {

@@ -335,9 +335,10 @@ pub(crate) fn grant_from_record(node: &Node, key: &Key, record: &Record, read: R
     without_metadata(grant_with_metadata(node, key, record, read, now_ms))
 }
 
-/// Hides the internal metadata of counters and collections.
+/// Hides the internal metadata of counters and collections. WATCH needs its own.
 fn without_metadata(mut grant: Grant) -> Grant {
-    grant.value.iter_mut().for_each(|value| value.meta.retain(|(name, _)| !name.starts_with(b"\0")));
+    let is_needed = |name: &Bytes| !name.starts_with(b"\0") || name == gramme_core::watch::UNCHANGED;
+    grant.value.iter_mut().for_each(|value| value.meta.retain(|(name, _)| is_needed(name)));
     grant
 }
 

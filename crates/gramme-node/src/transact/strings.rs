@@ -145,7 +145,14 @@ fn single_command_run(
 fn only_reply(mut ran: Ran) -> Result<(Reply, Option<Receipt>), Failure> {
     match ran.replies.pop() {
         Some(Reply::Failed(failure)) => Err(*failure),
-        Some(reply) => Ok((reply, ran.receipts.pop())),
+        Some(reply) => {
+            // As a range, the receipt says that other clients may have shared the write.
+            let widen = |receipt: Receipt| Receipt {
+                first: receipt.first - u64::from(ran.is_shared && receipt.first > 1),
+                ..receipt
+            };
+            Ok((reply, ran.receipts.pop().map(widen)))
+        }
         None => Err(Failure::maybe_applied(Reason::Unavailable)),
     }
 }

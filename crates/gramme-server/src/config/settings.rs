@@ -16,6 +16,22 @@ use gramme_core::NodeId;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+/// What kind of Redis server a node claims to be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RedisRole {
+    /// A standalone server that also answers CLUSTER, so that both kinds of client work.
+    Both,
+    Standalone,
+    Cluster,
+}
+
+impl RedisRole {
+    /// Returns the mode that INFO and HELLO report.
+    pub(crate) fn mode(self) -> &'static str {
+        if self == RedisRole::Cluster { "cluster" } else { "standalone" }
+    }
+}
+
 /// The settings of one node; see `docs/settings.md` for each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -70,6 +86,7 @@ pub struct Settings {
     pub drain_seconds: u32,
     /// The CPU time after which a script is aborted, in milliseconds.
     pub script_ms: u32,
+    pub redis_role: RedisRole,
     /// The timeouts, stretched by `server.timeout_factor`.
     pub timeouts: gramme_node::Timeouts,
     /// The token that clients must present. `None` disables authentication.

@@ -8,6 +8,7 @@ pub(crate) mod conn;
 pub(crate) mod dispatch;
 mod session;
 mod state;
+mod tracking;
 
 use crate::config::tls::{HANDSHAKE, Negotiated};
 use crate::keys::ShardHandle;
@@ -28,6 +29,7 @@ pub(crate) use state::Shared;
 use state::clients;
 use std::sync::Arc;
 use tokio::net::TcpStream;
+pub(crate) use tracking::follow_changes;
 
 /// Serves one client until it disconnects or violates the protocol, or until this node drains.
 pub(crate) async fn serve(
@@ -54,10 +56,10 @@ pub(crate) async fn serve(
     parser.set_command_bytes_max(command_bytes);
     let mut buf = BytesMut::new();
     let mut memory = shard.service.request_memory.permit();
-    let mut connection = Connection::new(socket);
+    let mut connection = Connection::new(socket, shard.metrics.tally.clone());
     let mut batch = Batch::default();
     let (mut taken, mut has_ended) = (Taken::All, false);
-    let subscriber = session.subscriber().clone();
+    let (subscriber, client) = (session.subscriber().clone(), session.client_entry.client().clone());
     // How many of the unread bytes are pub/sub messages. They do not count toward the limits on unread replies, since all subscribers of a
     // channel share their memory.
     let mut message_bytes = 0;
@@ -66,6 +68,7 @@ pub(crate) async fn serve(
             return connection.end().await;
         }
         let before = connection.unread();
+        session.take_pushes(&shard, &mut connection.replies);
         if !session.take_messages(&mut connection.replies) {
             unread::report_slow_subscriber(&shard, &session);
             return connection.end().await;
@@ -78,6 +81,8 @@ pub(crate) async fn serve(
             }
             let out = &mut connection.replies;
             taken = take_commands(&shard, &mut session, &mut parser, &mut buf, &mut batch, out).await;
+            session.invalidate_written(&shard);
+            session.take_pushes(&shard, out);
             connection.deliver(&mut session.deliveries);
             memory.end();
             if memory.is_taken() && bytes_needed(&session, &parser, &buf) <= ARRIVING_SMALL_BYTES {
@@ -124,6 +129,7 @@ pub(crate) async fn serve(
             moved = await_io(&memory, may_be_silent, moved) => moved,
             _ = &mut draining => break,
             () = subscriber.notified(), if session.has_subscriptions() => continue,
+            () = client.inbox.notified(), if session.takes_pushes() => continue,
             () = session.is_due(), if waits => {
                 session.try_again(&shard, &mut connection.replies).await;
                 connection.deliver(&mut session.deliveries);

@@ -66,7 +66,7 @@ impl ShardHandle {
         match self.send(Call::new(REQUEST_MS, request)).await {
             Response::Reply(reply) => Ok(reply),
             Response::Stored(receipt) => {
-                self.note_receipts(receipt);
+                receipt.into_iter().for_each(|receipt| self.receipts.borrow_mut().add_own(receipt));
                 Ok(Reply::Ok)
             }
             other => Err(failure_of(other)),

@@ -1,8 +1,9 @@
 //! The acknowledged writes of one connection, with how many nodes have confirmed them, for WAIT.
 
 use gramme_core::limits::RECEIPTS_MAX;
-use gramme_core::{Incarnation, PartitionId};
+use gramme_core::{Dot, Incarnation, PartitionId};
 use gramme_wire::transact::Receipt;
+use std::collections::VecDeque;
 
 #[derive(Default)]
 pub(crate) struct Receipts {
@@ -13,10 +14,29 @@ pub(crate) struct Receipts {
     /// How many homes have replied to a WAIT on a connection that has written nothing. In that case Redis, too, just counts its connected
     /// replicas.
     homes: u8,
+    /// Whether a write has been added since [`Receipts::take_has_written`].
+    has_written: bool,
+    /// For CLIENT TRACKING with NOLOOP, the latest writes that include no other client's.
+    pub(crate) own: Option<VecDeque<Dot>>,
 }
 
 impl Receipts {
+    /// Like [`Receipts::add`], for a write that no other client has shared.
+    pub(crate) fn add_own(&mut self, receipt: Receipt) {
+        // A range may include the writes of others.
+        if let Some(own) = self.own.as_mut().filter(|_| receipt.first == receipt.last && receipt.last > 0) {
+            own.truncate(OWN_MAX - 1);
+            own.push_front(receipt.last_dot());
+        }
+        self.add(receipt);
+    }
+
+    pub(crate) fn take_has_written(&mut self) -> bool {
+        std::mem::take(&mut self.has_written)
+    }
+
     pub(crate) fn add(&mut self, receipt: Receipt) {
+        self.has_written = true;
         if receipt.first > 0 && (self.list.len() < RECEIPTS_MAX || self.position(receipt).is_some()) {
             return receipt.add_to(&mut self.list);
         }
@@ -61,6 +81,8 @@ impl Receipts {
         Receipt { partition, incarnation, first: 0, last: 0, copies: self.homes, durable: self.homes }
     }
 }
+
+const OWN_MAX: usize = 256;
 
 #[cfg(test)]
 mod tests {

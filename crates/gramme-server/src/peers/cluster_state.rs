@@ -45,6 +45,7 @@ pub(crate) struct ClusterState {
     /// The summary of the other nodes' subscriptions.
     pub(super) audience: Audience,
     pub(crate) scripts: Scripts,
+    pub(crate) changes: super::changes::RecentChanges,
     pub(crate) shard_counts: super::shard_counts::ShardCounts,
     pub(crate) regions: super::regions::RegionTraffic,
     /// How far this machine's clock is ahead of cluster time, in milliseconds.
@@ -81,6 +82,7 @@ impl ClusterState {
             interests: Interests::new(),
             audience: Audience::default(),
             scripts: Scripts::default(),
+            changes: Default::default(),
             shard_counts: Default::default(),
             regions: Default::default(),
             clock_ahead_ms: AtomicI64::new(0),

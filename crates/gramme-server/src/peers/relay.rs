@@ -12,10 +12,11 @@ use super::{ClusterState, Links};
 use crate::runtime::mailbox::Outbound;
 use crate::telemetry::metrics::ShardMetrics;
 use bytes::Bytes;
+use gramme_commands::glob::Pattern;
 use gramme_commands::script::Text;
 use gramme_core::NodeId;
 use gramme_core::limits::{PUBSUB_REPLY_MS, REQUEST_MS};
-use gramme_wire::pubsub::{PubSub, Subject};
+use gramme_wire::pubsub::{ChangeCursor, KeyChange, PubSub, Subject};
 use gramme_wire::transact::Taken;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -153,6 +154,38 @@ impl Relay {
         joined(own, self.query(|number| PubSub::List { number, subject, pattern }).await)
     }
 
+    /// Returns how many clients of all nodes would get a message of this channel.
+    pub(crate) async fn receivers(&self, subject: Subject, channel: &Bytes) -> u64 {
+        let exact = self.count(subject, std::slice::from_ref(channel));
+        let (exact, patterns) = match subject {
+            Subject::Channel => tokio::join!(exact, self.list(Subject::Pattern, Bytes::from_static(b"*"))),
+            _ => (exact.await, BTreeMap::new()),
+        };
+        let matches = |pattern: &Bytes| Pattern::parse(pattern).is_ok_and(|pattern| pattern.matches(channel));
+        let matching = patterns.into_iter().filter(|(pattern, _)| matches(pattern));
+        exact.into_iter().chain(matching).map(|(_, clients)| clients).fold(0, u64::saturating_add)
+    }
+
+    /// Asks a node which keys have changed there. Returns `None` if it is not connected, or does not reply in time. Only shard 0 does this.
+    pub(crate) async fn poll_changes(
+        &self,
+        node: NodeId,
+        after: ChangeCursor,
+        limit: Duration,
+    ) -> Option<(ChangeCursor, Vec<KeyChange>)> {
+        if node == self.cluster.hello.node {
+            return Some(self.cluster.changes.poll(after).await);
+        }
+        let (number, (done, replied)) = (self.next_number(), oneshot::channel());
+        self.links.send_pubsub(node, &PubSub::PollChanges { number, after }).then_some(())?;
+        let pending = PendingQuery { missing: BTreeSet::from([node]), replies: Vec::new(), done: Some(done) };
+        self.open.borrow_mut().insert(number, pending);
+        match self.end_query(number, Some(replied), limit).await.pop()? {
+            PubSub::Changes { next, changes, .. } => Some((next, changes)),
+            _ => None,
+        }
+    }
+
     /// Loads a script on all nodes.
     pub(crate) async fn load_script(&self, text: &Text) {
         self.cluster.scripts.load(text);
@@ -278,7 +311,16 @@ impl Relay {
                 return all
                     .for_each(|source| _ = connection.queue_pubsub(&PubSub::LoadScript { number, source }));
             }
+            PubSub::PollChanges { number, after } => {
+                let (cluster, connection) = (self.cluster.clone(), connection.clone());
+                spawn_local(async move {
+                    let (next, changes) = cluster.changes.poll(after).await;
+                    connection.queue_pubsub(&PubSub::Changes { number, next, changes });
+                });
+                return;
+            }
             PubSub::Received { number, .. }
+            | PubSub::Changes { number, .. }
             | PubSub::Subscribed { number, .. }
             | PubSub::Scripts { number, .. } => {
                 return self.record_reply(connection.peer, number, frame);

@@ -164,6 +164,14 @@ impl Runtime for TokioEnv {
         self.cluster.channels.receivers(subject, channel)
     }
 
+    fn is_tracked(&self) -> bool {
+        self.cluster.changes.is_polled()
+    }
+
+    fn report_change(&self, row: &Bytes, value: Option<&Bytes>) {
+        self.cluster.report_change(row, value);
+    }
+
     fn copy_to_older_release(&self, taken: &Taken) -> Option<Box<dyn FnOnce()>> {
         let delivery = self.relay.deliver(taken.clone())?;
         Some(Box::new(|| delivery.end()))

@@ -145,7 +145,7 @@ pub(crate) struct ShardMetrics {
     budget: Gauge,
     buffered: OnceCell<Histogram>,
     versions: [OnceCell<Counter>; VERSIONS.len()],
-    tally: Arc<Tally>,
+    pub(crate) tally: Arc<Tally>,
     pub(crate) sent: Counter,
     pub(crate) dropped: Counter,
     pub(crate) relayed: Counter,

@@ -1,8 +1,9 @@
 //! The latency histograms and sibling counts in a node's status. `/metrics` has more, for tools that keep a history.
 //!
-//! Each shard keeps its counts in its own `Tally`, and readers sum them. The counts are never reset.
+//! Each shard keeps its counts in its own `Tally`, and readers sum them.
 
 use crate::telemetry::metrics::{Op, RequestResult};
+use crate::telemetry::redis::{Count, RedisCounts};
 use gramme_api::traffic::{Conflicts, Histogram, Latency, LatencySample, RequestCounts};
 use gramme_node::Probe;
 use std::collections::VecDeque;
@@ -23,27 +24,15 @@ pub(crate) struct Tally {
     joined: AtomicU64,
     /// How often an audit found that a home has lost or regained a value without noticing.
     audits: AtomicU64,
-    /// Redis commands, read hits, read misses and evicted keys.
-    redis: [AtomicU64; 4],
+    pub(crate) redis: RedisCounts,
     /// Redis commands and HTTP requests for data, and those of them that failed.
     requests: AtomicU64,
     failed: AtomicU64,
 }
 
-/// What all shards have counted for INFO.
-pub(crate) struct RedisTally {
-    pub(crate) commands: u64,
-    pub(crate) hits: u64,
-    pub(crate) misses: u64,
-    pub(crate) evicted: u64,
-}
-
-impl RedisTally {
-    /// Adds up the counts of all shards.
-    pub(crate) fn sum(tallies: &[Arc<Tally>]) -> RedisTally {
-        let sum = |at: usize| tallies.iter().map(|tally| tally.redis[at].load(Ordering::Relaxed)).sum();
-        RedisTally { commands: sum(0), hits: sum(1), misses: sum(2), evicted: sum(3) }
-    }
+/// Adds up one of the counters of INFO over all shards.
+pub(crate) fn redis_sum(tallies: &[Arc<Tally>], count: Count) -> u64 {
+    tallies.iter().map(|tally| tally.redis.get(count)).sum()
 }
 
 impl Default for Tally {
@@ -87,21 +76,20 @@ impl Tally {
 
     /// Counts a command of a Redis client.
     pub(crate) fn redis(&self, op: Op, result: RequestResult) {
-        self.redis[0].fetch_add(1, Ordering::Relaxed);
+        self.redis.add(Count::Commands, 1);
         match (op, result) {
-            (Op::Get, RequestResult::Ok | RequestResult::Siblings) => {
-                self.redis[1].fetch_add(1, Ordering::Relaxed)
-            }
-            (Op::Get, RequestResult::NotFound) => self.redis[2].fetch_add(1, Ordering::Relaxed),
-            _ => 0,
-        };
+            (Op::Get, RequestResult::Ok | RequestResult::Siblings) => self.redis.add(Count::Hits, 1),
+            (Op::Get, RequestResult::NotFound) => self.redis.add(Count::Misses, 1),
+            _ => {}
+        }
     }
 
     /// Counts a probe, if it is of a kind that a [`Tally`] tracks.
     pub(crate) fn probe(&self, probe: &Probe) {
         let count = match probe {
             Probe::SiblingsJoined => &self.joined,
-            Probe::Evicted => &self.redis[3],
+            Probe::Evicted => return self.redis.add(Count::Evicted, 1),
+            Probe::Expired => return self.redis.add(Count::Expired, 1),
             Probe::AuditConflict => &self.audits,
             Probe::Found { versions } => &self.versions[(*versions - 1).min(3)],
             Probe::Buffered { window } => &self.buffered[bucket_of(*window)],

@@ -43,3 +43,13 @@ fn the_expiry_of_a_value_keeps_its_metadata_and_respects_conditions_and_siblings
     cluster.put(0, "/v1/kv/carts/ann", b"other").is(204);
     assert!(expire("ttl=60", &[]).problem(409).contains("merge them first"));
 }
+
+#[test]
+fn a_key_may_expire_at_the_end_of_the_year_9999() {
+    let cluster = Cluster::start(&ONE);
+    let mut redis = Redis::connect(cluster.resp(0));
+    for command in ["SET k v EXAT 253402300799", "SADD s a", "EXPIREAT s 253402300799"] {
+        assert!(!redis.call(command).starts_with('-'), "{command}");
+    }
+    assert_eq!(["k", "s"].map(|key| redis.call(&format!("EXPIRETIME {key}"))), [":253402300799"; 2]);
+}

@@ -199,3 +199,17 @@ fn subscribe_and_publish_at_once(cluster: &Cluster, prefix: &str) {
         }
     });
 }
+
+#[test]
+fn publish_in_a_script_counts_the_subscribers_of_all_nodes() {
+    let cluster = Cluster::start(&THREE);
+    let mut subscribers = [0, 1, 2].map(|node| Redis::connect(cluster.resp(node)));
+    subscribers.iter_mut().for_each(|subscriber| _ = subscriber.call("SUBSCRIBE news"));
+    let script = "return redis.call('publish', 'news', redis.call('incr', KEYS[1]))";
+    for node in 0..3 {
+        assert_eq!(Redis::connect(cluster.resp(node)).call_words(&["EVAL", script, "1", "n"]), ":3");
+        for subscriber in &mut subscribers {
+            assert_eq!(subscriber.read_reply(), format!("[message news {}]", node + 1));
+        }
+    }
+}

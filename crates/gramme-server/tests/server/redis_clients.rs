@@ -1,6 +1,6 @@
 //! Tests of Redis connections: who may send commands, the client list, and introspection commands.
 
-use crate::cluster::{Cluster, ONE, THREE};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use crate::resp::transcript;
 use gramme_testing::{Redis, until};
 
@@ -160,33 +160,37 @@ fn channels_and_patterns_are_left_apart() {
 }
 
 #[test]
-fn clients_in_cluster_mode_find_the_nodes_and_lose_only_the_dead_one() {
+fn clients_in_cluster_mode_see_one_shard_and_follow_its_master() {
     let mut cluster = Cluster::start(&THREE);
     let mut redis: Vec<Redis> = (0..3).map(|node| Redis::connect(cluster.resp(node))).collect();
     let ports = [0, 1, 2].map(|node| cluster.resp(node).port());
     let id = |node: usize| format!("{:040x}", 0xa1 + node);
     let endpoint = |node: usize| format!("[127.0.0.1 :{} {}]", ports[node], id(node));
-    let all_up = format!(
-        "[[:0 :5460 {}] [:5461 :10921 {}] [:10922 :16383 {}]]",
-        endpoint(0),
-        endpoint(1),
-        endpoint(2)
-    );
+    let slots = |nodes: &[usize]| {
+        format!("[[:0 :16383 {}]]", nodes.iter().map(|&node| endpoint(node)).collect::<Vec<_>>().join(" "))
+    };
+    let mut order = [0, 1, 2];
+    until(|| (0..3).all(|node| redis[0].call("CLUSTER SLOTS").contains(&endpoint(node)))).unwrap();
+    order.sort_by_key(|&node| redis[0].call("CLUSTER SLOTS").find(&endpoint(node)));
+    let [master, second, third] = order;
     for redis in &mut redis {
-        until(|| redis.call("CLUSTER SLOTS") == all_up).unwrap();
+        until(|| redis.call("CLUSTER SLOTS") == slots(&order)).unwrap();
         assert!(
             redis.call("CLUSTER INFO").starts_with("cluster_state:ok\r\ncluster_slots_assigned:16384\r\n")
         );
     }
-    let nodes = redis[1].call("CLUSTER NODES");
+    let nodes = redis[second].call("CLUSTER NODES");
     let lines: Vec<&str> = nodes.lines().collect();
-    assert_eq!(lines[0], format!("{} 127.0.0.1:{}@0 master - 0 0 0 connected 0-5460", id(0), ports[0]));
-    assert!(lines[1].contains(" myself,master - 0 0 0 connected 5461-10921"), "{nodes}");
+    assert_eq!(
+        lines[0],
+        format!("{} 127.0.0.1:{}@0 master - 0 0 0 connected 0-16383", id(master), ports[master])
+    );
+    assert!(lines[1].ends_with(&format!(" myself,slave {} 0 0 0 connected", id(master))), "{nodes}");
     let shards = redis[0].call("CLUSTER SHARDS");
     let first = format!(
-        "[[slots [:0 :5460] nodes [[id {} port :{} ip 127.0.0.1 endpoint 127.0.0.1 role master replication-offset :0 health online]]]",
-        id(0),
-        ports[0]
+        "[[slots [:0 :16383] nodes [[id {} port :{} ip 127.0.0.1 endpoint 127.0.0.1 role master replication-offset :0 health online]",
+        id(master),
+        ports[master]
     );
     assert!(shards.starts_with(&first), "{shards}");
     transcript(
@@ -214,20 +218,29 @@ fn clients_in_cluster_mode_find_the_nodes_and_lose_only_the_dead_one() {
         "{refused}"
     );
 
-    cluster.stop(1);
-    let without = format!(
-        "[[:0 :5460 {}] [:5461 :8190 {}] [:8191 :10921 {}] [:10922 :16383 {}]]",
-        endpoint(0),
-        endpoint(0),
-        endpoint(2),
-        endpoint(2)
-    );
-    for node in [0, 2] {
-        until(|| redis[node].call("CLUSTER SLOTS") == without).unwrap();
+    cluster.stop(master);
+    for node in [second, third] {
+        until(|| redis[node].call("CLUSTER SLOTS") == slots(&[second, third])).unwrap();
     }
-    assert!(redis[0].call("CLUSTER NODES").contains(" master,fail - 0 0 0 disconnected\n"));
 
-    cluster.stop(2);
-    until(|| redis[0].call("CLUSTER SLOTS").starts_with("-CLUSTERDOWN this node cannot serve: ")).unwrap();
-    assert!(redis[0].call("CLUSTER INFO").starts_with("cluster_state:fail\r\n"));
+    cluster.stop(third);
+    until(|| redis[second].call("CLUSTER SLOTS").starts_with("-CLUSTERDOWN this node cannot serve: "))
+        .unwrap();
+    assert!(redis[second].call("CLUSTER INFO").starts_with("cluster_state:fail\r\n"));
+}
+
+#[test]
+fn an_explicit_role_gives_every_way_of_detecting_the_mode_the_same_answer() {
+    for (role, is_cluster) in [("standalone", false), ("cluster", true)] {
+        let cluster =
+            Cluster::start(&ClusterConfig { flags: vec![("server.redis_role", role.into())], ..ONE });
+        let mut redis = Redis::connect(cluster.resp(0));
+        let info = redis.call("INFO");
+        assert!(info.contains(&format!("redis_mode:{role}\r")), "{info}");
+        assert!(info.contains(&format!("cluster_enabled:{}\r", u8::from(is_cluster))), "{info}");
+        assert!(redis.call("HELLO 2").contains(&format!(" mode {role} ")));
+        for command in ["CLUSTER SLOTS", "READONLY"] {
+            assert_eq!(redis.call(command) != "-ERR This instance has cluster support disabled", is_cluster);
+        }
+    }
 }

@@ -72,12 +72,12 @@ fn a_script_that_needs_what_gramme_lacks_changes_nothing() {
     assert_eq!(call_args(&mut redis, &["RPUSH", "jobs", "a", "b"]), ":2");
     let after_pop = |rest: &str| format!("local job = redis.call('lpop', KEYS[1]) {rest}");
     for (rest, name) in [
-        ("return pcall(function() return os.clock() end)", "support os"),
+        ("return pcall(function() return getfenv(1) end)", "support getfenv"),
         ("return pcall(redis.call, 'dump', job)", "DUMP"),
         ("return redis.pcall('object', 'freq', job)", "OBJECT FREQ"),
         ("return redis.pcall('copy', 'a', 'b', 'db', 1)", "option DB"),
         ("return redis.pcall('set', string.rep('k', 2000), job)", "1024"),
-        ("return redis.pcall('set', 'k', job, 'ex', 1e12)", "2,200 years"),
+        ("return redis.pcall('set', 'k', job, 'ex', 1e12)", "8,900 years"),
         ("return string.rep(job, 2e7)", "16 MiB"),
     ] {
         let script = after_pop(rest);
@@ -95,6 +95,11 @@ fn a_script_that_needs_what_gramme_lacks_changes_nothing() {
         assert!(refused.starts_with("-ERR") && refused.contains("not_applied"), "{refused}");
     }
     assert_eq!(call_args(&mut redis, &["LRANGE", "jobs", "0", "-1"]), "[a b]");
+
+    // As in Redis 7.2, a script can find out what a later release would have.
+    let probes = "return {pcall(function() return os.clock() end) or 0, pcall(function() return server end) or 0, \
+        redis.pcall('vadd', 'k').err and 0}";
+    assert_eq!(call_args(&mut redis, &["EVAL", probes, "0"]), "[:0 :0 :0]");
 
     // As in Redis, other errors keep the earlier writes.
     for rest in ["error('no')", "redis.call('nonsense')"] {

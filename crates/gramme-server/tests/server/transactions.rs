@@ -284,3 +284,25 @@ fn watch_protects_a_write_behind_a_command_that_divides_the_transaction() {
     std::thread::scope(|scope| (0..3).for_each(|node| _ = scope.spawn(move || count_ten(node))));
     assert_eq!(Redis::connect(cluster.resp(0)).call("GET count"), "30");
 }
+
+#[test]
+pub(crate) fn watch_ignores_a_command_that_changes_nothing() {
+    let cluster = Cluster::start(&THREE);
+    let [mut watcher, mut writer] = [0, 1].map(|node| Redis::connect(cluster.resp(node)));
+    for (key, write, change) in [
+        ("s", "SADD s a", "SADD s a b"),
+        ("z", "ZADD z 1 a", "ZADD z 2 a"),
+        ("p", "PFADD p a", "PFADD p b"),
+        ("b", "SETBIT b 9 1", "SETBIT b 9 0"),
+        ("f", "BITFIELD f SET u8 0 7", "BITFIELD f SET u8 8 0"),
+    ] {
+        writer.call(write);
+        for (commands, reply) in [(&[write, write][..], "[+PONG]"), (&[change, change], "(nil)")] {
+            watcher.call(&format!("WATCH {key}"));
+            commands.iter().for_each(|command| _ = writer.call(command));
+            watcher.pipeline(&[vec!["MULTI"], vec!["PING"]]);
+            assert_eq!(watcher.call("EXEC"), reply, "{commands:?}");
+        }
+    }
+    assert!(!format!("{:?}", cluster.get(2, "/v1/kv/default/b").is(200).headers).contains("same"));
+}

@@ -44,6 +44,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
                 let removed = &mut known.entry(&edit.name).or_default().removed;
                 *removed = (*removed).max(Some(op.outcome));
             }
+            EditOp::Expire(_) => unreachable!("these clients set no TTLs"),
             EditOp::Sum(by) => {
                 let name = sum_of(op.client);
                 let sum = value_of(&name).and_then(|text| parse_integer(&text)).unwrap_or(0);

@@ -93,6 +93,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::PageDamaged => "page damaged",
         Probe::OnlyCopyDamaged => "only copy damaged",
         Probe::Reclaimed => "reclaimed",
+        Probe::Expired => "expired value removed",
         Probe::Stripped => "clock stripped",
         Probe::StaleIgnored => "stale ignored",
         Probe::IncarnationClosed => "incarnation closed",

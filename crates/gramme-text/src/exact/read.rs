@@ -1,7 +1,7 @@
 //! Parses the elements of a collection from JSON. It builds no JSON tree and stops at the element limit, so a request's memory use is
 //! proportional to its size.
 
-use super::{ExactValue, from_base64, groups};
+use super::{ExactValue, from_base64, groups, read_time};
 use bytes::Bytes;
 use gramme_core::codec::Writer;
 use gramme_core::collection::entries::{Header, Id};
@@ -9,6 +9,7 @@ use gramme_core::collection::{Edit, EditOp, Kind, items};
 use gramme_core::limits::{COLLECTION_BYTES_MAX, COLLECTION_ELEMENTS_MAX};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::marker::PhantomData;
 
@@ -49,7 +50,27 @@ impl Reader {
             }
             Kind::Stream => self.stream(json, value, add_edit)?,
         }
+        if let Some(json) = value.fields_expire {
+            let ttls = self.field_ttls(json, &edits)?;
+            edits.extend(ttls);
+        }
         if edits.is_empty() { Err("only a stream may be empty".to_owned()) } else { Ok(edits) }
+    }
+
+    fn field_ttls(&self, json: &RawValue, fields: &[Edit]) -> Result<Vec<Edit>, String> {
+        if self.kind != Kind::Hash {
+            return Err("only a hash can have fields_expire".to_owned());
+        }
+        let (mut names, mut ttls) = (BTreeSet::from_iter(fields.iter().map(|edit| &edit.name)), Vec::new());
+        each_member(json, |field, time: String| {
+            let name = self.bytes(field.clone())?;
+            if !names.remove(&name) {
+                return Err(format!("fields_expire names {field:?} twice, or the hash has no such field"));
+            }
+            ttls.push(Edit { name, to: EditOp::Expire(read_time(&time)?.max(1)) });
+            Ok(())
+        })?;
+        Ok(ttls)
     }
 
     fn stream(

@@ -53,6 +53,11 @@ impl<'e> View<'e> {
         serde_json::to_vec(&self).expect("all names in the view are strings").into()
     }
 
+    /// Returns when the fields of a hash expire, unless none does.
+    pub fn field_expiries(self) -> Option<FieldExpiries<'e>> {
+        self.elements.next_expiry_ms().map(|_| FieldExpiries(self))
+    }
+
     pub(super) fn string(&self, bytes: &[u8]) -> String {
         match self.encoding {
             Encoding::Text => String::from_utf8_lossy(bytes).into_owned(),
@@ -79,6 +84,17 @@ impl Serialize for View<'_> {
                 (id.to_string(), fields.iter().map(|field| self.string(field)).collect::<Vec<_>>())
             })),
         }
+    }
+}
+
+/// The fields of a hash that have a TTL, each with its expiry time.
+pub struct FieldExpiries<'e>(View<'e>);
+
+impl Serialize for FieldExpiries<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_map(
+            self.0.elements.expiries().map(|(name, at_ms)| (self.0.string(name), crate::time::iso(at_ms))),
+        )
     }
 }
 

@@ -1,7 +1,7 @@
 //! The operation of a client's write, and what the coordinator must know about each kind.
 
 use bytes::Bytes;
-use gramme_core::collection::{Edit, EditOp, Edits, Kind};
+use gramme_core::collection::{EditOp, Edits, Kind};
 use gramme_core::hlc::Stamp;
 use gramme_core::record::Content;
 
@@ -118,7 +118,10 @@ impl Op {
     pub fn removes_elements(&self) -> bool {
         match self {
             Op::Delete { collection } => collection.is_some(),
-            Op::Edit { edits, .. } => edits.list.iter().any(|edit| edit.to == EditOp::Remove),
+            // A TTL replaces the earlier ones, and needs its field.
+            Op::Edit { edits, .. } => {
+                edits.list.iter().any(|edit| matches!(edit.to, EditOp::Remove | EditOp::Expire(_)))
+            }
             Op::Set(_) | Op::AddRegisters(_) | Op::SetTtl { .. } | Op::Expire { .. } | Op::Add { .. } => {
                 false
             }
@@ -177,15 +180,7 @@ impl From<Content> for Op {
         match content {
             Content::Value(value) => Op::Set(value),
             Content::Tombstone => Op::Delete { collection: None },
-            Content::Elements(elements) => {
-                let set =
-                    |(name, value): (&Bytes, Bytes)| Edit { name: name.clone(), to: EditOp::Value(value) };
-                Op::edit(Edits {
-                    kind: elements.kind(),
-                    clears: true,
-                    list: elements.iter().map(set).collect(),
-                })
-            }
+            Content::Elements(elements) => Op::edit(Edits::replace_with(&elements)),
         }
     }
 }

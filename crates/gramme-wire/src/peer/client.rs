@@ -155,6 +155,10 @@ fn write_edits(w: &mut FrameWriter<'_>, edits: &Edits) {
                 w.u8(2);
                 w.u64(*by as u64);
             }
+            EditOp::Expire(at_ms) => {
+                w.u8(3);
+                w.u64(*at_ms);
+            }
         }
     }
 }
@@ -173,6 +177,7 @@ fn read_edits(r: &mut Source<'_>) -> Result<Option<Edits>, WireError> {
             0 => EditOp::Remove,
             1 => EditOp::Value(r.bytes()?),
             2 => EditOp::Sum(r.r.u64()? as i64),
+            3 => EditOp::Expire(r.r.u64()?),
             _ => return Err(BadBytes::Malformed.into()),
         };
         list.push(Edit { name, to });

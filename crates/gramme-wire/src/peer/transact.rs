@@ -91,6 +91,9 @@ impl Field for Ran {
             w.u8(UNCONFIRMED);
             self.unconfirmed.write(w);
         }
+        if self.is_shared {
+            w.u8(SHARED);
+        }
         self.end.write(w);
         self.steps.write(w);
         self.receipts.write(w);
@@ -99,10 +102,14 @@ impl Field for Ran {
     fn read(r: &mut Source<'_>) -> Result<Ran, WireError> {
         let replies = Field::read(r)?;
         let unconfirmed = if r.r.skip_if(UNCONFIRMED) { Field::read(r)? } else { Vec::new() };
+        let is_shared = r.r.skip_if(SHARED);
         let (end, steps, receipts) = Field::read(r)?;
-        Ok(Ran { replies, end, steps, receipts, unconfirmed })
+        Ok(Ran { replies, end, steps, receipts, unconfirmed, is_shared })
     }
 }
+
+/// The byte that stands for [`Ran::is_shared`].
+const SHARED: u8 = 129;
 
 /// The byte that introduces a [`DoorCopy`], which ends its message and is omitted if it is unknown.
 const DOOR_COPY: u8 = 128;

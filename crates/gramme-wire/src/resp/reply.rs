@@ -177,6 +177,16 @@ impl Reply {
             _ => RequestResult::Ok,
         }
     }
+
+    /// Returns the first word of an error, such as `WRONGTYPE`; `None` for any other reply.
+    pub fn error_code(&self) -> Option<&str> {
+        match self {
+            Reply::Error(text) => text.split(' ').next(),
+            Reply::Unsupported(_) => Some("ERR"),
+            Reply::Failed(failure) => Some(failure_code(failure)),
+            _ => None,
+        }
+    }
 }
 
 fn write_pairs(pairs: &[(Reply, Reply)], nested: bool, replies: &mut Replies<'_>) {
@@ -192,11 +202,14 @@ fn write_pairs(pairs: &[(Reply, Reply)], nested: bool, replies: &mut Replies<'_>
 /// Formats a failure as a Redis error. Clients retry automatically on `TRYAGAIN`, so that code is used only if nothing was changed and a
 /// later attempt may succeed.
 fn failed_text(failure: &Failure) -> String {
+    format!("{} {failure} (outcome={})", failure_code(failure), failure.outcome)
+}
+
+fn failure_code(failure: &Failure) -> &'static str {
     let can_retry = failure.outcome == Outcome::NotApplied && failure.reason.retryable();
-    let code = match failure.reason {
+    match failure.reason {
         Reason::OutOfMemory(_) => "OOM",
         _ if can_retry => "TRYAGAIN",
         _ => "ERR",
-    };
-    format!("{code} {failure} (outcome={})", failure.outcome)
+    }
 }

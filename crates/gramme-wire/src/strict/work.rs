@@ -60,6 +60,7 @@ pub struct Listing {
 }
 
 #[derive(Clone, Debug, PartialEq)]
+#[allow(clippy::large_enum_variant, reason = "nearly all work is `Done`")]
 pub enum Served {
     /// For `OpenSession`.
     Opened(u64),
@@ -71,6 +72,7 @@ pub enum Served {
 pub type WorkResult = Result<Output, Box<Failure>>;
 
 #[derive(Clone, Debug, PartialEq)]
+#[allow(clippy::large_enum_variant, reason = "most outputs are `Ran`")]
 pub enum Output {
     /// For `Run`, with the elements that a blocking command has popped.
     Ran(Ran, Option<Taken>),

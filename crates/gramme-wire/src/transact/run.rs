@@ -71,6 +71,8 @@ pub struct Ran {
     pub receipts: Vec<Receipt>,
     /// Those of the writes that other regions must confirm before the door replies.
     pub unconfirmed: Vec<(Key, Dot)>,
+    /// Whether the writes may include those of other runs. Only doors at format level 4 are told.
+    pub is_shared: bool,
 }
 
 /// Why the run stopped. If some commands did not run, the door may send those again.
@@ -161,7 +163,14 @@ impl Command {
 
 impl Ran {
     pub fn new(replies: Vec<Reply>, end: End) -> Ran {
-        Ran { replies, end, steps: Vec::new(), receipts: Vec::new(), unconfirmed: Vec::new() }
+        Ran {
+            replies,
+            end,
+            steps: Vec::new(),
+            receipts: Vec::new(),
+            unconfirmed: Vec::new(),
+            is_shared: false,
+        }
     }
 
     pub fn is_aborted(&self) -> bool {

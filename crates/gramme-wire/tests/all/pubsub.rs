@@ -2,14 +2,17 @@
 
 use crate::common::golden;
 use bytes::{Buf, Bytes, BytesMut};
-use gramme_core::Key;
 use gramme_core::collection::Kind;
+use gramme_core::{Dot, Incarnation, Key};
 use gramme_damage::Samples;
-use gramme_wire::pubsub::{PubSub, Subject};
+use gramme_wire::pubsub::{ChangeCursor, KeyChange, PubSub, Subject};
 use gramme_wire::{FrameReader, Outgoing, WireError};
 
 fn one_of_each() -> Vec<(&'static str, PubSub)> {
     let (number, name) = (7, Bytes::from_static(b"news"));
+    let cursor = ChangeCursor { epoch: 0xe0e1, position: 300 };
+    let change =
+        KeyChange { key: Key::new("default", b"cart").unwrap(), dot: Dot::new(Incarnation(0xa1), 5) };
     vec![
         (
             "publish",
@@ -48,6 +51,8 @@ fn one_of_each() -> Vec<(&'static str, PubSub)> {
         ("watch_interests", PubSub::WatchInterests { number }),
         ("interests", PubSub::Interests { number, filter: Bytes::from_static(&[0, 0x81]) }),
         ("interests_applied", PubSub::InterestsApplied { number }),
+        ("poll_changes", PubSub::PollChanges { number, after: cursor }),
+        ("changes", PubSub::Changes { number, next: cursor, changes: vec![change] }),
     ]
 }
 

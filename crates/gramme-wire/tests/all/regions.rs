@@ -135,6 +135,7 @@ fn replies() -> Vec<(&'static str, Body)> {
     };
     let taken = Some(Taken { key: key(), kind: Kind::List, elements: vec![("1".into(), "job".into())] });
     let ran = Ran { unconfirmed: vec![(key(), DOT)], ..Ran::new(vec![Reply::Integer(1)], End::Complete) };
+    let shared = Ran { is_shared: true, ..ran.clone() };
     let replies = [
         ("greeted", RegionReply::Greeted(greeting)),
         (
@@ -155,7 +156,9 @@ fn replies() -> Vec<(&'static str, Body)> {
     let refused =
         PeerReply::Refused { failure: Failure::maybe_applied(Reason::Region("why".to_owned())).into() };
     let replies = replies.map(|(name, reply)| (name, PeerReply::Region(Box::new(reply)).into()));
-    replies.into_iter().chain([("refused", refused.into())]).collect()
+    let shared = RegionReply::Ran { taken: None, ran: shared, handover: Handover::Unconfirmed };
+    let later = [("refused", refused.into()), ("ran_shared", PeerReply::Region(Box::new(shared)).into())];
+    replies.into_iter().chain(later).collect()
 }
 
 fn key() -> Key {

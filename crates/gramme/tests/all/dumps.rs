@@ -44,12 +44,16 @@ fn all_types_come_and_the_rest_is_named() {
 }
 
 #[test]
-fn expired_fields_stay_away_and_hashes_with_expiring_fields_are_named() {
+fn expired_fields_stay_away_and_the_others_keep_their_ttls_through_an_export() {
     let cluster = Local::start(1);
     let output = import(&cluster, "dump.rdb", include_bytes!("dumps/field-ttls.rdb"));
-    assert_eq!(output.status.code(), Some(1), "{}", output_text(&output));
-    let report: Json = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!(report["field_ttls_keys"], json!([{ "bucket": "default", "key": "later" }]));
+    assert!(output.status.success(), "{}", output_text(&output));
+    let export = |bucket| cluster.ok(0, &["export", bucket, "--format", "entries"], b"");
+    let (exported, ttl) = (export("default"), r#""fields_expire":{"code":"2099-01-01T00:00:30.000Z"}"#);
+    assert!(exported.contains(ttl), "{exported}");
+    cluster.ok(0, &["bucket", "set", "copy", "mode=lww"], b"");
+    cluster.ok(0, &["import", "-", "--bucket", "copy", "--format", "entries"], exported.as_bytes());
+    assert!(export("copy").contains(ttl));
     assert_eq!(cluster.ok(0, &["get", "default", "partly"], b""), r#"{"alive":"2"}"#);
     assert_eq!(cluster.run(0, &["get", "default", "wholly"], b"").status.code(), Some(4));
 }

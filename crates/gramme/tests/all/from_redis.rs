@@ -104,16 +104,19 @@ fn a_key_in_its_last_millisecond_is_gone_and_so_is_its_earlier_copy() {
 }
 
 #[test]
-fn hashes_whose_fields_expire_are_named() {
+fn the_fields_of_a_hash_keep_their_ttls() {
     let (gramme, source) = (Local::start(1), Scripted::new());
     let hash = [("TYPE", "+hash"), ("HGETALL", "*4|+a|+1|+b|+2"), ("PTTL", ":-1")];
-    let with_ttls = |ttls| source.serve(&[&ONE_KEY[..], &hash, &[("HPTTL k FIELDS 2 a b", ttls)]].concat());
+    let with_ttls =
+        |ttls| source.serve(&[&ONE_KEY[..], &hash, &[("HPEXPIRETIME k FIELDS 2 a b", ttls)]].concat());
     import(&gramme, &[&with_ttls("*2|:-1|:-1")], 0);
-    assert_eq!(keys(&import(&gramme, &[&with_ttls("*2|:-1|:9000")], 1)["field_ttls_keys"]), ["k"]);
-    assert_eq!(import(&gramme, &[&with_ttls("*2|:-1|:9000"), "--accept", "field-ttls"], 0)["equal"], false);
+    for brought in [1, 0] {
+        assert_eq!(import(&gramme, &[&with_ttls("*2|:-1|:4070908830000")], 0)["brought"], brought);
+    }
+    assert_eq!(connect(&gramme, 0).call("HPEXPIRETIME k FIELDS 2 a b"), json!([-1, 4070908830000_i64]));
     assert!(
         import_errors(&gramme, &[&with_ttls("-NOPERM no")])
-            .contains("k: the server refuses HPTTL (NOPERM no)")
+            .contains("k: the server refuses HPEXPIRETIME (NOPERM no)")
     );
 }
 

@@ -278,7 +278,7 @@ fn a_new_region_asks_to_be_linked_and_then_gets_the_old_data() {
 }
 
 /// Starts a region `eu` with one node, which the cluster has not linked.
-pub fn start_new_region(cluster: &Local, eu: u16) -> std::process::Child {
+pub(crate) fn start_new_region(cluster: &Local, eu: u16) -> std::process::Child {
     let dir = cluster.dir.path();
     let list =
         format!("[[node]]\nname = \"e1\"\naddress = \"127.0.0.1:{}\"\nhttp = \"127.0.0.1:{eu}\"\n", eu + 2);

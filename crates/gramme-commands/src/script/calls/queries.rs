@@ -63,7 +63,7 @@ impl Calls<'_> {
         door_reply(draft, name, self.query(name, arguments))
     }
 
-    fn query(&self, name: &'static str, arguments: &[Bytes]) -> Query {
+    pub(super) fn query(&self, name: &'static str, arguments: &[Bytes]) -> Query {
         let database = BUCKETS_OF_DATABASES.iter().position(|bucket| *bucket == self.bucket);
         let words = [&[Bytes::from(name)], arguments].concat();
         Query { database: database.expect("scripts run in databases") as u8, words }
@@ -166,8 +166,14 @@ impl Calls<'_> {
     }
 }
 
+/// Whether the door has replied to a query, or to fewer than `max` others.
+pub(super) fn may_ask(draft: &Draft<'_>, query: &Query, max: usize) -> bool {
+    let query = query.encode();
+    draft.query_replies.len() < max || draft.query_replies.iter().any(|(earlier, _)| *earlier == query)
+}
+
 /// Returns the door's reply to a query. If there is none yet, interrupts the script so that the door can provide it.
-fn door_reply(draft: &mut Draft<'_>, name: &str, query: Query) -> Result<Reply, Abort> {
+pub(super) fn door_reply(draft: &mut Draft<'_>, name: &str, query: Query) -> Result<Reply, Abort> {
     let query = query.encode();
     if let Some((_, reply)) = draft.query_replies.iter().find(|(earlier, _)| *earlier == query) {
         return abort_if_unsupported(name, reply.clone());

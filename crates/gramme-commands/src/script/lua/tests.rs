@@ -39,7 +39,6 @@ fn caught(statement: &str) -> [String; 7] {
 fn a_missing_feature_aborts_a_script_and_is_named() {
     for (statement, name) in [
         ("getfenv()", "getfenv"),
-        ("os.clock()", "os"),
         ("local t = {} for i = 1, 7990 do t[i] = 'e' .. i end redis.call(unpack(t))", "7,950 arguments"),
     ] {
         for script in caught(statement) {
@@ -341,7 +340,7 @@ fn the_newest_compiled_scripts_are_kept_within_limits() {
 fn an_aborted_script_leaves_the_others_compiled() {
     assert_eq!(eval("return 1"), Ok(Reply::Integer(1)));
     assert_eq!(run_with("while true do end", 0, Duration::ZERO, &Reply::Ok), Err(Abort::Time));
-    assert!(matches!(eval("os.exit()"), Err(Abort::Unsupported(_))));
+    assert!(matches!(eval("getfenv()"), Err(Abort::Unsupported(_))));
     assert!(is_compiled("return 1"));
     assert_eq!(eval("return 1"), Ok(Reply::Integer(1)));
 }

@@ -12,9 +12,12 @@ use std::ops::Range;
 pub(crate) fn bitfield(args: &[Bytes]) -> Result<Action, Reply> {
     let steps = parse_steps(&args[2..])?;
     let written = steps.iter().filter(|step| step.write.is_some());
-    let Some(bits) = written.map(|step| step.field.bits().end).max() else { return Ok(get_all(steps)) };
+    let hull = |one: Range<u64>, other: Range<u64>| one.start.min(other.start)..one.end.max(other.end);
+    let Some(bits) = written.map(|step| step.field.bits()).reduce(hull) else { return Ok(get_all(steps)) };
     Ok(Action::change(move |draft| {
-        patch_bits(draft, bits, |bytes| Reply::Array(steps.iter().map(|step| step.run(bytes)).collect()))
+        patch_bits(draft, bits.clone(), |bytes| {
+            Reply::Array(steps.iter().map(|step| step.run(bytes)).collect())
+        })
     }))
 }
 

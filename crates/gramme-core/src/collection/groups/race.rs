@@ -44,7 +44,7 @@ impl RaceGuard {
                 }
                 _ => {}
             },
-            EditOp::Sum(_) => {}
+            EditOp::Sum(_) | EditOp::Expire(_) => {}
         }
         None
     }

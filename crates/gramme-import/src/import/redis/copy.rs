@@ -76,6 +76,31 @@ pub(super) fn content(kind: &[u8], reply: RespReply, info: &RespReply) -> Result
     Ok((!elements.is_empty()).then(|| Content::Elements(Arc::new(elements))))
 }
 
+/// Gives fields of a hash their expiry times, in Unix milliseconds.
+pub(super) fn expire_fields(content: &mut Content, times: impl IntoIterator<Item = (Bytes, u64)>) {
+    let Content::Elements(hash) = content else { return };
+    for (name, at_ms) in times {
+        let edit = Edit { name, to: EditOp::Expire(at_ms) };
+        let hash = Arc::make_mut(hash);
+        // The versions of a field must differ in their stamps, and a TTL has the lowest.
+        let value =
+            hash.get(&edit.name).map(|value| Edit { name: edit.name.clone(), to: EditOp::Value(value) });
+        for edit in value.iter().chain([&edit]) {
+            hash.edit(edit, Dot::default(), Stamp(1), None).expect("only an increment can fail");
+        }
+    }
+}
+
+/// Removes the TTLs of a hash's fields.
+pub(super) fn persist_fields(hash: &Elements) -> Elements {
+    let mut persisted = Elements::new(Kind::Hash);
+    for (name, value) in hash.iter() {
+        let edit = Edit { name: name.clone(), to: EditOp::Value(value) };
+        persisted.edit(&edit, Dot::default(), Stamp::default(), None).expect("only an increment can fail");
+    }
+    persisted
+}
+
 fn in_pairs(texts: Vec<Bytes>) -> Vec<(Bytes, Bytes)> {
     texts.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
 }

@@ -4,7 +4,7 @@
 //! Keys that are missing from the dump are not deleted, because it may be only one of several dumps, as with Redis Cluster.
 
 use super::copy::{self, Value};
-use super::report::{Difference, KeyName};
+use super::report::KeyName;
 use super::source::{RespReply, Source};
 use super::{Options, RedisImport};
 use crate::import::LARGE_FILE_BYTES;
@@ -130,7 +130,7 @@ struct DumpedKey {
     name: KeyName,
     kind: Bytes,
     expires_ms: Option<u64>,
-    has_field_ttls: bool,
+    expiring_fields: Vec<(Bytes, u64)>,
     stream: RespReply,
     content: RespReply,
 }
@@ -175,13 +175,14 @@ impl Dump {
 
 impl DumpedKey {
     fn parse(message: RespReply) -> Option<DumpedKey> {
-        let [database, key, kind, expires_ms, has_field_ttls, stream, content] =
+        let [database, key, kind, expires_ms, expiring_fields, stream, content] =
             <[RespReply; 7]>::try_from(message.list()?).ok()?;
+        let expiry = |pair: &[RespReply]| Some((pair[0].clone().text()?, pair[1].number()?.try_into().ok()?));
         Some(DumpedKey {
             name: KeyName { database: database.number()?.try_into().ok()?, key: key.text()? },
             kind: kind.text()?,
             expires_ms: expires_ms.number().map(|at| at.max(0) as u64),
-            has_field_ttls: has_field_ttls.number()? != 0,
+            expiring_fields: expiring_fields.list()?.chunks_exact(2).map(expiry).collect::<Option<_>>()?,
             stream,
             content,
         })
@@ -197,9 +198,11 @@ impl DumpedKey {
         if let RespReply::Error(reason) = self.content {
             return Err(reason);
         }
-        let losses = Vec::from_iter(self.has_field_ttls.then_some(Difference::FieldTtls));
-        let content = copy::content(&self.kind, self.content, &self.stream)?;
-        Ok(content.map(|content| Value { content, read_ms: now_ms, ttl_ms, losses }))
+        let Some(mut content) = copy::content(&self.kind, self.content, &self.stream)? else {
+            return Ok(None);
+        };
+        copy::expire_fields(&mut content, self.expiring_fields);
+        Ok(Some(Value { content, read_ms: now_ms, ttl_ms, losses: Vec::new() }))
     }
 }
 

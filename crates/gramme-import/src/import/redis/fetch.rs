@@ -162,13 +162,13 @@ impl Fetcher<'_> {
         Ok(())
     }
 
-    /// Marks the hashes that have fields with a TTL.
+    /// Adds the TTLs of fields to the hashes.
     async fn find_field_ttls(
         &mut self,
         keys: &[TypedKey],
         values: &mut [Result<Value, Missing>],
     ) -> Result<(), Failure> {
-        // For each HPTTL: the index of its hash, the field count as text, and the fields.
+        // For each HPEXPIRETIME: the index of its hash, the field count as text, and the fields.
         let mut queries: Vec<(usize, String, Vec<Bytes>)> = Vec::new();
         for (index, value) in values.iter().enumerate().filter(|(index, _)| keys[*index].kind == "hash") {
             if let Ok(Value { content: Content::Elements(hash), .. }) = value {
@@ -182,23 +182,20 @@ impl Fetcher<'_> {
         }
         let mut groups = Vec::new();
         for (index, count, fields) in &queries {
-            let mut command: Command<'_> = vec![b"HPTTL", &keys[*index].key, b"FIELDS", count.as_bytes()];
+            let mut command: Command<'_> =
+                vec![b"HPEXPIRETIME", &keys[*index].key, b"FIELDS", count.as_bytes()];
             command.extend(fields.iter().map(|field| &field[..]));
             groups.push(vec![command]);
         }
         let replies = self.send_groups(&groups).await?.into_iter().flatten();
-        for ((index, ..), reply) in queries.iter().zip(replies) {
+        for ((index, _, fields), reply) in queries.iter().zip(replies) {
             match (&reply, &mut values[*index]) {
                 (RespReply::List(ttls), Ok(value)) => {
-                    // -1 means no TTL. A field that no longer exists (-2) may have had one.
-                    let is_expiring = |ttl: &RespReply| match ttl.number() {
-                        Some(-1) => false,
-                        Some(-2) => self.field_ttls == FieldTtls::Present,
-                        _ => true,
+                    // -1 means no TTL. A field that is gone by now (-2) counts as expired.
+                    let expiry = |(field, time): (&Bytes, &RespReply)| {
+                        Some((field.clone(), time.number().filter(|&at_ms| at_ms != -1)?.max(1) as u64))
                     };
-                    if ttls.iter().any(is_expiring) {
-                        value.losses = vec![Difference::FieldTtls];
-                    }
+                    copy::expire_fields(&mut value.content, fields.iter().zip(ttls).filter_map(expiry));
                 }
                 (RespReply::Error(error), _)
                     if self.field_ttls == FieldTtls::Unknown && error.contains("unknown command") =>
@@ -207,7 +204,7 @@ impl Fetcher<'_> {
                     self.field_ttls = FieldTtls::Absent;
                     break;
                 }
-                (_, value @ Ok(_)) => *value = Err(Missing::unexpected(&reply, b"HPTTL")),
+                (_, value @ Ok(_)) => *value = Err(Missing::unexpected(&reply, b"HPEXPIRETIME")),
                 (_, Err(_)) => {}
             }
         }

@@ -2,7 +2,7 @@
 //! child sends its results to the parent as RESP, over the socket that is its stdin:
 //!
 //! ```text
-//! a list     a key: its database, name, type, when it expires or nothing, whether fields of it expire, what XINFO would say of a
+//! a list     a key: its database, name, type, when it expires or nothing, its fields with their expiry times, what XINFO would say of a
 //!            stream, and what a server would answer when it is read
 //! a text     a remark for the user
 //! an error   why the dump cannot be read to its end
@@ -60,7 +60,7 @@ struct ParsedKey {
     parts: RespArray,
     /// The fields of the current stream entry so far.
     entry: RespArray,
-    has_expiring_fields: bool,
+    expiring_fields: RespArray,
     stream: StreamInfo,
 }
 
@@ -121,7 +121,7 @@ impl KeyHandler {
     }
 
     fn send_key(&mut self) -> io::Result<()> {
-        let ParsedKey { name, kind, expires_ms, parts, has_expiring_fields, stream, .. } =
+        let ParsedKey { name, kind, expires_ms, parts, expiring_fields, stream, .. } =
             std::mem::take(&mut self.key);
         let (parent, mut names) = (&mut self.parent, RespArray::default());
         names.text(&name);
@@ -132,9 +132,11 @@ impl KeyHandler {
             Some(at) => write!(parent, ":{at}\r\n")?,
             None => parent.write_all(NULL)?,
         }
-        write!(parent, ":{}\r\n", u8::from(has_expiring_fields))?;
+        write!(parent, "*{}\r\n", expiring_fields.count)?;
+        parent.write_all(&expiring_fields.encoded)?;
         let (is_string, info) = (kind == b"string", stream.finish());
         if parts.is_too_large()
+            || expiring_fields.is_too_large()
             || info.is_too_large()
             || is_string && parts.encoded.len() > COLLECTION_BYTES_MAX as usize
         {
@@ -195,7 +197,10 @@ impl RdbHandlers for KeyHandler {
         if expires_ms > 0 && expires_ms.unsigned_abs() <= now_ms() {
             return Ok(());
         }
-        self.key.has_expiring_fields |= expires_ms > 0;
+        if expires_ms > 0 {
+            self.key.expiring_fields.text(field);
+            self.key.expiring_fields.number(expires_ms);
+        }
         self.add(&[field, value])
     }
 

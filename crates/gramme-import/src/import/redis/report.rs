@@ -89,7 +89,7 @@ impl Difference {
             }
             Difference::Extra => "delete them here; if they came from another address, name it with --from",
             Difference::Emptied => "if it was emptied on purpose, add --allow-empty to delete them",
-            Difference::FieldTtls => "Gramme expires only whole keys: give such fields keys of their own",
+            Difference::FieldTtls => "the TTLs of fields need `gramme cluster upgrade`",
             Difference::Groups => {
                 "groups need `gramme cluster upgrade`, and XINFO STREAM FULL at the source or a dump of it"
             }

@@ -132,7 +132,7 @@ fn check_size(edits: &Edits, sibling: &Sibling, settings: &BucketSettings) -> Re
     let bytes_of = |edit: &Edit| match &edit.to {
         EditOp::Value(value) => edit.name.len().max(value.len()),
         EditOp::Sum(_) => edit.name.len(),
-        EditOp::Remove => 0,
+        EditOp::Remove | EditOp::Expire(_) => 0,
     };
     let largest = edits.list.iter().map(|edit| bytes_of(edit) as u64).max();
     if let Some(bytes) = largest.filter(|&bytes| bytes > settings.value_bytes_max) {

@@ -87,7 +87,7 @@ pub(super) fn commutes(op: &Op) -> bool {
                 _ if edits.kind == Kind::List => true,
                 EditOp::Sum(_) => true,
                 EditOp::Value(_) => edits.kind == Kind::Set,
-                EditOp::Remove => false,
+                EditOp::Remove | EditOp::Expire(_) => false,
             })
         }
         _ => false,

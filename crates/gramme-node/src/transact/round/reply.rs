@@ -4,6 +4,7 @@ use crate::shard::Node;
 use crate::shard::state::Job;
 use crate::transact::committer::{Receipts, add_receipt};
 use gramme_commands::round::Finished;
+use gramme_core::gossip::level::TRACKING_FROM;
 use gramme_core::{Key, Outcome};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Ran, Receipt};
@@ -46,6 +47,7 @@ pub(super) fn job_result(
 
 /// Adds the receipts for the keys that a job may have written. If `is_shared`, `all` must be sorted by key.
 fn with_receipts(node: &Node, mut ran: Ran, job: &Job, all: &Receipts, is_shared: bool) -> Ran {
+    ran.is_shared = is_shared && job.program.run().level >= TRACKING_FROM;
     let mut add = |stored: &(Key, Receipt)| add_receipt(node, &mut ran, stored);
     if is_shared && !job.program.may_use_any_key() {
         let positions =

@@ -1,7 +1,7 @@
 //! The table of all settings: each key's name, its TOML type, and the function that parses its value.
 
 use super::read;
-use super::{ClientFiles, ClientTls, EngineKind, LogFormat, Settings, TlsFiles, Token};
+use super::{ClientFiles, ClientTls, EngineKind, LogFormat, RedisRole, Settings, TlsFiles, Token};
 use gramme_core::NodeId;
 use gramme_core::limits::{
     AUDIT_MS, HINTS_MB, HINTS_MB_MAX, MEMBER_TEXT_BYTES_MAX, REGION_AUDIT_MS, SCRIPT_MS, SCRUB_MS,
@@ -86,6 +86,14 @@ pub const KEYS: &[Key] = &[
     key("server.shards", Kind::Number, |d, v| number(&mut d.shards, v, 0, SHARDS_MAX)),
     key("server.drain_seconds", Kind::Number, |d, v| number(&mut d.drain_seconds, v, 0, DRAIN_SECONDS_MAX)),
     key("server.script_ms", Kind::Number, |d, v| number(&mut d.script_ms, v, 10, SCRIPT_MS as u32)),
+    key("server.redis_role", Kind::Text, |d, v| {
+        let roles = [
+            ("both", RedisRole::Both),
+            ("standalone", RedisRole::Standalone),
+            ("cluster", RedisRole::Cluster),
+        ];
+        one_of(&mut d.redis_role, v, &roles)
+    }),
     key("server.timeout_factor", Kind::Number, |d, v| {
         number(&mut d.timeout_factor, v, 1, Timeouts::FACTOR_MAX)
     }),
@@ -146,6 +154,7 @@ pub(super) struct Draft {
     reserve_mb: Option<u32>,
     hints_mb: Option<u32>,
     script_ms: Option<u32>,
+    redis_role: Option<RedisRole>,
     timeout_factor: Option<u32>,
     obsolete_warning: Option<&'static str>,
     audit_seconds: Option<u32>,
@@ -192,6 +201,7 @@ impl Draft {
             reserve_mb: None,
             hints_mb: None,
             script_ms: None,
+            redis_role: None,
             timeout_factor: None,
             obsolete_warning: None,
             audit_seconds: None,
@@ -300,6 +310,7 @@ impl Draft {
             reserve_mb: self.reserve_mb.unwrap_or(RESERVE_MB),
             hints_mb: self.hints_mb.unwrap_or(HINTS_MB),
             script_ms: self.script_ms.unwrap_or(SCRIPT_MS as u32),
+            redis_role: self.redis_role.unwrap_or(RedisRole::Both),
             timeouts: self.timeout_factor.map(Timeouts::times).unwrap_or_default(),
             obsolete_warning: self.obsolete_warning,
             audit_seconds: self.audit_seconds.unwrap_or((AUDIT_MS / 1000) as u32),

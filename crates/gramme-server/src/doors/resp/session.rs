@@ -7,10 +7,12 @@ pub(super) mod command;
 pub(super) mod config;
 pub(super) mod help;
 mod login;
+pub(super) mod monitor;
+mod pushes;
 pub(super) mod sentinel;
 pub(super) mod server;
-mod slots;
 pub(super) mod subscribe;
+mod tracking;
 
 use super::commands::transaction;
 use super::commands::transaction::{Queue, Watched};
@@ -34,6 +36,7 @@ use gramme_commands::errors::SHOWN_BYTES_MAX;
 pub(super) use gramme_commands::errors::{unknown_subcommand, wrong_arity};
 use gramme_commands::numbers::integer;
 use gramme_commands::table::{Entry, Run};
+use gramme_core::Key;
 use gramme_core::gossip::user::Right;
 use gramme_core::limits::DATABASES;
 use gramme_node::Delivery;
@@ -65,6 +68,10 @@ pub(crate) struct Session {
     pub(super) deliveries: Vec<Delivery>,
     /// Whether the node is tracking this client's unread replies.
     pub(super) has_unread: bool,
+    tracker: Option<Box<tracking::Tracker>>,
+    /// While clients track keys, those that this one's commands may have written since its last replies.
+    written: Vec<Key>,
+    monitoring: Option<monitor::Monitoring>,
     is_closing: bool,
 }
 
@@ -74,8 +81,10 @@ pub(super) enum Dispatched {
     Data(Command),
     /// A connection or server command.
     Session(&'static Entry),
-    /// The command already has its reply, because it was rejected or queued.
+    /// The command already has its reply, for example because its arguments are invalid.
     Replied(Reply),
+    /// The command does not run now, because it is unknown, forbidden or queued.
+    NotRun(Reply),
 }
 
 impl Session {
@@ -95,6 +104,9 @@ impl Session {
             muted: Cell::new(Muted::No),
             deliveries: Vec::new(),
             has_unread: false,
+            tracker: None,
+            written: Vec::new(),
+            monitoring: None,
             is_closing: false,
         };
         session.set_who(service.cluster.users.anonymous(service.token.as_ref()));
@@ -182,13 +194,25 @@ impl Session {
             self.update_client_info(entry);
         }
         match (&mut self.queue, entry) {
-            (_, Err(error)) if word(&args[0]) == "exec" => Dispatched::Replied(self.abort(error)),
-            (Some(queue), Err(error)) => Dispatched::Replied(queue.refuse(error)),
+            (_, Err(error)) if word(&args[0]) == "exec" => Dispatched::NotRun(self.abort(error)),
+            (Some(queue), Err(error)) => Dispatched::NotRun(queue.refuse(error)),
             (Some(queue), Ok(entry)) if !transaction::is_transaction_control(entry) => {
-                Dispatched::Replied(queue.add(entry, args, shard.service.memory.budget.command_bytes()))
+                Dispatched::NotRun(queue.add(entry, args, shard.service.memory.budget.command_bytes()))
             }
-            (None, Err(error)) => Dispatched::Replied(error),
-            (_, Ok(entry)) => self.parse_command(shard, entry, args),
+            (None, Err(error)) => Dispatched::NotRun(error),
+            (_, Ok(entry)) => {
+                // EXEC shows itself after its commands.
+                if entry.name != "exec" {
+                    self.show_monitors(shard, entry, args);
+                }
+                let dispatched = self.parse_command(shard, entry, args);
+                if let Dispatched::Data(command) = &dispatched
+                    && shard.redis.tracking.is_used()
+                {
+                    self.track(shard, command);
+                }
+                dispatched
+            }
         }
     }
 
@@ -247,7 +271,13 @@ impl Session {
     pub(super) async fn execute(&mut self, shard: &RespShard, entry: &Entry, args: &[Bytes]) -> Reply {
         match handler(entry) {
             Some(Handler::Session(run)) => run(self, shard, args),
-            Some(Handler::Connection(run)) => run(self, shard, args).await,
+            Some(Handler::Connection(run)) => {
+                let reply = run(self, shard, args).await;
+                if entry.name == "exec" {
+                    self.show_monitors(shard, entry, args);
+                }
+                reply
+            }
             Some(Handler::Server(run)) => {
                 let reply = run(shard, self.scope, args).await;
                 self.audit(entry, args, &reply);
@@ -338,6 +368,8 @@ impl Session {
         self.watched.clear();
         self.subscriptions.clear();
         self.muted.set(Muted::No);
+        self.stop_tracking(shard);
+        (self.monitoring, self.client_entry.client().state().is_monitor) = (None, false);
         Reply::Simple("RESET")
     }
 

@@ -1,6 +1,7 @@
 //! The state that the Redis connections of all shards share.
 
 pub(crate) mod clients;
+pub(super) mod inbox;
 pub(super) mod remainders;
 pub(crate) mod slow_log;
 pub(crate) mod stats;
@@ -10,7 +11,8 @@ use super::session::sentinel::failover::Failover;
 use crate::keys::ShardHandle;
 use crate::service::Service;
 use crate::service::readiness;
-use crate::telemetry::tally::RedisTally;
+use crate::telemetry::redis::Count;
+use crate::telemetry::tally::redis_sum;
 use clients::Clients;
 use slow_log::SlowLog;
 use stats::InfoStats;
@@ -43,6 +45,8 @@ pub(crate) struct Shared {
     pub(super) compiling: tokio::sync::Mutex<()>,
     pub(super) encodings: Encodings,
     pub(super) failover: Failover,
+    pub(super) tracking: super::tracking::Tracking,
+    pub(super) monitors: super::session::monitor::Monitors,
     /// Each blocked client holds a clone, so the reference count is the number of blocked clients plus one.
     pub(super) blocked: Arc<()>,
     /// Whether this node has been ready at any time since it started.
@@ -52,7 +56,7 @@ pub(crate) struct Shared {
 impl Shared {
     /// Samples the number of commands in the last second. Called once a second.
     pub(crate) fn sample(&self, service: &Service) {
-        self.stats.sample(&RedisTally::sum(&service.metrics.tallies()));
+        self.stats.sample(redis_sum(&service.metrics.tallies(), Count::Commands));
     }
 
     /// Publishes the events for Sentinel clients. Never returns.

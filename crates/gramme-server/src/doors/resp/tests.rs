@@ -6,7 +6,11 @@ use gramme_commands::table::{self, Entry, Needs};
 use gramme_core::gossip::user::Right;
 
 /// Commands whose permission depends on their arguments, each with a user who may not run it.
-const BY_ARGUMENTS: [(&str, &str); 38] = [
+const BY_ARGUMENTS: [(&str, &str); 42] = [
+    ("config resetstat", "no-administrator"),
+    ("georadius k 0 0 1 m", "no-reader"),
+    ("georadius k 0 0 1 m store v", "no-writer"),
+    ("georadiusbymember k a 1 m storedist v", "no-writer"),
     ("acl list", "no-administrator"),
     ("acl setuser no-reader allkeys +@all", "no-administrator"),
     ("client list", "no-administrator"),

@@ -75,6 +75,7 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::PageDamaged => "page_damaged",
         Probe::OnlyCopyDamaged => "only_copy_damaged",
         Probe::Reclaimed => "reclaimed",
+        Probe::Expired => "expired",
         Probe::Stripped => "clock_stripped",
         Probe::StaleIgnored => "stale_ignored",
         Probe::IncarnationClosed => "incarnation_closed",

@@ -21,6 +21,12 @@ in_a_strict_bucket! {
         edits_at_all_nodes_and_redis_increments_lose_no_update,
     ],
     crate::expiry => [every_type_gets_and_loses_an_expiry_and_keeps_its_value],
+    crate::field_ttls => [
+        fields_expire_at_all_nodes_and_the_last_one_takes_the_key,
+        expired_fields_of_a_large_hash_are_removed_without_a_reader,
+    ],
+    crate::tracking => [a_cache_follows_every_kind_of_change_at_any_node],
+    crate::transactions => [watch_ignores_a_command_that_changes_nothing],
     crate::guarantees::collections => [
         each_item_goes_to_one_of_the_clients_blocked_at_different_nodes,
         clients_blocked_at_one_node_are_served_in_order_from_their_first_key,

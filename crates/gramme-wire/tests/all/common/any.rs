@@ -262,7 +262,8 @@ fn op() -> impl Strategy<Value = Op> {
     let to = prop_oneof![
         Just(EditOp::Remove),
         short().prop_map(EditOp::Value),
-        any::<i64>().prop_map(EditOp::Sum)
+        any::<i64>().prop_map(EditOp::Sum),
+        any::<u64>().prop_map(EditOp::Expire)
     ];
     let list = vec((short(), to).prop_map(|(name, to)| Edit { name, to }), 0..3);
     prop_oneof![

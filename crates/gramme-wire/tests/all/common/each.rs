@@ -567,6 +567,7 @@ pub(crate) fn one_of_each_op() -> Vec<(String, Message)> {
     ];
     let edits = Edits { kind: Kind::Hash, clears: false, list };
     let sum = Edit { name: "visits".into(), to: EditOp::Sum(-3) };
+    let ttl = Edit { name: "code".into(), to: EditOp::Expire(2_000_000_000_000) };
     let put = |op| Put::with_op(Key::new("carts", b"alice").unwrap(), op, RequestId(7));
     let until = |op| Put { ttl_ms: Some(5000), expires_ms: Some(2_000_000_000_000), ..put(op) };
     let expect = Some(Expect::Elements(Expected { checksum: 7, index: Some(-1) }));
@@ -587,6 +588,7 @@ pub(crate) fn one_of_each_op() -> Vec<(String, Message)> {
             "edit_until",
             until(Op::Edit { edits: Edits { clears: true, list: vec![sum], ..edits }, sets_ttl: true }),
         ),
+        ("edit_field_ttl", put(Op::edit(Edits { list: vec![ttl], ..edits }))),
     ];
     let forward = |(name, put)| (name, Body::Request(PeerRequest::Forward { put: Box::new(put) }));
     puts.into_iter().map(forward).map(named_message).collect()

@@ -2,7 +2,8 @@
 //! counted by exactly one node, so the reports can be summed.
 
 use gramme_api::overview::NodeOverview;
-use gramme_api::traffic::{self, BusyCollection};
+use gramme_api::ring::KeyName;
+use gramme_api::traffic::{self, BusyCollection, HotKey};
 use gramme_cli::api::{Responses, silent_json};
 use gramme_cli::failure::Failure;
 use gramme_cli::output::{lines, table};
@@ -42,6 +43,8 @@ pub(crate) struct Load {
     rates: BTreeMap<u16, Rate>,
     /// Large collections that change often, the busiest first.
     busy: Vec<BusyCollection>,
+    /// Keys with their requests per second, the hottest first.
+    hot_keys: Vec<(KeyName, f64)>,
     /// The addresses of the nodes that did not respond, each with the reason.
     silent: Vec<(String, String)>,
 }
@@ -53,10 +56,11 @@ impl Load {
         if let (true, Some((address, reason))) = (nodes.is_empty(), silent.first()) {
             return Err(Failure::failed(format!("{address}: {reason}")));
         }
-        let mut load = Load { rates: BTreeMap::new(), busy: Vec::new(), silent };
+        let mut load = Load { rates: BTreeMap::new(), busy: Vec::new(), hot_keys: Vec::new(), silent };
         nodes.into_iter().for_each(|report| load.add(report));
         let weight = |collection: &BusyCollection| collection.bytes as f64 * collection.changes_per_s;
         load.busy.sort_by(|a, b| weight(b).total_cmp(&weight(a)));
+        load.hot_keys.sort_by(|(_, one), (_, other)| other.total_cmp(one));
         Ok(load)
     }
 
@@ -68,6 +72,12 @@ impl Load {
             rate.reads += partition.reads as f64 / seconds;
             rate.writes += partition.writes as f64 / seconds;
             rate.homes = partition.homes;
+        }
+        for HotKey { key, requests } in report.hot_keys {
+            match self.hot_keys.iter_mut().find(|(other, _)| *other == key) {
+                Some((_, rate)) => *rate += requests as f64 / seconds,
+                None => self.hot_keys.push((key, requests as f64 / seconds)),
+            }
         }
         for collection in report.busy {
             // If nodes disagree about who is up, two of them may report the same key.
@@ -104,6 +114,11 @@ impl Load {
     /// Returns the large collections that change often, busiest first, as the nodes report them.
     pub(crate) fn busy(&self) -> &[BusyCollection] {
         &self.busy
+    }
+
+    /// Returns the keys with the most requests, each with an estimate of its requests per second.
+    pub(crate) fn hot_keys(&self) -> &[(KeyName, f64)] {
+        &self.hot_keys
     }
 
     /// Returns the partitions with the most requests, the busiest first.

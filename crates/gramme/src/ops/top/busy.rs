@@ -1,14 +1,26 @@
-//! Describes the large collections that change often.
+//! Describes the hottest keys, and the large collections that change often.
 
 use crate::ops::status::load::Load;
+use gramme_api::ring::KeyName;
 use gramme_api::traffic::BusyCollection;
 use gramme_cli::keys::key_name;
 use gramme_text::figures::{bytes, counted};
 
-/// Returns a line for each of the busiest collections. Only the first has a label.
+/// Returns a line for each of the hottest keys and busiest collections. Only the first of each kind has a label.
 pub(super) fn sentences(load: &Load) -> Vec<(&'static str, String)> {
-    let labels = std::iter::once("busy").chain(std::iter::repeat(""));
-    labels.zip(load.busy().iter().take(SHOWN_MAX).map(sentence)).collect()
+    let labels = |first| std::iter::once(first).chain(std::iter::repeat("")).take(SHOWN_MAX);
+    let hot = load.hot_keys().iter().filter(|(_, rate)| *rate >= 1.0).map(|(key, rate)| {
+        format!("{}: about {} a second", short_name(key), counted(rate.round() as u64, "request", "requests"))
+    });
+    labels("hot keys").zip(hot).chain(labels("busy").zip(load.busy().iter().map(sentence))).collect()
+}
+
+fn short_name(key: &KeyName) -> String {
+    let mut name = key_name(key);
+    if let Some((end, _)) = name.char_indices().nth(NAME_MAX) {
+        name.replace_range(end.., "…");
+    }
+    name
 }
 
 fn sentence(collection: &BusyCollection) -> String {
@@ -18,12 +30,9 @@ fn sentence(collection: &BusyCollection) -> String {
         "stream" => ("entry", "entries"),
         _ => ("member", "members"),
     };
-    let mut name = key_name(&collection.key);
-    if let Some((end, _)) = name.char_indices().nth(NAME_MAX) {
-        name.replace_range(end.., "…");
-    }
     format!(
-        "{name}: {} ({}), {} a second",
+        "{}: {} ({}), {} a second",
+        short_name(&collection.key),
         counted(collection.elements, element, elements),
         bytes(collection.bytes),
         counted(collection.changes_per_s.round() as u64, "change", "changes"),
@@ -58,5 +67,22 @@ mod tests {
         ];
         assert_eq!(sentences(&load), expected);
         assert_eq!(load.busy().len(), 4);
+    }
+
+    #[test]
+    fn the_requests_for_a_hot_key_add_up_over_the_nodes() {
+        let key = |key: &str, requests: u64| json!({ "bucket": "default", "key": key, "requests": requests });
+        let reports = [
+            json!({ "window_ms": 2000, "hot_keys": [key("cart", 900), key("page", 800)] }),
+            json!({ "window_ms": 4000, "hot_keys": [key("page", 400)] }),
+        ];
+        let responses = reports.map(|report| ("http://h:0".to_string(), Ok(report)));
+        let load =
+            Load::from_responses(responses.into()).unwrap_or_else(|failure| panic!("{}", failure.message()));
+        let expected = [
+            ("hot keys", "default/page: about 500 requests a second"),
+            ("", "default/cart: about 450 requests a second"),
+        ];
+        assert_eq!(sentences(&load), expected.map(|(label, text)| (label, text.to_owned())));
     }
 }

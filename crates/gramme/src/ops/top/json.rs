@@ -75,7 +75,13 @@ fn load_json(load: &Load, members: &[NodeOverview]) -> Json {
     let hottest = load.hottest().into_iter().next().map(|(partition, rate)| {
         json!({ "partition": partition, "reads_per_s": rate.reads, "writes_per_s": rate.writes, "homes": rate.homes })
     });
+    let hot_key = |(key, rate): &(_, f64)| {
+        let mut entry = json!(key);
+        entry["requests_per_s"] = json!(rate);
+        entry
+    };
     json!({
+        "hot_keys": Vec::from_iter(load.hot_keys().iter().map(hot_key)),
         "requests_per_s": load.total(),
         "imbalance": load.imbalance(&load.shares(members), members),
         "hottest": hottest,

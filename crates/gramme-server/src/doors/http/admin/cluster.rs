@@ -282,6 +282,7 @@ pub(crate) async fn load(State(service): State<Arc<Service>>, parts: Parts) -> R
         imbalance: imbalance_of(&layout, &requests),
         partitions: partitions.collect(),
         busy: busy::collections(&service, &parts.headers).await,
+        hot_keys: busy::hot_keys(&service, &parts.headers),
     }))
 }
 

@@ -245,11 +245,13 @@ async fn overwrite(service: &Service, row: &Row, run: RequestId, writes: bool) -
 /// Sets a key to a row's visible value, or deletes it if there is none. A key that someone else has written is left unchanged.
 async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<RowResult, Problem> {
     let (record, key) = (decoded(service, row).await?, &row.key);
+    let mut visible = record.clone();
+    visible.resolve(service.cluster.time_ms());
     let mode = service.bucket_settings(key.bucket()).await?.mode;
     let get = Get { r: Some(Level::Quorum), ..Get::new(key.clone()) };
     let got = keys::get(service, timeout_for(row), get).await?;
     let (then, now) =
-        (visible_values(&record, mode, got.now_ms), visible_values(&got.record, mode, got.now_ms));
+        (visible_values(&visible, mode, got.now_ms), visible_values(&got.record, mode, got.now_ms));
     if are_same(&then, &now, FOLLOW_EXPIRY_TOLERANCE_MS) {
         return Ok(RowResult::Same);
     }
@@ -282,7 +284,10 @@ fn is_same(one: &Sibling, other: &Sibling, tolerance_ms: u64) -> bool {
     };
     let has_same_content = match (collection::elements_of(one), collection::elements_of(other)) {
         (Some(one), Some(other)) => {
-            one.kind() == other.kind() && one.len() == other.len() && one.iter().eq(other.iter())
+            one.kind() == other.kind()
+                && one.len() == other.len()
+                && one.iter().eq(other.iter())
+                && one.expiries().eq(other.expiries())
         }
         _ => one.checksum == other.checksum,
     };
@@ -344,6 +349,10 @@ async fn decoded(service: &Service, row: &Row) -> Result<Record, Problem> {
     };
     if record.siblings().iter().filter_map(collection::elements_of).any(|all| entries::needs_level_3(all)) {
         crate::doors::http::data::exact::require_groups(service).await?;
+    }
+    if record.siblings().iter().filter_map(collection::elements_of).any(|all| all.next_expiry_ms().is_some())
+    {
+        crate::doors::http::data::exact::require_field_ttls(service).await?;
     }
     Ok(record)
 }

@@ -11,11 +11,11 @@ use axum::body::Body;
 use axum::http::{HeaderMap, Response};
 use gramme_core::bucket::Mode;
 use gramme_core::collection::{self, Kind, elements_of, entries};
-use gramme_core::gossip::level::GROUPS_FROM;
+use gramme_core::gossip::level::{FIELD_TTLS_FROM, GROUPS_FROM};
 use gramme_core::limits::{COLLECTION_ROW_BYTES_MAX, REQUEST_MS_MAX};
 use gramme_core::{Record, Sibling};
 use gramme_text::exact::groups::StreamState;
-use gramme_text::exact::write::View;
+use gramme_text::exact::write::{FieldExpiries, View};
 use gramme_text::exact::{BASE64, Data, ExactValue, JSON_BYTES_MAX, STRING};
 use gramme_wire::Op;
 use serde::Serialize;
@@ -33,6 +33,8 @@ pub(crate) struct ExactSibling<'s> {
     members: serde_json::Value,
     #[serde(skip_serializing_if = "Option::is_none")]
     elements: Option<View<'s>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fields_expire: Option<FieldExpiries<'s>>,
     #[serde(flatten)]
     stream: Option<StreamState<'s>>,
 }
@@ -52,7 +54,13 @@ impl ExactSibling<'_> {
         if view.as_ref().is_some_and(View::is_base64) {
             members["encoding"] = BASE64.into();
         }
-        ExactSibling { members, elements: view, stream: stream.and(view).map(StreamState::new) }
+        let fields_expire = view.and_then(View::field_expiries);
+        ExactSibling {
+            members,
+            elements: view,
+            fields_expire,
+            stream: stream.and(view).map(StreamState::new),
+        }
     }
 }
 
@@ -98,6 +106,9 @@ pub(crate) async fn put(
         Data::String(bytes) => Op::Set(bytes),
         Data::Collection(edits) => {
             require_collections(service, write.key.bucket()).await?;
+            if edits.has_ttls() {
+                require_field_ttls(service).await?;
+            }
             Op::edit(edits)
         }
     };
@@ -122,6 +133,15 @@ pub(crate) async fn require_groups(service: &Service) -> Result<(), Problem> {
     }
     Err(Problem::bad_request(
         "older releases cannot read the groups and counters of a stream: once all nodes are up and run this release, run `gramme cluster upgrade`",
+    ))
+}
+
+pub(crate) async fn require_field_ttls(service: &Service) -> Result<(), Problem> {
+    if service.reaches_level(FIELD_TTLS_FROM).await {
+        return Ok(());
+    }
+    Err(Problem::bad_request(
+        "older releases cannot read the TTLs of fields: once all nodes are up and run this release, run `gramme cluster upgrade`",
     ))
 }
 

@@ -4,6 +4,8 @@
 use crate::config::tls::ClientStream;
 use crate::net::emptied;
 use crate::net::sending::write_all;
+use crate::telemetry::redis::Count;
+use crate::telemetry::tally::Tally;
 use bytes::{Buf, BufMut, BytesMut};
 use futures_util::FutureExt;
 use gramme_core::limits::{DELIVERY_MS, DROPPED_BYTES_MAX, SILENT_CONTENDED_MS};
@@ -12,6 +14,7 @@ use gramme_wire::Outgoing;
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -26,6 +29,7 @@ pub(crate) struct Connection {
     /// The popped elements among the unsent replies. If a `Delivery` is dropped before it is completed, its elements are put back.
     deliveries: Vec<Delivery>,
     reader: Reader,
+    tally: Arc<Tally>,
 }
 
 /// What this node knows about the client's end of the connection when it sends popped elements.
@@ -46,13 +50,14 @@ pub(crate) enum Progress {
 }
 
 impl Connection {
-    pub(crate) fn new(socket: ClientStream) -> Connection {
+    pub(crate) fn new(socket: ClientStream, tally: Arc<Tally>) -> Connection {
         Connection {
             socket,
             replies: Outgoing::new(),
             is_sending: false,
             deliveries: Vec::new(),
             reader: Reader::Connected,
+            tally,
         }
     }
 
@@ -97,7 +102,9 @@ impl Connection {
         if !self.is_sending() {
             return Ok(());
         }
+        let before = self.replies.remaining();
         let sent = send(&mut self.socket, &mut self.replies).now_or_never();
+        self.tally.redis.add(Count::BytesOut, before - self.replies.remaining());
         self.is_sending = sent.is_none();
         sent.unwrap_or(Ok(()))
     }
@@ -108,6 +115,7 @@ impl Connection {
             if self.is_sending() {
                 let before = self.replies.remaining();
                 let sent = pin!(send(&mut self.socket, &mut self.replies)).poll(cx);
+                self.tally.redis.add(Count::BytesOut, before - self.replies.remaining());
                 self.is_sending = sent.is_pending();
                 if let Poll::Ready(sent) = sent {
                     return Poll::Ready(sent.map(|()| Progress::Sent));
@@ -121,6 +129,9 @@ impl Connection {
             }
             let mut space = (&mut *buf).limit(max_bytes);
             let read = pin!(self.socket.read_buf(&mut space)).poll(cx).map_ok(Progress::Read);
+            if let Poll::Ready(Ok(Progress::Read(bytes))) = read {
+                self.tally.redis.add(Count::BytesIn, bytes);
+            }
             if read.is_pending() && buf.is_empty() {
                 emptied::note();
             }
@@ -133,8 +144,9 @@ impl Connection {
     pub(crate) fn read_ahead(&mut self, buf: &mut BytesMut, bytes: usize) {
         buf.reserve(bytes.saturating_sub(buf.len()));
         while let Some(missing @ 1..) = bytes.checked_sub(buf.len())
-            && let Some(Ok(1..)) = self.socket.read_buf(&mut (&mut *buf).limit(missing)).now_or_never()
+            && let Some(Ok(read @ 1..)) = self.socket.read_buf(&mut (&mut *buf).limit(missing)).now_or_never()
         {
+            self.tally.redis.add(Count::BytesIn, read);
         }
     }
 

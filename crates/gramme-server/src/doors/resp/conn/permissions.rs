@@ -3,6 +3,7 @@
 use super::scope::Scope;
 use crate::doors::resp::dispatch::handlers::{Handler, handler};
 use crate::doors::resp::session::subscribe::subject_of;
+use crate::doors::resp::tracking::INVALIDATIONS;
 use crate::doors::resp::{glob, word};
 use crate::keys::databases;
 use crate::peers::sentinel_events;
@@ -76,7 +77,9 @@ fn missing_permission(
         Needs::Nothing => None,
         Needs::Keys(permissions) => check_keys(permissions),
         Needs::Database(right) => check_prefix(right, scope.bucket(), b""),
-        Needs::All(_) if entry.name == "config" && word(&args[1]) == "set" => check_global(Admin),
+        Needs::All(_) if entry.name == "config" && matches!(&*word(&args[1]), "set" | "resetstat") => {
+            check_global(Admin)
+        }
         Needs::All(right) => check_global(right),
         Needs::Arguments => match entry.name {
             "set"
@@ -120,6 +123,11 @@ fn missing_permission(
                     || sort_prefixes(args).iter().find_map(|key| check_prefix(Read, scope.bucket(), key));
                 source.or_else(stored).or_else(others)
             }
+            "georadius" | "georadiusbymember" => {
+                let mut rights =
+                    std::iter::once(Read).chain(std::iter::repeat(Write)).zip(entry.keys_among(args));
+                rights.find_map(|(right, key)| check_prefix(right, scope.bucket(), key))
+            }
             "publish" | "spublish" => check_prefix(Write, CHANNELS, &args[1]),
             "subscribe" | "psubscribe" | "ssubscribe" => {
                 let subject = subject_of(entry.name);
@@ -141,10 +149,13 @@ fn missing_permission(
     }
 }
 
-/// Returns whether a client may subscribe to a channel, or to all that match a pattern. Sentinel events are open to every user.
+/// Returns whether a client may subscribe to a channel, or to all that match a pattern. Sentinel events and invalidations are open to
+/// every user.
 pub(crate) fn may_subscribe(who: &Principal, subject: Subject, name: &[u8]) -> bool {
     let prefix = if subject == Subject::Pattern { glob::prefix(name) } else { name };
-    sentinel_events::is_public(subject, name) || who.may_with(Read, CHANNELS, prefix)
+    sentinel_events::is_public(subject, name)
+        || subject == Subject::Channel && name == INVALIDATIONS
+        || who.may_with(Read, CHANNELS, prefix)
 }
 
 /// The pseudo-bucket under which channel permissions are granted. It holds no keys.

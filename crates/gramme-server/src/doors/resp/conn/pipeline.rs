@@ -71,11 +71,12 @@ pub(crate) async fn take_commands(
             return Taken::Some;
         }
         let started = Instant::now();
+        session.begin_command();
         if script::is_missing(&shard.service, &args) && session.is_admitted() {
             Box::pin(script::fetch(shard, &args[1..2])).await;
         }
         let dispatched = match session.open_database(shard, &args).await {
-            Some(refusal) => Dispatched::Replied(refusal),
+            Some(refusal) => Dispatched::NotRun(refusal),
             None => session.dispatch(shard, &args),
         };
         match dispatched {
@@ -123,18 +124,24 @@ pub(crate) async fn take_commands(
             Dispatched::Session(entry) => {
                 batch.finish(shard, session, out).await;
                 let result = session.execute(shard, entry, &args).await;
-                // The command may contain a password, which the slow log must not show.
-                let args = if entry.may_hold_password() { Vec::new() } else { args };
-                write_reply(shard, session, out, Op::Other, &RunningCommand::new(args, started), &result);
+                let running = match entry.may_hold_password() {
+                    true => RunningCommand::named(&args, started),
+                    false => RunningCommand::new(args, started),
+                };
+                write_reply(shard, session, out, Op::Other, &running, &result);
             }
             Dispatched::Replied(result) => {
+                batch.finish(shard, session, out).await;
+                write_reply(shard, session, out, Op::Other, &RunningCommand::named(&args, started), &result);
+            }
+            Dispatched::NotRun(result) => {
                 batch.finish(shard, session, out).await;
                 write_reply(
                     shard,
                     session,
                     out,
                     Op::Other,
-                    &RunningCommand::new(Vec::new(), started),
+                    &RunningCommand::named(&args, started).not_run(),
                     &result,
                 );
             }
@@ -291,7 +298,8 @@ pub(crate) fn write_reply(
     }
     let (service, took) = (&shard.service, running.at.elapsed());
     shard.metrics.request(Door::Resp, op, result.label(), took);
-    if took >= SLOW {
+    shard.metrics.tally.redis.command(running.position, running.has_run.then_some(took), result);
+    if took >= SLOW && running.has_run {
         shard.redis.slow.note(running, took, service.cluster.time_ms(), session.client_entry.client());
     }
 }

@@ -15,7 +15,6 @@ use gramme_commands::{Access, Action, Expiry, KeyCommand, get_reply};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::notifications::Event;
 use gramme_core::record::Content;
-use gramme_core::ring::partition_of;
 use gramme_core::{Key, Outcome};
 use gramme_node::Delivery;
 use gramme_node::request::{Get, Request};
@@ -75,8 +74,7 @@ impl Command {
 
     /// Counts the command in the load of its keys' partitions.
     pub(crate) fn count_load(&self, service: &Service) {
-        self.keys()
-            .for_each(|key| service.load.count_in(partition_of(key, service.partitions()), self.writes()));
+        self.keys().for_each(|key| service.load.count_key(key, self.writes()));
     }
 
     /// Returns the same command, set to include the steps taken in its reply.

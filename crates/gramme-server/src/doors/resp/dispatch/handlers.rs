@@ -67,10 +67,13 @@ pub(crate) fn handler(entry: &Entry) -> Option<Handler> {
         "time" => Session(|_, shard, _| server::time(&shard.service)),
         "sentinel" => Server(|shard, _, args| Box::pin(sentinel::sentinel(shard, args))),
         "cluster" => Server(|shard, scope, args| Box::pin(cluster::cluster(shard, scope, args))),
-        "readonly" | "readwrite" | "asking" => Session(|_, _, _| Reply::Ok),
+        "readonly" | "readwrite" | "asking" => {
+            Session(|_, shard, _| cluster::refusal(&shard.service).unwrap_or(Reply::Ok))
+        }
         "wait" | "waitaof" => {
             Session(|_, shard, args| crate::doors::resp::commands::wait::without_waiting(shard, args))
         }
+        "monitor" => Session(Client::monitor),
         "role" => Session(Client::role),
         "publish" | "spublish" => Publish,
         "subscribe" | "psubscribe" | "ssubscribe" => {

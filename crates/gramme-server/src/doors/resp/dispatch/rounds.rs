@@ -84,7 +84,10 @@ async fn submit_before_format_2(shard: &RespShard, run: Run) -> Result<Ran, Fail
 
 /// Records a run's writes for WAIT, and waits for the regions that must have them.
 async fn confirm(shard: &RespShard, mut ran: Ran) -> Result<Ran, Box<Failure>> {
-    shard.note_receipts(ran.receipts.drain(..));
+    match ran.is_shared {
+        true => shard.note_receipts(ran.receipts.drain(..)),
+        false => ran.receipts.drain(..).for_each(|receipt| shard.receipts.borrow_mut().add_own(receipt)),
+    }
     if !ran.unconfirmed.is_empty() {
         Box::pin(shard.replicate(std::mem::take(&mut ran.unconfirmed))).await?;
     }

@@ -108,7 +108,9 @@ impl Session {
                     Awaited::Keys(command) => {
                         (command.command.op(), RunningCommand::new(command.args, started))
                     }
-                    Awaited::Copies(_) => (Op::Other, RunningCommand::new(Vec::new(), Instant::now())),
+                    Awaited::Copies(_) => {
+                        (Op::Other, RunningCommand::new(vec!["wait".into()], Instant::now()))
+                    }
                 };
                 pipeline::write_reply(shard, self, out, op, &running, &reply);
             }

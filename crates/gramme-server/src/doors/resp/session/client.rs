@@ -31,6 +31,10 @@ pub(in crate::doors::resp) fn client<'a>(
             ("unblock", [id, reason @ ..]) if reason.len() <= 1 => {
                 unblock(shard, id, reason.first()).await.unwrap_or_else(|refusal| refusal)
             }
+            ("tracking", [switch, options @ ..]) => {
+                session.set_tracking(shard, switch, options).await.unwrap_or_else(|refusal| refusal)
+            }
+            ("caching", [answer]) => session.set_caching(answer),
             _ => session.client(shard, args),
         }
     })
@@ -51,6 +55,8 @@ impl Session {
         let client = self.client_entry.client();
         match (&*word(&args[1]), &args[2..]) {
             ("id", []) => Reply::Integer(client.id),
+            ("getredir", []) => Reply::Integer(client.state().redirect.unwrap_or(-1)),
+            ("trackinginfo", []) => self.tracking_info(),
             ("info", []) => Reply::Verbatim(format!("{client}\n")),
             ("getname", []) if client.state().name.is_empty() => Reply::Null,
             ("getname", []) => Reply::Value(client.state().name.clone()),
@@ -191,5 +197,19 @@ pub(super) fn bad_name() -> Reply {
     Reply::err("Client names cannot contain spaces, newlines or special characters.")
 }
 
-const SUBCOMMANDS: [&str; 10] =
-    ["id", "info", "getname", "setname", "setinfo", "kill", "no-evict", "no-touch", "reply", "unblock"];
+const SUBCOMMANDS: [&str; 14] = [
+    "id",
+    "info",
+    "getname",
+    "setname",
+    "setinfo",
+    "kill",
+    "no-evict",
+    "no-touch",
+    "reply",
+    "unblock",
+    "tracking",
+    "caching",
+    "getredir",
+    "trackinginfo",
+];

@@ -1,12 +1,13 @@
-//! CLUSTER: tells cluster-mode clients where the nodes are, and which one to use for a key. Every node serves every key, so clients are
-//! never redirected. If a node fails, its slots move to the others.
+//! CLUSTER: tells cluster-mode clients where the nodes are. Every node serves every key, so the cluster appears as one shard, whose master
+//! has all hash slots. A client that scans, counts or subscribes at every master thus sees each key once, even if its view is outdated.
+//! The master depends on the client's address, which spreads the clients over the nodes.
 
 use super::sentinel::{others, run_id, split_address};
 use super::{unknown_subcommand, word, wrong_arity};
+use crate::config::settings::RedisRole;
 use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::keyspace;
 use crate::doors::resp::conn::scope::Scope;
-use crate::doors::resp::session::slots;
 use crate::service::Service;
 use crate::service::readiness;
 use crate::service::readiness::Readiness;
@@ -15,15 +16,18 @@ use gramme_commands::numbers::integer;
 use gramme_core::NodeId;
 use gramme_wire::resp::Reply;
 use gramme_wire::resp::{HASH_SLOTS, hash_slot};
-use std::fmt::Write as _;
-use std::ops::Range;
+use md5::{Digest, Md5};
 
 /// `CLUSTER subcommand [argument]`.
 pub(in crate::doors::resp) async fn cluster(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Reply {
     let service = &shard.service;
+    if let Some(refusal) = refusal(service) {
+        return refusal;
+    }
     let subcommand = &*word(&args[1]);
     match (subcommand, &args[2..]) {
-        ("myid" | "myshardid", []) => Reply::Text(run_id(service.node())),
+        ("myid", []) => Reply::Text(run_id(service.node())),
+        ("myshardid", []) => Reply::Text(run_id(NodeId(0))),
         ("keyslot", [key]) => Reply::Integer(hash_slot(key).into()),
         ("countkeysinslot", [slot]) => match integer(slot) {
             Ok(slot) => match u16::try_from(slot).ok().filter(|&slot| slot < HASH_SLOTS) {
@@ -32,19 +36,21 @@ pub(in crate::doors::resp) async fn cluster(shard: &RespShard, scope: Scope, arg
             },
             Err(error) => error,
         },
-        ("replicas" | "slaves", [_]) | ("links", []) => Reply::Array(Vec::new()),
+        ("links", []) => Reply::Array(Vec::new()),
         ("info", []) => info(service, &readiness::evaluate(service).await),
-        ("slots" | "shards" | "nodes", []) => {
+        ("slots" | "shards" | "nodes", []) | ("replicas" | "slaves", [_]) => {
             let status = readiness::evaluate(service).await;
             // After CLUSTERDOWN, the client tries the next node.
             if let Some(lacking) = status.unavailable_reason() {
                 return Reply::Error(format!("CLUSTERDOWN this node cannot serve: {lacking}"));
             }
-            let nodes = nodes(service, &status);
+            let nodes = nodes(shard, scope, &status);
+            let lines = nodes.iter().map(|node| line(node, nodes[0].id, service.node()));
             match subcommand {
                 "slots" => slots_reply(&nodes),
-                "shards" => Reply::Array(nodes.iter().map(shard_of).collect()),
-                _ => Reply::Verbatim(nodes.iter().map(|node| line(node, service.node())).collect()),
+                "shards" => shards_reply(&nodes),
+                "nodes" => Reply::Verbatim(lines.map(|line| line + "\n").collect()),
+                _ => Reply::texts(lines.skip(1).filter(|_| args[2] == run_id(nodes[0].id))),
             }
         }
         _ if SUBCOMMANDS.contains(&subcommand) => wrong_arity(&format!("cluster|{subcommand}")),
@@ -60,23 +66,22 @@ pub(in crate::doors::resp) async fn cluster(shard: &RespShard, scope: Scope, arg
 struct Node {
     id: NodeId,
     host: String,
-    port: String,
-    is_up: bool,
-    slots: Vec<Range<u16>>,
+    port: i64,
 }
 
-/// Returns the nodes whose Redis addresses are known, sorted by id so that all nodes assign the slots identically.
-fn nodes(service: &Service, status: &Readiness) -> Vec<Node> {
+/// Returns the client's master, and then its replicas: the reachable nodes, in an order that all nodes compute alike (rendezvous hashing).
+fn nodes(shard: &RespShard, scope: Scope, status: &Readiness) -> Vec<Node> {
+    let (service, client) = (&shard.service, shard.redis.clients.find(scope.client_id));
+    let address = client.map(|client| client.address.ip().to_canonical().to_string()).unwrap_or_default();
     let mut known = others(service);
+    known.retain(|(id, _)| !status.unreachable.contains(id));
     known.push((service.node(), service.cluster.hello.resp.clone()));
-    known.sort_unstable();
-    let is_up: Vec<bool> = known.iter().map(|(id, _)| !status.unreachable.contains(id)).collect();
-    let mut assigned = slots::assign(&is_up).into_iter();
-    let node = |((id, address), is_up): ((NodeId, String), bool)| {
+    known.sort_by_cached_key(|(id, _)| <[u8; 16]>::from(Md5::digest(format!("{address} {id}"))));
+    let node = |(id, address): (NodeId, String)| {
         let (host, port) = split_address(&address);
-        Node { id, host, port, is_up, slots: assigned.next().unwrap_or_default() }
+        Node { id, host, port: port.parse().unwrap_or(0) }
     };
-    known.into_iter().zip(is_up).map(node).collect()
+    known.into_iter().map(node).collect()
 }
 
 fn info(service: &Service, status: &Readiness) -> Reply {
@@ -89,72 +94,63 @@ fn info(service: &Service, status: &Readiness) -> Reply {
         ("cluster_slots_pfail", "0".to_owned()),
         ("cluster_slots_fail", "0".to_owned()),
         ("cluster_known_nodes", status.members.to_string()),
-        ("cluster_size", status.reachable.to_string()),
+        ("cluster_size", "1".to_owned()),
         ("cluster_current_epoch", epoch.to_string()),
         ("cluster_my_epoch", epoch.to_string()),
     ];
     Reply::Verbatim(lines.iter().map(|(name, value)| format!("{name}:{value}\r\n")).collect())
 }
 
-/// Builds the CLUSTER SLOTS reply: each range with its node. A node has three elements, as before Redis 7, because go-redis 8 rejects a
-/// fourth and no client needs it.
+/// Builds the CLUSTER SLOTS reply. A node has three elements, as before Redis 7, because go-redis 8 rejects a fourth and no client needs it.
 fn slots_reply(nodes: &[Node]) -> Reply {
-    let range = |node: &Node, range: &Range<u16>| {
-        let endpoint = vec![
+    let endpoint = |node: &Node| {
+        Reply::Array(vec![
             Reply::Text(node.host.clone()),
-            Reply::Integer(node.port.parse().unwrap_or(0)),
+            Reply::Integer(node.port),
             Reply::Text(run_id(node.id)),
-        ];
-        Reply::Array(vec![first(range), last(range), Reply::Array(endpoint)])
+        ])
     };
-    Reply::Array(nodes.iter().flat_map(|node| node.slots.iter().map(|slots| range(node, slots))).collect())
+    Reply::Array(vec![Reply::Array(all_slots().into_iter().chain(nodes.iter().map(endpoint)).collect())])
 }
 
-/// Describes a node for CLUSTER SHARDS. Each node appears as one Redis Cluster shard without replicas.
-fn shard_of(node: &Node) -> Reply {
+fn shards_reply(nodes: &[Node]) -> Reply {
     let text = |text: &str| Reply::Text(text.to_owned());
-    let health = if node.is_up { "online" } else { "fail" };
-    let described = Reply::Map(vec![
-        (text("id"), Reply::Text(run_id(node.id))),
-        (text("port"), Reply::Integer(node.port.parse().unwrap_or(0))),
-        (text("ip"), text(&node.host)),
-        (text("endpoint"), text(&node.host)),
-        (text("role"), text("master")),
-        (text("replication-offset"), Reply::Integer(0)),
-        (text("health"), text(health)),
-    ]);
-    let slots = node.slots.iter().flat_map(|range| [first(range), last(range)]).collect();
-    Reply::Map(vec![(text("slots"), Reply::Array(slots)), (text("nodes"), Reply::Array(vec![described]))])
-}
-
-/// Returns a node's line in CLUSTER NODES.
-fn line(node: &Node, own: NodeId) -> String {
-    let flags = match node.is_up {
-        _ if node.id == own => "myself,master",
-        true => "master",
-        false => "master,fail",
+    let describe = |(position, node): (usize, &Node)| {
+        Reply::Map(vec![
+            (text("id"), Reply::Text(run_id(node.id))),
+            (text("port"), Reply::Integer(node.port)),
+            (text("ip"), text(&node.host)),
+            (text("endpoint"), text(&node.host)),
+            (text("role"), text(if position == 0 { "master" } else { "replica" })),
+            (text("replication-offset"), Reply::Integer(0)),
+            (text("health"), text("online")),
+        ])
     };
-    let link = if node.is_up { "connected" } else { "disconnected" };
-    let Node { id, host, port, .. } = node;
-    // The cluster bus port is 0, since no node has one.
-    let mut line = format!("{} {host}:{port}@0 {flags} - 0 0 0 {link}", run_id(*id));
-    for range in &node.slots {
-        // Writing to a `String` never fails.
-        let _ = match range.len() {
-            1 => write!(line, " {}", range.start),
-            _ => write!(line, " {}-{}", range.start, range.end - 1),
-        };
-    }
-    line.push('\n');
-    line
+    let described = Reply::Array(nodes.iter().enumerate().map(describe).collect());
+    Reply::Array(vec![Reply::Map(vec![
+        (text("slots"), Reply::Array(all_slots().into())),
+        (text("nodes"), described),
+    ])])
 }
 
-fn first(range: &Range<u16>) -> Reply {
-    Reply::Integer(range.start.into())
+/// Returns a node's line in CLUSTER NODES. The cluster bus port is 0, since no node has one.
+fn line(Node { id, host, port }: &Node, master: NodeId, own: NodeId) -> String {
+    let myself = if *id == own { "myself," } else { "" };
+    let role = match *id == master {
+        true => format!("master - 0 0 0 connected 0-{}", HASH_SLOTS - 1),
+        false => format!("slave {} 0 0 0 connected", run_id(master)),
+    };
+    format!("{} {host}:{port}@0 {myself}{role}", run_id(*id))
 }
 
-fn last(range: &Range<u16>) -> Reply {
-    Reply::Integer(i64::from(range.end) - 1)
+fn all_slots() -> [Reply; 2] {
+    [0, i64::from(HASH_SLOTS) - 1].map(Reply::Integer)
+}
+
+/// Returns the error for a command that only a Redis Cluster has, if this node claims to be a standalone server.
+pub(in crate::doors::resp) fn refusal(service: &Service) -> Option<Reply> {
+    (service.redis_role == RedisRole::Standalone)
+        .then(|| Reply::err("This instance has cluster support disabled"))
 }
 
 const SUBCOMMANDS: [&str; 11] = [

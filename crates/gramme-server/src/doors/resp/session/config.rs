@@ -1,8 +1,9 @@
-//! CONFIG GET and CONFIG SET.
+//! CONFIG GET, SET and RESETSTAT.
 
 use super::{unknown_subcommand, wrong_arity};
 use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
+use crate::doors::resp::state::stats::InfoStats;
 use crate::doors::resp::word;
 use crate::service::{Service, failure_of};
 use bytes::Bytes;
@@ -36,6 +37,11 @@ pub(in crate::doors::resp) async fn config(shard: &RespShard, scope: Scope, args
         ("get", patterns) => get(shard, patterns, eviction_policy(&shard.service, scope).await),
         ("set", [] | [_]) => Err(wrong_arity("config|set")),
         ("set", pairs) => set(shard, scope, pairs).await,
+        ("resetstat", []) => {
+            InfoStats::reset(shard);
+            Ok(Reply::Ok)
+        }
+        ("resetstat", _) => Err(wrong_arity("config|resetstat")),
         _ => Err(unknown_subcommand("CONFIG", &args[1])),
     };
     result.unwrap_or_else(|refusal| refusal)

@@ -46,7 +46,12 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
     (
         "client",
         &[
+            (
+                "CACHING (YES|NO)",
+                "Decides whether the keys of the next command are tracked, with OPTIN or OPTOUT.",
+            ),
             ("GETNAME", "Returns the name of this connection."),
+            ("GETREDIR", "Returns the id of the connection that gets this one's invalidations."),
             ("ID", "Returns the id of this connection."),
             ("INFO", "Returns information about this connection."),
             ("KILL <ip:port>", "Closes the connection from this address."),
@@ -60,6 +65,11 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
             ("REPLY (ON|OFF|SKIP)", "Switches replies on or off, or skips the next one."),
             ("SETINFO (LIB-NAME|LIB-VER) <value>", "Sets the client's library name or version."),
             ("SETNAME <name>", "Sets the name of this connection."),
+            (
+                "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]] [OPTIN] [OPTOUT] [NOLOOP]",
+                "Switches invalidations for a client-side cache on or off.",
+            ),
+            ("TRACKINGINFO", "Returns the tracking options of this connection."),
             ("UNBLOCK <id> [TIMEOUT|ERROR]", "Unblocks a blocked client."),
         ],
     ),
@@ -71,9 +81,9 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
             ("KEYSLOT <key>", "Returns the slot of a key."),
             ("LINKS", "Returns nothing."),
             ("MYID", "Returns the name of this node."),
-            ("MYSHARDID", "Returns the shard id, which is the name of this node."),
+            ("MYSHARDID", "Returns the id of the only shard."),
             ("NODES", "Returns the nodes with their slots, as text."),
-            ("REPLICAS <id>", "Returns nothing: every node is a master."),
+            ("REPLICAS <id>", "Returns the other nodes, if this is the client's master."),
             ("SHARDS", "Returns the nodes with their slots."),
             ("SLOTS", "Returns the slots with their nodes."),
         ],
@@ -96,6 +106,7 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
         "config",
         &[
             ("GET <pattern> [...]", "Returns the parameters whose names match."),
+            ("RESETSTAT", "Resets the counters of INFO."),
             (
                 "SET <name> <value> [...]",
                 "Sets notify-keyspace-events, or encoding parameters, which have no effect.",

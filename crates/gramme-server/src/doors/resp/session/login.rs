@@ -98,7 +98,7 @@ impl Session {
             pair("version", text(gramme_commands::REDIS_VERSION)),
             pair("proto", Reply::Integer(version.number())),
             pair("id", Reply::Integer(self.client_entry.client().id)),
-            pair("mode", text("standalone")),
+            pair("mode", text(shard.service.redis_role.mode())),
             pair("role", text("master")),
             pair("modules", Reply::Array(Vec::new())),
         ])

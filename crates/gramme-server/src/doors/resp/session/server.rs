@@ -2,6 +2,7 @@
 
 use super::config::eviction_policy;
 use super::sentinel::run_id;
+use crate::config::settings::RedisRole;
 use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::state::stats::{InfoStats, Line};
@@ -10,14 +11,13 @@ use crate::keys::{buckets, databases};
 use crate::net::Door;
 use crate::service::Service;
 use crate::telemetry::memory::status_bytes;
-use crate::telemetry::tally::RedisTally;
 use bytes::Bytes;
 use gramme_commands::REDIS_VERSION;
 use gramme_core::bucket::Evict;
 use gramme_core::gossip::user::Right;
 use gramme_storage::Engine;
 use gramme_wire::resp::Reply;
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::sync::Arc;
 
 /// `INFO [section...]`.
@@ -46,19 +46,22 @@ pub(in crate::doors::resp) async fn info(
         sizes.retain(|(name, _)| name.trim_start_matches("db").parse().is_ok_and(may_see));
         sections.push(("Keyspace", sizes));
     }
-    for (name, lines) in sections {
-        if is_wanted(name) {
-            if !text.is_empty() {
-                text.push_str("\r\n");
-            }
-            // Writing to a `String` never fails.
-            let _ = write!(text, "# {name}\r\n");
-            for (field, value) in lines {
-                let _ = write!(text, "{field}:{value}\r\n");
-            }
-        }
+    for (name, lines) in sections.iter().filter(|(name, _)| is_wanted(name)) {
+        write_section(&mut text, name, lines);
+    }
+    if wanted.iter().any(|name| matches!(&**name, "all" | "everything" | "commandstats")) {
+        write_section(&mut text, "Commandstats", &InfoStats::commands(&shard.service));
+    }
+    if is_wanted("Errorstats") {
+        write_section(&mut text, "Errorstats", &InfoStats::errors(&shard.service));
     }
     Reply::Verbatim(text)
+}
+
+fn write_section(text: &mut String, name: &str, lines: &[(impl Display, String)]) {
+    // Writing to a `String` never fails.
+    let _ = write!(text, "{}# {name}\r\n", if text.is_empty() { "" } else { "\r\n" });
+    lines.iter().for_each(|(field, value)| _ = write!(text, "{field}:{value}\r\n"));
 }
 
 /// Whether the client may be a redis-py that refuses cluster mode unless a bare INFO says `cluster_enabled:1`. That applies to versions up
@@ -69,11 +72,12 @@ fn may_be_old_redis_py(session: &super::Session) -> bool {
         || state.library.starts_with(b"redis-py") && state.library_version.starts_with(b"5.0.")
 }
 
-async fn sections(shard: &RespShard, scope: Scope, claims_cluster: bool) -> Vec<(&'static str, Vec<Line>)> {
+async fn sections(shard: &RespShard, scope: Scope, may_need_cluster: bool) -> Vec<(&'static str, Vec<Line>)> {
     let service = &*shard.service;
     let shards = service.statuses().await;
     let stats = service.store.stats();
-    let tally = RedisTally::sum(&service.metrics.tallies());
+    let role = service.redis_role;
+    let claims_cluster = role == RedisRole::Cluster || role == RedisRole::Both && may_need_cluster;
     let uptime = service.started.elapsed().as_secs();
     let port = service.addresses.resp.port();
     let is_loading = shard.redis.loading_reason(service).await.is_some();
@@ -86,7 +90,7 @@ async fn sections(shard: &RespShard, scope: Scope, claims_cluster: bool) -> Vec<
                 ("redis_version", REDIS_VERSION.into()),
                 ("server_name", "gramme".into()),
                 ("gramme_version", env!("CARGO_PKG_VERSION").into()),
-                ("redis_mode", "standalone".into()),
+                ("redis_mode", role.mode().into()),
                 ("os", std::env::consts::OS.into()),
                 ("arch_bits", usize::BITS.to_string()),
                 ("process_id", std::process::id().to_string()),
@@ -102,6 +106,7 @@ async fn sections(shard: &RespShard, scope: Scope, claims_cluster: bool) -> Vec<
                 ("connected_clients", service.clients(Door::Resp).to_string()),
                 ("maxclients", service.connection_limit.clients_max().to_string()),
                 ("blocked_clients", (Arc::strong_count(&shard.redis.blocked) - 1).to_string()),
+                ("tracking_clients", shard.redis.tracking.sizes()[0].to_string()),
             ],
         ),
         ("Memory", memory_lines(service, eviction_policy(service, scope).await)),
@@ -115,22 +120,19 @@ async fn sections(shard: &RespShard, scope: Scope, claims_cluster: bool) -> Vec<
         ),
         (
             "Stats",
-            vec![
-                ("total_connections_received", shard.redis.clients.total_connections().to_string()),
-                ("total_commands_processed", tally.commands.to_string()),
-                ("instantaneous_ops_per_sec", shard.redis.stats.per_second().to_string()),
-                ("keyspace_hits", tally.hits.to_string()),
-                ("keyspace_misses", tally.misses.to_string()),
-                ("evicted_keys", tally.evicted.to_string()),
-                ("rejected_connections", service.connection_limit.refused().to_string()),
-                ("store_batches", stats.batches.to_string()),
-                ("store_syncs", stats.syncs.to_string()),
-                ("store_bytes", stats.stored_bytes.to_string()),
-            ],
+            [
+                InfoStats::counters(shard),
+                vec![
+                    ("store_batches", stats.batches.to_string()),
+                    ("store_syncs", stats.syncs.to_string()),
+                    ("store_bytes", stats.stored_bytes.to_string()),
+                ],
+            ]
+            .concat(),
         ),
         ("CPU", cpu_lines()),
         ("Replication", vec![("role", "master".into()), ("connected_slaves", "0".into())]),
-        // `redis_mode` stays `standalone` even if `cluster_enabled` is 1, because StackExchange.Redis allows only database 0 in a cluster.
+        // In the role `both`, `redis_mode` stays `standalone` even if `cluster_enabled` is 1, because StackExchange.Redis allows only database 0 in a cluster.
         ("Cluster", vec![("cluster_enabled", u8::from(claims_cluster).to_string())]),
         (
             "Gramme",

@@ -1,6 +1,7 @@
 //! The clients of the Redis door, as CLIENT LIST shows them. CLIENT KILL can disconnect each of them.
 
 use super::RespShard;
+use super::inbox::Inbox;
 use crate::doors::resp::session::blocked::Unblocking;
 use crate::keys;
 use crate::users::DEFAULT;
@@ -46,6 +47,7 @@ pub(crate) struct Client {
     /// The node's end of the connection.
     pub(crate) door: SocketAddr,
     since: Instant,
+    pub(crate) inbox: Inbox,
     state: Mutex<State>,
     disconnected: Notify,
     is_leaving: AtomicBool,
@@ -64,6 +66,9 @@ pub(crate) struct State {
     /// The number of commands since MULTI; `None` outside a transaction.
     pub(crate) queued: Option<usize>,
     pub(crate) watched: usize,
+    /// If the client tracks keys, the id of the connection that gets its invalidations; 0 for its own.
+    pub(crate) redirect: Option<i64>,
+    pub(crate) is_monitor: bool,
     /// The client's last command, and when it arrived.
     pub(crate) command: &'static str,
     pub(crate) last_command_at: Instant,
@@ -100,12 +105,15 @@ impl fmt::Display for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = self.state();
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let flags = match (state.is_subscribed(), state.unblocking.strong_count() > 0) {
-            (true, true) => "Pb",
-            (true, false) => "P",
-            (false, true) => "b",
-            (false, false) => "N",
-        };
+        let is_blocked = state.unblocking.strong_count() > 0;
+        let flags = [
+            ('O', state.is_monitor),
+            ('P', state.is_subscribed()),
+            ('b', is_blocked),
+            ('t', state.redirect.is_some()),
+        ];
+        let flags = String::from_iter(flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)));
+        let flags = if flags.is_empty() { "N" } else { &flags };
         write!(f, "id={} addr={} laddr={} name={} ", self.id, self.address, self.door, text(&state.name))?;
         write!(
             f,
@@ -120,7 +128,8 @@ impl fmt::Display for Client {
         write!(f, "multi={queued} watch={} cmd={} ", state.watched, state.command)?;
         write!(f, "user={} ", state.user)?;
         let (library, version) = (text(&state.library), text(&state.library_version));
-        write!(f, "redir=-1 resp={} lib-name={library} lib-ver={version}", state.protocol)
+        write!(f, "redir={} ", state.redirect.unwrap_or(-1))?;
+        write!(f, "resp={} lib-name={library} lib-ver={version}", state.protocol)
     }
 }
 
@@ -146,13 +155,24 @@ impl ClientEntry {
             subscriptions: [0; 3],
             queued: None,
             watched: 0,
+            redirect: None,
+            is_monitor: false,
             command: "NULL",
             last_command_at: now,
             unblocking: Weak::new(),
         };
         let id = clients.last.fetch_add(1, Ordering::Relaxed) + 1;
         let (state, disconnected, is_leaving) = (Mutex::new(state), Notify::new(), AtomicBool::new(false));
-        let client = Arc::new(Client { id, address, door, since: now, state, disconnected, is_leaving });
+        let client = Arc::new(Client {
+            id,
+            address,
+            door,
+            since: now,
+            inbox: Inbox::default(),
+            state,
+            disconnected,
+            is_leaving,
+        });
         clients.lock().insert(id, client.clone());
         ClientEntry { redis: shard.redis.clone(), keys: shard.keys.clone(), client }
     }

@@ -5,6 +5,7 @@ use crate::doors::resp::session::{unknown_subcommand, wrong_arity};
 use crate::doors::resp::word;
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
+use gramme_commands::table;
 use gramme_core::limits::{SLOW_COMMAND_MS, SLOW_COMMANDS_MAX};
 use gramme_wire::resp::Reply;
 use std::collections::VecDeque;
@@ -119,6 +120,9 @@ impl SlowCommand {
 #[derive(Clone)]
 pub(crate) struct RunningCommand {
     pub(crate) at: Instant,
+    /// The command's position in the table.
+    pub(crate) position: Option<usize>,
+    pub(crate) has_run: bool,
     /// The command's arguments, or at least the first `ARGS_MAX`. `count` is how many arguments it had in total.
     args: Arc<[Bytes]>,
     count: usize,
@@ -128,12 +132,23 @@ impl RunningCommand {
     /// Records a command that started at `at`.
     pub(crate) fn new(args: Vec<Bytes>, at: Instant) -> RunningCommand {
         let count = args.len();
-        RunningCommand { at, args: args.into_iter().take(ARGS_MAX).collect(), count }
+        let position = args.first().and_then(|name| table::position(name));
+        RunningCommand { at, position, has_run: true, args: args.into_iter().take(ARGS_MAX).collect(), count }
+    }
+
+    /// Like [`RunningCommand::new`], but keeps only the name, since the arguments may hold a password.
+    pub(crate) fn named(args: &[Bytes], at: Instant) -> RunningCommand {
+        RunningCommand::new(args[..1].to_vec(), at)
+    }
+
+    /// Marks a command that was rejected or queued.
+    pub(crate) fn not_run(self) -> RunningCommand {
+        RunningCommand { has_run: false, ..self }
     }
 
     /// Like [`RunningCommand::new`], for arguments that stay in memory anyway.
     pub(crate) fn sharing(args: Arc<[Bytes]>, at: Instant) -> RunningCommand {
-        RunningCommand { at, count: args.len(), args }
+        RunningCommand { at, position: table::position(&args[0]), has_run: true, count: args.len(), args }
     }
 
     /// Returns the arguments, shortened as Redis does, to keep the log small.

@@ -5,9 +5,12 @@ use crate::doors::resp::commands::keyspace;
 use crate::doors::resp::conn::scope::Scope;
 use crate::keys::databases;
 use crate::service::Service;
-use crate::telemetry::tally::RedisTally;
+use crate::telemetry::redis::Count;
+use crate::telemetry::tally::redis_sum;
+use gramme_commands::table;
 use gramme_core::limits::DATABASES;
 use gramme_wire::Failure;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -24,6 +27,8 @@ pub(crate) struct InfoStats {
     /// The command total at the last sample, and the number of commands in the second before it.
     commands: AtomicU64,
     per_second: AtomicU64,
+    /// The accepted and the refused connections at the last CONFIG RESETSTAT.
+    connections: [AtomicU64; 2],
 }
 
 /// A field of INFO: its name and value.
@@ -31,14 +36,78 @@ pub(crate) type Line = (&'static str, String);
 
 impl InfoStats {
     /// Samples the number of commands in the last second. Called once a second.
-    pub(super) fn sample(&self, tally: &RedisTally) {
-        let before = self.commands.swap(tally.commands, Relaxed);
-        self.per_second.store(tally.commands.saturating_sub(before), Relaxed);
+    pub(super) fn sample(&self, commands: u64) {
+        let before = self.commands.swap(commands, Relaxed);
+        self.per_second.store(commands.saturating_sub(before), Relaxed);
     }
 
-    /// Returns how many commands arrived in the last second.
-    pub(crate) fn per_second(&self) -> u64 {
-        self.per_second.load(Relaxed)
+    /// `CONFIG RESETSTAT`.
+    pub(crate) fn reset(shard: &RespShard) {
+        shard.service.metrics.tallies().iter().for_each(|tally| tally.redis.reset());
+        shard
+            .redis
+            .stats
+            .connections
+            .iter()
+            .zip(connections(shard))
+            .for_each(|(base, now)| base.store(now, Relaxed));
+    }
+
+    /// Returns the counters of the section Stats.
+    pub(crate) fn counters(shard: &RespShard) -> Vec<Line> {
+        let (tallies, stats) = (shard.service.metrics.tallies(), &shard.redis.stats);
+        let sum = |count| redis_sum(&tallies, count);
+        let [accepted, refused] =
+            [0, 1].map(|at| connections(shard)[at].saturating_sub(stats.connections[at].load(Relaxed)));
+        let [_, keys, prefixes] = shard.redis.tracking.sizes();
+        let counters = [
+            ("total_connections_received", accepted),
+            ("total_commands_processed", sum(Count::Commands)),
+            ("instantaneous_ops_per_sec", stats.per_second.load(Relaxed)),
+            ("total_net_input_bytes", sum(Count::BytesIn)),
+            ("total_net_output_bytes", sum(Count::BytesOut)),
+            ("keyspace_hits", sum(Count::Hits)),
+            ("keyspace_misses", sum(Count::Misses)),
+            ("expired_keys", sum(Count::Expired)),
+            ("evicted_keys", sum(Count::Evicted)),
+            ("rejected_connections", refused),
+            ("total_error_replies", sum(Count::Errors)),
+            ("tracking_total_items", keys as u64),
+            ("tracking_total_prefixes", prefixes as u64),
+        ];
+        counters.into_iter().map(|(name, count)| (name, count.to_string())).collect()
+    }
+
+    /// Returns the section Commandstats.
+    pub(crate) fn commands(service: &Service) -> Vec<(String, String)> {
+        let tallies = service.metrics.tallies();
+        let line = |(position, entry): (usize, &&table::Entry)| {
+            let sum =
+                |at: usize| tallies.iter().map(|tally| tally.redis.of_command(position)[at]).sum::<u64>();
+            let [calls, us, rejected, failed] = [0, 1, 2, 3].map(sum);
+            let each = us as f64 / calls.max(1) as f64;
+            let value = format!(
+                "calls={calls},usec={us},usec_per_call={each:.2},rejected_calls={rejected},failed_calls={failed}"
+            );
+            (calls + rejected > 0).then(|| (format!("cmdstat_{}", entry.name), value))
+        };
+        table::all().iter().enumerate().filter_map(line).collect()
+    }
+
+    /// Returns the section Errorstats.
+    pub(crate) fn errors(service: &Service) -> Vec<(String, String)> {
+        let mut counts: BTreeMap<String, u64> = BTreeMap::new();
+        for tally in service.metrics.tallies().iter() {
+            tally
+                .redis
+                .errors()
+                .iter()
+                .for_each(|(code, count)| *counts.entry(code.clone()).or_default() += count);
+        }
+        counts
+            .into_iter()
+            .map(|(code, count)| (format!("errorstat_{code}"), format!("count={count}")))
+            .collect()
     }
 
     /// Returns the sizes of all non-empty databases. Some clients send INFO on every connect, so the node spends at most 2% of its time
@@ -68,6 +137,10 @@ impl InfoStats {
     fn cached_sizes(&self) -> MutexGuard<'_, Vec<Line>> {
         self.sizes.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn connections(shard: &RespShard) -> [u64; 2] {
+    [shard.redis.clients.total_connections() as u64, shard.service.connection_limit.refused() as u64]
 }
 
 async fn count(service: &Service) -> Result<Vec<Line>, Box<Failure>> {

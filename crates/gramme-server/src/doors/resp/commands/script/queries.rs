@@ -13,6 +13,7 @@ use gramme_commands::script::{Query, scan_page};
 use gramme_core::bucket::Mode;
 use gramme_core::limits::{DATABASES, SCRIPT_MEMORY_BYTES_MAX};
 use gramme_wire::Failure;
+use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 
 /// Runs an encoded query, and adds its reply to those already collected for the script.
@@ -100,6 +101,10 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
         ("randomkey", _) => keyspace::randomkey(shard, scope).await,
         ("info", _) => server::info(None, shard, scope, words).await,
         ("pubsub", Some(_)) => publish::pubsub(shard, words, |_, _| scope.may_read_all).await,
+        ("publish" | "spublish", Some(_)) => {
+            let subject = if name == "publish" { Subject::Channel } else { Subject::ShardChannel };
+            Reply::Integer(shard.relay.receivers(subject, &words[1]).await as i64)
+        }
         ("cluster", Some(_)) => cluster::cluster(shard, scope, words).await,
         ("command", _) => command::command(words),
         _ => unknown(),

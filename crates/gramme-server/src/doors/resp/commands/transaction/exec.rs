@@ -14,6 +14,7 @@ use gramme_core::Outcome;
 use gramme_wire::Failure;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, Run, Watched};
+use std::time::Duration;
 
 /// Returns the reply of each command. The error is the reply to an EXEC that has failed as a whole.
 pub(super) async fn run(
@@ -31,6 +32,10 @@ pub(super) async fn run(
         exec.add(args).await?;
     }
     exec.commit().await?;
+    // Their time counts for EXEC.
+    for (args, reply) in commands.iter().zip(&exec.replies) {
+        shard.metrics.tally.redis.command(table::position(&args[0]), Some(Duration::ZERO), reply);
+    }
     Ok(exec.replies)
 }
 
@@ -134,12 +139,12 @@ impl<'e> Exec<'e> {
         self.has_written |= match &dispatched {
             Dispatched::Data(command) => writes || command.publishes(),
             Dispatched::Session(_) => writes,
-            Dispatched::Replied(_) => false,
+            Dispatched::Replied(_) | Dispatched::NotRun(_) => false,
         };
         let reply = match dispatched {
             Dispatched::Data(command) => command.run(self.shard).await,
             Dispatched::Session(entry) => self.session.execute(self.shard, entry, args).await,
-            Dispatched::Replied(reply) => reply,
+            Dispatched::Replied(reply) | Dispatched::NotRun(reply) => reply,
         };
         let max = Budget::new(self.shard.service.memory.budget.buffer_bytes(usize::MAX), 0).reply_bytes_max();
         // A write's reply is never dropped: the client must learn its outcome.
@@ -162,6 +167,6 @@ fn splits_transaction(dispatched: &Dispatched) -> bool {
                 || entry.writes()
                 || matches!(entry.name, "auth" | "hello" | "acl" | "info")
         }
-        Dispatched::Replied(_) => false,
+        Dispatched::Replied(_) | Dispatched::NotRun(_) => false,
     }
 }
