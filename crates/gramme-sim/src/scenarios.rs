@@ -125,7 +125,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 128] = [
+pub const ALL: [Scenario; 133] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -457,6 +457,11 @@ pub const ALL: [Scenario; 128] = [
     redis::everyday::MUTE,
     redis::everyday::PAUSE,
     redis::FAULTS,
+    redis::sessions::RACE,
+    redis::sessions::MOVE,
+    redis::sessions::CRASH,
+    redis::sessions::CUT,
+    redis::sessions::STRICT,
     redis::strict::HEALTHY,
     redis::strict::FAILOVER,
     redis::strict::DISKS,

@@ -2,7 +2,7 @@
 //! because it cannot assume any order.
 
 use super::history::{Operation, Reply, Request};
-use super::model::integer;
+use super::model::{LONG_TTL, integer};
 use super::scripts::{Call, FOLLOWED_KEYS, Script};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,10 +67,18 @@ fn command_changes<'a>(words: &'a [String], reply: &'a Reply) -> Vec<(String, Ch
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let changes = match (&words[..], reply) {
         (["SET" | "LPOP" | "RPOP" | "LMOVE", ..], Reply::Nil)
-        | (["SETNX" | "DEL" | "SADD" | "SREM" | "ZREM" | "LREM", ..], Reply::Integer(0)) => Vec::new(),
+        | (
+            ["SETNX" | "DEL" | "SADD" | "SREM" | "ZREM" | "LREM" | "DELEX" | "HSETEX", ..],
+            Reply::Integer(0),
+        ) => Vec::new(),
+        // Such a field must be gone in the end.
+        (&["HSETEX", _, "PX", ttl, ..], _) if ttl != LONG_TTL => Vec::new(),
+        (&["HSETEX", key, .., field, _], _) => vec![(key, Change::Insert(Collection::Hash, field))],
+        (&["GEOADD", key, .., member], _) => vec![(key, Change::Insert(Collection::SortedSet, member))],
+        (&["DELEX", key, ..], _) => vec![(key, Change::Clear)],
         (&["SET", key, value, .., "PX", _], _) => vec![(key, Change::Store(value)), (key, Change::Clear)],
         (&["SET" | "SETNX" | "GETSET", key, value, ..], _) => vec![(key, Change::Store(value))],
-        (["MSET", pairs @ ..], _) => {
+        (["MSET", pairs @ ..] | ["MSETEX", _, pairs @ .., _, _], _) => {
             pairs.chunks_exact(2).map(|pair| (pair[0], Change::Store(pair[1]))).collect()
         }
         (["DEL" | "RENAME", keys @ ..], _) => keys.iter().map(|&key| (key, Change::Clear)).collect(),
@@ -87,7 +95,9 @@ fn command_changes<'a>(words: &'a [String], reply: &'a Reply) -> Vec<(String, Ch
         }
         (&["LMOVE", from, to, ..], _) => vec![(from, Change::Remove(None)), (to, Change::Clear)],
         (&["LPOP" | "RPOP", key], _) => vec![(key, Change::Remove(reply.texts().first().copied()))],
-        (&["SREM" | "ZREM" | "LREM", key, .., element], _) => vec![(key, Change::Remove(Some(element)))],
+        (&["SREM" | "ZREM" | "LREM" | "HGETDEL", key, .., element], _) => {
+            vec![(key, Change::Remove(Some(element)))]
+        }
         _ => Vec::new(),
     };
     changes.into_iter().map(|(key, change)| (key.to_owned(), change)).collect()

@@ -44,7 +44,8 @@ impl Request {
     fn group(&self) -> &str {
         let key = match (self, self.commands().first()) {
             (Request::Watch(keys), _) => keys.first(),
-            (_, Some(words)) => words.get(if Script::called_by(words).is_some() { 3 } else { 1 }),
+            (_, Some(words)) if Script::called_by(words).is_some() => words.get(3),
+            (_, Some(words)) => words.get(if words[0] == "MSETEX" { 2 } else { 1 }),
             (_, None) => None,
         };
         key.and_then(|key| key.split_once('/')).map_or("", |(group, _)| group)

@@ -1,9 +1,14 @@
 //! A model of a single Redis server, limited to what the workload uses. It is the strict checker's reference.
 
+mod sessions;
+
 use super::history::{Reply, Words};
 use super::scripts::{Call, FOLLOWED_KEYS, LOWEST_BALANCE, Script};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
+
+/// A TTL in milliseconds that ends long after the run.
+pub(super) const LONG_TTL: &str = "2000000000000";
 
 /// The keys of one group. A clone shares the values.
 #[derive(Clone, Debug, Default, Hash)]
@@ -20,6 +25,8 @@ struct Entry {
     list: VecDeque<Rc<str>>,
     /// The fields of a hash, the members of a set, a sorted set or a HyperLogLog, or the set bits of a bitmap.
     members: BTreeMap<Rc<str>, Rc<str>>,
+    /// The fields that have a TTL.
+    timed: BTreeSet<Rc<str>>,
     expires: Option<Interval>,
 }
 
@@ -114,7 +121,7 @@ impl Execution {
             [name, ..] if name.starts_with("PF") || name.contains("BIT") => self.call_on_bits(words),
             // The workload's TTLs end long after the run.
             ["PEXPIRE", key, _] => Reply::Integer(self.entry(key).is_some().into()),
-            _ => self.call_on_collection(words),
+            _ => self.call_of_sessions(words).unwrap_or_else(|| self.call_on_collection(words)),
         }
     }
 

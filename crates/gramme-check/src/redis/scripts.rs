@@ -151,8 +151,9 @@ impl Script {
             Script::Finish => {
                 "local claimed = redis.pcall('XAUTOCLAIM', KEYS[1], 'g', ARGV[1], 0, 0, 'COUNT', 1)[2] \
                  if not claimed or not claimed[1] then return false end \
-                 redis.call('XACK', KEYS[1], 'g', claimed[1][1]) \
-                 redis.call('XDEL', KEYS[1], claimed[1][1]) \
+                 if ARGV[2] == 'XACKDEL' then redis.call('XACKDEL', KEYS[1], 'g', 'IDS', 1, claimed[1][1]) \
+                 elseif ARGV[2] then redis.call('XDELEX', KEYS[1], 'DELREF', 'IDS', 1, claimed[1][1]) \
+                 else redis.call('XACK', KEYS[1], 'g', claimed[1][1]) redis.call('XDEL', KEYS[1], claimed[1][1]) end \
                  return claimed[1][2][2]"
             }
             Script::Drain => {

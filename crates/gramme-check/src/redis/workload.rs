@@ -36,10 +36,12 @@ pub enum Mix {
     Stream,
     /// HyperLogLogs and bitmaps.
     Visitors,
+    /// Fields with TTLs, and the conditional writes and other commands of Redis 8.
+    Sessions,
 }
 
 impl Mix {
-    pub const ALL: [Mix; 12] = [
+    pub const ALL: [Mix; 13] = [
         Mix::Registers,
         Mix::Transfers,
         Mix::Ledger,
@@ -52,9 +54,12 @@ impl Mix {
         Mix::SlowScript,
         Mix::Visitors,
         Mix::Stream,
+        Mix::Sessions,
     ];
-    /// The mixes that work at format level 2. The last two use HyperLogLogs and consumer groups, which need level 3.
-    pub const OF_FORMATS_2: &[Mix] = Mix::ALL.split_at(Mix::ALL.len() - 2).0;
+    /// The mixes that work at format level 3. The TTLs of fields need level 4.
+    pub const OF_FORMATS_3: &[Mix] = Mix::ALL.split_at(Mix::ALL.len() - 1).0;
+    /// The mixes that work at format level 2. HyperLogLogs and consumer groups need level 3.
+    pub const OF_FORMATS_2: &[Mix] = Mix::ALL.split_at(Mix::ALL.len() - 3).0;
 
     pub fn as_str(self) -> &'static str {
         match self {
@@ -70,6 +75,7 @@ impl Mix {
             Mix::SlowScript => "slow-script",
             Mix::Stream => "stream",
             Mix::Visitors => "visitors",
+            Mix::Sessions => "sessions",
         }
     }
 }

@@ -1,7 +1,10 @@
 //! The state machine of one client. Every value that it writes is either a unique token or a number.
 
+mod sessions;
+
 use super::{Mix, Rng};
 use crate::redis::history::{Reply, Request, Words};
+use crate::redis::model::LONG_TTL;
 use crate::redis::scripts::{LOWEST_BALANCE, Script};
 
 /// The number of iterations of a slow script's loop. Each takes two Lua instructions.
@@ -35,6 +38,8 @@ enum Awaiting {
     Lock(Vec<Request>),
     /// The client removes the job that it receives from this list of active jobs.
     Job(String),
+    /// The client sends this command, followed by the value that it receives.
+    Value(Words),
 }
 
 #[derive(Debug)]
@@ -86,6 +91,9 @@ impl Client {
             (Some(Awaiting::Job(active)), Reply::Text(job)) => {
                 self.planned.push(command(&["LREM", &active, "1", job]))
             }
+            (Some(Awaiting::Value(words)), Reply::Text(value)) => {
+                self.planned.push(Request::Command([words, vec![value.clone()]].concat()))
+            }
             _ => {}
         }
     }
@@ -104,6 +112,7 @@ impl Client {
             Mix::SlowScript => self.slow_script(keys),
             Mix::Stream => self.stream(keys),
             Mix::Visitors => self.visitors(keys),
+            Mix::Sessions => self.sessions(keys),
         }
     }
 
@@ -288,7 +297,7 @@ impl Client {
             6 => pipeline(&[&["PFADD", &day, &visitor], &["PFCOUNT", &day]]),
             7 => multi(&[&["PFADD", &day, &visitor], &["SETBIT", &seen, &bit, "1"]]),
             8 => command(&["PFCOUNT", &day]),
-            9 | 10 => command(&["PEXPIRE", &day, "2000000000000"]),
+            9 | 10 => command(&["PEXPIRE", &day, LONG_TTL]),
             11 | 12 => command(&["PFADD", &recent, &visitor]),
             13 => command(&["DEL", &recent]),
             14 => command(&["PFMERGE", &week, &recent]),
