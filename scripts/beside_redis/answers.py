@@ -7,7 +7,7 @@ from decimal import Decimal
 ANY_ORDER = {"KEYS", "HKEYS", "HVALS", "HGETALL", "SMEMBERS", "SINTER", "SUNION", "SDIFF", "SPOP"}
 RANDOM = {"HRANDFIELD", "SRANDMEMBER", "ZRANDMEMBER"}
 SCANS = {"SCAN": 1, "HSCAN": 2, "SSCAN": 2, "ZSCAN": 2}  # and where the cursor is
-TIMES = {"TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME"}
+TIMES = {"TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME"}
 UNSTEADY = {b"radix-tree-keys", b"radix-tree-nodes", b"idle", b"inactive"}
 MOST = 100  # elements that a hash or set can have here
 
@@ -57,6 +57,8 @@ def alike_lists(command, one, other):
         return alike(command.within[0], one, other)
     if command.within:
         return len(one) == len(other) == len(command.within) and all(map(alike, command.within, one, other))
+    if name in TIMES:
+        return len(one) == len(other) and all(alike(command, *pair) for pair in zip(one, other))
     if name == "XPENDING" and len(args) > 3:
         return same(*([row[:2] + row[3:] for row in rows] for rows in (one, other)))
     if name == "XINFO":

@@ -107,6 +107,19 @@ HRANDFIELD hash
 HRANDFIELD hash all [WITHVALUES]
 HRANDFIELD hash some [WITHVALUES]
 HSCAN hash cursor [MATCH pattern] [COUNT count]
+HEXPIRE hash life [NX|XX|GT|LT] FIELDS element*
+HPEXPIRE hash life [NX|XX] FIELDS element*
+HEXPIREAT hash second [NX|XX|GT|LT] FIELDS element*
+HPEXPIREAT hash millisecond [NX|XX|GT|LT] FIELDS element*
+HPERSIST hash FIELDS element*
+HTTL hash FIELDS element*
+HPTTL hash FIELDS element*
+HEXPIRETIME hash FIELDS element*
+HPEXPIRETIME hash FIELDS element*
+HGETDEL hash FIELDS element*
+HGETEX hash [EX life|PX life|EXAT second|PXAT millisecond|PERSIST] FIELDS element*
+HSETEX hash [FNX|FXX] [EX life|PX life|EXAT second|PXAT millisecond|KEEPTTL] FIELDS 1 element value
+HSETEX hash [FNX|FXX] [EX life|KEEPTTL] FIELDS 2 element value element value
 
 SADD set element element [element] [element]
 SREM set element element
