@@ -99,6 +99,7 @@ impl Rule {
             "getdel" | "getex" => Lifetime { reads: true },
             "rename" | "renamenx" => Rule::Rename,
             "copy" => Rule::Copy,
+            "restore" => Stores(0, Restore),
             "sort" => Stores(1, Sortstore),
             "object" | "memory" => Rule::Silent,
 

@@ -4,6 +4,7 @@
 pub(crate) mod bitmaps;
 pub(crate) mod blocking;
 pub(crate) mod collections;
+pub(crate) mod dumps;
 pub(crate) mod expiry;
 pub(crate) mod generic;
 pub(crate) mod hashes;

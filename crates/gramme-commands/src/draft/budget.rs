@@ -205,7 +205,7 @@ impl Draft<'_> {
         _ = self.charge(bytes + size_of::<(bytes::Bytes, bytes::Bytes)>(), 0);
     }
 
-    fn charge(&mut self, bytes: usize, elements: usize) -> Result<(), Exceeded> {
+    pub(super) fn charge(&mut self, bytes: usize, elements: usize) -> Result<(), Exceeded> {
         self.pending.bytes += bytes;
         self.pending.elements += elements;
         let max = self.budget.write_bytes_max;

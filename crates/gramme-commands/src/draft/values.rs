@@ -1,6 +1,6 @@
 //! Reads and changes the running command's keys, which it addresses by position.
 
-use super::{Change, Draft, Expires, Replaces, Sum, new_sibling};
+use super::{Budget, Change, Draft, Expires, Replaces, Sum, new_sibling};
 use crate::{Current, Expiry};
 use bytes::Bytes;
 use gramme_core::Key;
@@ -75,6 +75,21 @@ impl Draft<'_> {
     pub(crate) fn set(&mut self, at: usize, value: Bytes, expiry: Expiry) {
         let (content, ttl_ms) = (expiry.content(value, self.now_ms), expiry.ttl_ms(self.now_ms));
         let sibling = new_sibling(content, self.now_ms, ttl_ms.unwrap_or(self.ttl_ms));
+        self.change(
+            at,
+            Change { sibling, replaces: self.replaces(at), sum: None, edits: None, is_no_op: false },
+        );
+    }
+
+    /// Gives a key a new value of any type.
+    pub(crate) fn restore(&mut self, at: usize, content: Content, expiry: Expiry) {
+        if let Content::Elements(elements) = &content {
+            _ = self
+                .budget
+                .visit(Budget::cost(elements))
+                .and_then(|()| self.charge(elements.bytes() as usize, elements.len()));
+        }
+        let sibling = new_sibling(content, self.now_ms, expiry.ttl_ms(self.now_ms).unwrap_or(self.ttl_ms));
         self.change(
             at,
             Change { sibling, replaces: self.replaces(at), sum: None, edits: None, is_no_op: false },

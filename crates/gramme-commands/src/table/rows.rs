@@ -3,6 +3,7 @@
 use super::Run::{Door, Keys, Script, Strings};
 use super::{Entry, KeySpec, Needs, Run};
 use crate::types::bitmaps::{self, fields};
+use crate::types::dumps;
 use crate::types::hashes::ttls;
 use crate::types::sorted_sets::{geo, ranges, unions};
 use crate::types::{blocking, expiry, generic, hashes, lists, sets, sort, sorted_sets, streams, strings};
@@ -219,6 +220,8 @@ pub(super) const ROWS: &[Entry] = &[
 
     row("rename", 3, &["write"], (PAIR, BOTH), ("generic", "1.0.0", "Renames a key, and overwrites the destination."), "", Keys(generic::rename)),
     row("renamenx", 3, &["write", "fast"], (PAIR, BOTH), ("generic", "1.0.0", "Renames a key if the destination does not exist."), "", Keys(generic::renamenx)),
+    row("dump", 2, READ, (ONE, READS), ("generic", "2.6.0", "Returns the value of a key in Redis's binary format."), DUMPS, Keys(dumps::dump)),
+    row("restore", -4, WRITE, (ONE, BOTH), ("generic", "2.6.0", "Creates a key from the reply to DUMP."), DUMPS, Keys(dumps::restore)),
     row("copy", -3, WRITE, (PAIR, BOTH), ("generic", "6.2.0", "Copies the value of a key to a new key."),
         "Only within one database.", Keys(generic::copy)),
     row("flushdb", -1, &["write"], (NONE, Needs::Database(Write)), ("server", "1.0.0", "Removes all keys from the database."),
@@ -351,6 +354,7 @@ const BITS: &str = "A bitmap has the same size limit as any value: 8,388,608 bit
 const UNCACHED: &str = "PFCOUNT does not store its result in the value; see HyperLogLogs.";
 const SORTS: &str = "ALPHA sorts by bytes, regardless of the locale.";
 const PLACES: &str = "Without ASC or DESC, places come in another order, and ANY picks others.";
+const DUMPS: &str = "A payload for RESTORE may have 16 MiB; see DUMP and RESTORE.";
 const FIELD_TTLS: &str = "See TTLs of fields.";
 const SCANS: &str = "A cursor works on any node; see Scans of collections.";
 const SORTED: &str = "Elements are returned in byte order.";

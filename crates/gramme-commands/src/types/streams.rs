@@ -45,7 +45,7 @@ fn edit(draft: &mut Draft<'_>, at: usize, edits: Vec<Edit>) -> Result<(), Reply>
     draft.edit_members(at, Kind::Stream, edits).map_err(error_reply)
 }
 
-fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
+pub(super) fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
     if draft.level >= GROUPS_FROM {
         return Ok(());
     }

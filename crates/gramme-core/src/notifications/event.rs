@@ -35,6 +35,7 @@ events! {
     b'e': Evicted "evicted";
     b'z': Geosearchstore "geosearchstore", Georadiusstore "georadiusstore";
     b'h': Hexpire "hexpire", Hpersist "hpersist", Hexpired "hexpired";
+    b'g': Restore "restore";
 }
 
 impl Event {

@@ -6,6 +6,7 @@ mod buckets;
 mod client_commands;
 mod cluster;
 mod databases;
+mod dumps;
 mod elements;
 mod exact;
 mod expiry;

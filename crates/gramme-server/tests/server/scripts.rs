@@ -73,7 +73,7 @@ fn a_script_that_needs_what_gramme_lacks_changes_nothing() {
     let after_pop = |rest: &str| format!("local job = redis.call('lpop', KEYS[1]) {rest}");
     for (rest, name) in [
         ("return pcall(function() return getfenv(1) end)", "support getfenv"),
-        ("return pcall(redis.call, 'dump', job)", "DUMP"),
+        ("return pcall(redis.call, 'move', job, 1)", "MOVE"),
         ("return redis.pcall('object', 'freq', job)", "OBJECT FREQ"),
         ("return redis.pcall('copy', 'a', 'b', 'db', 1)", "option DB"),
         ("return redis.pcall('set', string.rep('k', 2000), job)", "1024"),

@@ -177,7 +177,7 @@ impl Events {
     }
 }
 
-fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
+pub(crate) fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
     if draft.level >= FIELD_TTLS_FROM {
         return Ok(());
     }

@@ -76,7 +76,7 @@ fn a_script_selects_and_flushes_databases() {
     assert_eq!(eval(&mut other, refills), "(nil)");
     assert_eq!((other.call("KEYS *"), redis.call("KEYS *")), ("[new]".into(), "[stays]".into()));
 
-    let aborted = eval(&mut redis, "redis.call('flushall') redis.call('dump', 'stays')");
+    let aborted = eval(&mut redis, "redis.call('flushall') redis.call('move', 'stays', 1)");
     assert!(aborted.contains("changed nothing"), "{aborted}");
     assert_eq!(other.call("GET new"), "4");
     assert_eq!(eval(&mut redis, "return redis.call('flushall', 'async')"), "+OK");
