@@ -78,6 +78,7 @@ macro_rules! string_enum {
     };
 }
 
+pub mod feed;
 pub mod layout;
 #[cfg(test)]
 mod openapi;

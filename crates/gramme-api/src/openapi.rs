@@ -1,7 +1,7 @@
 //! Keeps the schemas in `openapi.json` equal to the types of this crate. The rest of that file is edited directly.
 
 use crate::{
-    layout, overview, plan, problem, repair, requests, restore, ring, settings, sizes, status, strict,
+    feed, layout, overview, plan, problem, repair, requests, restore, ring, settings, sizes, status, strict,
     traffic, transfers,
 };
 use schemars::Schema;
@@ -24,7 +24,8 @@ fn schemas() -> Value {
     generator.subschema_for::<(settings::Users, settings::RemovedUser, settings::RestoredUsers)>();
     generator.subschema_for::<(requests::RingChange, requests::Commit, requests::PauseTransfers)>();
     generator.subschema_for::<(requests::BucketChange, requests::UserChange, settings::Upgrade)>();
-    generator.subschema_for::<(strict::StrictBuckets, strict::Recovered)>();
+    generator
+        .subschema_for::<(strict::StrictBuckets, strict::Recovered, feed::FeedRequest, feed::FeedLine)>();
     generator.subschema_for::<requests::restore_users::Body>();
     let mut schemas = generator.take_definitions(true);
     schemas.sort_keys();

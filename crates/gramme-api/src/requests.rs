@@ -116,6 +116,9 @@ pub struct BucketChange {
     /// The name of a region. An empty one removes the setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commands_in: Option<String>,
+    /// The seconds for which the change feed keeps deletes; 0 switches the feed off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub feed: Option<u64>,
     /// `strict` or `eventual`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<String>,

@@ -55,6 +55,9 @@ pub struct Bucket {
     /// The region that runs the bucket's Redis commands. Omitted if each region runs its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commands_in: Option<String>,
+    /// The seconds for which the change feed keeps deletes. Omitted if the bucket has no feed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub feed: Option<u64>,
     /// `strict`. Omitted for `eventual`, the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<String>,

@@ -233,6 +233,8 @@ pub struct BucketSettings {
     pub regions: u8,
     /// The region that runs the bucket's Redis commands. With `None`, each region runs those of its own clients.
     pub commands_in: Option<RegionId>,
+    /// For how many seconds the change feed keeps deletes; 0 if the bucket has no feed.
+    pub feed_s: u32,
 }
 
 /// The value of [`BucketSettings::regions`] with which every linked region must confirm a write.
@@ -253,6 +255,7 @@ impl BucketSettings {
             siblings_max: SIBLINGS_MAX as u64,
             regions: 0,
             commands_in: None,
+            feed_s: 0,
         }
     }
 
@@ -399,12 +402,16 @@ fn write_settings(w: &mut Writer, settings: &BucketSettings) {
     w.varint(settings.ttl_ms);
     let flags =
         u8::from(settings.require_context) | u8::from(settings.buffered) << 1 | (settings.evict as u8) << 2;
+    let flags = if settings.feed_s > 0 { flags | HAS_FEED } else { flags };
     w.u8(if settings.uses_regions() { flags | USES_REGIONS } else { flags });
     w.varint(settings.value_bytes_max);
     w.varint(settings.siblings_max);
     if settings.uses_regions() {
         w.u8(settings.regions);
         w.u64(settings.commands_in.map_or(0, |region| region.0));
+    }
+    if settings.feed_s > 0 {
+        w.varint(settings.feed_s.into());
     }
 }
 
@@ -430,16 +437,23 @@ pub fn read_bucket_fact(r: &mut Reader<'_>) -> Result<(String, BucketFact), BadB
         ttl_ms,
         require_context: flags & 1 != 0,
         buffered: flags & 2 != 0,
-        evict: *Evict::ALL.get(usize::from((flags & !USES_REGIONS) >> 2)).ok_or(BadBytes::Malformed)?,
+        evict: *Evict::ALL
+            .get(usize::from((flags & !USES_REGIONS & !HAS_FEED) >> 2))
+            .ok_or(BadBytes::Malformed)?,
         value_bytes_max: r.varint()?,
         siblings_max: r.varint()?,
         regions: 0,
         commands_in: None,
+        feed_s: 0,
     };
     if flags & USES_REGIONS != 0 {
         settings.regions = r.u8()?;
         settings.commands_in = Some(r.u64()?).filter(|&id| id != 0).map(RegionId);
         settings.uses_regions().then_some(()).ok_or(BadBytes::Malformed)?;
+    }
+    if flags & HAS_FEED != 0 {
+        settings.feed_s =
+            r.varint()?.try_into().ok().filter(|&seconds| seconds > 0).ok_or(BadBytes::Malformed)?;
     }
     crate::id::check_bucket(&name).map_err(|_| BadBytes::Malformed)?;
     Ok((name, BucketFact { settings, stamp, author }))
@@ -449,3 +463,5 @@ pub fn read_bucket_fact(r: &mut Reader<'_>) -> Result<(String, BucketFact), BadB
 const COUNT_MAX: u8 = 252;
 /// The flag that says that the settings for regions follow.
 const USES_REGIONS: u8 = 16;
+/// The flag that says that the retention of the feed follows.
+const HAS_FEED: u8 = 32;

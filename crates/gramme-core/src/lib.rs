@@ -29,6 +29,7 @@ pub mod codec;
 pub mod collection;
 pub mod context;
 pub mod counter;
+pub mod feed;
 pub mod frontier;
 pub mod gossip;
 pub mod hlc;

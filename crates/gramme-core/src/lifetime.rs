@@ -102,6 +102,11 @@ pub(crate) fn created_ms(sibling: &Sibling) -> u64 {
     Lifetime::from_sibling(sibling).map_or(sibling.stamp.ms(), |lifetime| lifetime.created_ms)
 }
 
+/// When a tombstone's value was deleted or has expired, in milliseconds since 1970.
+pub(crate) fn ended_ms(tombstone: &Sibling) -> u64 {
+    Lifetime::from_sibling(tombstone).map_or(0, |lifetime| lifetime.expiry).max(tombstone.stamp.ms())
+}
+
 /// When a client last changed a value or its TTL, in milliseconds since 1970.
 pub(crate) fn changed_ms(sibling: &Sibling) -> u64 {
     let stored = sibling.meta(NAME).and_then(|bytes| Lifetime::read(bytes).ok());

@@ -194,6 +194,7 @@ impl Node {
                     self.task("list", async move |node| coordinate::list(node, page, deadline).await);
                 Response::Listed(listed.await?)
             }
+            Request::Feed(call) => Response::Fed(Box::new(Box::pin(crate::feed::read(self, *call)).await?)),
             Request::Copy(page) => {
                 let copied = self.task("copy", async move |node| {
                     coordinate::copy(node, page, Level::Quorum, deadline).await

@@ -25,5 +25,6 @@ pub(crate) mod merge_siblings;
 pub(crate) mod reclaim;
 pub(crate) mod regions;
 pub(crate) mod repair_row;
+mod retention;
 mod runner;
 pub(crate) mod trees;

@@ -26,6 +26,7 @@ mod clocks;
 mod coordinate;
 pub mod data_state;
 pub mod env;
+pub mod feed;
 mod front;
 mod heal;
 mod live;

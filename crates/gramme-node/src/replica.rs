@@ -11,6 +11,7 @@
 //! members        what the other homes have reported as durably seen
 //! reclaim        the frontier, and the removal of dead records below it
 //! absent         the frontiers of caches while a home is absent, and the purge once it returns
+//! horizons       the tombstones that change feeds keep, and those that are gone
 //! flush          removes a bucket's records without tombstones
 //! due            the reclaim queue (`timers`: the values that expire soon)
 //! evictable      keeps the LRU index of the keys of caches up to date (`lru`: that index)
@@ -39,6 +40,7 @@ mod flush;
 mod hint_holders;
 mod hint_store;
 mod hints;
+mod horizons;
 mod load;
 mod lru;
 mod members;
@@ -60,6 +62,7 @@ pub(crate) use announcements::events_of;
 pub(crate) use ended::{EndedByPartition, EndedIncarnations, beyond};
 pub(crate) use hint_store::{HintGuard, HintStore};
 pub(crate) use hints::HintStores;
+pub(crate) use horizons::Retentions;
 pub(crate) use lru::{Lru, Policies, Rows};
 pub(crate) use merge::{Merged, receive};
 pub(crate) use put::counter_at;
@@ -127,6 +130,7 @@ pub(crate) struct Replica {
     seen: RefCell<Seen>,
     reclaim: Reclaim,
     caches: RefCell<absent::Caches>,
+    feeds: RefCell<horizons::Feeds>,
     due: ReclaimQueue,
     timers: RefCell<Option<Box<timers::Timers>>>,
     lru: RefCell<Option<Box<Lru>>>,
@@ -179,6 +183,7 @@ impl Replica {
             trees: OnceCell::new(),
             reclaim: Reclaim::default(),
             caches: RefCell::default(),
+            feeds: RefCell::default(),
             due: ReclaimQueue::new(expiry_after_ms),
             timers: RefCell::default(),
             lru: RefCell::default(),

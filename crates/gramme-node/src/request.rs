@@ -76,6 +76,8 @@ pub enum Request {
     SetNotifications(Flags),
     /// List one page of one partition's keys.
     List(ListPage),
+    /// Read one page of a bucket's change feed.
+    Feed(Box<crate::feed::FeedCall>),
     /// Read one page of everything in one partition, for a backup.
     Copy(CopyPage),
     /// Have the homes of a partition remove the keys of a bucket that they all have. The caller deletes the others one by one.
@@ -159,7 +161,10 @@ impl Request {
                 List(_) | Copy(_) | Restore(_) | Locate(_) | SetBucket(..) | Request::SetBucketDefault(..)
             )
             || matches!(self, Request::Confirm(..) | Request::Replicate(..) | Request::SetNotifications(_))
-            || matches!(self, Request::Flush(..) | Request::Create(_) | Request::RestoreNew(_))
+            || matches!(
+                self,
+                Request::Flush(..) | Request::Create(_) | Request::RestoreNew(_) | Request::Feed(_)
+            )
     }
 
     /// Returns the partition that the request is about, on a ring with `partitions` partitions.
@@ -173,6 +178,7 @@ impl Request {
             Request::Confirm(receipt, _) => Some(receipt.partition),
             Request::List(page) => Some(page.partition),
             Request::Copy(page) => Some(page.partition),
+            Request::Feed(call) => Some(call.partition),
             Request::Sizes(partition) | Request::Flush(partition, _) | Request::RandomKey(partition, _) => {
                 Some(*partition)
             }
@@ -209,6 +215,8 @@ pub enum Response {
     Ran(Box<Ran>),
     /// For `List`.
     Listed(Listed),
+    /// For `Feed`.
+    Fed(Box<crate::feed::Fed>),
     /// For `Copy`.
     Copied(Copied),
     /// For `Flush`; `None` if nothing was removed, because not all homes could take part.

@@ -54,6 +54,9 @@ pub(crate) fn multi_write_failure(mut failure: Box<Failure>, has_written: bool) 
     failure
 }
 
+/// How many change feeds clients may read at one node.
+pub(crate) const FEEDS_MAX: usize = 64;
+
 /// The address and zone that a node advertises to its peers.
 pub(crate) struct Location {
     /// The address at which peers reach the node: `host:port`.
@@ -86,6 +89,8 @@ pub(crate) struct Service {
     pub(crate) user_changes: tokio::sync::Mutex<()>,
     pub(crate) refusals: Refusals,
     pub(crate) backups: Backups,
+    /// Limits the number of change feeds that clients read.
+    pub(crate) feeds: Arc<tokio::sync::Semaphore>,
 }
 
 impl Service {
@@ -130,6 +135,7 @@ impl Service {
             user_changes: tokio::sync::Mutex::default(),
             refusals: Refusals::default(),
             backups: Backups::default(),
+            feeds: Arc::new(tokio::sync::Semaphore::new(FEEDS_MAX)),
         })
     }
 

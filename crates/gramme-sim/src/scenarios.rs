@@ -8,6 +8,7 @@ mod cache;
 mod copies;
 pub mod expectations;
 pub mod faults;
+mod feed;
 mod flush;
 mod huge;
 mod jobs;
@@ -125,7 +126,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 133] = [
+pub const ALL: [Scenario; 142] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -457,6 +458,15 @@ pub const ALL: [Scenario; 133] = [
     redis::everyday::MUTE,
     redis::everyday::PAUSE,
     redis::FAULTS,
+    feed::SINGLE,
+    feed::FAULTS,
+    feed::AWAY,
+    feed::REDIS,
+    feed::FLUSH,
+    feed::CACHE,
+    feed::REGIONS,
+    feed::STRICT,
+    feed::CONVERT,
     redis::sessions::RACE,
     redis::sessions::MOVE,
     redis::sessions::CRASH,

@@ -9,6 +9,7 @@ pub mod admin;
 pub mod cache;
 pub mod client;
 pub mod counter;
+pub mod feed;
 pub mod fields;
 pub mod flush;
 pub mod jobs;

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod block;
+pub mod feed;
 pub mod frame;
 pub mod hello;
 pub mod message;

@@ -8,6 +8,7 @@
 //! input, and it never panics.
 
 mod client;
+mod feed;
 mod field;
 mod read;
 mod reconcile;

@@ -276,6 +276,8 @@ pub struct BucketRow {
     /// How many keys have a value, and the bytes of those keys and values.
     pub keys: u64,
     pub bytes: u64,
+    /// The latest delete whose tombstone has been removed, for the change feed.
+    pub horizon: gramme_core::Dot,
 }
 
 /// The stages of a strict bucket, in order (`docs/strict-design.md#conversion`).

@@ -23,14 +23,18 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
         ("[ab]", 0..3u64, 1..3u64),
         (level.clone(), level, mode),
         (any::<u64>(), (any::<bool>(), any::<bool>(), 0..Evict::ALL.len()), 1..9u64, 1..9u64),
-        (prop_oneof![Just(0), any::<u8>()], proptest::option::of(1..u64::MAX)),
+        (
+            prop_oneof![Just(0), any::<u8>()],
+            proptest::option::of(1..u64::MAX),
+            prop_oneof![Just(0), any::<u32>()],
+        ),
     )
         .prop_map(
             |(
                 (name, stamp, author),
                 (r, w, mode),
                 (ttl_ms, flags, value_bytes_max, siblings_max),
-                (regions, commands_in),
+                (regions, commands_in, feed_s),
             )| {
                 let (require_context, buffered, evict) = flags;
                 let settings = BucketSettings {
@@ -45,6 +49,7 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
                     siblings_max,
                     regions,
                     commands_in: commands_in.map(gramme_core::RegionId),
+                    feed_s,
                 };
                 (name, BucketFact { settings, stamp: Stamp(stamp), author: NodeId(author) })
             },

@@ -86,6 +86,23 @@ fn records() -> Vec<Record> {
 }
 
 #[test]
+fn damaged_cursors_and_horizons() {
+    use crate::feed::{FEED, cursor, horizons};
+    use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+    use gramme_core::feed::{Cursor, Horizons};
+    let write = |cursor: &Cursor| BASE64_URL_SAFE_NO_PAD.decode(cursor.to_token(FEED, 5)).expect("base64");
+    let read = |input: &[u8]| {
+        let read = Cursor::from_token(&BASE64_URL_SAFE_NO_PAD.encode(input), FEED);
+        read.map(|(cursor, _)| cursor).map_err(|_| BadBytes::Malformed)
+    };
+    damage(&sealed(&[write(&cursor()), write(&Cursor::default())]), read, write, |cursor| {
+        cursor.advance(cursor.target(&Seen::new()), None, Seen::new());
+    });
+    let write = |horizons: &Horizons| horizons.encode().to_vec();
+    damage(&sealed(&[write(&horizons())]), Horizons::decode, write, |_| {});
+}
+
+#[test]
 fn damaged_records() {
     let all = records();
     let valid: Vec<Vec<u8>> = all.iter().map(|record| encode_record(record).to_vec()).collect();

@@ -159,6 +159,7 @@ fn bucket_fact() -> (&'static str, BucketFact) {
         siblings_max: 50,
         regions: 0,
         commands_in: None,
+        feed_s: 0,
     };
     let stamp = Stamp(Stamp::from_ms(1_760_000_000_000).0 + 3);
     ("carts.v2", BucketFact { settings, stamp, author: NodeId(0x9999_9999_9999_9999) })
@@ -468,6 +469,26 @@ fn the_fact_of_a_bucket_that_evicts_opens_and_is_written_alike() {
     let bytes = golden("bucket_v1_evict.bin", w.as_slice());
     assert_eq!(read_bucket_fact(&mut Reader::new(&bytes)), Ok((name.to_string(), fact)));
     assert_eq!(w.into_vec(), bytes);
+}
+
+#[test]
+fn the_formats_of_the_change_feed_open_and_are_written_alike() {
+    use crate::feed::{FEED, cursor, horizons};
+    let (name, mut fact) = bucket_fact();
+    fact.settings.feed_s = 86_400;
+    let mut w = Writer::new();
+    write_bucket_fact(&mut w, name, &fact);
+    let bytes = golden("bucket_v1_feed.bin", w.as_slice());
+    assert_eq!(read_bucket_fact(&mut Reader::new(&bytes)), Ok((name.to_string(), fact)));
+    assert_eq!(w.into_vec(), bytes);
+
+    let token = cursor().to_token(FEED, 1_760_000_000_000);
+    assert_eq!(golden("cursor_v1.txt", token.as_bytes()), token.as_bytes());
+    assert_eq!(gramme_core::feed::Cursor::from_token(&token, FEED), Ok((cursor(), 1_760_000_000_000)));
+
+    let bytes = golden("horizons_v1.bin", &horizons().encode());
+    assert_eq!(horizons().encode(), bytes);
+    assert_eq!(gramme_core::feed::Horizons::decode(&bytes), Ok(horizons()));
 }
 
 const LAYOUT_HASH: &str = "b8ec49ffc1d745def64d83390e48650a";

@@ -16,6 +16,7 @@ mod copies;
 mod counters;
 mod damaged;
 mod exhaustive;
+mod feed;
 mod golden;
 mod gossip;
 mod hyperloglogs;

@@ -64,6 +64,9 @@ pub const BULK_WRITES_FROM: u32 = 4;
 /// The level from which buckets can be strict.
 pub const STRICT_FROM: u32 = 4;
 
+/// The level from which a bucket can have a change feed.
+pub const FEED_FROM: u32 = 4;
+
 /// The level from which the fields of a hash can have TTLs.
 pub const FIELD_TTLS_FROM: u32 = 4;
 

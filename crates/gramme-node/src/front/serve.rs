@@ -163,6 +163,10 @@ pub(crate) fn serve(
                 Ok(PeerReply::Created { outcomes: create_here(node, &puts, arrival, deadline).await })
             })
         }
+        PeerRequest::Feed(request) => now_or_later(node, "feed", async move |node| {
+            let reply = crate::feed::serve(&node, partition, *request).await;
+            respond(reply.map_or_else(refused, |reply| PeerReply::Feed(Box::new(reply))));
+        }),
         PeerRequest::Watch { key, tag } => node.spawn("watch", async move |node| {
             let tag = watch_here(&node, partition, &key, tag, deadline).await;
             respond(tag.map_or_else(|| refused(Reason::Unsuitable), |tag| PeerReply::Watched { tag }));

@@ -29,6 +29,7 @@ pub(super) fn is_concerned(node: &Node, request: &Request) -> bool {
             Request::Create(puts) => puts.iter().any(|put| is_strict(&put.key)),
             Request::RestoreNew(records) => records.iter().any(|pulled| is_strict(&pulled.key)),
             Request::List(page) => strict.get(&page.bucket).is_some(),
+            Request::Feed(call) => strict.get(&call.page.bucket).is_some(),
             Request::Flush(_, bucket) | Request::RandomKey(_, bucket) => strict.get(bucket).is_some(),
             Request::Confirm(receipt, _) => strict.with_incarnation(receipt.incarnation).is_some(),
             Request::Copy(_) | Request::Sizes(_) => true,
@@ -38,7 +39,8 @@ pub(super) fn is_concerned(node: &Node, request: &Request) -> bool {
 
 /// Makes a conversion wait for an ordinary call, until the result is dropped.
 pub(super) fn delay_conversions(node: &Node, request: &Request) -> Option<Rc<StrictBuckets>> {
-    let must_wait = request.accesses_data() && !matches!(request, Request::Watch(..) | Request::Run(_));
+    let must_wait = request.accesses_data()
+        && !matches!(request, Request::Watch(..) | Request::Run(_) | Request::Feed(_));
     must_wait.then(|| node.strict_buckets())
 }
 
@@ -49,7 +51,8 @@ pub(super) async fn dispatch(
     deadline: Mono,
 ) -> Result<Response, Failure> {
     // A node that is stopping does not wait for watches.
-    let _in_flight = (!matches!(request, Request::Watch(..))).then(|| node.track_in_flight());
+    let _in_flight =
+        (!matches!(request, Request::Watch(..) | Request::Feed(_))).then(|| node.track_in_flight());
     let run = async |key: &Key, run| Ok(strict::run(node, key.bucket(), run, arrival).await?.0);
     Ok(match request {
         Request::Get(get) => Response::Got(Box::new(strict::get(node, get, deadline).await?)),
@@ -87,6 +90,9 @@ pub(super) async fn dispatch(
             Response::RestoredNew(
                 write_batch(node, records, |pulled: &Pulled| &pulled.key, restore, others).await?,
             )
+        }
+        Request::Feed(call) => {
+            Response::Fed(Box::new(crate::feed::read_strict(node, *call, deadline).await?))
         }
         Request::List(page) => Response::Listed(strict::list(node, page, deadline).await?),
         Request::Copy(page) => Response::Copied(

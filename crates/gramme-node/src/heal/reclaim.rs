@@ -19,7 +19,7 @@
 //! would miss a removed record, but still count its writes as seen.
 
 use crate::caches;
-use crate::heal::{closing, exchange, expiry, regions};
+use crate::heal::{closing, exchange, expiry, regions, retention};
 use crate::probe::{Probe, Work};
 use crate::replica::{EntryOutcome, Replica};
 use crate::shard::Node;
@@ -48,6 +48,7 @@ pub(crate) async fn run_loop(node: Node) {
             false => node.sleep_with_jitter(RECLAIM_MS).await,
         }
         round += 1;
+        retention::follow_feeds(&node, round).await;
         node.0.store.expire_states();
         if round % (COLLECTION_IDLE_MS / RECLAIM_MS) as u32 == 0 {
             node.0.store.age_collections();

@@ -124,6 +124,7 @@ impl Replica {
     }
 
     pub(super) fn store_cache_frontiers(&self, frontiers: CacheFrontiers) -> Result<(), EngineError> {
+        self.note_cache_frontiers(&frontiers)?;
         let value = (!frontiers.is_empty()).then(|| rows::encode_cache_frontiers(&frontiers));
         self.store.change_raw([(rows::row(self.partition.0, KIND_CACHE_FRONTIERS, &[]), value)])?;
         self.caches.borrow_mut().frontiers = frontiers;

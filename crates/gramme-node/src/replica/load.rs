@@ -31,6 +31,8 @@ impl Replica {
         let caches =
             load_optional(env, partition, KIND_CACHE_FRONTIERS, rows::decode_cache_frontiers).await?;
         let holders = load_optional(env, partition, KIND_HINT_HOLDERS, rows::decode_hint_holders).await?;
+        let horizons =
+            load_optional(env, partition, rows::KIND_HORIZONS, gramme_core::feed::Horizons::decode).await?;
         // Without its frontiers, the replica would accept late copies of values that it has already reclaimed.
         let lost_frontier = frontier.is_none() || caches.is_none();
         let loss = loss::unhandled(env, partition.0).await?;
@@ -56,6 +58,7 @@ impl Replica {
         *replica.hint_holders.borrow_mut() = HintHolders::loaded(holders.unwrap_or_default(), env.now());
         replica.reclaim.set(frontier.unwrap_or_default());
         replica.caches.borrow_mut().frontiers = caches.unwrap_or_default();
+        replica.feeds.borrow_mut().horizons = horizons.unwrap_or_default();
         replica.note_unknown_flush();
         if has_lost {
             replica.store.change_raw(corrupt.into_iter().map(|row| (row, None)))?;

@@ -194,19 +194,26 @@ impl Replica {
             self.dequeue(entry, Some((&key, (now_ms / 1000) as u32 + 1)))?;
             return Ok(EntryOutcome::HasExpiredFields(key));
         }
-        let frontier = self.reclaim.frontier();
-        if reclaimable(record, &frontier, past_ms) {
+        // The consumers of a feed learn of an expiry by its tombstone.
+        let (frontier, dead_ms) =
+            (self.reclaim.frontier(), if self.has_feed(key.bucket()) { 0 } else { past_ms });
+        if let Some(until_s) = self.retained_until_s(&key, record).filter(|_| is_dead(record, 0)) {
+            return self.dequeue(entry, Some((&key, until_s)));
+        }
+        if reclaimable(record, &frontier, dead_ms) {
             if self.must_keep_all() {
                 self.due.request_recheck();
                 self.due.defer(entry, is_dead(record, 0), [].into_iter());
                 return Ok(EntryOutcome::Deferred);
             }
+            self.note_removal(&key, record)?;
             self.remove(row.clone(), &local, [])?;
             self.count_reclaimed(record);
             return self.dequeue(entry, None);
         }
-        if is_dead(record, past_ms) && (self.is_forgetting(key.bucket()) || self.may_get_stale(&key)) {
-            if !self.must_keep_all() && self.forget(key.bucket(), record, past_ms)? {
+        if is_dead(record, dead_ms) && (self.is_forgetting(key.bucket()) || self.may_get_stale(&key)) {
+            if !self.must_keep_all() && self.forget(key.bucket(), record, dead_ms)? {
+                self.note_removal(&key, record)?;
                 self.remove(row.clone(), &local, [])?;
                 self.env.probe(Probe::CacheForgot);
                 return self.dequeue(entry, None);
@@ -220,7 +227,7 @@ impl Replica {
         self.due.defer(entry, is_dead(record, 0), beyond.copied());
         let expired_ms = record.expires_ms().filter(|&at_ms| at_ms <= past_ms);
         Ok(match expired_ms {
-            Some(expired_ms) => EntryOutcome::Expired { key, expired_ms, is_dead: is_dead(record, past_ms) },
+            Some(expired_ms) => EntryOutcome::Expired { key, expired_ms, is_dead: is_dead(record, dead_ms) },
             None => EntryOutcome::Deferred,
         })
     }
@@ -236,11 +243,12 @@ impl Replica {
         let row = self.row(key);
         let _lock = self.store.lock(&row).await;
         let local = self.store.latest(&row).await?;
-        if !is_dead(local.record(), past_ms) {
+        if !is_dead(local.record(), if self.has_feed(key.bucket()) { 0 } else { past_ms }) {
             return Ok(true);
         }
         let may_remove = !self.must_keep_all() && self.forget(key.bucket(), local.record(), past_ms)?;
         if may_remove {
+            self.note_removal(key, local.record())?;
             self.remove(row.clone(), &local, [])?;
             self.store.change_raw([(entry.clone(), None)])?;
             self.count_reclaimed(local.record());

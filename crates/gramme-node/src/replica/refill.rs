@@ -110,12 +110,13 @@ impl Replica {
         let seen: Vec<Incarnation> = self.seen.borrow().rows().map(|(incarnation, _)| incarnation).collect();
         let removed = seen.into_iter().map(|incarnation| (self.seen_row_key(incarnation), None));
         let (key, row) = self.replica_row(incarnation, &copy);
-        let frontiers =
-            [KIND_FRONTIER, KIND_CACHE_FRONTIERS].map(|kind| (rows::row(self.partition.0, kind, &[]), None));
+        let frontiers = [KIND_FRONTIER, KIND_CACHE_FRONTIERS, rows::KIND_HORIZONS]
+            .map(|kind| (rows::row(self.partition.0, kind, &[]), None));
         // The loss may have included entries of the reclaim queue.
         self.due.set_complete(false);
         self.store.change_raw(removed.chain([(key, Some(row))]).chain(frontiers))?;
         self.caches.take();
+        self.feeds.borrow_mut().horizons = Default::default();
         *self.seen.borrow_mut() = Seen::new();
         self.reclaim().forget();
         self.incarnation.set(incarnation);

@@ -108,6 +108,11 @@ async fn store_and_send(
             "older releases know no regions: once all nodes are up and run this release, run `gramme cluster upgrade`",
         ));
     }
+    if settings.feed_s > 0 && node.0.cluster.known().level() < gramme_core::gossip::level::FEED_FROM {
+        return Err(Failure::invalid(
+            "older releases have no change feed: once all nodes are up and run this release, run `gramme cluster upgrade`",
+        ));
+    }
     if !node.0.buckets.borrow().has_capacity_for(name) {
         return Err(Failure::invalid(format!(
             "{BUCKETS_MAX} buckets already have settings, which is the maximum"

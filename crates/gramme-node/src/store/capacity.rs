@@ -35,6 +35,12 @@ impl Store {
         is_full
     }
 
+    /// Whether the node needs the room of the tombstones that change feeds keep.
+    pub(crate) fn is_short_of_room(&self) -> bool {
+        let memory = self.env.memory();
+        memory.pressure >= Pressure::High || crate::caches::is_near_target(&memory) || self.is_full()
+    }
+
     /// Whether the memory pressure is at this level or above, even after cached collections were evicted.
     pub(crate) fn is_under_pressure(&self, level: Pressure) -> bool {
         if self.env.memory().pressure < level {

@@ -72,6 +72,8 @@ pub const KIND_SIZES: u8 = 0x24;
 pub const KIND_CACHE_FRONTIERS: u8 = 0x25;
 /// The fallbacks that may have hints of a home's partition, if there are any: `rest` empty.
 pub const KIND_HINT_HOLDERS: u8 = 0x26;
+/// The horizons of a home's change feeds, if there are any: `rest` empty.
+pub const KIND_HORIZONS: u8 = 0x29;
 
 // The partition of a strict bucket has the kinds below, and also `KIND_DATA`, `KIND_ELEMENT`, `KIND_DUE` and `KIND_LOSS_NOTED`.
 

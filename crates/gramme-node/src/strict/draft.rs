@@ -34,6 +34,7 @@ pub(super) struct Base<'b> {
     pub(super) voters: usize,
     pub(super) state: &'b BucketRow,
     pub(super) sessions: &'b Sessions,
+    pub(super) recent: &'b super::feed::RecentRows,
 }
 
 impl Base<'_> {
@@ -163,6 +164,10 @@ impl Base<'_> {
                 Task::Direct(Work::List(listing)) => {
                     direct::list(records, &self.replica.parts.disk, listing).await
                 }
+                Task::Direct(Work::Feed(request)) => match self.feed_page(request).await {
+                    Ok(reply) => Ok(Output::Feed(Box::new(reply))),
+                    Err(reason) => Err(Box::new(Failure::not_applied(reason))),
+                },
                 _ => continue,
             }));
         }

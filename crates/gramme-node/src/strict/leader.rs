@@ -6,6 +6,7 @@
 
 use super::disk::page_of;
 use super::draft::{Base, Draft};
+use super::feed::RecentRows;
 use super::queue::{Job, Placement};
 use super::records::{Changes, Records};
 use super::replica::Replica;
@@ -72,6 +73,9 @@ struct Leader<'l> {
     term: u64,
     sessions: Sessions,
     state: BucketRow,
+    recent: RecentRows,
+    /// The last entry of the expiry queue that was checked for a tombstone to remove early.
+    released: Option<Bytes>,
 }
 
 impl<'l> Leader<'l> {
@@ -81,7 +85,8 @@ impl<'l> Leader<'l> {
         replica.parts.state_machine.refresh_cache().await;
         let sessions = Sessions::load(&replica.parts.disk, node.0.env.now()).await.ok()?;
         let state = replica.parts.disk.get(KIND_STRICT_BUCKET).await.ok()?.unwrap_or_default();
-        Some(Leader { node, replica, term, sessions, state })
+        let recent = RecentRows::new(replica.parts.state_machine.applied_index());
+        Some(Leader { node, replica, term, sessions, state, recent, released: None })
     }
 
     /// Returns `false` if the round has failed. Its jobs are then back in the queue.
@@ -91,7 +96,7 @@ impl<'l> Leader<'l> {
         if jobs.is_empty() {
             return true;
         }
-        let Leader { node, replica, term, ref sessions, ref state } = *self;
+        let Leader { node, replica, term, ref sessions, ref state, ref recent, .. } = *self;
         let drafting = Base {
             node,
             replica,
@@ -100,6 +105,7 @@ impl<'l> Leader<'l> {
             voters: replica.consensus.voter_count(),
             state,
             sessions,
+            recent,
         };
         let Draft { changes, mut replies } = match drafting.draft(&mut jobs).await {
             Ok(draft) => draft,
@@ -180,6 +186,10 @@ impl<'l> Leader<'l> {
             self.is_confirmed_by_doors(base, jobs) || consensus.read_index().await == Some(base)
         } else {
             let (rows, records): (Vec<Bytes>, Vec<_>) = records.into_iter().unzip();
+            match node.settings(&self.replica.bucket.name).feed_s {
+                0 => self.recent = RecentRows::new(base + 1),
+                _ => self.recent.add(base + 1, rows.iter().cloned()),
+            }
             let values =
                 records.iter().map(|stored| Some(stored.encoded.clone()).filter(|value| !value.is_empty()));
             other_rows.extend(rows.into_iter().zip(values));
@@ -212,13 +222,18 @@ impl<'l> Leader<'l> {
     /// Returns the bucket's row, if the changes alter it.
     fn change_state(
         &mut self,
-        Changes { stage, removed, added, .. }: &Changes,
+        Changes { stage, removed, added, horizon, .. }: &Changes,
     ) -> Option<(Bytes, Option<Bytes>)> {
         // After a recovery from a damaged replica, the sums may be too low.
         let state = BucketRow {
             stage: stage.as_ref().unwrap_or(&self.state.stage).clone(),
             keys: (self.state.keys + added.keys).saturating_sub(removed.keys),
             bytes: (self.state.bytes + added.bytes).saturating_sub(removed.bytes),
+            horizon: horizon
+                .filter(|new| {
+                    new.incarnation != self.state.horizon.incarnation || new.n > self.state.horizon.n
+                })
+                .unwrap_or(self.state.horizon),
         };
         let has_changed = std::mem::replace(&mut self.state, state) != self.state;
         has_changed.then(|| (self.replica.parts.disk.row(KIND_STRICT_BUCKET, &[]), Some(self.state.encode())))
@@ -242,6 +257,17 @@ impl<'l> Leader<'l> {
             if records.bytes() >= CLEANUP_BYTES || records.load(&[key]).await.is_err() {
                 has_more = true;
                 break;
+            }
+        }
+        if records.releases_tombstones && !has_more && self.state.stage.is_open() {
+            let page =
+                disk.scan(page_of(disk.row(KIND_DUE, &[]), self.released.take())).await.unwrap_or_default();
+            for (row, _) in page.rows {
+                let Some((_, key)) = rows::parse_due_row(&row) else { continue };
+                if records.bytes() >= CLEANUP_BYTES || records.load(&[&key]).await.is_err() {
+                    break;
+                }
+                self.released = Some(row);
             }
         }
         let damaged = std::mem::take(&mut records.damaged);

@@ -70,7 +70,7 @@ impl Task {
         match self {
             Task::Run(program) => program.run().size().1,
             Task::Direct(Work::Put(put)) => put.bytes(),
-            Task::Direct(Work::List(_)) => ROUND_INPUT_BYTES / ROUND_PAGES_MAX,
+            Task::Direct(Work::List(_) | Work::Feed(_)) => ROUND_INPUT_BYTES / ROUND_PAGES_MAX,
             _ => 0,
         }
     }

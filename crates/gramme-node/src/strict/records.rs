@@ -39,6 +39,9 @@ pub(super) struct Records<'r> {
     pub(super) damaged: Vec<Bytes>,
     value_bytes: usize,
     element_bytes: usize,
+    /// How long the bucket's feed keeps a tombstone, and whether the node needs the room of those that it keeps.
+    retention_ms: u64,
+    pub(super) releases_tombstones: bool,
 }
 
 struct Loaded {
@@ -60,6 +63,8 @@ pub(super) struct Changes {
     pub(super) stage: Option<Stage>,
     pub(super) removed: Size,
     pub(super) added: Size,
+    /// The latest delete whose tombstone is removed.
+    pub(super) horizon: Option<Dot>,
     /// What is published after the commit.
     pub(super) messages: Vec<(Subject, Bytes, Bytes)>,
 }
@@ -90,6 +95,11 @@ impl Changes {
             self.other_rows.extend(old_due.map(|row| (row, None)));
             self.other_rows.extend(new_due.map(|row| (row, Some(Bytes::new()))));
         }
+        if after.is_empty() {
+            let deletes = before.record().siblings().iter().map(|tombstone| tombstone.dot);
+            self.horizon =
+                deletes.filter(|dot| dot.incarnation == group.incarnation).chain(self.horizon).max();
+        }
         let stored = if after.is_empty() { Rc::default() } else { Rc::new(StoredRecord::new(after)) };
         for (sum, record, encoded) in
             [(&mut self.removed, before.record(), &before.encoded), (&mut self.added, after, &stored.encoded)]
@@ -104,7 +114,10 @@ impl Changes {
 impl<'r> Records<'r> {
     pub(super) fn new(node: &'r Node, bucket: &'r StrictBucket) -> Records<'r> {
         let (locks, loaded, damaged, value_bytes, element_bytes) = Default::default();
+        let retention_ms = u64::from(node.settings(&bucket.name).feed_s) * 1000;
         Records {
+            retention_ms,
+            releases_tombstones: retention_ms > 0 && node.0.store.is_short_of_room(),
             node,
             bucket,
             now_ms: node.reading_ms(),
@@ -243,7 +256,7 @@ impl<'r> Records<'r> {
                 None => written.or_else(|| self.expire(loaded.before.record(), index)),
             };
             let Some((after, events)) = after else { continue };
-            changes.replace(self.bucket.group, &key, &loaded, &after);
+            changes.replace(self.bucket.group, &key, &loaded, &retained(after, self.retention_ms));
             let messages = events.into_iter().flat_map(|event| flags.messages(&key, event));
             changes.messages.extend(messages.map(|(channel, message)| (Subject::Channel, channel, message)));
         }
@@ -264,7 +277,9 @@ impl<'r> Records<'r> {
 
     /// Returns what replaces a record that is due.
     fn expire(&self, record: &Record, index: u64) -> Option<(Record, Vec<Event>)> {
-        due_ms(record).filter(|&at_ms| at_ms <= self.now_ms)?;
+        let released = record.siblings().first().filter(|_| self.releases_tombstones && is_tombstone(record));
+        let released_ms = released.map(|tombstone| tombstone.stamp.ms() + TOMBSTONE_MS);
+        released_ms.or_else(|| due_ms(record)).filter(|&at_ms| at_ms <= self.now_ms)?;
         if is_tombstone(record) {
             return Some((Record::new(), Vec::new()));
         }
@@ -288,6 +303,17 @@ fn with_history(before: &Record, sibling: Sibling) -> Record {
     let mut clock = Clock::new();
     clock.add_dot(sibling.dot);
     Record::from_parts(clock, vec![sibling], spent).expect("the clock has the sibling's dot")
+}
+
+/// Gives a tombstone its retention as a TTL, so that its place in the expiry queue does not depend on the bucket's settings.
+fn retained(record: Record, retention_ms: u64) -> Record {
+    let [tombstone] = record.siblings() else { return record };
+    if retention_ms == 0 || !is_tombstone(&record) {
+        return record;
+    }
+    let tombstone = Sibling { ttl_ms: retention_ms, ..tombstone.clone() };
+    Record::from_parts(record.clock.clone(), vec![tombstone], record.spent().iter().collect())
+        .expect("only a TTL has changed")
 }
 
 /// The row of a key's record.
@@ -318,7 +344,7 @@ fn is_tombstone(record: &Record) -> bool {
 fn due_ms(record: &Record) -> Option<u64> {
     let sibling = record.siblings().first()?;
     if is_tombstone(record) {
-        return Some(sibling.stamp.ms() + TOMBSTONE_MS);
+        return Some(sibling.stamp.ms() + TOMBSTONE_MS.max(sibling.ttl_ms));
     }
     sibling.expires_ms().into_iter().chain(field_ttls::next_expiry_ms(record)).min()
 }

@@ -10,6 +10,7 @@ mod dumps;
 mod elements;
 mod exact;
 mod expiry;
+mod feed;
 mod field_ttls;
 mod grafana;
 mod guarantees;

@@ -207,6 +207,7 @@ impl Cluster {
                         .flush
                         .map(|flush| flush.page_records_max)
                         .or(strict.map(|strict| strict.page_rows_max))
+                        .or(self.0.options.feed.as_ref().map(|feed| feed.page_records_max))
                         .unwrap_or(usize::MAX),
                     strict_log_bytes: strict.unwrap_or_default().log_bytes,
                     strict_session_ms: strict.unwrap_or_default().session_ms,

@@ -162,6 +162,7 @@ impl Plan {
             violations.extend(needless_repairs(facts).filter(|_| evidence.claims.drained));
             violations.extend(facts.wrong_trees.iter().map(|text| Violation::new("trees", text.clone())));
             violations.extend(facts.wrong_sizes.iter().map(|text| Violation::new("sizes", text.clone())));
+            violations.extend(facts.wrong_mirrors.iter().map(|text| Violation::new("feed", text.clone())));
             violations.extend(extra_check(evidence, facts));
         }
         violations.extend(self.false_alarms(&world));

@@ -11,6 +11,7 @@
 
 mod claims;
 mod clients;
+mod feed;
 mod regions;
 
 use crate::check::evidence::{Dump, Evidence, RingHistory, Violation};
@@ -56,6 +57,7 @@ pub struct Simulation<'a> {
     layouts: RefCell<BTreeMap<Decree, BTreeSet<LayoutHash>>>,
     redis: Option<Phases<'a>>,
     cache: Rc<RefCell<CacheHistory>>,
+    mirrors: workload::feed::Mirrors,
 }
 
 impl<'a> Simulation<'a> {
@@ -84,6 +86,12 @@ impl<'a> Simulation<'a> {
             layouts,
             redis,
             cache: Rc::default(),
+            mirrors: plan
+                .knobs
+                .feed
+                .iter()
+                .flat_map(|feed| workload::feed::mirrors(feed, plan.knobs.partitions))
+                .collect(),
         }
     }
 
@@ -136,6 +144,7 @@ impl<'a> Simulation<'a> {
                 facts.needless_repairs = self.counted("read repair") - repairs;
             }
         }
+        facts.wrong_mirrors = self.wrong_mirrors();
         facts.counts = self.world.log.borrow().counts().clone();
         facts.wrong_sizes = self.wrong_sizes(&asker);
         // Stored Merkle trees do not reflect rows that were damaged or lost silently after the trees were built.
@@ -183,6 +192,7 @@ impl<'a> Simulation<'a> {
         self.spawn_region_settings();
         self.spawn_active_active_clients();
         self.spawn_clients();
+        self.spawn_feed_clients();
         for timed in &self.plan.faults {
             self.advance(timed.at_ms);
             self.cluster.inject(timed.fault);
@@ -386,6 +396,8 @@ pub struct Facts {
     pub wrong_trees: Vec<String>,
     /// A description of each partition whose bucket sizes differ from its home's rows.
     pub wrong_sizes: Vec<String>,
+    /// How the consumer of the change feeds differs from the buckets.
+    pub wrong_mirrors: Vec<String>,
     /// How often each event had happened by the end of the final reads.
     pub counts: BTreeMap<&'static str, u64>,
     /// The number of keys for which a disk held nothing but tombstones when the faults ended, over all disks.

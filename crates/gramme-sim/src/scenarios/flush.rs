@@ -50,7 +50,7 @@ fn add_flushes(options: &mut RunOptions, rng: &mut Rng, has_hashes: bool) {
 }
 
 /// Adds one fault after another, with pauses in which all homes can begin a flush. At most one disk is lost.
-fn strike(s: &mut Script) {
+pub(super) fn strike(s: &mut Script) {
     let (mut at, mut may_wipe) = (BEGIN_MS + s.rng.below(1_500), true);
     while at < s.length_ms {
         let (host, span) = (s.host(), at..at + s.rng.between(50, 900));

@@ -6,8 +6,8 @@ use crate::workload::options::RunOptions;
 use crate::world::timer::Sleep;
 use crate::world::{host_of, name};
 use bytes::Bytes;
-use gramme_core::bucket::{BucketSettings, Level};
-use gramme_core::{Key, Layout, PartitionId, ring};
+use gramme_core::bucket::{BucketSettings, Level, Mode};
+use gramme_core::{Key, Layout, PartitionId, Record, ring};
 use gramme_node::request::{Call, Get, ListPage, Request, Response, Verify};
 use gramme_wire::Reason;
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,6 +121,31 @@ impl FinalReader<'_> {
             }
         }
         Some(keys)
+    }
+
+    /// Returns the records of a bucket's keys, with its mode and the time of the last page. `None` if every node refused some page.
+    pub fn list_records(&self, bucket: &str) -> Option<(BTreeMap<Bytes, Record>, Mode, u64)> {
+        let (mut records, mut mode, mut now_ms) = (BTreeMap::new(), Mode::Lww, 0);
+        for partition in (0..self.options.partitions).map(|partition| PartitionId(partition as u16)) {
+            let (bucket, prefix) = (bucket.to_owned(), Bytes::new());
+            let mut page =
+                ListPage { partition, bucket, prefix, after: None, keys_max: 512, values: true, r: None };
+            loop {
+                let listed =
+                    self.hosts.iter().cycle().take(READ_ATTEMPTS * self.hosts.len()).find_map(|&host| {
+                        match self.call(host, Request::List(page.clone())) {
+                            Some(Response::Listed(listed)) => Some(listed),
+                            _ => None,
+                        }
+                    })?;
+                records.extend(listed.entries);
+                (mode, now_ms, page.after) = (listed.mode, listed.now_ms, listed.next_after);
+                if page.after.is_none() {
+                    break;
+                }
+            }
+        }
+        Some((records, mode, now_ms))
     }
 
     /// Makes every shard scrub all its rows. Returns a description of each shard whose stored Merkle trees were wrong, or that did not

@@ -136,6 +136,9 @@ pub struct RunOptions {
     /// The clients that fill and flush buckets, which only scenarios have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flush: Option<FlushOptions>,
+    /// The consumer of change feeds, which only scenarios have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feed: Option<crate::workload::feed::FeedOptions>,
     /// Whether the cluster uses the newest format level, as a new one does. Runs with caches always do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub newest_formats: bool,
@@ -326,6 +329,7 @@ impl RunOptions {
             jobs: None,
             cache: None,
             flush: None,
+            feed: None,
             newest_formats: Rng::stream(seed, "formats", 0).chance(NEWEST_FORMATS_PERMILLE),
             usual_paths: false,
             older_level: Rng::stream(seed, "older level", 0).below(LEVEL.into()) as u32,

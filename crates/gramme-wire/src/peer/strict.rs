@@ -29,7 +29,7 @@ structs! {
     Page { entries, next_after, now_ms }
     ReplicaRow { id, incarnation, vote, purged }
     FounderRow { loss }
-    BucketRow { stage, keys, bytes }
+    BucketRow { stage, keys, bytes, horizon }
     AppliedRow { applied, copied }
     SessionRow { floor, results }
 }
@@ -62,6 +62,7 @@ enums! {
         7 => Inspect,
         8 => Close,
         9 => AwaitRegions { index, regions },
+        10 => Feed(request),
     }
     StrictReply {
         1 => Appended(matched),
@@ -86,6 +87,7 @@ enums! {
         4 => Number(number),
         5 => Listed(page),
         6 => State(bucket, index),
+        7 => Feed(reply),
     }
     Stage {
         1 => Waiting,

@@ -61,6 +61,8 @@ pub(super) const STRICT: u8 = 88;
 pub(super) const STRICT_REPLY: u8 = 89;
 pub(super) const REGION: u8 = 90;
 pub(super) const REGION_REPLY: u8 = 91;
+pub(super) const FEED: u8 = 92;
+pub(super) const FEED_REPLY: u8 = 93;
 pub(super) const COPY: u8 = 40;
 pub(super) const COPY_REPLY: u8 = 41;
 

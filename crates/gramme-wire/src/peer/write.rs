@@ -63,6 +63,7 @@ fn tag_of_request(request: &PeerRequest) -> u8 {
         PeerRequest::Freeze { .. } => FREEZE,
         PeerRequest::Ends { .. } => ENDS,
         PeerRequest::Paxos(_) => PAXOS,
+        PeerRequest::Feed(_) => FEED,
         PeerRequest::Strict(_) => STRICT,
         PeerRequest::Region(_) => REGION,
     }
@@ -99,6 +100,7 @@ fn tag_of_reply(reply: &PeerReply) -> u8 {
         PeerReply::Survey { .. } => SURVEY_REPLY,
         PeerReply::Freeze { .. } => FREEZE_REPLY,
         PeerReply::Paxos(_) => PAXOS_REPLY,
+        PeerReply::Feed(_) => FEED_REPLY,
         PeerReply::Strict(_) => STRICT_REPLY,
         PeerReply::Region(_) => REGION_REPLY,
     }
@@ -265,6 +267,7 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             write_fence(w, *fence);
         }
         PeerRequest::Ends { ends } => w.core(|w| write_closed(w, ends)),
+        PeerRequest::Feed(request) => request.write(w),
         PeerRequest::Strict(request) => request.write(w),
         PeerRequest::Region(call) => call.write(w),
         PeerRequest::Paxos(request) => w.core(|w| write_request(w, request)),
@@ -406,6 +409,7 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
             w.u8((*frozen).into());
             w.core(|w| write_row(w, seen));
         }
+        PeerReply::Feed(reply) => reply.write(w),
         PeerReply::Strict(reply) => reply.write(w),
         PeerReply::Region(reply) => reply.write(w),
         PeerReply::Paxos(reply) => w.core(|w| write_reply(w, reply)),

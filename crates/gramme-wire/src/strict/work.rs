@@ -1,6 +1,7 @@
 //! What a door submits to the leader of a strict bucket, and the results.
 
 use super::{BucketRow, ReplicaId, Vote};
+use crate::feed::{FeedReply, PageRequest};
 use crate::transact::{Ran, Run, Taken};
 use crate::{Failure, Put};
 use bytes::Bytes;
@@ -47,6 +48,8 @@ pub enum Work {
         index: u64,
         regions: u64,
     },
+    /// Reads a page of the change feed.
+    Feed(Box<PageRequest>),
 }
 
 /// Selects a page of the keys that hash to one partition of the ring.
@@ -91,6 +94,7 @@ pub enum Output {
     Listed(Page),
     /// For `Inspect` and `Close`, with the index of the last entry.
     State(BucketRow, u64),
+    Feed(Box<FeedReply>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]

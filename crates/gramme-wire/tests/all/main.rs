@@ -7,6 +7,7 @@ mod bulk;
 mod caches;
 mod common;
 mod damaged;
+mod feed;
 mod frames;
 mod handoff;
 mod handshake;

@@ -45,7 +45,7 @@ fn key() -> Key {
 }
 
 fn bucket(stage: Stage) -> BucketRow {
-    BucketRow { stage, keys: 3, bytes: 300 }
+    BucketRow { stage, keys: 3, bytes: 300, horizon: gramme_core::Dot::new(gramme_core::Incarnation(7), 2) }
 }
 
 fn results() -> [WorkResult; 2] {
@@ -97,6 +97,7 @@ fn requests() -> Vec<(&'static str, StrictRequest)> {
         ("close", submit(Submission::Write(ticket, Work::Close))),
         ("await_regions", read(Work::AwaitRegions { index: 200, regions: 1 })),
         ("check_empty", StrictRequest::CheckEmpty { regions: vec![RegionId(1), RegionId(2)] }),
+        ("feed", read(Work::Feed(Box::new(crate::feed::page_request(gramme_wire::feed::Start::AtOnce))))),
     ]
 }
 
@@ -136,6 +137,7 @@ fn replies() -> Vec<(&'static str, StrictReply)> {
         ("listed", done(Output::Listed(page))),
         ("state", done(Output::State(bucket(Stage::Closed), 200))),
         ("unknown_session", served(Served::UnknownSession)),
+        ("fed", done(Output::Feed(Box::new(gramme_wire::feed::FeedReply::Gap)))),
     ]
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod conditions;
 pub(crate) mod elements;
 pub(crate) mod exact;
 pub(crate) mod expiry;
+pub(crate) mod feed;
 pub(crate) mod fields;
 pub(crate) mod kv;
 pub(crate) mod list;

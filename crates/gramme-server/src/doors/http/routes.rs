@@ -5,7 +5,7 @@ use super::RouterState;
 use super::admin::{
     buckets, changes, cluster, overview, plan, records, repair, restore, ring, transfers, ui, upgrade, users,
 };
-use super::data::{elements, fields, kv, list};
+use super::data::{elements, feed, fields, kv, list};
 use super::input;
 use axum::http::{Method, Uri};
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
@@ -99,6 +99,7 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::POST, "/v1/elements/{bucket}", ReadAnd(Write), None, || post(elements::post)),
     row(Method::GET, "/v1/elements/{bucket}/{*key}", Keys(Read), None, || get(elements::get)),
     row(Method::POST, "/v1/elements/{bucket}/{*key}", ReadAnd(Write), None, || post(elements::post)),
+    row(Method::POST, "/v1/feed/{bucket}", Keys(Read), None, || post(feed::post)),
     row(Method::GET, "/v1/ring/{bucket}", Keys(Read), None, || get(cluster::ring)),
     row(Method::GET, "/v1/ring/{bucket}/{*key}", Keys(Read), None, || get(cluster::ring)),
 
@@ -167,8 +168,9 @@ pub(super) fn keys_in(uri: &Uri) -> Result<(String, Vec<u8>), super::Problem> {
         let prefix = params.into_iter().find_map(|(name, value)| (name == "prefix").then_some(value));
         return Ok((bucket, prefix.unwrap_or_default()));
     }
-    if path.starts_with(buckets::PREFIX) {
-        return Ok((input::bucket_of(uri, buckets::PREFIX)?, Vec::new()));
+    if let Some(prefix) = [buckets::PREFIX, feed::PREFIX].into_iter().find(|prefix| path.starts_with(prefix))
+    {
+        return Ok((input::bucket_of(uri, prefix)?, Vec::new()));
     }
     let (prefix, parameters): (&str, &[&str]) = match path {
         _ if path.starts_with(cluster::RING) => (cluster::RING, &[]),

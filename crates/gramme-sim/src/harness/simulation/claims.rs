@@ -31,7 +31,10 @@ impl Simulation<'_> {
         let leaps =
             any(|fault| matches!(fault, Fault::ClockJump { by_ms, .. } if by_ms.unsigned_abs() >= HOUR_MS));
         let buries = self.plan.knobs.buries() || leaps;
-        let buried = buries && self.has_right_clocks() && self.plan.knobs.healer == Healer::Exchange;
+        // Such a feed keeps all tombstones, those of expired values included.
+        let retains = self.plan.knobs.feed.as_ref().is_some_and(|feed| !feed.may_reset);
+        let buried =
+            buries && !retains && self.has_right_clocks() && self.plan.knobs.healer == Healer::Exchange;
         let steady_clocks = self.are_within(CLOCK_AHEAD_MS_MAX / 2);
         let time_known = self.plan.has_one_wrong_clock();
         // A home checks whether it can reclaim a tombstone a few seconds after the delete, by cluster time. If most clocks are set back,
@@ -63,6 +66,7 @@ impl Simulation<'_> {
                 // If a lost disk was the only one that had seen a write, no node knows the write's outcome. Also, homes remove a tombstone
                 // whose row is damaged only after a client has read its key.
                 reclaimed: !set_back
+                    && !retains
                     && !disk_lost
                     && !silent_loss
                     && !any(|fault| matches!(fault, Fault::Rot { .. })),

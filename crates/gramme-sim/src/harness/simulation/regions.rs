@@ -80,6 +80,7 @@ impl Simulation<'_> {
                 format!("the regions have different bucket settings: {settings:?}"),
             ));
         }
+        facts.wrong_mirrors = self.wrong_mirrors();
         facts.counts = self.world.log.borrow().counts().clone();
         for region in &regions {
             facts.wrong_sizes.extend(region.wrong_sizes(&region.asker()));
@@ -138,6 +139,7 @@ impl Simulation<'_> {
             layouts: Default::default(),
             redis: None,
             cache: self.cache.clone(),
+            mirrors: Vec::new(),
         }
     }
 

@@ -14,7 +14,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use gramme_api::settings::{Bucket, BucketNames, Buckets, Quorum, RemovedKeys};
 use gramme_core::bucket::{BucketSettings, Evict, Level, Mode};
-use gramme_core::gossip::level::{EVICTION_FROM, REGIONS_FROM};
+use gramme_core::gossip::level::{EVICTION_FROM, FEED_FROM, REGIONS_FROM};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Layout, RegionId};
 use gramme_node::request;
@@ -95,6 +95,9 @@ pub(crate) async fn put(
     if settings.evict != Evict::None || settings.uses_regions() {
         service.reaches_level(EVICTION_FROM.max(REGIONS_FROM)).await;
     }
+    if settings.feed_s > 0 {
+        service.reaches_level(FEED_FROM).await;
+    }
     let settings = request_settings(&service, request::Request::SetBucket(bucket.clone(), settings)).await?;
     Ok(Json(describe_with_consistency(&service, &bucket, &settings)))
 }
@@ -157,6 +160,11 @@ fn set(
             settings.ttl_ms =
                 ms.ok_or_else(|| Problem::bad_request(format!("ttl is {value}: that is too large")))?;
         }
+        "feed" => {
+            let seconds = integer("seconds for which deletes are kept, or 0 for no feed")?.try_into();
+            settings.feed_s =
+                seconds.map_err(|_| Problem::bad_request(format!("feed is {value}: that is too large")))?;
+        }
         "value_bytes_max" => settings.value_bytes_max = integer("bytes")?,
         "siblings_max" => settings.siblings_max = integer("siblings")?,
         "regions" => settings.regions = regions::parse_count(value)?,
@@ -217,12 +225,13 @@ fn describe(layout: &Layout, own_region: RegionId, bucket: &str, settings: &Buck
         evict: (settings.evict != Evict::None).then(|| settings.evict.as_str().to_owned()),
         regions: regions::describe_count(settings.regions),
         commands_in: settings.commands_in.map(|region| regions::name_of(layout, own_region, region)),
+        feed: (settings.feed_s > 0).then_some(settings.feed_s.into()),
         consistency: None,
     }
 }
 
 pub(crate) const PREFIX: &str = "/v1/buckets/";
-const OPTIONS: [&str; 12] = [
+const OPTIONS: [&str; 13] = [
     "r",
     "w",
     "mode",
@@ -234,6 +243,7 @@ const OPTIONS: [&str; 12] = [
     "evict",
     "regions",
     "commands_in",
+    "feed",
     "consistency",
 ];
 
@@ -260,6 +270,7 @@ mod tests {
             evict: Some("lru".to_owned()),
             regions: Some(Quorum::Count(1)),
             commands_in: Some("us".to_owned()),
+            feed: Some(60),
             consistency: Some("strict".to_owned())
         });
         assert!(body.as_object().unwrap().keys().eq(OPTIONS));
