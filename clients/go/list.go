@@ -50,6 +50,7 @@ type entry struct {
 	Context   string    `json:"context"`
 	Values    []sibling `json:"values"`
 	Problem   *said     `json:"problem"`
+	line      []byte
 }
 
 // errVisit is an error of the program, or one that no other node can help with. It ends a list.
@@ -140,7 +141,7 @@ func (x *exchange) entries(ctx context.Context, node *node, ask *ask, visit func
 		if err != nil {
 			return err
 		}
-		var entry entry
+		entry := entry{line: line}
 		if err := json.Unmarshal(line, &entry); err != nil {
 			text := fmt.Sprintf("a line of the list of %s is no JSON (%v)", node.url, err)
 			return errVisit{&Error{Kind: NotUnderstood, Outcome: NotApplied, text: text}}

@@ -144,6 +144,27 @@ export interface ListOptions extends CallOptions {
   after?: Key | undefined;
 }
 
+export interface FeedOptions extends CallOptions {
+  /** The last saved cursor of each partition. */
+  cursors?: Record<number, string> | undefined;
+  /** Whether the feed goes on with new changes once it has caught up. It does by default. */
+  follow?: boolean | undefined;
+  /** Where a partition without a cursor begins. */
+  from?: 'start' | 'now' | undefined;
+  /** Whether the put of a large collection has all its elements. */
+  whole?: boolean | undefined;
+  /** The partitions to read, if several consumers divide them. */
+  partitions?: number[] | undefined;
+}
+
+/** An event of a change feed; see docs/feed.md. */
+export type FeedEvent =
+  | { type: 'put'; partition: number; key: string; values?: Record<string, unknown>[]; large?: true }
+  | { type: 'delete'; partition: number; key: string }
+  | { type: 'reset'; partition: number }
+  | { type: 'cursor'; partition: number; cursor: string; caught_up: boolean }
+  | { type: 'status'; behind: number; lag_ms: number };
+
 /** The keys of a bucket. `Client.bucket` makes it. `for await (const [key, value] of bucket)` goes through all of them. */
 export interface Bucket<V = any> extends AsyncIterable<[key: string, value: V]> {
   readonly name: string;
@@ -192,6 +213,9 @@ export interface Bucket<V = any> extends AsyncIterable<[key: string, value: V]> 
 
   /** Goes through all keys that begin with `prefix`, without their values. See `items`. */
   keys(options?: ListOptions): AsyncGenerator<string, void, undefined>;
+
+  /** Yields the events of the bucket's change feed. If a node fails, another one goes on. */
+  changes(options?: FeedOptions): AsyncGenerator<FeedEvent, void, undefined>;
 
   /**
    * Yields what the key has now, and then each new state as soon as it is written. Of quick changes it may skip some.

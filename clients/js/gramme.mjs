@@ -353,6 +353,13 @@ class Bucket {
     for await (const [key] of this.#list('keys', 0, given)) yield key;
   }
 
+  /** Yields the events of the bucket's change feed, from the saved `cursors` on. */
+  async *changes(given) {
+    const names = ['cursors', 'follow', 'from', 'whole', 'partitions', 'signal'];
+    const { cursors, follow = true, from, whole, partitions, signal } = options(given, 'changes', ...names);
+    yield* this.#exchange.events(`/v1/feed/${this.name}`, { cursors: { ...cursors }, follow, from, whole, partitions }, signal);
+  }
+
   [Symbol.asyncIterator]() {
     return this.items();
   }
@@ -1194,6 +1201,49 @@ class Exchange {
       }
     }
     throw new GrammeError(`the list could not be finished (${met.join('; ')})`, { kind: 'unavailable' });
+  }
+
+  /** Streams a change feed. If a node fails, another one goes on from the last cursors. */
+  async *events(path, request, signal) {
+    let failures = [];
+    while (failures.length < Math.max(BARREN_MAX, this.#nodes.size + 1)) {
+      signal?.throwIfAborted();
+      this.#keepUp();
+      const ask = new Ask('POST', path, {}, Buffer.from(JSON.stringify(request)));
+      const [node] = this.#order(ask);
+      const attempt = new Attempt(node, ask, this.#authorization);
+      const forget = onAbort(signal, () => attempt.drop());
+      try {
+        for await (const event of lines(attempt)) {
+          if (event.type === 'end') return;
+          if (event.type === 'problem') {
+            const problem = new Problem(event.problem, 503);
+            throw problem.retryable ? new Lost(problem.text) : new GrammeError(problem.text, { kind: 'refused' });
+          }
+          if (event.type === 'cursor') {
+            request.cursors[event.partition] = event.cursor;
+            failures = [];
+          } else if (event.type === 'reset') {
+            delete request.cursors[event.partition];
+            request.from = 'start'; // until its first cursor, the partition must not skip any key
+          } else if (event.key_base64 !== undefined) {
+            event.key = textOf(Buffer.from(event.key_base64, 'base64'));
+          }
+          yield event;
+          signal?.throwIfAborted();
+        }
+        throw new Lost('the feed broke off');
+      } catch (error) {
+        signal?.throwIfAborted();
+        if (!(error instanceof Lost || error instanceof Unsent)) throw error;
+        node.failed();
+        failures.push(`${node.url}: ${error.message}`);
+      } finally {
+        forget();
+        attempt.drop();
+      }
+    }
+    throw new GrammeError(`the feed cannot continue (${failures.join('; ')})`, { kind: 'unavailable' });
   }
 
   // The choice of a node

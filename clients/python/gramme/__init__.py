@@ -386,6 +386,20 @@ class Bucket(Generic[V]):
         """Goes through all keys that begin with `prefix`, without their values; see `items`."""
         return (key for key, _ in self._list(False, prefix, after))
 
+    def changes(
+        self, cursors: dict[int, str] | None = None, *, follow: bool = True, from_now: bool = False, whole: bool = False,
+        partitions: Iterable[int] | None = None,
+    ) -> Iterator[dict[str, Any]]:
+        """Yields the events of the bucket's change feed, from the saved `cursors` on. If a node fails, another one goes on.
+
+        Each event has a `type`: "put", "delete", "reset", "cursor" or "status". See docs/feed.md for their fields.
+        """
+        request: dict[str, Any] = {"follow": follow, "whole": whole, "from": "now" if from_now else "start"}
+        request["cursors"] = {str(partition): cursor for partition, cursor in (cursors or {}).items()}
+        if partitions is not None:
+            request["partitions"] = list(partitions)
+        return self._exchange.events(f"/v1/feed/{self.name}", request)
+
     def __iter__(self) -> Iterator[tuple[str, V]]:
         return self.items()
 
@@ -735,6 +749,15 @@ class AsyncBucket(Generic[V]):
     def keys(self, *, prefix: Key = "", after: Key = "") -> AsyncIterator[str]:
         """Goes through all keys that begin with `prefix`, without their values."""
         return self._each(self._bucket.keys(prefix=prefix, after=after))
+
+    async def changes(
+        self, cursors: dict[int, str] | None = None, *, follow: bool = True, from_now: bool = False, whole: bool = False,
+        partitions: Iterable[int] | None = None,
+    ) -> AsyncIterator[dict[str, Any]]:
+        """Yields the events of the bucket's change feed; see `Bucket.changes`."""
+        events = self._bucket.changes(cursors, follow=follow, from_now=from_now, whole=whole, partitions=partitions)
+        while event := await self._run(next, events, None):
+            yield event
 
     def __aiter__(self) -> AsyncIterator[tuple[str, V]]:
         return self.items()
@@ -1267,6 +1290,34 @@ class _Exchange:
                 node.failed()
                 met.append(f"{node.url}: {error if isinstance(error, _Lost) else _cause(error)}")
         raise Error(f"the list could not be finished ({'; '.join(met)})", "unavailable")
+
+    def events(self, path: str, request: dict[str, Any]) -> Iterator[dict[str, Any]]:
+        """Streams a change feed. If a node fails, another one goes on from the last cursors."""
+        failures: list[str] = []
+        while len(failures) < max(_BARREN_MAX, len(self._nodes) + 1):
+            self._keep_up()
+            node = self._order(None)[0]
+            try:
+                for event in self._lines(node, _Ask("POST", path, {}, json.dumps(request).encode())):
+                    if event["type"] == "end":
+                        return
+                    if event["type"] == "problem":
+                        problem = _Problem.read(event["problem"], 503)
+                        raise _Lost(problem.text) if problem.retryable else Error(problem.text, "refused")
+                    if event["type"] == "cursor":
+                        request["cursors"][str(event["partition"])] = event["cursor"]
+                        failures.clear()
+                    elif event["type"] == "reset":
+                        request["cursors"].pop(str(event["partition"]), None)
+                        request["from"] = "start"  # until its first cursor, the partition must not skip any key
+                    elif "key_base64" in event:
+                        event["key"] = _text(base64.b64decode(event["key_base64"]))
+                    yield event
+                raise _Lost("the feed broke off")
+            except (OSError, _Lost) as error:
+                node.failed()
+                failures.append(f"{node.url}: {error if isinstance(error, _Lost) else _cause(error)}")
+        raise Error(f"the feed cannot continue ({'; '.join(failures)})", "unavailable")
 
     def _lines(self, node: _Node, ask: _Ask) -> Iterator[dict[str, Any]]:
         """Yields the lines of one answer."""

@@ -6,21 +6,18 @@
 use crate::error::{Error, Kind};
 use crate::exact::{EXACT, LARGE_READ_MS, refuses_exact};
 use crate::exchange::Exchange;
+use crate::lines::{IDLE_TIMEOUT, Line, Stream, read_problem};
 use crate::problem::Problem;
 use crate::request::{NodeRequest, bucket_path, encoded};
-use crate::response::{StreamingResponse, root_cause};
 use crate::value::{ContextToken, Sibling, key_in, sibling};
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use gramme_core::Outcome;
-use gramme_core::limits::{ENTRY_BYTES_MAX, REQUEST_MS, REQUEST_MS_MAX};
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use gramme_core::limits::REQUEST_MS_MAX;
 use hyper::{Method, StatusCode};
 use serde_json::Value as Json;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::time::timeout;
 
 /// The options for listing a bucket's keys.
 #[derive(Clone, Debug, Default)]
@@ -61,20 +58,6 @@ pub struct List {
     finished: bool,
     /// Whether to request the exact form, from nodes that support it.
     exact: bool,
-}
-
-struct Stream {
-    node: String,
-    body: Incoming,
-    unread: BytesMut,
-    /// How many bytes at the start of `unread` are known to contain no line break.
-    searched: usize,
-}
-
-enum Line {
-    Whole(Bytes),
-    End,
-    Broken(String),
 }
 
 impl List {
@@ -152,12 +135,7 @@ impl List {
                 match self.exchange.open(&node, request).await {
                     Err(reason) => self.broken.push(format!("{node}: {reason}")),
                     Ok(response) if response.status.is_success() => {
-                        return Ok(Stream {
-                            node,
-                            body: response.body,
-                            unread: BytesMut::new(),
-                            searched: 0,
-                        });
+                        return Ok(Stream::new(node, response));
                     }
                     Ok(response) => {
                         let problem = read_problem(response).await;
@@ -198,37 +176,6 @@ impl List {
     }
 }
 
-impl Stream {
-    /// Reads the next line, without its line break.
-    async fn line(&mut self, idle_timeout: Duration) -> Line {
-        loop {
-            if let Some(at) = self.unread[self.searched..].iter().position(|&byte| byte == b'\n') {
-                let line = self.unread.split_to(self.searched + at).freeze();
-                self.unread.advance(1);
-                self.searched = 0;
-                return Line::Whole(line);
-            }
-            self.searched = self.unread.len();
-            if self.unread.len() > ENTRY_BYTES_MAX {
-                return Line::Broken(format!("a line of the list is longer than {ENTRY_BYTES_MAX} bytes"));
-            }
-            match timeout(idle_timeout, self.body.frame()).await {
-                Err(_) => return Line::Broken(format!("silent for {} ms", idle_timeout.as_millis())),
-                Ok(Some(Err(error))) => {
-                    return Line::Broken(format!("the connection broke: {}", root_cause(&error)));
-                }
-                Ok(Some(Ok(frame))) => {
-                    if let Ok(part) = frame.into_data() {
-                        self.unread.extend_from_slice(&part);
-                    }
-                }
-                Ok(None) if self.unread.is_empty() => return Line::End,
-                Ok(None) => return Line::Broken("the stream ended within a line".to_string()),
-            }
-        }
-    }
-}
-
 /// Parses a line: either a key, or the problem that ends the stream.
 fn parse_line(node: &str, line: Bytes, with_values: bool) -> Result<Result<Entry, Problem>, Error> {
     let json: Json = serde_json::from_slice(&line).map_err(|e| Error::not_understood(node, e))?;
@@ -254,14 +201,5 @@ fn parse_line(node: &str, line: Bytes, with_values: bool) -> Result<Result<Entry
     Ok(Ok(entry().ok_or_else(|| Error::not_understood(node, "a line of the list is no key"))?))
 }
 
-async fn read_problem(response: StreamingResponse) -> Problem {
-    let status = response.status;
-    let body = timeout(IDLE_TIMEOUT, response.body.collect()).await;
-    let bytes = body.ok().and_then(Result::ok).map(|collected| collected.to_bytes()).unwrap_or_default();
-    Problem::from_json(status, &serde_json::from_slice(&bytes).unwrap_or(Json::Null))
-}
-
 /// The client gives up after this many consecutive attempts that return no key.
 const FAILED_ATTEMPTS_MAX: usize = 4;
-/// How long a node may be silent. A working node sends a page or an error at least this often.
-const IDLE_TIMEOUT: Duration = Duration::from_millis(2 * REQUEST_MS);
