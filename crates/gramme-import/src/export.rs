@@ -4,17 +4,21 @@
 //! `--format entries` is lossless: it writes each key with all its siblings, including their types, bytes, metadata and expiry. `import`
 //! can restore those entries.
 
+mod redis;
 mod sink;
+mod to_server;
 
 use crate::import::reject_duplicate_columns;
 use crate::rows::{Format, Writer};
-use clap::Args;
+use clap::builder::PossibleValue;
+use clap::{Args, ValueEnum};
 use gramme_cli::failure::Failure;
 use gramme_cli::keys::readable;
 use gramme_cli::nodes::Nodes;
 use gramme_cli::output::{counted, grouped, remark, stdout};
 use gramme_cli::progress::{Progress, rate};
 use gramme_client::{Client, Entry, Listing};
+use gramme_rdb::FileWriter;
 use serde_json::json;
 use sink::{Outcome, Sink};
 use std::ffi::OsString;
@@ -25,14 +29,14 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme export packages --format tsv --out packages.tsv\n  gramme export packages | jq .name\n  gramme export packages --columns name,version --out packages.csv\n  gramme export carts --format entries > all.jsonl    import restores all of it\n\nOnly --format entries keeps every type, byte, score and expiry. Other formats take JSON objects, hashes and sorted sets, and skip values that they cannot represent exactly.\n\nRows are in ring order. A key with several siblings is reported on stderr and skipped, except with --format entries. The exit code is 3 if there was such a key, and 1 if anything else could not be written."
+    after_help = "Examples:\n  gramme export packages --format tsv --out packages.tsv\n  gramme export packages | jq .name\n  gramme export packages --columns name,version --out packages.csv\n  gramme export carts --format entries > all.jsonl    import restores all of it\n  gramme export default --out dump.rdb                redis-server loads it\n  gramme export default --to redis://10.0.0.9 --follow\n\n--format entries keeps everything, and rdb all that Redis can hold. Other formats take JSON objects, hashes and sorted sets, and skip values that they cannot represent exactly.\n\nRows are in ring order. A key with several siblings is reported on stderr and skipped, except with --format entries. The exit code is 3 if there was such a key, and 1 if anything else could not be written."
 )]
 pub struct Export {
     /// The bucket
     bucket: String,
     /// The output format [default: from the extension of --out, else jsonl]
     #[arg(long, ignore_case = true)]
-    format: Option<Format>,
+    format: Option<FileFormat>,
     /// The output file, which appears only once it is complete [default: stdout]
     #[arg(long, value_name = "FILE", value_parser = gramme_cli::paths::whole())]
     out: Option<PathBuf>,
@@ -45,11 +49,49 @@ pub struct Export {
     /// In TSV and CSV, do not put an apostrophe before fields that a spreadsheet would run as formulas
     #[arg(long)]
     verbatim: bool,
+    /// Copy the keys to this Redis server instead of a file, and verify the copy. The bucket needs a change feed
+    #[arg(long, value_name = "redis://HOST:PORT", conflicts_with_all = ["format", "out", "prefix", "columns", "verbatim"])]
+    to: Option<String>,
+    /// With --to, keep the server current until Ctrl-C, and verify the copy then
+    #[arg(long, short, requires = "to")]
+    follow: bool,
+    /// With --to, continue from the position in this file, and save the new one there
+    #[arg(long, value_name = "FILE", requires = "to", value_parser = gramme_cli::paths::whole())]
+    cursor: Option<PathBuf>,
+    /// With --to, delete all keys that the server's database has
+    #[arg(long, requires = "to")]
+    replace: bool,
+    /// With --to or --format rdb, accept that Redis keeps no content types and metadata
+    #[arg(long)]
+    drop_metadata: bool,
     /// Print the totals as JSON on stderr, and no progress
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     nodes: Nodes,
+}
+
+/// The formats of [`Format`], which `import` reads as rows, and Redis's own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FileFormat {
+    Rows(Format),
+    Rdb,
+}
+
+impl ValueEnum for FileFormat {
+    fn value_variants<'a>() -> &'a [FileFormat] {
+        use FileFormat::{Rdb, Rows};
+        &[Rows(Format::Tsv), Rows(Format::Csv), Rows(Format::Jsonl), Rows(Format::Entries), Rdb]
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        match self {
+            FileFormat::Rows(format) => format.to_possible_value(),
+            FileFormat::Rdb => Some(
+                PossibleValue::new("rdb").help("A dump that redis-server loads, with all types and expiries"),
+            ),
+        }
+    }
 }
 
 /// How many keys were read, written and skipped.
@@ -64,6 +106,10 @@ struct Totals {
     collections: u64,
     /// Rows that lost their TTL or metadata, which the file cannot hold.
     lost_attributes: u64,
+    /// The first of those keys.
+    bare_keys: Vec<String>,
+    /// Hashes with TTLs on their fields, which need Redis 7.4.
+    field_ttls: u64,
     /// Fields that were prefixed with an apostrophe because they look like formulas.
     formulas: u64,
     reasons: Vec<String>,
@@ -74,16 +120,36 @@ struct Totals {
 impl Export {
     pub fn run(self) -> Result<(), Failure> {
         self.check()?;
-        self.nodes.clone().with_client(|client| async move { self.export(&client).await })
+        self.nodes.clone().with_client(|client| async move {
+            match &self.to {
+                Some(server) => to_server::run(&self, &client, server).await,
+                None => self.export(&client).await,
+            }
+        })
     }
 
     fn check(&self) -> Result<(), Failure> {
-        if self.format == Some(Format::Entries) && !self.columns.is_empty() {
-            return Err(Failure::usage(
-                "--format entries has no columns: leave out --columns, or use another --format",
-            ));
+        let name = if self.file_format() == FileFormat::Rdb { "rdb" } else { "entries" };
+        if matches!(self.file_format(), FileFormat::Rdb | FileFormat::Rows(Format::Entries))
+            && !self.columns.is_empty()
+        {
+            return Err(Failure::usage(format!(
+                "--format {name} has no columns: leave out --columns, or use another --format"
+            )));
         }
         reject_duplicate_columns(&self.columns)
+    }
+
+    fn file_format(&self) -> FileFormat {
+        let from_extension = self.out.as_deref().and_then(|out| match out.extension() {
+            Some(extension) if extension.eq_ignore_ascii_case("rdb") => Some(FileFormat::Rdb),
+            _ => Format::from_extension(out).map(FileFormat::Rows),
+        });
+        self.format.or(from_extension).unwrap_or(FileFormat::Rows(Format::Jsonl))
+    }
+
+    fn is_for_redis(&self) -> bool {
+        self.to.is_some() || self.file_format() == FileFormat::Rdb
     }
 
     async fn export(self, client: &Client) -> Result<(), Failure> {
@@ -111,14 +177,36 @@ impl Export {
         }
         result?;
         self.report(&totals, elapsed);
-        totals.check_complete()
+        if self.is_for_redis() { self.check_equal(&totals) } else { totals.check_complete() }
+    }
+
+    /// Succeeds only if Redis gets all that the bucket has.
+    fn check_equal(&self, totals: &Totals) -> Result<(), Failure> {
+        let of_all = format!("of {}", counted(totals.keys, "key", "keys"));
+        if totals.failed > 0 {
+            return Err(Failure::failed(format!(
+                "{} {of_all} are missing or different in the copy",
+                grouped(totals.failed)
+            )));
+        }
+        totals.check_complete()?;
+        if totals.lost_attributes > 0 && !self.drop_metadata {
+            return Err(Failure::failed(format!(
+                "{} {of_all} were copied without their content type or metadata, such as {}: --drop-metadata accepts that",
+                grouped(totals.lost_attributes),
+                totals.bare_keys.join(", ")
+            )));
+        }
+        Ok(())
     }
 
     fn sink(&self, output: Box<dyn Write>) -> Sink {
-        let from_extension = self.out.as_deref().and_then(Format::from_extension);
-        match self.format.or(from_extension).unwrap_or(Format::Jsonl) {
-            Format::Entries => Sink::Entries(output),
-            format => Sink::Rows(Writer::new(output, format, self.columns.clone()).verbatim(self.verbatim)),
+        match self.file_format() {
+            FileFormat::Rdb => Sink::Rdb(FileWriter::new(output, redis::database_of(&self.bucket) as u64)),
+            FileFormat::Rows(Format::Entries) => Sink::Entries(output),
+            FileFormat::Rows(format) => {
+                Sink::Rows(Writer::new(output, format, self.columns.clone()).verbatim(self.verbatim))
+            }
         }
     }
 
@@ -151,13 +239,20 @@ impl Export {
             let report = json!({
                 "keys": totals.keys, "written": totals.written, "conflicts": totals.conflicts, "failed": totals.failed,
                 "bare": totals.lost_attributes, "collections": totals.collections, "formulas": totals.formulas,
-                "reasons": totals.reasons, "unseen_columns": totals.missing_columns, "seconds": elapsed.as_secs_f64(),
+                "bare_keys": totals.bare_keys, "field_ttls": totals.field_ttls, "reasons": totals.reasons, "unseen_columns": totals.missing_columns, "seconds": elapsed.as_secs_f64(),
             });
             remark(&report.to_string());
             return;
         }
         let destination = self.out.as_ref().map(|out| format!(" to {}", out.display())).unwrap_or_default();
-        let (rows, speed) = (counted(totals.written, "row", "rows"), rate(totals.written, elapsed));
+        let (rows, speed) = (
+            if self.is_for_redis() {
+                counted(totals.written, "key", "keys")
+            } else {
+                counted(totals.written, "row", "rows")
+            },
+            rate(totals.written, elapsed),
+        );
         remark(&format!(
             "{rows} written{destination} in {:.1} s ({speed}), {} left out",
             elapsed.as_secs_f64(),
@@ -167,7 +262,18 @@ impl Export {
         if totals.skipped() > totals.reasons.len() as u64 {
             remark(&format!("... and {} more", grouped(totals.skipped() - totals.reasons.len() as u64)));
         }
-        if totals.lost_attributes > 0 {
+        if totals.field_ttls > 0 && self.to.is_none() {
+            remark(&format!(
+                "the file needs Redis 7.4 or later, for the TTLs of the fields of {}",
+                counted(totals.field_ttls, "hash", "hashes")
+            ));
+        }
+        if totals.lost_attributes > 0 && self.is_for_redis() {
+            remark(&format!(
+                "{} a content type or metadata, which Redis cannot hold",
+                counted(totals.lost_attributes, "key has", "keys have")
+            ));
+        } else if totals.lost_attributes > 0 {
             remark(&format!(
                 "{} expire or have metadata, which rows cannot represent: --format entries keeps it",
                 counted(totals.lost_attributes, "row", "rows")
@@ -194,7 +300,11 @@ impl Export {
 impl Totals {
     fn add(&mut self, entry: &Entry, outcome: Outcome) {
         match outcome {
-            Outcome::Written { loses_attributes, loses_type } => {
+            Outcome::Written { loses_attributes, loses_type, has_field_ttls } => {
+                self.field_ttls += u64::from(has_field_ttls);
+                self.bare_keys.extend(
+                    (loses_attributes && self.bare_keys.len() < REASONS_MAX).then(|| readable(&entry.key)),
+                );
                 self.written += 1;
                 self.lost_attributes += u64::from(loses_attributes);
                 self.collections += u64::from(loses_type);
@@ -241,7 +351,7 @@ impl Totals {
     }
 }
 
-fn partial_path(out: &Path) -> PathBuf {
+pub(crate) fn partial_path(out: &Path) -> PathBuf {
     let mut name = out.as_os_str().to_owned();
     name.push(".partial");
     name.into()

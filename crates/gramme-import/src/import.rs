@@ -7,7 +7,7 @@ mod input;
 mod new_keys;
 mod reasons;
 mod record;
-mod redis;
+pub(crate) mod redis;
 mod store;
 mod target;
 mod totals;

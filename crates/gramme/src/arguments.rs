@@ -48,8 +48,10 @@ enum Command {
     Ls(ls::Ls),
     /// Store the rows of a TSV, CSV or JSON lines file, or the keys of a Redis
     Import(gramme_import::Import),
-    /// Write the rows of a bucket to a file
+    /// Write the rows of a bucket to a file, or the keys of the Redis door to a Redis
     Export(gramme_import::Export),
+    /// Print the changes of a bucket, or pass them to a command
+    Feed(gramme_import::Feed),
     /// Copy the records of a running cluster to a directory or S3, and manage such copies
     Backup(gramme_backup::Backup),
     /// Restore a backup
@@ -95,6 +97,7 @@ impl Arguments {
             Command::Ls(ls) => ls.run(),
             Command::Import(import) => import.run(),
             Command::Export(export) => export.run(),
+            Command::Feed(feed) => feed.run(),
             Command::Backup(backup) => backup.run(),
             Command::Restore(restore) => restore.run(),
             Command::Status(status) => status.run(),

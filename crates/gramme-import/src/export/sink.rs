@@ -1,5 +1,6 @@
 //! Writes one key in the chosen format, or reports why the format cannot represent it.
 
+use super::redis::RedisValue;
 use crate::rows::{Writer, entry_values};
 use gramme_cli::failure::Failure;
 use gramme_client::Entry;
@@ -10,6 +11,7 @@ use std::io::{self, Write};
 pub(super) enum Sink {
     Rows(Writer<Box<dyn Write>>),
     Entries(Box<dyn Write>),
+    Rdb(gramme_rdb::FileWriter<Box<dyn Write>>),
 }
 
 /// The result of exporting one key.
@@ -18,6 +20,7 @@ pub(super) enum Outcome {
     Written {
         loses_attributes: bool,
         loses_type: bool,
+        has_field_ttls: bool,
     },
     /// The key has this many siblings, and a row holds one value.
     Siblings(usize),
@@ -39,8 +42,14 @@ impl Sink {
             (Sink::Entries(output), _) => {
                 output.write_all(&entry.line)?;
                 output.write_all(b"\n")?;
-                Ok(Outcome::Written { loses_attributes: false, loses_type: false })
+                Ok(Outcome::Written { loses_attributes: false, loses_type: false, has_field_ttls: false })
             }
+            (Sink::Rdb(file), values) => Ok(match RedisValue::new(values) {
+                Ok(value) => {
+                    file.add(&entry.key, &value.content, value.expires_ms).map(|()| value.outcome())?
+                }
+                Err(outcome) => outcome,
+            }),
             (Sink::Rows(rows), [value]) => Ok(write_row(rows, value)?),
             (Sink::Rows(_), siblings) => Ok(Outcome::Siblings(siblings.len())),
         }
@@ -50,7 +59,7 @@ impl Sink {
     pub(super) fn formulas(&self) -> u64 {
         match self {
             Sink::Rows(rows) => rows.formulas,
-            Sink::Entries(_) => 0,
+            Sink::Entries(_) | Sink::Rdb(_) => 0,
         }
     }
 
@@ -58,6 +67,7 @@ impl Sink {
     pub(super) fn finish(self) -> io::Result<Vec<String>> {
         match self {
             Sink::Rows(rows) => rows.finish().map(|(_, missing)| missing),
+            Sink::Rdb(file) => file.finish().map(|()| Vec::new()),
             Sink::Entries(mut output) => output.flush().map(|()| Vec::new()),
         }
     }
@@ -72,5 +82,6 @@ fn write_row(rows: &mut Writer<Box<dyn Write>>, value: &ExactValue<'_>) -> io::R
     Ok(written.map_or_else(Outcome::Refused, |()| Outcome::Written {
         loses_attributes: value.has_expiry() || value.metadata().is_ok_and(|meta| !meta.is_empty()),
         loses_type: value.kind().is_ok_and(|kind| kind.is_some()),
+        has_field_ttls: false,
     }))
 }

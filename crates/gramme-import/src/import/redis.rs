@@ -13,12 +13,12 @@ pub(super) mod live;
 pub(super) mod parser;
 mod report;
 mod servers;
-mod source;
+pub(crate) mod source;
 mod stream;
 mod topology;
 mod upload;
 
-pub(super) use address::Address;
+pub(crate) use address::Address;
 use clap::Args;
 use copy::Value;
 use gramme_api::requests::BucketChange;

@@ -1,6 +1,7 @@
 //! `gramme import redis://`: exit code 0 means that both sides are equal, and every other exit code names what differs.
 
 mod cluster;
+mod moving_back;
 mod servers;
 
 use crate::local::{Local, output_text};

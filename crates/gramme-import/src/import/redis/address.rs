@@ -13,7 +13,7 @@ pub(crate) struct Address {
     /// The argument lists to try with AUTH, in order.
     pub(super) logins: Vec<Vec<String>>,
     /// The only database to copy, if the address names one.
-    pub(super) database: Option<usize>,
+    pub(crate) database: Option<usize>,
 }
 
 /// Omits the credentials.

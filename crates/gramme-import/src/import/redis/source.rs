@@ -1,8 +1,8 @@
-//! A connection to the server being imported. It speaks RESP2, which Redis, Valkey, KeyDB and Dragonfly all support.
+//! A connection to the server of an import or an export. It speaks RESP2, which Redis, Valkey, KeyDB and Dragonfly all support.
 
 use super::Address;
 use gramme_cli::failure::Failure;
-pub(super) use gramme_cli::resp_client::{Command, RespReply};
+pub(crate) use gramme_cli::resp_client::{Command, RespReply};
 use gramme_cli::resp_client::{Connection, Stream};
 use rustls::pki_types::ServerName;
 use std::io;
@@ -12,9 +12,9 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-pub(super) struct Source {
-    connection: Connection,
-    pub(super) name: String,
+pub(crate) struct Source {
+    pub(crate) connection: Connection,
+    pub(crate) name: String,
     database: usize,
 }
 
@@ -23,7 +23,7 @@ impl Source {
         Source { connection: Connection::new(stream), name, database: 0 }
     }
 
-    pub(super) async fn connect(address: &Address) -> Result<Source, Failure> {
+    pub(crate) async fn connect(address: &Address) -> Result<Source, Failure> {
         let mut source = Source::from_stream(dial(address).await?, address.host_port());
         source.log_in(&address.logins).await?;
         match source.request(&[b"PING"]).await? {
@@ -45,7 +45,7 @@ impl Source {
     }
 
     /// Switches to a database. Returns false if the server has none with this number.
-    pub(super) async fn select(&mut self, database: usize) -> Result<bool, Failure> {
+    pub(crate) async fn select(&mut self, database: usize) -> Result<bool, Failure> {
         if database != self.database {
             let reply = self.request(&[b"SELECT", database.to_string().as_bytes()]).await?;
             match reply.error() {

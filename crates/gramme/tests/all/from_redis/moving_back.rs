@@ -1,0 +1,102 @@
+//! `gramme export` to Redis: exit code 0 means that both sides are equal.
+
+use super::connect;
+use super::servers::{Connection, RedisServer, skips_without_redis_server};
+use crate::local::{Local, output_text};
+use gramme_testing::until;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value as Json, json};
+
+const WRITES: &str = "SET text pen PXAT 4000000000123; INCRBY number 7; RPUSH list a b a; SADD set 7; HSET hash a 1; \
+    ZADD sorted 1.5 a -inf b; PFADD visitors a b c; XADD stream 1-1 a 1; XADD stream 2-1 b 2; XGROUP CREATE stream g 0; \
+    XREADGROUP GROUP g ann COUNT 1 STREAMS stream >";
+
+fn read_all(client: &mut Connection) -> Vec<Json> {
+    let reads = "DBSIZE; GET text; PEXPIRETIME text; GET number; LRANGE list 0 -1; SMEMBERS set; HGETALL hash; \
+        ZRANGE sorted 0 -1 WITHSCORES; PFCOUNT visitors; XRANGE stream - +; XPENDING stream g";
+    reads.split("; ").map(|read| client.call(read)).collect()
+}
+
+fn export(gramme: &Local, arguments: &[&str], code: i32) -> String {
+    let output = gramme.run(0, &[&["export"], arguments].concat(), b"");
+    assert_eq!(output.status.code(), Some(code), "{}", output_text(&output));
+    output_text(&output)
+}
+
+#[test]
+fn redis_loads_an_exported_file() {
+    if skips_without_redis_server() {
+        return;
+    }
+    let gramme = Local::start(1);
+    connect(&gramme, 0).run(WRITES);
+    let dir = gramme.dir.path().to_str().unwrap();
+    export(&gramme, &["default", "--out", &format!("{dir}/dump.rdb")], 0);
+    let mut redis = RedisServer::start(&["--dir", dir]);
+    assert_eq!(read_all(&mut redis.client), read_all(&mut connect(&gramme, 0)));
+}
+
+#[test]
+fn a_copy_follows_the_bucket_and_is_verified_at_ctrl_c() {
+    if skips_without_redis_server() {
+        return;
+    }
+    let (gramme, mut redis) = (Local::start(1), RedisServer::start(&[]));
+    let (mut source, url, cursor) = (connect(&gramme, 0), redis.url(), gramme.dir.path().join("cursor"));
+    source.run(WRITES);
+    redis.client.run("SET foreign 1");
+    assert!(
+        export(&gramme, &["default", "--to", &url, "--replace"], 1)
+            .contains("gramme bucket set default feed=")
+    );
+    gramme.ok(0, &["bucket", "set", "default", "feed=3600"], b"");
+    assert!(export(&gramme, &["default", "--to", &url], 1).contains("has keys: --replace deletes them"));
+    assert_eq!(redis.client.call("KEYS *"), json!(["foreign"]));
+
+    let arguments = ["default", "--to", &url, "--cursor", cursor.to_str().unwrap()];
+    export(&gramme, &[&arguments[..], &["--replace"]].concat(), 0);
+    assert_eq!(read_all(&mut redis.client), read_all(&mut source));
+
+    let mut follower = gramme.begin(0, &[&["export", "--follow"], &arguments[..]].concat());
+    let mut remarks = std::io::BufRead::lines(std::io::BufReader::new(follower.stderr.take().unwrap()));
+    assert!(remarks.any(|line| line.unwrap().contains("has caught up")));
+    source.run("DEL list; INCR number");
+    until(|| redis.client.call("GET number") == "8").unwrap();
+    source.run("XACK stream g 1-1");
+    kill_process(Pid::from_child(&follower), Signal::INT).unwrap();
+    assert!(follower.wait().unwrap().success(), "{:?}", Vec::from_iter(remarks));
+    assert_eq!(read_all(&mut redis.client), read_all(&mut source));
+
+    redis.client.run("SET number 9");
+    assert!(export(&gramme, &arguments, 1).contains("number: its copy is missing or differs"));
+    redis.client.run("SET number 8; SET foreign 1");
+    assert!(export(&gramme, &arguments, 1).contains("1 key that the bucket lacks"));
+}
+
+#[test]
+fn what_redis_cannot_hold_is_named_and_counted() {
+    if skips_without_redis_server() {
+        return;
+    }
+    let (gramme, mut redis) = (Local::start(1), RedisServer::start(&[]));
+    let (url, file) = (redis.url(), gramme.dir.path().join("carts.rdb"));
+    let put = |key: &str, headers: &[(&str, &str)], value: &str| {
+        let address = ([127, 0, 0, 1], gramme.port).into();
+        gramme_testing::http(address, "PUT", &format!("/v1/kv/carts/{key}"), headers, value.as_bytes())
+            .is(204);
+    };
+    gramme.ok(0, &["bucket", "set", "carts", "feed=3600"], b"");
+    let destinations =
+        [&["carts", "--to", &url, "--replace"][..], &["carts", "--out", file.to_str().unwrap()]];
+    put("typed", &[("content-type", "text/csv")], "a,b");
+    for arguments in destinations {
+        assert!(export(&gramme, arguments, 1).contains("such as typed: --drop-metadata accepts that"));
+        export(&gramme, &[arguments, &["--drop-metadata"]].concat(), 0);
+    }
+    put("ann", &[], "pen");
+    put("ann", &[], "ink");
+    for arguments in destinations {
+        assert!(export(&gramme, arguments, 3).contains("ann"));
+    }
+    assert_eq!(redis.client.call("KEYS *"), json!(["typed"]));
+}
