@@ -24,7 +24,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 SIM = str(ROOT / "target/planted/release/gramme-sim")
 PREVIOUS = "0.2.0"
 # The programs that a part needs. Without them, it is skipped by name.
-NEEDS = {"statefulset": ["ip", "root"], "package": ["dpkg-deb"], "machines": ["dpkg-deb", "debootstrap", "systemd-nspawn", "ip", "root"]}
+NEEDS = {"move-back": ["redis-server"], "statefulset": ["ip", "root"], "package": ["dpkg-deb"], "machines": ["dpkg-deb", "debootstrap", "systemd-nspawn", "ip", "root"]}
 STRICT_CHAOS = "--workload strict --round-secs 3 --stop-secs 2 --copy-age-secs 1"
 REGION_CHAOS = "--faults ocean,kill,ocean,wipe,ocean,cut,ocean,old-copy --round-secs 4 --copy-age-secs 3 --cold-keys 30"
 
@@ -40,7 +40,7 @@ def parts(first, scale):
     previous = str(ROOT / f"target/releases/{PREVIOUS}/bin/gramme")
     # Without --release, since only then does the code check its sums for overflow.
     damaged = ["cargo", "test"]
-    for crate in ["gramme-core-tests", "gramme-wire", "gramme-storage", "gramme-node", "gramme-server", "gramme-text", "gramme-import", "gramme-backup", "gramme-cli", "gramme"]:
+    for crate in ["gramme-core-tests", "gramme-wire", "gramme-rdb", "gramme-storage", "gramme-node", "gramme-server", "gramme-text", "gramme-import", "gramme-backup", "gramme-cli", "gramme"]:
         damaged += ["-p", crate]
     return {
         "compiler": [
@@ -89,7 +89,9 @@ def parts(first, scale):
         "statefulset": [build, ["env", "GRAMME=target/release/gramme", "scripts/statefulset.py"]],
         "package": [["scripts/package"]],
         "machines": [["scripts/package"], ["sh", "-c", 'scripts/three-machines "$(ls -t target/package/*.deb | head -n 1)"']],
-        "libraries": [build, ["scripts/works-with/run"]],
+        "libraries": [build, ["scripts/works-with/run"], ["scripts/redis-clients.py"]],
+        "feed": [[SIM, "scenario", "feed", "--first", str(first), "--seeds", runs(1200)], build, ["scripts/feed.py"], ["scripts/feed.py", "--strict"]],
+        "move-back": [build, ["scripts/move-back.py", "--keys", runs(1_000_000)]],
     }
 
 
