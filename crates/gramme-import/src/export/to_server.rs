@@ -22,6 +22,7 @@ use tokio::signal::unix::{SignalKind, signal};
 pub(super) async fn run(export: &Export, client: &Client, server: &str) -> Result<(), Failure> {
     let (began, address) = (Instant::now(), Address::parse(server)?);
     let mut copy = Copy { export, client, redis: Source::connect(&address).await?, remarks: 0 };
+    copy.refuse_gramme().await?;
     let database = address.database.unwrap_or(database_of(&export.bucket));
     if !copy.redis.select(database).await? {
         return Err(Failure::failed(format!(
@@ -116,6 +117,19 @@ impl Copy<'_> {
             );
             self.start_over(&mut cursors).await?;
             tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// A node of Gramme may belong to the source, or to a region that is linked to it. Emptying its database would destroy the bucket.
+    async fn refuse_gramme(&mut self) -> Result<(), Failure> {
+        match self.request(&[b"COMMAND", b"INFO", b"GRAMME.GET"]).await? {
+            RespReply::List(commands) if matches!(commands[..], [RespReply::List(_)]) => {
+                Err(Failure::failed(format!(
+                    "{} is a node of Gramme: name a Redis server, or copy between clusters with --format entries",
+                    self.redis.name
+                )))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -74,6 +74,16 @@ fn a_copy_follows_the_bucket_and_is_verified_at_ctrl_c() {
 }
 
 #[test]
+fn an_export_to_its_own_cluster_deletes_nothing() {
+    let gramme = Local::start(1);
+    gramme.ok(0, &["bucket", "set", "default", "feed=3600"], b"");
+    connect(&gramme, 0).run("SET precious 1");
+    let url = format!("redis://127.0.0.1:{}", gramme.port + 1);
+    assert!(export(&gramme, &["default", "--to", &url, "--replace"], 1).contains("is a node of Gramme"));
+    assert_eq!(connect(&gramme, 0).call("GET precious"), "1");
+}
+
+#[test]
 fn what_redis_cannot_hold_is_named_and_counted() {
     if skips_without_redis_server() {
         return;
