@@ -4,11 +4,13 @@ which installs the libraries."""
 
 import bisect
 import contextlib
+import os
 import subprocess
 import sys
 import threading
 import time
 from typing import Any
+from unittest import mock
 
 import local
 from local import ROOT, Local
@@ -50,7 +52,7 @@ def check_caches(cluster: Local) -> None:
     for name in names:
         reads = [[float(field) for field in line.split()] for line in (cluster.directory / name).read_text().splitlines()]
         newer = [(began, bisect.bisect_right(values, value)) for began, value in reads]
-        stale = max(began - acknowledged[at][1] for began, at in newer if at < len(values))
+        stale = max([0, *(began - acknowledged[at][1] for began, at in newer if at < len(values))])
         print(f"{name}: {len(reads)} reads, stale for at most {stale:.2f} s", flush=True)
         total += len(reads)
         if stale > STALE_SECONDS_MAX or reads[-1][1] < values[-5]:
@@ -71,8 +73,9 @@ def check_scans(cluster: Local, situation: str, port: int) -> None:
 
 
 def main() -> None:
-    with Local() as cluster:
+    with mock.patch.dict(os.environ, GRAMME_SERVER__REDIS_ROLE="standalone"), Local() as cluster:
         check_caches(cluster)
+    with Local() as cluster:
         cluster.order("bench", "--keys", str(KEYS), "--seconds", "1", "--pipeline", "16")
         check_scans(cluster, "all nodes up", cluster.redis[0])
         master = cluster.redis.index(Roaming(cluster.redis, 0, 5).ask("CLUSTER", "SLOTS")[0][2][1])

@@ -270,7 +270,7 @@ pub(super) const ROWS: &[Entry] = &[
     row("select", 2, ALWAYS_FAST, (NONE, Needs::Arguments), ("connection", "1.0.0", "Changes the selected database."),
         "0 to 15; see Databases.", Door),
     row("hello", -1, BEFORE_AUTH, (NONE, ANYONE), ("connection", "6.0.0", "Handshakes with the server."),
-        "Reports `server gramme`.", Door),
+        "Reports `server gramme`, unless the node has an explicit role; see Cluster mode.", Door),
     row("client", -2, &[], (NONE, Needs::Arguments), ("connection", "2.4.0", "A container for client connection commands."),
         "ID, INFO, LIST, KILL, GETNAME, SETNAME, SETINFO, UNBLOCK, REPLY (not in MULTI), NO-EVICT and NO-TOUCH. TRACKING, CACHING, GETREDIR and TRACKINGINFO: see client-caches.md.", Door),
     row("command", -1, ALWAYS, (NONE, ANYONE), ("server", "2.8.13", "Returns detailed information about all commands."),

@@ -30,6 +30,12 @@ impl RedisRole {
     pub(crate) fn mode(self) -> &'static str {
         if self == RedisRole::Cluster { "cluster" } else { "standalone" }
     }
+
+    /// Returns the server and version that HELLO reports. redis-py refuses to cache unless they are those of Redis 7.4 or later. The
+    /// default role keeps the reply of earlier releases.
+    pub(crate) fn product(self) -> (&'static str, &'static str) {
+        if self == RedisRole::Both { ("gramme", gramme_commands::REDIS_VERSION) } else { ("redis", "7.4.0") }
+    }
 }
 
 /// The settings of one node; see `docs/settings.md` for each.

@@ -239,6 +239,10 @@ fn an_explicit_role_gives_every_way_of_detecting_the_mode_the_same_answer() {
         assert!(info.contains(&format!("redis_mode:{role}\r")), "{info}");
         assert!(info.contains(&format!("cluster_enabled:{}\r", u8::from(is_cluster))), "{info}");
         assert!(redis.call("HELLO 2").contains(&format!(" mode {role} ")));
+        assert!(
+            redis.call("HELLO 2").starts_with("[server redis version 7.4.0 "),
+            "redis-py caches only then"
+        );
         for command in ["CLUSTER SLOTS", "READONLY"] {
             assert_eq!(redis.call(command) != "-ERR This instance has cluster support disabled", is_cluster);
         }

@@ -93,9 +93,10 @@ impl Session {
         }
         let pair = |name: &str, value: Reply| (Reply::Text(name.into()), value);
         let text = |text: &str| Reply::Text(text.into());
+        let (server, release) = shard.service.redis_role.product();
         Reply::Map(vec![
-            pair("server", text("gramme")),
-            pair("version", text(gramme_commands::REDIS_VERSION)),
+            pair("server", text(server)),
+            pair("version", text(release)),
             pair("proto", Reply::Integer(version.number())),
             pair("id", Reply::Integer(self.client_entry.client().id)),
             pair("mode", text(shard.service.redis_role.mode())),
