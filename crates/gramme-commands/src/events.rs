@@ -104,8 +104,7 @@ impl Rule {
             "object" | "memory" => Rule::Silent,
 
             "hset" | "hmset" | "hsetnx" => Writes(Hset),
-            "hdel" => Writes(Hdel),
-            "hgetdel" => ReadsAndWrites(Hdel),
+            "hdel" | "hgetdel" => Writes(Hdel),
             "hincrby" => Writes(Hincrby),
             "hincrbyfloat" => Writes(Hincrbyfloat),
 
@@ -215,8 +214,10 @@ impl Rule {
             (Rule::Rename, _) => return vec![New, RenameTo],
             (Rule::Copy, _) => return vec![New, CopyTo],
         };
-        let new = (before.is_none() && after.is_some()).then_some(New);
-        let deleted = (before.is_some() && after.is_none()).then_some(Del);
+        // With a time that has passed, HSETEX creates a hash and deletes it again.
+        let has_existed = before.is_some() || after.is_some() || raised.contains(&Hset);
+        let new = (has_existed && before.is_none()).then_some(New);
+        let deleted = (has_existed && after.is_none()).then_some(Del);
         new.into_iter().chain(own.iter().chain(raised).copied()).chain(deleted).collect()
     }
 }

@@ -202,7 +202,7 @@ mod tests {
             ("HSET h c 4", "0"),
             ("COPY h g", "1"),
             ("HPTTL g FIELDS 4 a b c d", "[5000 5000 -1 -2]"),
-            ("HPEXPIRE h 9000 GT FIELDS 3 a c d", "[1 0 -2]"),
+            ("HPEXPIRE h 9000 GT GT FIELDS 3 a c d", "[1 0 -2]"),
             ("HSETEX h KEEPTTL FIELDS 1 a x", "1"),
             ("HPERSIST h FIELDS 2 b c", "[1 -1]"),
             ("HEXPIRETIME h FIELDS 2 a b", "[10 -1]"),

@@ -39,7 +39,8 @@ impl Options {
             match (&*name, family, ExpiryOption::from_name(&name)) {
                 ("fields", ..) => args = options.take_fields(family, rest)?,
                 ("nx" | "xx" | "gt" | "lt", Family::Expire, _) | ("fnx" | "fxx", Family::Set, _) => {
-                    if options.condition.replace(name).is_some() {
+                    let earlier = options.condition.replace(name);
+                    if earlier.is_some() && (family == Family::Set || earlier != options.condition) {
                         return Err(Reply::err(match family {
                             Family::Set => "Only one of FXX or FNX arguments can be specified",
                             _ => "Multiple condition flags specified",
