@@ -109,10 +109,13 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="move-back-") as name, Local() as cluster:
         directory = Path(name)
         cluster.order("bucket", "set", "default", "feed=3600")
-        with redis_server(directory) as (original, url):
+        with redis_server(directory) as (original, _):
             run_in_parts(original, FILL, keys)
             expected = state(original, keys)
-            cluster.order("import", url)
+            # Unlike an import from the server, a dump has the expiry times to the millisecond.
+            original.ask("SAVE")
+            cluster.order("import", f"{directory}/dump.rdb")
+            (directory / "dump.rdb").unlink()
             check_payloads(original, gramme := Redis(cluster.redis[1]), keys)
             gramme.ask("DEL", "copy")
         with redis_server(directory) as (copy, url):

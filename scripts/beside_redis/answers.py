@@ -9,6 +9,8 @@ RANDOM = {"HRANDFIELD", "SRANDMEMBER", "ZRANDMEMBER"}
 SCANS = {"SCAN": 1, "HSCAN": 2, "SSCAN": 2, "ZSCAN": 2}  # and where the cursor is
 TIMES = {"TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME"}
 UNSTEADY = {b"radix-tree-keys", b"radix-tree-nodes", b"idle", b"inactive"}
+# The fields of XINFO for idempotent producers and XNACK, which Gramme lacks.
+LACKING = {b"idmp-duration", b"idmp-maxsize", b"pids-tracked", b"iids-tracked", b"iids-added", b"iids-duplicates", b"nacked-count"}
 MOST = 100  # elements that a hash or set can have here
 
 
@@ -110,7 +112,7 @@ def alike_info(one, other):
     if isinstance(one, Map) or one[:1] in ([b"length"], [b"name"]):
         one, other = (dict(it if isinstance(it, Map) else zip(it[::2], it[1::2])) for it in (one, other))
         is_skipped = lambda name: name in UNSTEADY or name == b"lag" and (one[name] or 0) < 0
-        return all(name in other and (is_skipped(name) or alike_info(one[name], other[name])) for name in one)
+        return all(name in other and (is_skipped(name) or alike_info(one[name], other[name])) for name in one.keys() - LACKING)
     return len(one) == len(other) and all(map(alike_info, one, other))
 
 

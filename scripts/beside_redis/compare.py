@@ -96,6 +96,11 @@ def choose(ports, only):
         for name in {"XINFO", "XSETID"} & set(lines):
             print(f"left out, since redis-server is older than 7.2.11: {name}")
             del lines[name]
+    # In a few corner cases of these commands, Redis 8 differs from Redis 7, which Gramme follows.
+    if tuple(map(int, version.split(b"."))) >= (8, 0):
+        for name in sorted({"BITCOUNT", "BITPOS", "LSET", "SORT", "SORT_RO"} & set(lines)):
+            print(f"left out, since only Redis 7 is the model for it: {name}")
+            del lines[name]
     if tuple(map(int, version.split(b"."))) < (8, 4):
         is_new = lambda line: any(words[0] in ("IFEQ", "IFDEQ", "+") for _, choices in line for words in choices)
         for name in sorted({"SET", "XREAD"} & set(lines)):

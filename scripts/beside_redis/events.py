@@ -29,7 +29,8 @@ def comparable(events: Events, with_misses: bool) -> Events:
     """Leaves out how often a key was missed: that depends on how a server looks up its keys."""
     misses = {"keymiss"} if with_misses else set()
     kept = {key: sorted(set(names) & misses) + [name for name in names if name != "keymiss"] for key, names in events.items()}
-    return {key: names for key, names in kept.items() if names}
+    # The empty key cannot exist in Gramme, so a read of it is no miss.
+    return {key: names for key, names in kept.items() if names and not (key == b"0__:" and names == ["keymiss"])}
 
 
 def compare_events(ports: tuple[int, int], lines: dict[str, Any], count: int, dice: random.Random, shows: int) -> bool:
