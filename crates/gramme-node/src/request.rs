@@ -1,6 +1,7 @@
 //! The requests that doors (HTTP, Redis) send to a node, and the node's responses. All of them are plain data, so
 //! that a request can move from the shard whose socket received it to the shard that owns its partition.
 
+mod feed;
 mod pages;
 mod regions;
 mod repair;
@@ -9,6 +10,7 @@ mod sizes;
 mod status;
 mod strict;
 
+pub use feed::{Changes, Fed, FeedCall};
 pub use pages::{Copied, CopyPage, ListPage, Listed};
 pub use regions::{Contact, Contacts, RegionStatus};
 pub use repair::{PartitionRepair, PeerRepair, RepairStatus, TaskStatus, Verify};
@@ -78,7 +80,7 @@ pub enum Request {
     /// List one page of one partition's keys.
     List(ListPage),
     /// Read one page of a bucket's change feed.
-    Feed(Box<crate::feed::FeedCall>),
+    Feed(Box<FeedCall>),
     /// Read one page of everything in one partition, for a backup.
     Copy(CopyPage),
     /// Have the homes of a partition remove the keys of a bucket that they all have. The caller deletes the others one by one.
@@ -217,7 +219,7 @@ pub enum Response {
     /// For `List`.
     Listed(Listed),
     /// For `Feed`.
-    Fed(Box<crate::feed::Fed>),
+    Fed(Box<Fed>),
     /// For `Copy`.
     Copied(Copied),
     /// For `Flush`; `None` if nothing was removed, because not all homes could take part.

@@ -13,6 +13,7 @@ fn no_import_points_upward() {
         "coordinate",
         "transact",
         "strict",
+        "feed",
         "heal",
         "ring",
         "front",

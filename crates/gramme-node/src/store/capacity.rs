@@ -38,7 +38,7 @@ impl Store {
     /// Whether the node needs the room of the tombstones that change feeds keep.
     pub(crate) fn is_short_of_room(&self) -> bool {
         let memory = self.env.memory();
-        memory.pressure >= Pressure::High || crate::caches::is_near_target(&memory) || self.is_full()
+        memory.pressure >= Pressure::High || caches::is_near_target(&memory) || self.is_full()
     }
 
     /// Whether the memory pressure is at this level or above, even after cached collections were evicted.
