@@ -151,10 +151,12 @@ fn want_missed(node: &Node, region: RegionId) {
             overdue.push((partition, ahead, missed));
         }
     }
+    let is_link_slow = node.0.regions.pulls.may_be_queued(node.0.env.now());
+    let stalled_rounds_max = if is_link_slow { STALLED_ROUNDS_ON_SLOW_LINK } else { STALLED_ROUNDS };
     for (partition, ahead, missed) in overdue {
         let is_progressing = progressing.contains(&ahead.first().copied());
         missed.stalled_rounds = if is_progressing { 0 } else { missed.stalled_rounds + 1 };
-        if missed.stalled_rounds >= ahead.len() * STALLED_ROUNDS {
+        if missed.stalled_rounds >= ahead.len() * stalled_rounds_max {
             node.0.regions.pulls.enqueue(partition, region);
         } else {
             // A home ahead may have started since. On a slow link the queue is long, and both would fetch the same records.
@@ -194,3 +196,5 @@ fn report(node: &Node, replica: &Replica) -> PartitionReport {
 const QUIET_ROUNDS: u64 = 4;
 /// How many rounds each home has to make progress before the next one pulls too.
 const STALLED_ROUNDS: usize = 4;
+/// A home whose page waits in the link's queue makes no progress either. Another pull would only lengthen that queue.
+const STALLED_ROUNDS_ON_SLOW_LINK: usize = 12;

@@ -19,17 +19,17 @@ use gramme_wire::{Op, Put};
 const BYTES_PER_S: u64 = 1_250_000;
 
 fn start() -> Cluster {
-    start_with(|_| {})
+    start_with(0, |_| {})
 }
 
-fn start_with(adjust: fn(&mut RegionOptions)) -> Cluster {
+fn start_with(seed: u64, adjust: fn(&mut RegionOptions)) -> Cluster {
     let mut options = region_options(2);
     options.regions.iter_mut().for_each(adjust);
     (options.shards, options.partitions) = (4, 32);
     options.regions.iter_mut().for_each(|regions| regions.link_bytes_per_s = BYTES_PER_S);
     let (hosts, net, disk) = (options.hosts, options.net.clone(), options.disk.clone());
     let world =
-        World::new(WorldOptions { seed: 0, schedule: 0, hosts, shards: 4, net, disk, trace: Trace::Off });
+        World::new(WorldOptions { seed, schedule: 0, hosts, shards: 4, net, disk, trace: Trace::Off });
     let cluster = Cluster::new(world.clone(), &options);
     (0..hosts).for_each(|host| cluster.start(host));
     world.run_until(2 * SETTLE_S * SECOND_NS);
@@ -76,11 +76,12 @@ fn deliver(cluster: &Cluster, mut keys: Vec<Key>, value_bytes: u64, began: u64) 
     figures
 }
 
-/// Pages used to time out in the queue of the link, and were sent again behind the others: 80 MB delivered 5.
+/// Pages used to time out in the queue of the link, and were sent again behind the others: 80 MB delivered 5. And with the large values,
+/// the second home of a partition used to pull too, while the page of the first was in that queue.
 #[test]
 fn a_catch_up_fills_the_link_and_sends_each_value_once() {
-    for (count, value_bytes) in [(30, 1_000_000), (1000, 20_000)] {
-        let cluster = start();
+    for (seed, count, value_bytes) in [(0, 30, 1_000_000), (4, 30, 1_000_000), (0, 1000, 20_000)] {
+        let cluster = start_with(seed, |_| {});
         on_link(&cluster, |from, to| Fault::Cut { from, to });
         cluster.world().run_until(cluster.world().now() + 6 * SECOND_NS);
         let keys = write(&cluster, count, value_bytes);
@@ -97,7 +98,7 @@ fn a_catch_up_fills_the_link_and_sends_each_value_once() {
 
 #[test]
 fn the_fill_of_a_new_region_fills_the_link_and_sends_each_value_once() {
-    let cluster = start_with(|regions| regions.are_linked = false);
+    let cluster = start_with(0, |regions| regions.are_linked = false);
     let (world, keys) = (cluster.world(), write(&cluster, 1000, 20_000));
     world.links.borrow_mut().carried_bytes = 0;
     for order in [AdminCommand::AddRegion { region: 1 }, AdminCommand::Commit] {
@@ -125,7 +126,7 @@ fn a_burst_of_writes_is_not_sent_by_both_pushes_and_pulls() {
 /// A failed audit used to leave no trace, and was repeated a day later.
 #[test]
 fn a_failed_audit_shows_its_error_until_a_retry_succeeds() {
-    let cluster = start_with(|regions| regions.is_audit_daily = false);
+    let cluster = start_with(0, |regions| regions.is_audit_daily = false);
     let world = cluster.world();
     write(&cluster, 200, 10);
     // An audit needs the other region's frontier. It fails only if no other request has already found its remote home silent.

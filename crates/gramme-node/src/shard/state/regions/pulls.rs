@@ -16,6 +16,7 @@ pub(crate) struct Pulls {
     /// How many pulls the link can take, each with one page in flight. `None` before the first page, and after the last.
     window: RefCell<Option<Window>>,
     next_page_at: Cell<Mono>,
+    slow_until: Cell<Mono>,
     catching_up_until: Cell<Mono>,
     pace: RefCell<Pace>,
 }
@@ -51,8 +52,16 @@ impl Pulls {
 
     /// Adjusts the number of pulls to how long a page has taken.
     pub(crate) fn note_page(&self, transfer: Transfer) {
+        if Duration::from_nanos(transfer.ended.saturating_sub(transfer.began)) > SLOW_PAGE {
+            self.slow_until.set(Mono(transfer.ended) + SLOW_LINK_FOR);
+        }
         let running = self.running.borrow().len() as u64;
         self.window.borrow_mut().get_or_insert(FIRST_WINDOW).adjust(transfer, running);
+    }
+
+    /// Whether pages may be queued on the link: one has taken long lately, or is still awaited.
+    pub(crate) fn may_be_queued(&self, now: Mono) -> bool {
+        now < self.slow_until.get() || !self.running.borrow().is_empty()
     }
 
     pub(super) fn end(&self, partition: PartitionId) {
@@ -84,3 +93,5 @@ impl Pulls {
 }
 
 const FIRST_WINDOW: Window = Window::new(2, 1..=REGION_PULLS_MAX as u64);
+const SLOW_PAGE: Duration = Duration::from_secs(2);
+const SLOW_LINK_FOR: Duration = Duration::from_secs(30);
