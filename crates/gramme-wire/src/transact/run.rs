@@ -71,7 +71,7 @@ pub struct Ran {
     pub receipts: Vec<Receipt>,
     /// Those of the writes that other regions must confirm before the door replies.
     pub unconfirmed: Vec<(Key, Dot)>,
-    /// Whether the writes may include those of other runs. Only doors at format level 4 are told.
+    /// Whether the writes may include those of other runs. It is sent only at format level 4.
     pub is_shared: bool,
 }
 
