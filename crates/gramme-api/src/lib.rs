@@ -5,6 +5,8 @@
 //! ignored, and an unknown enum value becomes `Unknown`. To pass a response on unchanged, wrap it in [`Verbatim`].
 //!
 //! Fields are serialized in the order of their declaration. Ids and hashes are hexadecimal strings.
+//!
+//! The server, the Rust client and the command line also share the parsers of their credential files: [`pem`] and [`text_file`].
 
 /// Declares an enum that is serialized as a JSON string, and preserves unknown values from other releases.
 macro_rules! string_enum {
@@ -83,6 +85,7 @@ pub mod layout;
 #[cfg(test)]
 mod openapi;
 pub mod overview;
+pub mod pem;
 pub mod plan;
 pub mod problem;
 pub mod regions;
@@ -94,6 +97,7 @@ pub mod settings;
 pub mod sizes;
 pub mod status;
 pub mod strict;
+pub mod text_file;
 pub mod traffic;
 pub mod transfers;
 mod verbatim;

@@ -355,6 +355,25 @@ pub struct Certificate {
     /// Its expiry, in Unix milliseconds.
     pub ends_ms: u64,
     pub problem: Option<Problem>,
+    /// Missing before release 0.4.0.
+    pub revoked: Option<Revoked>,
+}
+
+/// The keys in the `revoked.pem` that the node has loaded.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Revoked {
+    pub keys: u64,
+    /// The start of a hash, which is the same on nodes with the same keys.
+    pub id: String,
+}
+
+impl Status {
+    /// Returns the node's revoked keys, or `None` if it has no TLS or does not report them.
+    pub fn revoked(&self) -> Option<&Revoked> {
+        self.machine.certificate.as_ref()?.revoked.as_ref()
+    }
 }
 
 /// The cluster secrets that the node has loaded. An id is the start of a hash, and does not reveal the secret.

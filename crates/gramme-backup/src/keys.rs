@@ -85,19 +85,20 @@ impl Identity {
             .map_err(|e| {
                 Failure::usage(format!("the identity file {} cannot be read: {e}", path.display()))
             })?;
-        Identity::parse(path, &String::from_utf8_lossy(&bytes))
+        Identity::parse(path, &bytes)
     }
 
-    fn parse(path: &Path, text: &str) -> Result<Identity, Failure> {
+    fn parse(path: &Path, bytes: &[u8]) -> Result<Identity, Failure> {
         let invalid = |problem: &str| {
             Failure::usage(format!(
                 "the identity file {} {problem}: give a file as age-keygen writes it, without a passphrase",
                 path.display()
             ))
         };
-        if text.len() as u64 > FILE_BYTES_MAX {
+        if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err(invalid(&format!("has more than {FILE_BYTES_MAX} bytes")));
         }
+        let text = gramme_api::text_file::decode(bytes);
         let lines = text.lines().map(str::trim).zip(1..);
         let keys =
             lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#')).map(|(line, number)| {
@@ -173,11 +174,11 @@ pub(super) mod tests {
     fn a_backup_is_encrypted_to_the_first_key_of_the_identity_and_to_every_recipient() {
         let [current, retired, offline] = [(); 3].map(|()| x25519::Identity::generate());
         let text = format!(
-            "# created: today\r\n{}\r\n\n{}",
+            "\u{feff}# created: today\r\n{}\r\n\n\u{feff}{}",
             current.to_string().expose_secret(),
             retired.to_string().expose_secret()
         );
-        let identity = Identity::parse(Path::new("backup.key"), &text).unwrap();
+        let identity = Identity::parse(Path::new("backup.key"), text.as_bytes()).unwrap();
         let [current, retired, offline] = [current, retired, offline].map(|key| key.to_public().to_string());
         assert!(identity.matches(&[retired].into()) && !identity.matches(&[offline.clone()].into()));
         let keys = Keys::new(Some(identity), &[&offline, &current]).unwrap();
@@ -192,9 +193,9 @@ pub(super) mod tests {
         for (refusal, expected) in [
             (Keys::new(None, &[&public, secret]).err(), "recipient 2 is not a public"),
             (Identity::load(Path::new(secret)).err(), "give the name of a file"),
-            (Identity::parse(path, &format!("#\n{}", &secret[..70])).err(), "in line 2"),
-            (Identity::parse(path, &public).err(), "in line 1"),
-            (Identity::parse(path, "# nothing").err(), "has no key"),
+            (Identity::parse(path, format!("#\n{}", &secret[..70]).as_bytes()).err(), "in line 2"),
+            (Identity::parse(path, public.as_bytes()).err(), "in line 1"),
+            (Identity::parse(path, b"# nothing").err(), "has no key"),
         ] {
             let refusal = refusal.unwrap();
             assert!(

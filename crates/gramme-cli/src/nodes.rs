@@ -143,7 +143,8 @@ impl Nodes {
                 return Err(Failure::usage("both a token and a token file are given: keep one of them"));
             }
         };
-        let text = std::fs::read_to_string(&file)
+        let text = std::fs::read(&file)
+            .map(|bytes| gramme_api::text_file::decode(&bytes))
             .map_err(|e| Failure::usage(format!("the token file {} cannot be read: {e}", file.display())))?;
         match text.trim() {
             "" => Err(Failure::usage(format!("the token file {} is empty", file.display()))),

@@ -46,11 +46,7 @@ impl Builder {
 
     /// Reads the CA from a PEM file; see [`Builder::ca_pem`].
     pub fn ca_file(mut self, path: impl AsRef<Path>) -> Result<Builder, Error> {
-        let source = path.as_ref().display().to_string();
-        let pem = std::fs::read(path).map_err(|e| {
-            Error::argument(format!("the authority's certificate {source} cannot be read: {e}"))
-        })?;
-        self.authority = Some(Authority { pem, source });
+        self.authority = Some(Authority::read(path.as_ref())?);
         Ok(self)
     }
 

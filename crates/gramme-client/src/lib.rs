@@ -74,5 +74,7 @@ pub use gramme_api::feed::{FeedRequest, FeedStart};
 pub use gramme_core::{Outcome, RequestId};
 pub use list::{Entry, List, Listing};
 pub use request::{Expected, Read, Write};
+#[doc(hidden)]
+pub use trust::trusted_roots;
 pub use typed::{Bucket, Follow, Items};
 pub use value::{ContextToken, Got, Sibling, Siblings, Value, Via, Written};

@@ -2,11 +2,11 @@
 
 use crate::address::Scheme;
 use crate::error::Error;
-use gramme_api::OWN_AUTHORITY;
+use gramme_api::{OWN_AUTHORITY, pem};
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 /// A CA's certificates, and where they came from.
@@ -18,21 +18,15 @@ pub(crate) struct Authority {
 
 /// Returns a client's TLS configuration. Without a CA, the client trusts the system's CAs, which are loaded only if a node uses `https`.
 pub(crate) fn config(authority: Option<&Authority>, scheme: Scheme) -> Result<ClientConfig, Error> {
-    let mut roots = RootCertStore::empty();
-    match authority {
-        Some(authority) => add(&mut roots, authority)?,
-        None if scheme == Scheme::Https => {
-            let found = rustls_native_certs::load_native_certs();
-            let (added, _) = roots.add_parsable_certificates(found.certs);
-            if added == 0 {
-                let detail = found.errors.first().map(|e| format!(" ({e})")).unwrap_or_default();
-                return Err(Error::argument(format!(
-                    "this system knows no authorities{detail}: give the one that signed the nodes' certificates ({CA_OPTIONS})"
-                )));
-            }
-        }
-        None => {}
-    }
+    let roots = match authority {
+        Some(authority) => authority.roots()?,
+        None if scheme == Scheme::Https => system_roots()?.ok_or_else(|| {
+            Error::argument(format!(
+                "this system knows no authorities: give the one that signed the nodes' certificates ({CA_OPTIONS})"
+            ))
+        })?,
+        None => RootCertStore::empty(),
+    };
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|e| Error::argument(format!("TLS cannot be used: {e}")))?;
@@ -44,17 +38,41 @@ pub(crate) fn config(authority: Option<&Authority>, scheme: Scheme) -> Result<Cl
     Ok(config)
 }
 
-fn add(roots: &mut RootCertStore, authority: &Authority) -> Result<(), Error> {
-    let bad = |reason: String| {
-        Error::argument(format!(
-            "{} is no authority's certificate ({reason}): give a PEM file such as ca.pem",
-            authority.source
-        ))
-    };
-    for cert in CertificateDer::pem_slice_iter(&authority.pem) {
-        roots.add(cert.map_err(|e| bad(e.to_string()))?).map_err(|e| bad(e.to_string()))?;
+/// Returns the CAs in a PEM file, or the system's if no file is given. Returns `None` if the system has none.
+pub fn trusted_roots(file: Option<&Path>) -> Result<Option<RootCertStore>, Error> {
+    file.map_or_else(system_roots, |file| Authority::read(file)?.roots().map(Some))
+}
+
+fn system_roots() -> Result<Option<RootCertStore>, Error> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    // The library has read this file too, but it skips whatever it does not recognise.
+    let file = std::env::var_os("SSL_CERT_FILE").and_then(|file| Authority::read(file.as_ref()).ok());
+    if let Some(Authority { pem, source }) = file.filter(|file| !file.pem.is_empty()) {
+        let blocks =
+            pem::certificates(&pem).map_err(|e| Error::argument(format!("SSL_CERT_FILE {source} {e}")))?;
+        roots.add_parsable_certificates(blocks.into_iter().map(|block| CertificateDer::from(block.der)));
     }
-    if roots.is_empty() { Err(bad("it holds no certificate".to_string())) } else { Ok(()) }
+    Ok(Some(roots).filter(|roots| !roots.is_empty()))
+}
+
+impl Authority {
+    pub(crate) fn read(file: &Path) -> Result<Authority, Error> {
+        let source = file.display().to_string();
+        let pem = std::fs::read(file).map_err(|e| {
+            Error::argument(format!("the authority's certificate {source} cannot be read: {e}"))
+        })?;
+        Ok(Authority { pem, source })
+    }
+
+    fn roots(&self) -> Result<RootCertStore, Error> {
+        let refusal = |e| Error::argument(format!("{} is no authority's certificate: it {e}", self.source));
+        let mut roots = RootCertStore::empty();
+        for block in pem::certificates(&self.pem).map_err(refusal)? {
+            roots.add(CertificateDer::from(&block.der[..])).map_err(|e| refusal(block.invalid(e)))?;
+        }
+        Ok(roots)
+    }
 }
 
 /// If `error` is a TLS failure, explains it and says what to do.

@@ -1,5 +1,6 @@
 //! Reads a feed in batches, and keeps its cursors in a file.
 
+use gramme_api::text_file;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::{grouped, remark};
 use gramme_client::{Client, Event, Feed, FeedRequest, FeedStart, Kind};
@@ -34,7 +35,7 @@ impl CursorFile {
         let saved = match std::fs::read(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(Failure::io("cannot read", path, &error)),
-            Ok(json) => Some(serde_json::from_slice(&json).map_err(|_| {
+            Ok(json) => Some(serde_json::from_str(&text_file::decode(&json)).map_err(|_| {
                 Failure::failed(format!(
                     "{} is not a cursor file: name another, or remove it to start over",
                     path.display()

@@ -8,6 +8,7 @@
 
 mod clients;
 mod credentials;
+mod revoked;
 mod secured;
 
 pub(crate) use clients::{ClientStream, HANDSHAKE, Negotiated};
@@ -136,7 +137,7 @@ impl Tls {
         }
     }
 
-    /// Returns the `certificate` section of the status: the expiry, and any problem with the node's or the clients' certificate.
+    /// Returns the `certificate` section of the status: the expiry, the revoked keys, and any problem with the node's or the clients' certificate.
     pub(crate) fn status(&self) -> Certificate {
         let now = now();
         let worst = self.all().filter_map(|tls| tls.concern(now)).max_by_key(|concern| concern.severity);
@@ -144,6 +145,7 @@ impl Tls {
             ends_ms: self.in_use().until.saturating_mul(1000),
             problem: worst
                 .map(|concern| Problem { what: concern.message, remedy: concern.remedy.to_string() }),
+            revoked: Some(self.in_use().revoked.status()),
         }
     }
 

@@ -11,6 +11,7 @@ mod memory;
 mod outages;
 mod problems;
 mod regions;
+mod revoked;
 mod secret;
 pub(crate) mod strict;
 mod verdict;
@@ -112,6 +113,7 @@ pub(crate) fn overview(
                 node.problems.extend(links.problem(member.name));
                 node.problems
                     .extend(member.status.as_ref().ok().and_then(|status| secret::problem(status, &local)));
+                node.problems.extend(revoked::problem(member, &members));
             }
             let verdict = links.lower(Verdict { level, sentence }, &summary);
             match &failures {

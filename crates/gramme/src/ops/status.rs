@@ -3,6 +3,7 @@
 
 pub(crate) mod load;
 pub(crate) mod regions;
+pub(crate) mod revoked;
 pub(crate) mod strict;
 
 use crate::ops::top::latency::Histogram;
@@ -189,6 +190,7 @@ fn render(overview: &Overview, ring: &[String]) -> String {
     if let Some(line) = versions(nodes) {
         text.push_str(&format!("\n{line}"));
     }
+    text.extend(revoked::summary(overview).map(|line| format!("\n{line}")));
     for (bucket, keys) in conflicts(nodes) {
         let keys = counted(keys, "key has", "keys have");
         text.push_str(&format!("\nbucket {bucket}: {keys} several values: gramme ls {bucket} --conflicts"));

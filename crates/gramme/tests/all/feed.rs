@@ -34,6 +34,11 @@ fn the_cursor_file_advances_only_past_what_the_command_has_taken() {
     assert_eq!(printed(&["--exec", "cat"]), ["delete pen"]);
     assert_eq!(printed(&[]), [""; 0]);
 
+    let with_bom = format!("\u{feff}{}\r\n", std::fs::read_to_string(&cursor).unwrap());
+    std::fs::write(&cursor, with_bom).unwrap();
+    redis.call("SET paper 3");
+    assert_eq!(printed(&[]), ["put paper"]);
+
     std::fs::write(&cursor, "notes").unwrap();
     assert!(output_text(&feed(&[])).contains("is not a cursor file"));
 }

@@ -104,7 +104,8 @@ pub const KEYS: &[Key] = &[
     key("security.token_file", Kind::Text, |d, v| {
         check_path(v)?;
         let path = d.base.join(v);
-        let text = std::fs::read_to_string(&path)
+        let text = std::fs::read(&path)
+            .map(|bytes| gramme_api::text_file::decode(&bytes))
             .map_err(|e| format!("names {}, which cannot be read: {e}", path.display()))?;
         d.token_from_file = Some(check_token(text.trim())?);
         Ok(())

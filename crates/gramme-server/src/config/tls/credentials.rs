@@ -5,15 +5,15 @@
 //! signature last. So the node can read the expiry date from the error that it gets when it verifies the certificate for a time after the
 //! year 9999.
 
+use super::revoked::RevokedKeys;
 use crate::config::settings::{ClientFiles, TlsFiles};
-use gramme_api::OWN_AUTHORITY;
+use gramme_api::{OWN_AUTHORITY, pem};
 use gramme_core::limits::TLS_FILE_BYTES_MAX;
 use gramme_text::figures::span;
 use gramme_text::time;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
@@ -98,8 +98,7 @@ pub(super) struct Credentials {
     /// Whether `until` is the expiry of the CA, which comes before that of the certificate.
     ends_with_ca: bool,
     chain: Vec<CertificateDer<'static>>,
-    /// The public keys that are revoked. A renewal keeps the key, so they cover all certificates of a node.
-    revoked: Vec<SubjectPublicKeyInfoDer<'static>>,
+    pub(super) revoked: RevokedKeys,
     peers: Arc<dyn ClientCertVerifier>,
     files: Files,
 }
@@ -119,9 +118,9 @@ impl Concern {
         Concern {
             severity: 2,
             message: format!(
-                "the TLS files have changed and cannot be used: {reason}. The node keeps its previous certificate, which expires at {until}"
+                "the TLS files have changed and cannot be used: {reason}. The node keeps its previous CAs, revoked keys and certificate, which expires at {until}"
             ),
-            remedy: "install a matching certificate and key; they are reloaded without a restart",
+            remedy: "correct the files; they are reloaded without a restart",
         }
     }
 
@@ -157,8 +156,9 @@ impl Credentials {
     /// Builds credentials from the files' contents. The error is a sentence that names the invalid file.
     pub(super) fn new(files: &Files, contents: Contents) -> Result<Credentials, String> {
         let chain = certificates(files.settings().0, &files.cert, &contents.cert)?;
-        let key = PrivateKeyDer::from_pem_slice(&contents.key)
-            .map_err(|e| format!("{} contains no private key: {e}", files.key()))?;
+        let key = pem::private_key(&contents.key)
+            .and_then(|block| PrivateKeyDer::try_from(block.der.clone()).map_err(|e| block.invalid(e)))
+            .map_err(|e| format!("{} {e}", files.key()))?;
         let mut roots = RootCertStore::empty();
         let authorities = certificates("tls.ca", &files.ca, &contents.ca)?;
         for root in &authorities {
@@ -208,7 +208,8 @@ impl Credentials {
             connector: Arc::new(client).into(),
             acceptor: Arc::new(server).into(),
             clients: Arc::new(clients).into(),
-            revoked: revoked_keys(&files.revoked(), &contents.revoked)?,
+            revoked: RevokedKeys::parse(&contents.revoked)
+                .map_err(|e| format!("the file {} {e}", files.revoked().display()))?,
             contents,
             from,
             until: until.min(ca_until),
@@ -222,7 +223,7 @@ impl Credentials {
     /// Checks a peer's certificates, which were valid at the time `began`, against the current CAs and the revoked keys.
     pub(super) fn check_peer(&self, chain: &[CertificateDer<'_>], began: u64) -> Result<(), Error> {
         let (cert, intermediates) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
-        if self.revoked.contains(&ParsedCertificate::try_from(cert)?.subject_public_key_info()) {
+        if self.revoked.covers(&ParsedCertificate::try_from(cert)?) {
             return Err(CertificateError::Revoked.into());
         }
         self.peers.verify_client_cert(cert, intermediates, at(began)).map(drop)
@@ -348,15 +349,6 @@ fn has_signed(root: &CertificateDer<'static>, chain: &[CertificateDer<'static>],
     verifier.is_ok_and(|verifier| verifier.verify_client_cert(&chain[0], &chain[1..], at(valid_at)).is_ok())
 }
 
-fn revoked_keys(path: &Path, bytes: &[u8]) -> Result<Vec<SubjectPublicKeyInfoDer<'static>>, String> {
-    if bytes.trim_ascii().is_empty() {
-        return Ok(Vec::new());
-    }
-    let key = |cert: &CertificateDer<'_>| Ok(ParsedCertificate::try_from(cert)?.subject_public_key_info());
-    let keys: Result<_, Error> = certificates("the file", path, bytes)?.iter().map(key).collect();
-    keys.map_err(|e| format!("the file {} has an invalid certificate: {e}", path.display()))
-}
-
 fn valid_from(peers: &dyn ClientCertVerifier, cert: &CertificateDer<'_>) -> u64 {
     match peers.verify_client_cert(cert, &[], at(0)) {
         Err(Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. })) => {
@@ -392,13 +384,13 @@ fn read(key: &str, path: &Path) -> Result<Vec<u8>, String> {
 }
 
 fn certificates(key: &str, path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let certs = CertificateDer::pem_slice_iter(bytes).collect::<Result<Vec<_>, _>>();
-    let certs = certs.map_err(|e| format!("{key} {} contains no certificates: {e}", path.display()))?;
-    if certs.is_empty() {
-        Err(format!("{key} {} contains no certificates", path.display()))
-    } else {
-        Ok(certs)
-    }
+    let checked = |block: &pem::Block| {
+        let cert = CertificateDer::from(block.der.clone());
+        // This is the most lenient check, since a root may be of X.509 version 1.
+        RootCertStore::empty().add(cert.clone()).map(|()| cert).map_err(|e| block.invalid(e))
+    };
+    let certs = pem::certificates(bytes).and_then(|blocks| blocks.iter().map(checked).collect());
+    certs.map_err(|e| format!("{key} {} {e}", path.display()))
 }
 
 const REVOKED: &str = "revoked.pem";

@@ -192,6 +192,27 @@ async fn a_peer_whose_key_is_revoked_loses_its_connections_and_gets_no_new_ones(
     assert!(node.load().unwrap_err().contains("revoked.pem contains no certificates"));
 }
 
+#[tokio::test]
+async fn a_revocation_takes_effect_however_the_file_was_saved() {
+    let authority = authority();
+    let [(node, _), (stolen, thief), (other, _)] = [(); 3].map(|()| current_node(&authority));
+    let [stolen, other] = [stolen, other].map(|node| std::fs::read_to_string(node.path("node.pem")).unwrap());
+    for text in [
+        format!("\u{feff}{stolen}{other}"),
+        format!("{other}\u{feff}{stolen}{other}"),
+        format!("{}{stolen}", other.trim_end()),
+        format!("{other}  {}", stolen.replace('\n', "\r\n  ")),
+    ] {
+        node.write("revoked.pem", &text);
+        let tls = node.load().unwrap();
+        assert!(connect_nodes(&thief, &tls).await.1.is_err(), "{text}");
+        assert_eq!(tls.status().revoked.unwrap().keys, 2);
+    }
+    let lines: Vec<&str> = stolen.split_inclusive('\n').collect();
+    node.write("revoked.pem", &format!("\n{}{}{other}", lines[..2].concat(), lines[3..].concat()));
+    assert!(node.load().unwrap_err().contains("revoked.pem has an invalid certificate in line 2"));
+}
+
 #[test]
 fn a_ca_that_expires_before_the_certificate_is_announced() {
     let mut params = CertificateParams::new(Vec::new()).unwrap();

@@ -3,7 +3,7 @@
 use super::clocks::{self, Reading};
 use super::disk::{judge_files, judge_space};
 use super::{Finding, Verdict, ring};
-use crate::ops::status::{NodeProblem, node_problems, regions, strict};
+use crate::ops::status::{NodeProblem, node_problems, regions, revoked, strict};
 use gramme_api::overview::{self, NodeOverview, Overview, State};
 use gramme_api::settings::{Buckets, Quorum};
 use gramme_api::status::{Colour, Health, Pressure, Status};
@@ -65,8 +65,11 @@ pub(super) fn all(
             strict::problems(overview).map(|(subject, problem)| (Warn, format!("{subject}: {problem}")));
         ("strict", problems.collect(), "every strict bucket has all its voters")
     });
+    let revoked = revoked::summary(overview)
+        .map(|summary| ("tls", vec![(if revoked::is_uniform(overview) { Fine } else { Warn }, summary)], ""));
     checks
         .into_iter()
+        .chain(revoked)
         .chain(regions)
         .chain(strict)
         .flat_map(|(check, mut results, ok_message)| {
