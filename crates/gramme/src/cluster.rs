@@ -8,6 +8,7 @@ mod history;
 mod init;
 mod plan;
 mod region;
+mod rekey;
 mod secret;
 mod show;
 mod stage;
@@ -21,6 +22,7 @@ use history::History;
 use init::Init;
 use plan::Plan;
 use region::Region;
+use rekey::Rekey;
 use secret::Secret;
 use show::Show;
 use stage::{Abort, Clear, Copies, Join, Leave, Replace, Weight, Zone};
@@ -43,6 +45,8 @@ enum Action {
     Cert(Cert),
     /// Rotate the cluster secret while the nodes run
     Secret(Secret),
+    /// Replace the token, keys and CA that were stolen, in all directories
+    Rekey(Rekey),
     /// Show what is in a cluster file
     Show(Show),
     /// Stage adding a node
@@ -81,6 +85,7 @@ impl Cluster {
             Action::Init(init) => init.run(),
             Action::Cert(cert) => cert.run(),
             Action::Secret(secret) => secret.run(),
+            Action::Rekey(rekey) => rekey.run(),
             Action::Show(show) => show.run(),
             Action::Join(join) => join.run(),
             Action::Leave(leave) => leave.run(),

@@ -1,22 +1,23 @@
-//! `gramme cluster cert`: issues and renews node certificates, and shows when they expire. It only works on files, and needs no running
-//! cluster.
+//! `gramme cluster cert`: issues, renews and lists node certificates, and keeps the directories of a cluster in agreement. It only works on
+//! files, and needs no running cluster.
 
 mod authority;
-mod files;
+pub(super) mod directory;
+pub(super) mod files;
 mod info;
+mod list;
+pub(super) mod sync;
 
 pub(crate) use authority::{Authority, CA_CERT, CA_KEY, NODE_CERT, NODE_DAYS, NODE_KEY};
 pub(crate) use files::{Secrecy, write_new};
+pub(crate) use info::CertInfo;
 
-use authority::{DAY, now};
 use clap::{Args, Subcommand};
 use gramme_cli::failure::Failure;
-use gramme_cli::output::{lines, print_json, print_line, print_text, table};
-use gramme_text::figures::span;
-use gramme_text::time::iso;
-use info::CertInfo;
-use serde_json::json;
+use gramme_cli::output::{print_text, remark};
+use list::{List, Report};
 use std::path::{Path, PathBuf};
+use sync::SyncCommand;
 
 #[derive(Args)]
 #[command(
@@ -36,13 +37,15 @@ enum Action {
     Issue(Issue),
     /// Replace certificates with new ones for the same hosts and keys
     Renew(Renew),
-    /// Show each certificate's hosts and expiry date
+    /// Show each certificate's hosts and expiry date, the revoked ones, and files that disagree
     List(List),
+    /// Give all directories the operator's CA and token, and all revoked certificates
+    Sync(SyncCommand),
 }
 
 #[derive(Args)]
 #[command(
-    after_help = "Example:\n  gramme cluster cert issue --ca shop/operator --host 10.0.0.4 \\\n    --host db4.example --out n4\n\nIt writes node.key, node.pem and ca.pem. They are valid for localhost and 127.0.0.1 too."
+    after_help = "Example:\n  gramme cluster cert issue --ca shop/operator --host 10.0.0.4 \\\n    --host db4.example --out n4\n\nIt writes node.key, node.pem and ca.pem, and revoked.pem if the CA has one. They are valid for localhost and 127.0.0.1 too."
 )]
 struct Issue {
     /// The directory with ca.pem and ca.key
@@ -78,20 +81,13 @@ struct Renew {
     days: u32,
 }
 
-#[derive(Args)]
-#[command(after_help = "Example:\n  gramme cluster cert list shop")]
-struct List {
-    /// Certificate files, or directories with a ca.pem or node.pem in them or in a subdirectory
-    #[arg(value_name = "PATH", default_value = ".")]
-    paths: Vec<PathBuf>,
-}
-
 impl Cert {
     pub(super) fn run(self) -> Result<(), Failure> {
         match self.action {
             Action::Issue(issue) => issue.run(self.json),
             Action::Renew(renew) => renew.run(self.json),
             Action::List(list) => list.run(self.json),
+            Action::Sync(sync) => sync.run(self.json),
         }
     }
 }
@@ -102,7 +98,7 @@ impl Issue {
         let authority = Authority::load(&self.ca)?;
         std::fs::create_dir_all(&self.out).map_err(|e| Failure::io("cannot make", &self.out, &e))?;
         authority.issue(&self.out, &self.host, self.days)?;
-        show(&[self.out.join(NODE_CERT)], json)
+        Report::read(&[self.out.join(NODE_CERT)])?.print(json)
     }
 }
 
@@ -121,9 +117,15 @@ impl Renew {
                 ))
             })?;
             let new = authority.sign(&key, merge_hosts(&old.hosts, &self.host), self.days)?;
-            files::replace(path, new.as_bytes())?;
+            if !CertInfo::is_issued_by(std::slice::from_ref(old), authority.trusted()) {
+                remark(&format!(
+                    "warning  {} was from another CA: if its key was stolen with that CA, run `gramme cluster rekey`",
+                    path.display()
+                ));
+            }
+            files::replace(path, new.as_bytes(), Secrecy::Public)?;
         }
-        show(&certs, json)?;
+        Report::read(&certs)?.print(json)?;
         if json {
             return Ok(());
         }
@@ -134,52 +136,6 @@ impl Renew {
         }
         Ok(())
     }
-}
-
-impl List {
-    fn run(self, json: bool) -> Result<(), Failure> {
-        let mut certs = Vec::new();
-        for path in &self.paths {
-            if path.is_dir() {
-                let mut inside = certificates_in(path);
-                directories_in(path)?.iter().for_each(|inner| inside.extend(certificates_in(inner)));
-                if inside.is_empty() {
-                    return Err(Failure::failed(format!(
-                        "{} contains no {CA_CERT} and no {NODE_CERT}: name the directory that `gramme cluster init` wrote, or a certificate file",
-                        path.display()
-                    )));
-                }
-                certs.append(&mut inside);
-            } else {
-                certs.push(path.clone());
-            }
-        }
-        show(&certs, json)
-    }
-}
-
-/// Prints the hosts and expiry dates of these certificates.
-fn show(paths: &[PathBuf], as_json: bool) -> Result<(), Failure> {
-    let now = now()?;
-    let certs = paths.iter().map(|path| CertInfo::read(path)).collect::<Result<Vec<_>, _>>()?;
-    if as_json {
-        let rows = paths.iter().zip(&certs).map(|(path, cert)| {
-            json!({ "file": path.display().to_string(), "hosts": cert.hosts, "ends_ms": cert.not_after * 1000, "serial": cert.serial })
-        });
-        return print_json(&json!({ "certificates": rows.collect::<Vec<_>>() }));
-    }
-    let mut table = table(["FILE", "ENDS", "LEFT", "HOSTS"]);
-    for (path, cert) in paths.iter().zip(&certs) {
-        let left = match cert.not_after.saturating_sub(now) {
-            0 => "ended".to_owned(),
-            left if left < 2 * DAY => span(left),
-            left => format!("{} days", (left + DAY / 2) / DAY),
-        };
-        let ends = iso(cert.not_after * 1000);
-        let ends = ends.split('T').next().unwrap_or_default().to_owned();
-        table.add_row([path.display().to_string(), ends, left, cert.hosts.join(" ")]);
-    }
-    print_line(&lines(&table))
 }
 
 /// Returns the hosts that all node certificates share, such as a load balancer's name. Omits the hosts in `own`, which belong to individual
@@ -234,12 +190,6 @@ fn node_directories(ca: &Path) -> Result<Vec<PathBuf>, Failure> {
         )));
     }
     Ok(nodes)
-}
-
-fn certificates_in(directory: &Path) -> Vec<PathBuf> {
-    let candidates = [NODE_CERT, CA_CERT].map(|name| directory.join(name));
-    // A ca.pem next to a node.pem is only a copy of the CA's.
-    candidates.into_iter().find(|path| path.exists()).into_iter().collect()
 }
 
 fn directories_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> {

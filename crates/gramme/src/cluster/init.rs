@@ -10,6 +10,8 @@ mod operator;
 mod region;
 mod steps;
 
+pub(super) use operator::{PROFILE, random_token, shell_quote};
+
 use super::cert::{check_hosts, merge_hosts, shared_hosts};
 use super::show::{as_json, print};
 use clap::Args;

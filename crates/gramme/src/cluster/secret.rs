@@ -1,8 +1,8 @@
 //! `gramme cluster secret`: [rotates](gramme_core::secrets) the cluster secret. It changes cluster files, which the nodes reload, and asks
 //! the nodes what they have loaded. The new secret never travels over a connection that the old one protects.
 
-mod files;
-mod survey;
+pub(super) mod files;
+pub(super) mod survey;
 
 use clap::{Args, Subcommand};
 use files::Files;

@@ -1,87 +1,126 @@
 //! A cluster's certificate authority (CA): a key, and the certificate that nodes and clients trust. It signs the node certificates, and
 //! stays with the operator.
 
-use super::files::{Secrecy, write_new};
+use super::directory::{Directory, REVOKED};
+use super::files::{Secrecy, read, replace, write_new};
 use super::info::CertInfo;
 use super::{merge_hosts, normalize_host};
+use gramme_api::pem;
 use gramme_cli::failure::Failure;
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SerialNumber,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose, PublicKeyData, SerialNumber,
 };
+use rustls::pki_types::PrivateKeyDer;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A CA with its private key.
 pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its certificate, in PEM.
-    pem: String,
+    /// Its certificate, and those of any other CAs in its `ca.pem`.
+    trusted: Vec<CertInfo>,
+    /// The certificates in its `revoked.pem`.
+    revoked: Vec<CertInfo>,
     /// When its certificate expires, in Unix seconds.
     not_after: u64,
 }
 
 impl Authority {
-    /// Creates a CA, and writes `ca.pem` and `ca.key` to the directory. Fails if either exists.
-    pub(crate) fn create(directory: &Path, name: &str) -> Result<Authority, Failure> {
+    /// Creates a CA, without writing any file.
+    pub(crate) fn generate(name: &str) -> Result<Authority, Failure> {
         let mut params = authority_params(name);
         params.serial_number = Some(random_serial()?);
         let now = now()?;
-        set_validity(&mut params, now, now + AUTHORITY_DAYS * DAY);
-        let ca = KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(params, key));
-        let ca = ca.map_err(generation_failed)?;
-        write_new(&directory.join(CA_KEY), ca.key().serialize_pem().as_bytes(), Secrecy::OwnerOnly)?;
-        write_new(&directory.join(CA_CERT), ca.pem().as_bytes(), Secrecy::Public)?;
-        Authority::load(directory)
+        let not_after = now + AUTHORITY_DAYS * DAY;
+        set_validity(&mut params, now, not_after);
+        let key = KeyPair::generate().map_err(generation_failed)?;
+        let cert = params.self_signed(&key).map_err(generation_failed)?;
+        let cert = CertInfo::from_der(cert.der()).expect("a certificate that was just generated is valid");
+        Ok(Authority {
+            issuer: Issuer::new(params, key),
+            trusted: vec![cert],
+            revoked: Vec::new(),
+            not_after,
+        })
     }
 
-    /// Copies `ca.pem` and `ca.key` from one directory to another. Fails if either exists there.
-    pub(crate) fn copy(from: &Path, to: &Path) -> Result<Authority, Failure> {
-        for (name, secrecy) in [(CA_KEY, Secrecy::OwnerOnly), (CA_CERT, Secrecy::Public)] {
-            write_new(&to.join(name), read_text(&from.join(name))?.as_bytes(), secrecy)?;
-        }
-        Authority::load(to)
+    /// Creates the successor of a CA. It gets another name, because some clients try only the first trusted CA with the issuer's name.
+    pub(crate) fn replacing(old: &CertInfo) -> Result<Authority, Failure> {
+        let name =
+            old.common_name.as_deref().and_then(|name| name.split(" #").next()).unwrap_or("Gramme cluster");
+        let suffix = data_encoding::HEXLOWER.encode(&random_serial()?.to_bytes()[1..5]);
+        Authority::generate(&format!("{name} #{suffix}"))
     }
 
-    /// Reads `ca.pem` and `ca.key` from a directory.
+    /// Reads `ca.pem`, `ca.key` and any `revoked.pem` from a directory.
     pub(crate) fn load(directory: &Path) -> Result<Authority, Failure> {
         let (cert, key) = (directory.join(CA_CERT), directory.join(CA_KEY));
-        let (pem, key_pem) = (read_text(&cert)?, read_text(&key)?);
-        let info = CertInfo::read(&cert)?;
-        let key_pair = KeyPair::from_pem(&key_pem)
-            .map_err(|e| Failure::failed(format!("{} contains no private key: {e}", key.display())))?;
-        if !info.matches_key(&key_pair) {
-            return Err(Failure::failed(format!(
+        let trusted = CertInfo::read_all(&cert)?;
+        let foreign = |file: &Path| {
+            Failure::failed(format!(
+                "{} was not created by `gramme cluster init`: have its certificates issued by the program that created it",
+                file.display()
+            ))
+        };
+        let key_pair = read_key(&key)?.ok_or_else(|| foreign(&key))?;
+        let own = trusted.iter().find(|info| info.matches_key(&key_pair)).ok_or_else(|| {
+            Failure::failed(format!(
                 "{} is not the key of {}: take both from the same directory",
                 key.display(),
                 cert.display()
-            )));
-        }
-        let name = info.common_name.ok_or_else(|| {
-            Failure::failed(format!(
-                "{} was not created by `gramme cluster init`: have its certificates issued by the program that created it",
-                cert.display()
             ))
         })?;
-        let issuer = Issuer::new(authority_params(&name), key_pair);
-        Ok(Authority { issuer, pem, not_after: info.not_after })
+        let name = own.common_name.as_ref().ok_or_else(|| foreign(&cert))?;
+        let (issuer, not_after) = (Issuer::new(authority_params(name), key_pair), own.not_after);
+        Ok(Authority {
+            issuer,
+            trusted,
+            revoked: CertInfo::read_revoked(&directory.join(REVOKED))?,
+            not_after,
+        })
     }
 
-    /// Creates a key and a certificate for these hosts, and writes `node.key`, `node.pem` and `ca.pem` to the directory. Fails if the key
-    /// or the certificate already exists.
+    /// Writes the files that [`Authority::load`] reads. Fails if `ca.key` exists.
+    pub(crate) fn save(&self, directory: &Path) -> Result<(), Failure> {
+        write_new(&directory.join(CA_KEY), self.key_text().as_bytes(), Secrecy::OwnerOnly)?;
+        self.write_trust(&Directory { path: directory.to_owned() })
+    }
+
+    pub(crate) fn trusted(&self) -> &[CertInfo] {
+        &self.trusted
+    }
+
+    pub(super) fn key_text(&self) -> String {
+        pem::to_text("PRIVATE KEY", self.issuer.key().serialized_der())
+    }
+
+    /// Creates a key and a certificate for these hosts, and writes `node.key`, `node.pem`, `ca.pem` and any `revoked.pem` to the directory.
+    /// Fails if the key or the certificate already exists.
     pub(crate) fn issue(&self, directory: &Path, hosts: &[String], days: u32) -> Result<(), Failure> {
         let paths = [NODE_KEY, NODE_CERT].map(|name| directory.join(name));
         refuse_existing(&paths)?;
-        let key = KeyPair::generate().map_err(generation_failed)?;
-        let cert = self.sign(&key, with_localhost(hosts), days)?;
-        let [key_path, cert_path] = paths;
-        write_new(&key_path, key.serialize_pem().as_bytes(), Secrecy::OwnerOnly)?;
-        write_new(&cert_path, cert.as_bytes(), Secrecy::Public)?;
-        let trusted = directory.join(CA_CERT);
-        match std::fs::read_to_string(&trusted) {
-            Ok(existing) if existing == self.pem => Ok(()),
-            _ => write_new(&trusted, self.pem.as_bytes(), Secrecy::Public),
+        let (key, cert) = self.new_key(with_localhost(hosts), days)?;
+        self.write_trust(&Directory { path: directory.to_owned() })?;
+        write_new(&paths[0], key.as_bytes(), Secrecy::OwnerOnly)?;
+        write_new(&paths[1], cert.as_bytes(), Secrecy::Public)
+    }
+
+    /// Writes `ca.pem` unless it is there, and adds the revoked certificates to `revoked.pem`. Fails if `ca.pem` has other CAs.
+    fn write_trust(&self, directory: &Directory) -> Result<(), Failure> {
+        let revoked = directory.revoked_with(&self.revoked)?;
+        if !directory.trusts_only(&self.trusted) {
+            let text = CertInfo::to_text(&self.trusted);
+            write_new(&directory.path.join(CA_CERT), text.as_bytes(), Secrecy::Public)?;
         }
+        revoked
+            .map_or(Ok(()), |text| replace(&directory.path.join(REVOKED), text.as_bytes(), Secrecy::Public))
+    }
+
+    /// Returns a new private key and its certificate, in PEM.
+    pub(super) fn new_key(&self, hosts: Vec<String>, days: u32) -> Result<(String, String), Failure> {
+        let key = KeyPair::generate().map_err(generation_failed)?;
+        Ok((key.serialize_pem(), self.sign(&key, hosts, days)?))
     }
 
     /// Returns a PEM certificate for this public key. It expires no later than the CA.
@@ -174,8 +213,11 @@ fn refuse_existing(paths: &[PathBuf]) -> Result<(), Failure> {
     }
 }
 
-fn read_text(path: &Path) -> Result<String, Failure> {
-    std::fs::read_to_string(path).map_err(|e| Failure::io("cannot read", path, &e))
+/// Reads a private key. Returns `None` if it is of a kind that cannot sign here.
+pub(super) fn read_key(path: &Path) -> Result<Option<KeyPair>, Failure> {
+    let key = pem::private_key(&read(path)?)
+        .and_then(|block| PrivateKeyDer::try_from(block.der.clone()).map_err(|e| block.invalid(e)));
+    Ok(KeyPair::try_from(&key.map_err(|e| Failure::failed(format!("{} {e}", path.display())))?).ok())
 }
 
 fn generation_failed(error: rcgen::Error) -> Failure {

@@ -1,18 +1,25 @@
 //! Parses the certificate fields that the commands need: hosts, expiry, subject and public key. [RFC
 //! 5280](https://www.rfc-editor.org/rfc/rfc5280#section-4.1) defines the structure.
 
+use super::files::read;
 use data_encoding::HEXLOWER;
+use gramme_api::pem::{self, BadPem, Block};
 use gramme_cli::failure::Failure;
 use rcgen::{PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::{CertificateError, Error, RootCertStore};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 use yasna::tags::{TAG_GENERALIZEDTIME, TAG_UTF8STRING};
 use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader, BERReaderSeq, Tag};
 
-/// The fields of the first certificate in a file.
-pub(super) struct CertInfo {
+/// A certificate, with some of its fields.
+#[derive(Clone)]
+pub(crate) struct CertInfo {
+    pub(super) der: Vec<u8>,
     /// The host names and addresses for which it is valid.
     pub(super) hosts: Vec<String>,
     /// Its serial number, in hexadecimal.
@@ -38,17 +45,62 @@ impl PublicKeyData for PublicKey {
 }
 
 impl CertInfo {
-    pub(super) fn read(path: &Path) -> Result<CertInfo, Failure> {
-        let pem = std::fs::read(path).map_err(|e| Failure::io("cannot read", path, &e))?;
-        let invalid =
-            |reason: String| Failure::failed(format!("{} contains no certificate: {reason}", path.display()));
-        let cert = CertificateDer::from_pem_slice(&pem).map_err(|e| invalid(e.to_string()))?;
-        CertInfo::from_der(&cert).map_err(|e| invalid(e.to_string()))
+    /// Returns the first certificate in a file.
+    pub(crate) fn read(path: &Path) -> Result<CertInfo, Failure> {
+        Ok(CertInfo::read_all(path)?.swap_remove(0))
+    }
+
+    /// Returns all certificates in a file, of which there is at least one.
+    pub(crate) fn read_all(path: &Path) -> Result<Vec<CertInfo>, Failure> {
+        CertInfo::from_blocks(path, pem::certificates(&read(path)?))
+    }
+
+    /// Returns the certificates in a list of revoked ones, which need not exist.
+    pub(super) fn read_revoked(path: &Path) -> Result<Vec<CertInfo>, Failure> {
+        if matches!(path.try_exists(), Ok(false)) {
+            return Ok(Vec::new());
+        }
+        CertInfo::from_blocks(path, pem::revoked_certificates(&read(path)?))
+    }
+
+    fn from_blocks(path: &Path, blocks: Result<Vec<Block>, BadPem>) -> Result<Vec<CertInfo>, Failure> {
+        let parse =
+            |block: &Block| CertInfo::from_der(&block.der).map_err(|_| block.invalid("it is not X.509"));
+        let certs = blocks.and_then(|blocks| blocks.iter().map(parse).collect());
+        certs.map_err(|e| Failure::failed(format!("{} {e}", path.display())))
     }
 
     /// Parses a DER certificate.
-    fn from_der(der: &[u8]) -> ASN1Result<CertInfo> {
-        yasna::parse_der(der, read_certificate)
+    pub(super) fn from_der(der: &[u8]) -> ASN1Result<CertInfo> {
+        Ok(CertInfo { der: der.to_vec(), ..yasna::parse_der(der, read_certificate)? })
+    }
+
+    /// Returns these certificates as the text of a PEM file.
+    pub(crate) fn to_text<'c>(certs: impl IntoIterator<Item = &'c CertInfo>) -> String {
+        certs.into_iter().map(|cert| pem::to_text("CERTIFICATE", &cert.der)).collect()
+    }
+
+    pub(crate) fn has_key_of_any<'c>(&self, others: impl IntoIterator<Item = &'c CertInfo>) -> bool {
+        others.into_iter().any(|other| other.key_info == self.key_info)
+    }
+
+    /// Returns whether a certificate, which is followed by its intermediates, has the signature of one of these CAs.
+    pub(super) fn is_issued_by(chain: &[CertInfo], authorities: &[CertInfo]) -> bool {
+        let der = |cert: &CertInfo| CertificateDer::from(cert.der.clone());
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(authorities.iter().map(der));
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let Ok(verifier) = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()
+        else {
+            return false;
+        };
+        // The verifier checks the dates first, so give it a time at which the certificate is valid.
+        let valid_at = UnixTime::since_unix_epoch(Duration::from_secs(chain[0].not_after));
+        let intermediates: Vec<_> = chain[1..].iter().map(der).collect();
+        !matches!(
+            verifier.verify_client_cert(&der(&chain[0]), &intermediates, valid_at),
+            Err(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature))
+        )
     }
 
     /// Returns whether the certificate is for this key.
@@ -103,7 +155,7 @@ fn read_contents(contents: &mut BERReaderSeq<'_, '_>) -> ASN1Result<CertInfo> {
                 .read_sequence_of(|extension| extension.read_sequence(|e| read_extension(e, &mut hosts)))
         })
     })?;
-    Ok(CertInfo { hosts, serial, not_after, common_name, key_info })
+    Ok(CertInfo { der: Vec::new(), hosts, serial, not_after, common_name, key_info })
 }
 
 /// Reads a GeneralizedTime or a UTCTime.

@@ -1,7 +1,8 @@
 //! Writes a node's directory: its settings, and all the files that they refer to.
 
 use super::list::{NodeSpec, host_of, port_of};
-use super::operator::{Operator, TOKEN};
+use super::operator::Operator;
+use crate::cluster::cert::directory::TOKEN;
 use crate::cluster::cert::{
     CA_CERT, NODE_CERT, NODE_DAYS, NODE_KEY, Secrecy, merge_hosts, normalize_host, write_new,
 };

@@ -2,6 +2,7 @@
 //! points `gramme` at the cluster.
 
 use super::list::NodeSpec;
+use crate::cluster::cert::directory::{Directory, TOKEN};
 use crate::cluster::cert::{Authority, CA_CERT, Secrecy, write_new};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -18,27 +19,26 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    /// Creates the directory for a new cluster. Only its owner has access. A new region takes its CA and token from `origin`, the operator
-    /// directory of an existing one.
+    /// Creates the directory for a new cluster. Only its owner has access. A new region takes its CA, token and revoked keys from
+    /// `origin`, the operator directory of an existing one.
     pub(super) fn create(
         path: &Path,
         file: &ClusterFile,
         nodes: &[NodeSpec],
         origin: Option<&Path>,
     ) -> Result<Operator, Failure> {
-        let token = match origin {
-            Some(origin) => Operator::load(origin)?.token,
-            None => random_token()?,
+        let (authority, token) = match origin.map(Operator::load).transpose()? {
+            Some(origin) => (origin.authority, origin.token),
+            None => {
+                (Authority::generate(&format!("Gramme cluster {}", file.cluster))?, random_token()? + "\n")
+            }
         };
         std::fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(path)
             .map_err(|e| Failure::io("cannot make", path, &e))?;
-        let authority = match origin {
-            Some(origin) => Authority::copy(origin, path)?,
-            None => Authority::create(path, &format!("Gramme cluster {}", file.cluster))?,
-        };
+        authority.save(path)?;
         file.write(&path.join(CLUSTER_FILE)).map_err(|e| Failure::failed(e.to_string()))?;
         write_new(&path.join(TOKEN), token.as_bytes(), Secrecy::OwnerOnly)?;
         write_new(&path.join(PROFILE), profile(path, nodes)?.as_bytes(), Secrecy::Public)?;
@@ -54,8 +54,7 @@ impl Operator {
             )));
         }
         let file = ClusterFile::read(&path.join(CLUSTER_FILE)).map_err(|e| Failure::failed(e.to_string()))?;
-        let token = path.join(TOKEN);
-        let token = std::fs::read_to_string(&token).map_err(|e| Failure::io("cannot read", &token, &e))?;
+        let token = Directory { path: path.to_owned() }.token()? + "\n";
         Ok(Operator { authority: Authority::load(path)?, token, file })
     }
 }
@@ -98,7 +97,7 @@ fn profile(directory: &Path, nodes: &[NodeSpec]) -> Result<String, Failure> {
     ))
 }
 
-pub(super) fn shell_quote(path: &Path) -> String {
+pub(crate) fn shell_quote(path: &Path) -> String {
     let text = path.display().to_string();
     let is_safe = |c: char| c.is_ascii_alphanumeric() || "/._-+,:@%".contains(c);
     if text.chars().all(is_safe) { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
@@ -109,19 +108,17 @@ pub(super) fn profile_path(out: &Path) -> PathBuf {
     out.join(OPERATOR).join(PROFILE)
 }
 
-fn random_token() -> Result<String, Failure> {
+pub(crate) fn random_token() -> Result<String, Failure> {
     let mut random = [0; 24];
     getrandom::fill(&mut random).map_err(|e| {
         Failure::failed(format!(
             "no token could be generated: the system's random number generator failed ({e})"
         ))
     })?;
-    Ok(BASE64_URL_SAFE_NO_PAD.encode(random) + "\n")
+    Ok(BASE64_URL_SAFE_NO_PAD.encode(random))
 }
 
 /// The name of the operator's directory.
 pub(super) const OPERATOR: &str = "operator";
-/// The name of the file with the administrator's token.
-pub(super) const TOKEN: &str = "token";
-pub(super) const PROFILE: &str = "client.env";
+pub(crate) const PROFILE: &str = "client.env";
 const NODES: &str = "export GRAMME_NODE=";

@@ -6,7 +6,7 @@ use gramme_server::cluster_file::ClusterFile;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-pub(super) struct Files {
+pub(crate) struct Files {
     by_path: BTreeMap<PathBuf, ClusterFile>,
     /// The latest secrets. Some files may be a step behind, for example after an interrupted command.
     pub(super) secrets: Secrets,
@@ -14,7 +14,7 @@ pub(super) struct Files {
 
 impl Files {
     /// Reads these files, and those in these directories and their subdirectories.
-    pub(super) fn find(given: &[PathBuf]) -> Result<Files, Failure> {
+    pub(crate) fn find(given: &[PathBuf]) -> Result<Files, Failure> {
         let mut by_path = BTreeMap::new();
         for path in given {
             let found = if path.is_dir() { cluster_files_in(path, 1)? } else { vec![path.clone()] };

@@ -14,7 +14,7 @@ use gramme_core::secrets::Secrets;
 use gramme_server::cluster_file::secret_id;
 use std::time::{Duration, Instant};
 
-pub(super) struct Survey {
+pub(crate) struct Survey {
     clusters: Vec<Cluster>,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Progress {
 
 impl Survey {
     /// Each cluster is sought among the nodes that the user has named, and then among its first members.
-    pub(super) fn new(nodes: &Nodes, files: &Files) -> Result<Survey, Failure> {
+    pub(crate) fn new(nodes: &Nodes, files: &Files) -> Result<Survey, Failure> {
         let named = nodes.addresses();
         let named = named.iter().map(|url| url.split_once("://").map_or(&**url, |(_, address)| address));
         let mut clusters = Vec::new();
@@ -58,7 +58,7 @@ impl Survey {
     }
 
     /// Fails unless all nodes can read the files of a rotation, and `files` covers all linked regions.
-    pub(super) async fn check_cluster(&mut self, files: &Files) -> Result<(), Failure> {
+    pub(crate) async fn check_cluster(&mut self, files: &Files) -> Result<(), Failure> {
         let given: Vec<String> =
             files.clusters().iter().map(|file| file.layout.region_id().to_string()).collect();
         for cluster in &mut self.clusters {
