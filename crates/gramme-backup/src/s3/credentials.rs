@@ -20,17 +20,19 @@ struct Current {
     credentials: Credentials,
     expiry: SystemTime,
     renew_at: SystemTime,
+    /// Whether S3 has called the credentials expired.
+    is_refused: bool,
 }
 
 impl Current {
-    /// Renews five minutes before the expiry, or halfway to it if that is later.
+    /// Renews five minutes before the expiry, or halfway to it if that is later. If they have expired already, the source has an outage,
+    /// and is left alone for a while.
     fn new((credentials, expiry): Temporary, now: SystemTime) -> Current {
-        let left = expiry.duration_since(now).unwrap_or_default();
-        Current {
-            credentials,
-            expiry,
-            renew_at: now + left.saturating_sub(MARGIN).max(left / 2).max(PAUSE_MIN),
-        }
+        let pause = match expiry.duration_since(now) {
+            Ok(left) => left.saturating_sub(MARGIN).max(left / 2).max(PAUSE_MIN),
+            Err(_) => PAUSE_IN_OUTAGE,
+        };
+        Current { credentials, expiry, renew_at: now + pause, is_refused: false }
     }
 }
 
@@ -52,14 +54,17 @@ impl Provider {
         Ok(Provider { role, current: Mutex::new(Current::new(first, now)) })
     }
 
-    /// Returns the credentials to sign with. If they cannot be renewed, the old ones are used until they expire.
+    /// Returns the credentials to sign with. If they cannot be renewed, the old ones are used until they expire, and an
+    /// instance's until S3 refuses them.
     pub(super) fn credentials(&self, now: SystemTime) -> Result<Credentials, String> {
         // The lock is held during a renewal, so that only one thread makes it.
         let mut current = self.lock();
         if let Some(role) = self.role.as_ref().filter(|_| now >= current.renew_at) {
             let renewed = match role.fetch() {
                 Ok(renewed) => renewed,
-                Err(_) if now < current.expiry => (current.credentials.clone(), current.expiry),
+                Err(_) if !current.is_refused && (now < current.expiry || role.outlasts_expiry()) => {
+                    (current.credentials.clone(), current.expiry)
+                }
                 Err(problem) => return Err(problem),
             };
             *current = Current::new(renewed, now);
@@ -71,7 +76,7 @@ impl Provider {
     pub(super) fn discard(&self, expired: &Credentials) -> bool {
         let mut current = self.lock();
         if current.credentials == *expired {
-            (current.expiry, current.renew_at) = (SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH);
+            (current.is_refused, current.renew_at) = (true, SystemTime::UNIX_EPOCH);
         }
         self.role.is_some()
     }
@@ -82,6 +87,7 @@ impl Provider {
 }
 
 const MARGIN: Duration = Duration::from_secs(300);
+const PAUSE_IN_OUTAGE: Duration = Duration::from_secs(300);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -199,6 +205,56 @@ pub(super) mod tests {
             );
         }
         assert!(provider.credentials(minute(120)).unwrap_err().contains("status 403"));
+    }
+
+    #[test]
+    fn sts_is_asked_again_after_it_has_called_the_identity_token_invalid() {
+        let refusal = "<ErrorResponse><Error><Code>InvalidIdentityToken</Code></Error></ErrorResponse>";
+        let xml = "<AccessKeyId>key</AccessKeyId><SecretAccessKey>secret</SecretAccessKey><Expiration>1970-01-01T01:00:00Z</Expiration>";
+        let (sts, file) =
+            (Mock::serve(&[(400, refusal), (200, xml)]), tempfile::NamedTempFile::new().unwrap());
+        std::fs::write(&file, "\u{feff}token\r\n").unwrap();
+        let provider = start(&[
+            ("AWS_ENDPOINT_URL_STS", &sts.url),
+            ("AWS_WEB_IDENTITY_TOKEN_FILE", file.path().to_str().unwrap()),
+            ("AWS_ROLE_ARN", "role"),
+        ]);
+        assert_eq!(key_at(&provider.unwrap(), 0), "key");
+        assert!(sts.requests()[1].ends_with("&WebIdentityToken=token"));
+    }
+
+    #[test]
+    fn an_instance_keeps_expired_credentials_through_an_outage_until_s3_refuses_them() {
+        let expired = issued("key", 0);
+        let service =
+            Mock::serve(&[(200, "session"), (200, "backups"), (200, &expired), (403, ""), (403, "")]);
+        let values = variables(&[("AWS_EC2_METADATA_SERVICE_ENDPOINT", &service.url)]);
+        let provider = Provider::start("eu-west-1", &values, minute(10)).unwrap();
+        for (at, requests) in [(10, 3), (14, 0), (15, 1), (19, 0)] {
+            assert_eq!(
+                (key_at(&provider, at), service.requests().len()),
+                ("key".to_owned(), requests),
+                "minute {at}"
+            );
+        }
+        assert!(provider.discard(&provider.credentials(minute(19)).unwrap()));
+        assert!(provider.credentials(minute(19)).unwrap_err().contains("status 403"));
+    }
+
+    #[test]
+    fn the_reasons_of_an_agent_and_of_the_metadata_service_are_shown() {
+        let agent =
+            Mock::serve(&[(400, r#"{"code": "InvalidIdInRequest", "message": "Credentials not found"}"#)]);
+        let refusal = start(&[("AWS_CONTAINER_CREDENTIALS_FULL_URI", &agent.url)]).err().unwrap();
+        assert!(refusal.message().contains("400 InvalidIdInRequest (Credentials not found)"), "{refusal:?}");
+
+        let failure = r#"{"Code": "AssumeRoleUnauthorizedAccess", "Message": "EC2 cannot assume the role."}"#;
+        let service = Mock::serve(&[(200, "session"), (200, "backups"), (200, failure)]);
+        let refusal = start(&[("AWS_EC2_METADATA_SERVICE_ENDPOINT", &service.url)]).err().unwrap();
+        assert!(
+            refusal.message().contains("AssumeRoleUnauthorizedAccess (EC2 cannot assume the role)"),
+            "{refusal:?}"
+        );
     }
 
     #[test]

@@ -186,16 +186,7 @@ async fn send_once(pool: &Pool, request: &Request, limits: Limits) -> Result<Res
         Response { body: body.into(), etag, is_partial: head.status == StatusCode::PARTIAL_CONTENT };
     // A write can fail after the status 200 has been sent, as when S3 completes a multipart upload.
     if !head.status.is_success() || request.method != Method::GET && response.text().contains("<Error>") {
-        let text = response.text();
-        let [code, message] = ["Code", "Message"].map(|name| {
-            element(&text, name)
-                .unwrap_or_default()
-                .chars()
-                .filter(|c| !c.is_control())
-                .take(MESSAGE_CHARS_MAX)
-                .collect()
-        });
-        return Err(Error { status: Some(head.status), code, message, kind: Kind::Other });
+        return Err(Error::refusal(head.status, &response.text()));
     }
     Ok(response)
 }
@@ -218,15 +209,27 @@ impl Error {
         Error::new(Kind::NoCredentials, message)
     }
 
+    /// Takes the reason from a response. S3 and STS send XML, the container agents and the metadata service JSON.
+    pub(super) fn refusal(status: StatusCode, body: &str) -> Error {
+        let json: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
+        let [code, message] = ["Code", "Message"].map(|name| {
+            let in_json = json[name].as_str().or(json[name.to_lowercase()].as_str());
+            let text = in_json.or(element(body, name)).unwrap_or_default();
+            text.chars().filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect()
+        });
+        Error { status: Some(status), code, message, kind: Kind::Other }
+    }
+
     fn broken(error: &(dyn std::error::Error + 'static)) -> Error {
         let cause = std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error);
         Error::new(if is_untrusted(cause) { Kind::Untrusted } else { Kind::Other }, cause.to_string())
     }
 
+    /// STS answers `InvalidIdentityToken` also when it cannot reach the identity provider, so the AWS SDKs retry that too.
     fn is_transient(&self) -> bool {
         self.status.map_or(self.kind == Kind::Other, |status| {
             matches!(status.as_u16(), 200 | 307 | 408 | 429 | 500 | 502..=504)
-        }) || ["RequestTimeout", "BadDigest", "Throttling", "IDPCommunicationError"]
+        }) || ["RequestTimeout", "BadDigest", "Throttling", "IDPCommunicationError", "InvalidIdentityToken"]
             .contains(&self.code.as_str())
     }
 
@@ -238,8 +241,11 @@ impl Error {
                 "{message}; set AWS_CA_BUNDLE to a PEM file with the service's CA, and use a host name that its certificate lists"
             ),
             None => message.clone(),
-            Some(status) if code.is_empty() => format!("status {status}"),
-            Some(status) => format!("status {status} {code} ({})", message.trim_end_matches('.')),
+            Some(status) => {
+                let message = (!message.is_empty()).then(|| format!("({})", message.trim_end_matches('.')));
+                let parts = [format!("status {status}"), code.clone(), message.unwrap_or_default()];
+                parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
+            }
         }
     }
 }

@@ -6,7 +6,7 @@ use super::source::{Authorization, NO_CREDENTIALS_ADVICE, Protocol};
 use crate::s3::connector::proxy_for;
 use crate::s3::http::{Error, Http, Limits, Request, element};
 use gramme_cli::failure::Failure;
-use hyper::{Method, Uri};
+use hyper::{Method, StatusCode, Uri};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rusty_s3::Credentials;
 use serde_json::Value as Json;
@@ -46,6 +46,11 @@ impl Role {
             limits,
         )?;
         Ok(Role { endpoint, protocol, http })
+    }
+
+    /// Whether S3 may accept the credentials after their expiry. It does for an instance's, while AWS cannot renew them.
+    pub(super) fn outlasts_expiry(&self) -> bool {
+        self.protocol == Protocol::Instance
     }
 
     /// Token files are read each time, because they are rotated too.
@@ -110,12 +115,16 @@ impl Role {
 }
 
 fn read_token(file: &Path) -> Result<String, String> {
-    let token = std::fs::read_to_string(file).map(|token| token.trim().to_owned());
+    let token = std::fs::read(file).map(|token| gramme_api::text_file::decode(&token).trim().to_owned());
     token.map_err(|e| format!("the token file {} for the S3 role cannot be read: {e}", file.display()))
 }
 
 fn parse_json(body: &[u8]) -> Result<Temporary, Error> {
     let json: Json = serde_json::from_slice(body).map_err(|_| Error::unexpected("it is not JSON"))?;
+    // The metadata service reports a failure with the status 200.
+    if json["Code"].as_str().is_some_and(|code| code != "Success") {
+        return Err(Error::refusal(StatusCode::OK, &String::from_utf8_lossy(body)));
+    }
     parse("Token", |name| json.get(name)?.as_str())
 }
 
