@@ -3,6 +3,7 @@
 
 pub mod api;
 pub mod clock;
+pub mod conversion;
 pub mod failure;
 mod fit;
 pub mod keys;

@@ -5,6 +5,7 @@ mod list;
 mod strict;
 
 use clap::{Args, Subcommand};
+use gramme_cli::conversion::follow_conversion;
 use gramme_cli::failure::Failure;
 use gramme_cli::nodes::Nodes;
 use gramme_cli::output::{counted, print_json, print_line, print_text};
@@ -99,7 +100,7 @@ impl Bucket {
                 set.nodes.clone().with_client(|client| async move {
                     let changed = client.set_bucket(&set.bucket, &settings).await?;
                     if settings["consistency"] == "strict" {
-                        strict::follow_conversion(&client, &set.bucket, set.json).await?;
+                        follow_conversion(&client, &set.bucket, set.json).await?;
                     }
                     show(&changed, set.json)
                 })
