@@ -21,6 +21,43 @@ pub struct RestoreReport {
     /// The first keys that were kept. Only with `?overwrite=own`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_keys: Option<Vec<KeyName>>,
+    /// How many of the stored rows have no value, and have changed nothing: tombstones and expired values. Omitted if none.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub empty: u64,
+    /// All keys that do not have their row's value now. Omitted if none, and with `?overwrite=own`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skipped_keys: Vec<SkippedKey>,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
+/// A key that was not restored.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SkippedKey {
+    #[serde(flatten)]
+    pub key: KeyName,
+    pub reason: SkipReason,
+}
+
+string_enum! {
+    /// Why a key was not restored.
+    SkipReason {
+        /// It was deleted after the backup.
+        Deleted = "deleted",
+        /// It was written after the backup.
+        Overwritten = "overwritten",
+        /// With `?anew=1`: it has a value.
+        HasValue = "has_value",
+        /// With `?overwrite=`: it has a value, and its row has none.
+        NoSavedValue = "no_saved_value",
+        /// Clients have begun the collection or counter anew in a strict bucket that had lost it. This counts as a failure.
+        Conflict = "conflict",
+        Failed = "failed",
+    }
 }
 
 impl RestoreReport {

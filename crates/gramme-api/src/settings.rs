@@ -1,6 +1,7 @@
 //! Cluster-wide settings: buckets, users, and the format level.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// `GET /v1/buckets`: the buckets that have their own settings. A backup reads them as raw JSON, to keep the fields of other releases.
@@ -9,6 +10,12 @@ use std::fmt;
 #[serde(default)]
 pub struct Buckets<B = Bucket> {
     pub buckets: Vec<B>,
+    /// The buckets whose settings an administrator has made. The others have those that SELECT stores. `None` from releases before 0.4.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub configured: Option<Vec<String>>,
+    /// The id of each strict bucket's Raft group, which a recovery changes. Omitted if there is none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub groups: BTreeMap<String, String>,
 }
 
 /// `GET /v1/kv`: the names of all buckets.

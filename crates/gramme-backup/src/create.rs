@@ -64,6 +64,8 @@ impl Create {
                 "An earlier backup is dated {time}, but it is {now}: check this machine's clock. The new backup is named after that one, so that it counts as newer."
             ));
         }
+        // Read before any row: a group that is still there at a restore has then had all rows of its bucket.
+        let Buckets::<Json> { groups, .. } = parse(&client.buckets().await?)?;
         let target = Arc::new(Target::begin(backup_dir, &time, id, partitions, self.full, keys)?);
         let mut progress = Progress::begin(Some(u64::from(partitions)), self.json);
         let copied = copy_all(&client, &target, &mut progress).await;
@@ -73,8 +75,8 @@ impl Create {
             let written = saved.iter().map(|saved| saved.written).sum();
             let parts: Vec<_> = saved.into_iter().map(|saved| saved.part).collect();
             let users = Some(users::save(&client, &target.backup).await?);
-            let Buckets::<Json> { buckets } = parse(&client.buckets().await?)?;
-            let manifest = Manifest { region, buckets, users, ..target.manifest(parts) };
+            let Buckets::<Json> { buckets, .. } = parse(&client.buckets().await?)?;
+            let manifest = Manifest { region, buckets, groups, users, ..target.manifest(parts) };
             target.backup.complete(&manifest).map(|()| (manifest, written))
         };
         let (manifest, written) =

@@ -4,7 +4,7 @@ use super::storage::{ENCRYPTED, Listing, MANIFEST};
 use gramme_core::backup::file_checksum;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +21,9 @@ pub(super) struct Manifest {
     pub(super) partitions: u16,
     /// The settings of all buckets that do not use the defaults.
     pub(super) buckets: Vec<Json>,
+    /// The Raft group of each bucket that was strict when the backup began. Empty before release 0.4.0.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) groups: BTreeMap<String, String>,
     /// The users file. `None` if the CLI or the node that made the backup was too old to save users.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) users: Option<UsersFile>,
@@ -169,6 +172,12 @@ impl Manifest {
         Ok(manifest)
     }
 
+    /// Identifies the backup's rows. Clusters remember by this hash which of them they have had, so no release may change it.
+    pub(super) fn rows_id(&self) -> u64 {
+        let checksums = self.parts.iter().map(|part| part.result().checksum + "\n");
+        file_checksum(String::from_iter(checksums).as_bytes())
+    }
+
     /// Returns what stays readable if the backup is encrypted. `sizes` are those of the encrypted files.
     pub(super) fn public(&self, recipients: BTreeSet<String>, sizes: &Listing) -> Manifest {
         let own = format!("{}/{MANIFEST}", self.name);
@@ -185,6 +194,7 @@ impl Manifest {
             // Earlier releases look at the format only if these two are present.
             buckets: Vec::new(),
             parts: Vec::new(),
+            groups: BTreeMap::new(),
             users: None,
             encryption: Some(Encryption {
                 recipients,
@@ -278,6 +288,7 @@ pub(super) mod tests {
             region: None,
             partitions: 3,
             buckets: Vec::new(),
+            groups: BTreeMap::new(),
             users: None,
             parts,
             encryption: None,

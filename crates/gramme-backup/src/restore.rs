@@ -9,28 +9,31 @@
 //! `--overwrite` undoes a bad deployment: it replaces the current values with those of the backup, as new writes. It needs `--yes`, and
 //! otherwise only prints how many keys would change.
 
+mod settings;
+mod summary;
+
 use super::BackupSelector;
 use super::manifest::Manifest;
+use super::open::OpenBackup;
 use super::read::PartitionRows;
-use super::upload::Upload;
+use super::upload::{Chunk, Upload};
 use super::users::{self, RestoredUsers};
 use clap::Args;
-use gramme_api::regions::{Link, Region};
-use gramme_api::restore::RestoreReport;
-use gramme_api::settings::{Bucket, Buckets};
 use gramme_api::status::Status;
-use gramme_cli::api::parse;
 use gramme_cli::failure::Failure;
-use gramme_cli::keys::{Notation, key_name, readable};
+use gramme_cli::keys::{Notation, readable};
 use gramme_cli::nodes::Nodes;
-use gramme_cli::output::{counted, grouped, print_json, print_text, remark};
+use gramme_cli::output::remark;
 use gramme_cli::progress::Progress;
-use gramme_client::{Back, Client, Restoring};
+use gramme_client::{Back, Client, RowOrigin};
 use gramme_core::Key;
 use gramme_core::backup::write_row;
 use gramme_core::codec::Writer;
-use serde_json::json;
+use settings::{RestoredSettings, Restorer, name_of, strict_name};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::ops::RangeInclusive;
+use summary::{Count, Summary};
 
 #[derive(Args)]
 #[command(
@@ -66,15 +69,31 @@ pub struct Restore {
     nodes: Nodes,
 }
 
-/// How many rows were read, stored, changed, skipped and refused.
+/// The rows for the next request. They may span several partitions, because each request adds a line to the audit log.
 #[derive(Default)]
-struct Count {
-    read: u64,
-    stored: u64,
-    changed: u64,
-    kept: u64,
-    failed: u64,
-    reasons: Vec<String>,
+struct PendingRows {
+    rows: Writer,
+    /// Their positions in the backup.
+    numbers: Vec<RangeInclusive<u64>>,
+    needs_origin: bool,
+}
+
+impl PendingRows {
+    fn add(&mut self, number: u64, key: &Key, record: &[u8]) {
+        write_row(&mut self.rows, key, record);
+        let first = self.numbers.pop_if(|last| last.end() + 1 == number).map_or(number, |last| *last.start());
+        self.numbers.push(first..=number);
+    }
+
+    fn is_full(&self) -> bool {
+        self.rows.len() >= CHUNK_BYTES || self.numbers.len() >= CHUNK_RANGES_MAX
+    }
+
+    fn take(&mut self, origin: Option<&RowOrigin>) -> Chunk {
+        let PendingRows { rows, numbers, needs_origin } = std::mem::take(self);
+        let origin = origin.map(|origin| RowOrigin { rows: numbers, ..origin.clone() });
+        Chunk { rows: rows.into_bytes(), origin, needs_origin }
+    }
 }
 
 impl Restore {
@@ -89,44 +108,71 @@ impl Restore {
         self.check(&status, manifest)?;
         let mode = self.mode();
         // Restore users first, because a cluster without users may be open to everybody.
-        let mut restored = RestoredUsers::default();
-        if mode != Back::Look {
-            restored = users::restore(client, &self.nodes, &backup, self.bucket.is_empty()).await?;
-            self.settings(client, manifest).await?;
-        }
-        let mut upload = Upload::new(client, Restoring::begin(mode)?, self.json);
+        let users = match mode {
+            Back::Look => RestoredUsers::default(),
+            _ => users::restore(client, &self.nodes, &backup, self.bucket.is_empty()).await?,
+        };
+        let saved =
+            Vec::from_iter(manifest.buckets.iter().filter(|saved| self.selects_bucket(name_of(saved))));
+        let restorer =
+            Restorer { client, status: &status, is_dry_run: mode == Back::Look, is_quiet: self.json };
+        let settings = restorer.restore(&saved).await?;
+        let origin = origin_of(manifest, &settings).filter(|_| can_merge(&status, manifest));
         let mut progress = Progress::begin(Some(manifest.bytes()), self.json);
-        let mut count = Count::default();
-        let mut bytes = 0;
-        // A chunk may span several partitions, because each request adds a line to the audit log.
-        let mut chunk = Writer::new();
-        for part in &manifest.parts {
+        let count = self.restore_rows(client, &backup, &settings, origin.as_ref(), &mut progress).await?;
+        let seconds = progress.end().as_secs_f64();
+        self.check_found(manifest, &count)?;
+        let summary = Summary { backup: &manifest.name, mode, count, settings, users, seconds };
+        if self.json { summary.print_json() } else { summary.print_text() }?;
+        summary.check()
+    }
+
+    async fn restore_rows(
+        &self,
+        client: &Client,
+        backup: &OpenBackup,
+        settings: &RestoredSettings,
+        origin: Option<&RowOrigin>,
+        progress: &mut Progress,
+    ) -> Result<Count, Failure> {
+        let mut upload = Upload::begin(client, self.mode(), self.json)?;
+        let (mut count, mut pending, mut number, mut bytes) =
+            (Count::default(), PendingRows::default(), 0, 0);
+        let was_strict = |bucket: &str| origin.is_some_and(|origin| origin.strict.contains_key(bucket));
+        for part in &backup.manifest.parts {
             // Nothing of a damaged partition is restored. So a large one is read twice.
-            let mut rows: Box<dyn Iterator<Item = _>> = Box::new(PartitionRows::open(&backup, part)?);
+            let mut rows: Box<dyn Iterator<Item = _>> = Box::new(PartitionRows::open(backup, part)?);
             if part.files_bytes() <= IN_MEMORY_BYTES_MAX {
                 rows = Box::new(rows.collect::<Result<Vec<_>, _>>()?.into_iter().map(Ok));
             } else {
-                PartitionRows::check(&backup, part)?;
+                PartitionRows::check(backup, part)?;
             }
             for row in rows {
                 let (key, record) = row?;
+                number += 1;
                 if !self.is_selected(&key) {
                     continue;
                 }
-                write_row(&mut chunk, &key, &record);
                 count.read += 1;
-                if chunk.len() >= CHUNK_BYTES {
-                    upload.send(std::mem::take(&mut chunk).into_bytes(), |report| count.add(report)).await?;
+                if settings.is_refused(key.bucket()) {
+                    count.add_withheld();
+                    continue;
+                }
+                pending.add(number, &key, &record);
+                pending.needs_origin |= self.mode() == Back::Joined
+                    && was_strict(key.bucket())
+                    && !settings.strict.contains(key.bucket());
+                if pending.is_full() {
+                    upload.send(pending.take(origin), |report| count.add(report)).await?;
                     progress.at(count.read, bytes);
                 }
             }
             bytes += part.result().bytes;
             progress.at(count.read, bytes);
         }
-        upload.send(chunk.into_bytes(), |report| count.add(report)).await?;
+        upload.send(pending.take(origin), |report| count.add(report)).await?;
         upload.finish(|report| count.add(report)).await?;
-        let seconds = progress.end().as_secs_f64();
-        self.print_result(manifest, &count, &restored, seconds)
+        Ok(count)
     }
 
     fn mode(&self) -> Back {
@@ -138,10 +184,13 @@ impl Restore {
         }
     }
 
+    fn selects_bucket(&self, name: &str) -> bool {
+        !name.is_empty() && (self.bucket.is_empty() || self.bucket.iter().any(|bucket| bucket == name))
+    }
+
     fn is_selected(&self, key: &Key) -> bool {
-        let in_bucket = self.bucket.is_empty() || self.bucket.iter().any(|bucket| bucket == key.bucket());
         let begins = |prefix| key.key().starts_with(&self.notation.decode(prefix));
-        in_bucket
+        self.selects_bucket(key.bucket())
             && self.prefix.as_ref().is_none_or(begins)
             && self.key.as_ref().is_none_or(|only| self.notation.decode(only) == key.key())
     }
@@ -149,7 +198,7 @@ impl Restore {
     /// Checks whether this cluster can merge the backup's records.
     fn check(&self, status: &Status, manifest: &Manifest) -> Result<(), Failure> {
         let (cluster, partitions) = (&status.cluster, status.layout.partitions);
-        if is_own(status, manifest) && partitions == u64::from(manifest.partitions) {
+        if can_merge(status, manifest) {
             return Ok(());
         }
         if self.mode() != Back::Joined {
@@ -167,39 +216,8 @@ impl Restore {
         )))
     }
 
-    /// Restores the settings of buckets that have none in this cluster.
-    async fn settings(&self, client: &Client, manifest: &Manifest) -> Result<(), Failure> {
-        let here: Buckets = parse(&client.buckets().await?)?;
-        let has = |name: &str| here.buckets.iter().any(|settings| settings.bucket == name);
-        for settings in &manifest.buckets {
-            let saved: Bucket = parse(settings)?;
-            let name = saved.bucket.as_str();
-            if !name.is_empty()
-                && !has(name)
-                && (self.bucket.is_empty() || self.bucket.iter().any(|bucket| bucket == name))
-            {
-                let mut settings = settings.clone();
-                if let Some(region) = &saved.commands_in
-                    && !has_region(client, region).await?
-                {
-                    remark(&format!(
-                        "bucket {name} is restored without commands_in, since this cluster has no region {region}"
-                    ));
-                    settings["commands_in"] = json!(null);
-                }
-                client.set_bucket(name, &settings).await?;
-            }
-        }
-        Ok(())
-    }
-
-    fn print_result(
-        &self,
-        manifest: &Manifest,
-        count: &Count,
-        users: &RestoredUsers,
-        seconds: f64,
-    ) -> Result<(), Failure> {
+    /// Fails if the backup has no key that `--key` or `--prefix` selects.
+    fn check_found(&self, manifest: &Manifest, count: &Count) -> Result<(), Failure> {
         if let (0, Some(only)) = (count.read, self.key.as_ref().or(self.prefix.as_ref())) {
             let (what, only) = (
                 if self.key.is_some() { "no key" } else { "no keys with the prefix" },
@@ -212,72 +230,23 @@ impl Restore {
                 readable(&only)
             )));
         }
-        if self.json {
-            print_json(&json!({
-                "backup": manifest.name,
-                "records": count.read,
-                "stored": count.stored,
-                "changed": count.changed,
-                "written": self.mode() != Back::Look,
-                "kept": count.kept,
-                "failed": count.failed,
-                "users_added": users.added,
-                "users_kept": users.kept,
-                "reasons": count.reasons,
-                "seconds": seconds,
-            }))?;
-        } else {
-            print_text(&format!("backup {}: {}, in {seconds:.1} s", manifest.name, self.sentence(count)))?;
-            if let Some(sentence) = users.sentence() {
-                print_text(&sentence)?;
-            }
-            if self.mode() == Back::Look && count.changed != 0 {
-                print_text("Nothing was written: add --yes to overwrite them.")?;
-            }
-            if self.mode() == Back::Joined && count.changed < count.read {
-                remark(
-                    "Values that were overwritten or deleted after the backup were not restored: see --overwrite and --anew.",
-                );
-            }
-        }
-        if count.failed == 0 {
-            return Ok(());
-        }
-        Err(Failure::failed(format!(
-            "{} could not be restored; it is safe to run the restore again:\n  {}",
-            counted(count.failed, "record", "records"),
-            count.reasons.join("\n  ")
-        )))
-    }
-
-    /// Returns a sentence about the keys that changed, or would change.
-    fn sentence(&self, count: &Count) -> String {
-        let keys = counted(count.read, "key", "keys");
-        let verb = if self.mode() == Back::Look { "would change" } else { "changed" };
-        let mut text = format!("{} of {keys} {verb}", grouped(count.changed));
-        if count.kept > 0 {
-            let reason = if self.anew { "they have a value" } else { "the backup has no value for them" };
-            text.push_str(&format!(", {} skipped because {reason}", grouped(count.kept)));
-        }
-        text
+        Ok(())
     }
 }
 
-impl Count {
-    fn add(&mut self, report: &RestoreReport) {
-        self.stored += report.stored;
-        self.changed += report.changed.unwrap_or(report.stored);
-        self.kept += report.kept;
-        self.failed += report.failures;
-        let reasons =
-            report.failed.iter().map(|row| format!("{}: {}", key_name(&row.key), row.problem.detail));
-        self.reasons.extend(reasons.take(REASONS_MAX - self.reasons.len()));
-    }
+/// Returns what the cluster must know about the rows, unless no bucket is strict or was so.
+fn origin_of(manifest: &Manifest, settings: &RestoredSettings) -> Option<RowOrigin> {
+    let mut strict =
+        BTreeMap::from_iter(manifest.buckets.iter().filter_map(strict_name).map(|name| (name, None)));
+    strict.extend(manifest.groups.iter().map(|(name, group)| (name.clone(), Some(group.clone()))));
+    let is_needed = !strict.is_empty() || !settings.strict.is_empty();
+    is_needed.then(|| RowOrigin { backup: manifest.rows_id(), rows: Vec::new(), strict })
 }
 
-const CHUNK_BYTES: usize = 512 << 10;
-const IN_MEMORY_BYTES_MAX: u64 = 32 << 20;
-const REASONS_MAX: usize = 10;
+/// Whether the dots of a backup's records mean the same in this cluster.
+fn can_merge(status: &Status, backup: &Manifest) -> bool {
+    is_own(status, backup) && status.layout.partitions == u64::from(backup.partitions)
+}
 
 /// Whether a backup is from this cluster, or from a region that it has been linked with.
 fn is_own(status: &Status, backup: &Manifest) -> bool {
@@ -285,9 +254,7 @@ fn is_own(status: &Status, backup: &Manifest) -> bool {
         || backup.region.as_ref().is_some_and(|region| status.regions_ever_linked.contains(region))
 }
 
-/// Whether the cluster is the region of this name, or has linked or parked it.
-async fn has_region(client: &Client, name: &str) -> Result<bool, Failure> {
-    let status = super::status(client).await?;
-    let is_named = |region: &Region| region.name == name && region.link != Link::Asking;
-    Ok(status.region == name || status.regions.iter().any(is_named))
-}
+const CHUNK_BYTES: usize = 512 << 10;
+/// The ranges of row numbers go into the request's URL.
+const CHUNK_RANGES_MAX: usize = 128;
+const IN_MEMORY_BYTES_MAX: u64 = 32 << 20;

@@ -58,6 +58,7 @@ impl Target {
             region: None,
             partitions: self.partitions,
             buckets: Vec::new(),
+            groups: Default::default(),
             users: None,
             parts,
             encryption: None,

@@ -5,94 +5,123 @@ use gramme_api::restore::RestoreReport;
 use gramme_cli::api::parse;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::remark;
-use gramme_client::{Client, Kind, Restoring};
+use gramme_client::{Back, Client, Error, Kind, Restoring, RowOrigin};
+use serde_json::Value as Json;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
+/// The rows of one request.
+pub(super) struct Chunk {
+    pub(super) rows: Bytes,
+    pub(super) origin: Option<RowOrigin>,
+    /// Whether a node that ignores the origin would lose keys: the rows of a strict bucket are merged into an ordinary one.
+    pub(super) needs_origin: bool,
+}
+
 pub(super) struct Upload {
-    client: Client,
-    restoring: Restoring,
-    is_quiet: bool,
+    sender: Sender,
     /// Each task returns the size of its chunk, and the cluster's report.
     in_flight: JoinSet<(usize, Result<RestoreReport, Failure>)>,
     bytes: usize,
 }
 
+#[derive(Clone)]
+struct Sender {
+    client: Client,
+    restoring: Restoring,
+    mode: Back,
+    is_quiet: bool,
+}
+
 impl Upload {
-    pub(super) fn new(client: &Client, restoring: Restoring, is_quiet: bool) -> Upload {
-        Upload { client: client.clone(), restoring, is_quiet, in_flight: JoinSet::new(), bytes: 0 }
+    pub(super) fn begin(client: &Client, mode: Back, is_quiet: bool) -> Result<Upload, Failure> {
+        let sender = Sender { client: client.clone(), restoring: Restoring::begin(mode)?, mode, is_quiet };
+        Ok(Upload { sender, in_flight: JoinSet::new(), bytes: 0 })
     }
 
     /// Starts sending a chunk once there is room for it, and calls `done` with the reports of earlier ones. A large record goes alone.
     pub(super) async fn send(
         &mut self,
-        rows: Bytes,
-        done: impl FnMut(&RestoreReport),
+        chunk: Chunk,
+        done: impl FnMut(RestoreReport),
     ) -> Result<(), Failure> {
-        if rows.is_empty() {
+        let (sender, bytes) = (self.sender.clone(), chunk.rows.len());
+        if bytes == 0 {
             return Ok(());
         }
-        self.wait_until(IN_FLIGHT_BYTES_MAX.saturating_sub(rows.len()), done).await?;
-        self.bytes += rows.len();
-        let (client, restoring, is_quiet) = (self.client.clone(), self.restoring.clone(), self.is_quiet);
-        self.in_flight
-            .spawn(async move { (rows.len(), send_with_retries(&client, &restoring, rows, is_quiet).await) });
+        self.wait_until(IN_FLIGHT_BYTES_MAX.saturating_sub(bytes), done).await?;
+        self.bytes += bytes;
+        self.in_flight.spawn(async move { (bytes, sender.send_with_retries(&chunk).await) });
         // Let the request leave before the caller reads on.
         tokio::task::yield_now().await;
         Ok(())
     }
 
     /// Waits for all chunks.
-    pub(super) async fn finish(mut self, done: impl FnMut(&RestoreReport)) -> Result<(), Failure> {
+    pub(super) async fn finish(mut self, done: impl FnMut(RestoreReport)) -> Result<(), Failure> {
         self.wait_until(0, done).await
     }
 
     /// Waits until at most this many bytes are in flight.
-    async fn wait_until(
-        &mut self,
-        bytes: usize,
-        mut done: impl FnMut(&RestoreReport),
-    ) -> Result<(), Failure> {
+    async fn wait_until(&mut self, bytes: usize, mut done: impl FnMut(RestoreReport)) -> Result<(), Failure> {
         while self.bytes > bytes
             && let Some(joined) = self.in_flight.join_next().await
         {
             let (sent, report) =
                 joined.map_err(|error| Failure::failed(format!("a request was interrupted: {error}")))?;
             self.bytes -= sent;
-            done(&report?);
+            done(report?);
         }
         Ok(())
     }
 }
 
-/// Sends a chunk of rows. If a node temporarily cannot store some of them, the whole chunk is resent, which is idempotent.
-async fn send_with_retries(
-    client: &Client,
-    restoring: &Restoring,
-    rows: Bytes,
-    is_quiet: bool,
-) -> Result<RestoreReport, Failure> {
-    let mut attempt = 1;
-    loop {
-        let problem = match client.give_back(rows.clone(), restoring).await {
-            Ok(response) => {
-                let report: RestoreReport = parse(&response)?;
-                match report.retryable() {
-                    Some(problem) if attempt < ATTEMPTS_MAX => problem.detail.clone(),
-                    _ => return Ok(report),
+impl Sender {
+    /// Sends a chunk of rows. If a node temporarily cannot store some of them, the whole chunk is resent, which is idempotent.
+    async fn send_with_retries(&self, chunk: &Chunk) -> Result<RestoreReport, Failure> {
+        let (mut attempt, mut changed_before) = (1, 0);
+        loop {
+            let problem = match self.send(chunk).await {
+                Ok(response) => {
+                    let mut report: RestoreReport = parse(&response)?;
+                    // A merge does not recognise the rows that an earlier attempt has changed, as a write with a request id does.
+                    if self.mode == Back::Joined {
+                        report.changed = report.changed.map(|changed| changed + changed_before);
+                        changed_before = report.changed.unwrap_or(0);
+                    }
+                    match report.retryable() {
+                        Some(problem) if attempt < ATTEMPTS_MAX => problem.detail.clone(),
+                        _ => return Ok(report),
+                    }
                 }
+                Err(error) if is_older_release(&error) => return Err(Failure::failed(NEEDS_UPGRADE)),
+                Err(error) if attempt < ATTEMPTS_MAX && error.kind() != Kind::Refused => error.to_string(),
+                Err(error) => return Err(error.into()),
+            };
+            if !self.is_quiet && attempt > 1 {
+                remark(&format!("some rows could not be stored ({problem}): retrying"));
             }
-            Err(error) if attempt < ATTEMPTS_MAX && error.kind() != Kind::Refused => error.to_string(),
-            Err(error) => return Err(error.into()),
-        };
-        if !is_quiet && attempt > 1 {
-            remark(&format!("some rows could not be stored ({problem}): retrying"));
+            tokio::time::sleep(PAUSE * attempt).await;
+            attempt += 1;
         }
-        tokio::time::sleep(PAUSE * attempt).await;
-        attempt += 1;
+    }
+
+    async fn send(&self, chunk: &Chunk) -> Result<Json, Error> {
+        match self.client.give_back_from(chunk.rows.clone(), &self.restoring, chunk.origin.as_ref()).await {
+            Err(error) if is_older_release(&error) && !chunk.needs_origin => {
+                self.client.give_back(chunk.rows.clone(), &self.restoring).await
+            }
+            result => result,
+        }
     }
 }
 
+/// Whether a node has refused a request because it knows no origins.
+fn is_older_release(error: &Error) -> bool {
+    error.status() == Some(400) && error.to_string().contains("unknown parameter \"backup\"")
+}
+
+const NEEDS_UPGRADE: &str = "a node of an older release would lose keys if it merged a strict bucket's backup into an ordinary bucket: upgrade all nodes, make the bucket strict, or add --anew";
 /// Enough for three chunks of small rows.
 const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
 const ATTEMPTS_MAX: u32 = 6;

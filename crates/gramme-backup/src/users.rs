@@ -34,6 +34,8 @@ pub(super) struct RestoredUsers {
     pub(super) added: Vec<String>,
     /// The users that were skipped, because they already exist in the cluster or were deleted from it.
     pub(super) kept: Vec<String>,
+    /// The users that were skipped, because only some buckets were selected.
+    pub(super) not_selected: Vec<String>,
 }
 
 /// Writes the users of the cluster into the directory of a new backup.
@@ -100,6 +102,8 @@ pub(super) async fn restore(
     let users = saved.map(|saved| saved.users).unwrap_or_default();
     let mut restored = RestoredUsers::default();
     if users.is_empty() || !is_full_restore && !is_open {
+        restored.not_selected =
+            users.iter().filter_map(|user| Some(user["user"].as_str()?.to_owned())).collect();
         return Ok(restored);
     }
     wait_for_formats(client).await;
@@ -184,17 +188,16 @@ async fn wait_until_closed(client: &Client, nodes: &Nodes) -> Result<(), Failure
 }
 
 impl RestoredUsers {
-    /// Returns a summary of how many users were added and skipped, or `None` if there were none.
-    pub(super) fn sentence(&self) -> Option<String> {
-        let count = |names: &[String]| counted(names.len() as u64, "user", "users");
-        let added = format!("{} added", count(&self.added));
-        let kept = format!("{} skipped because they already exist or were removed", count(&self.kept));
-        match (self.added.is_empty(), self.kept.is_empty()) {
-            (true, true) => None,
-            (false, true) => Some(added),
-            (true, false) => Some(kept),
-            (false, false) => Some(format!("{added}, {kept}")),
-        }
+    /// Returns the lines that name the added and the skipped users.
+    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+        let groups = [
+            (&self.added, "added"),
+            (&self.kept, "skipped, existing or removed here"),
+            (&self.not_selected, "skipped, not selected with --bucket"),
+        ];
+        groups.into_iter().filter(|(names, _)| !names.is_empty()).map(|(names, fate)| {
+            format!("{} {fate}: {}", counted(names.len() as u64, "user", "users"), names.join(", "))
+        })
     }
 }
 

@@ -9,6 +9,8 @@ use gramme_core::RequestId;
 use gramme_core::limits::restore_ms;
 use hyper::Method;
 use serde_json::Value as Json;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// A page of a partition's records.
@@ -61,6 +63,29 @@ impl Restoring {
     }
 }
 
+/// Where in a backup some rows come from. A restore needs this for the rows of buckets that were strict, or are now.
+#[derive(Clone, Debug)]
+pub struct RowOrigin {
+    /// A hash of the backup's contents.
+    pub backup: u64,
+    /// The positions of the rows among all rows of the backup, from 1.
+    pub rows: Vec<RangeInclusive<u64>>,
+    /// The buckets that were strict, each with the id of its Raft group if the backup has that.
+    pub strict: BTreeMap<String, Option<String>>,
+}
+
+impl RowOrigin {
+    fn query(&self) -> String {
+        let rows = self.rows.iter().map(|rows| format!("{}-{}", rows.start(), rows.end()));
+        let strict = self.strict.iter().map(|(name, group)| match group {
+            Some(group) => format!("{name}:{group}"),
+            None => name.clone(),
+        });
+        let (rows, strict) = (Vec::from_iter(rows).join(","), Vec::from_iter(strict).join(","));
+        format!("&backup={:016x}&rows={rows}&strict={strict}", self.backup)
+    }
+}
+
 impl Client {
     /// Returns a page of one partition's complete records, for a backup. `after` is the previous page's [`Records::next`].
     pub async fn records(&self, partition: u16, after: Option<&str>) -> Result<Records, Error> {
@@ -92,6 +117,17 @@ impl Client {
 
     /// Restores rows of a backup (see docs/http-operators.md). Returns how many keys changed, and which rows the cluster could not store.
     pub async fn give_back(&self, rows: Bytes, restoring: &Restoring) -> Result<Json, Error> {
+        self.give_back_from(rows, restoring, None).await
+    }
+
+    /// Like [`Client::give_back`], for rows of a known origin. Nodes before release 0.4.0 refuse one with status 400.
+    pub async fn give_back_from(
+        &self,
+        rows: Bytes,
+        restoring: &Restoring,
+        origin: Option<&RowOrigin>,
+    ) -> Result<Json, Error> {
+        let origin = origin.map(RowOrigin::query).unwrap_or_default();
         let query = match restoring.back {
             Back::Joined => "anew=0",
             Back::Anew => "anew=1",
@@ -99,7 +135,7 @@ impl Client {
             Back::Look => "overwrite=look",
             Back::Own => "overwrite=own",
         };
-        let mut request = NodeRequest::new(Method::POST, format!("{RECORDS}?{query}"))
+        let mut request = NodeRequest::new(Method::POST, format!("{RECORDS}?{query}{origin}"))
             .header(IDEMPOTENCY_KEY, &restoring.run.to_string())?;
         request.timeout = Some(RECORDS_TIMEOUT + Duration::from_millis(restore_ms(rows.len())));
         request.body = rows;

@@ -42,7 +42,7 @@ pub(crate) use primary::{
     tombstone_expired_as_primary,
 };
 pub(crate) use put::{Origin, check as check_put, merge_siblings, put_here, tombstone_expired};
-pub(crate) use restore::{restore, restore_batch, restore_new};
+pub(crate) use restore::{restore, restore_batch, restore_new, restore_saved};
 pub(crate) use watch::{watch, watch_here};
 
 use crate::env::Mono;

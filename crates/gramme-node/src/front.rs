@@ -34,7 +34,7 @@ use crate::ring::{notifications, upgrade, users};
 use crate::shard::{Node, Options};
 use crate::transact::{self, Delivery, Popped};
 use gramme_core::bucket::Level;
-use gramme_core::{Frontier, Key, PartitionId};
+use gramme_core::{Key, PartitionId};
 use gramme_storage::EngineError;
 use gramme_wire::transact::{Ran, Run};
 use gramme_wire::{Failure, PeerReply, Put};
@@ -217,16 +217,8 @@ impl Node {
             }
             Request::Restore(restore) => {
                 self.note_restore(&restore.key);
-                let restored = async move |node: &Node| {
-                    coordinate::restore(
-                        node,
-                        *restore,
-                        None,
-                        (&Frontier::none(), Default::default()),
-                        deadline,
-                    )
-                    .await
-                };
+                let restored =
+                    async move |node: &Node| coordinate::restore_saved(node, *restore, deadline).await;
                 Response::Restored(self.task("restore", restored).await?)
             }
             Request::RestoreNew(records) => {
@@ -234,6 +226,14 @@ impl Node {
                 let restore =
                     async move |node: &Node| Ok(coordinate::restore_new(node, records, deadline).await);
                 Response::RestoredNew(self.task("restore", restore).await?)
+            }
+            Request::RestoreStrict(rows) => {
+                let restore = async move |node: &Node| crate::strict::restore(node, *rows, deadline).await;
+                Response::RestoredStrict(self.task("restore", restore).await?)
+            }
+            Request::MarkRestored(bucket, rows) => {
+                let mark = async move |node: &Node| crate::strict::mark_restored(node, &bucket, &rows).await;
+                self.task("restore", mark).await.map(|()| Response::Marked)?
             }
             Request::Locate(key) => Response::Located(coordinate::locate(self, key, deadline).await),
             Request::Sizes(partition) => Response::Sizes(self.partition_sizes(partition)),

@@ -38,6 +38,7 @@ pub mod probe;
 mod replica;
 pub mod request;
 mod ring;
+pub mod saved;
 mod shard;
 mod signal;
 mod store;

@@ -5,6 +5,7 @@ mod feed;
 mod pages;
 mod regions;
 mod repair;
+mod restore;
 mod ring;
 mod sizes;
 mod status;
@@ -14,6 +15,7 @@ pub use feed::{Changes, Fed, FeedCall};
 pub use pages::{Copied, CopyPage, ListPage, Listed};
 pub use regions::{Contact, Contacts, RegionStatus};
 pub use repair::{PartitionRepair, PeerRepair, RepairStatus, TaskStatus, Verify};
+pub use restore::{Restore, RowResult, StrictRestore};
 pub use ring::{
     ChangeRequest, Committed, HistoryItem, Incoming, NodeKnown, Outgoing, Planned, RegionChange, RingStatus,
     StagedItem, TransfersStatus,
@@ -93,10 +95,18 @@ pub enum Request {
     Restore(Box<Restore>),
     /// The same for records whose keys have no record at any home. They must have no large collection, and belong to one shard.
     RestoreNew(Vec<gramme_wire::Pulled>),
+    /// Write the values of a backup that a strict bucket has lost.
+    RestoreStrict(Box<StrictRestore>),
+    /// Note that a strict bucket has been given the values of these rows in another way.
+    MarkRestored(String, Vec<crate::saved::RowId>),
+    /// List the Raft groups of the strict buckets that were emptied and converted back; shard 0 only.
+    ClosedGroups,
     /// Report the homes of a key, and what each of them holds.
     Locate(Key),
     /// Read the settings of every configured bucket; shard 0 only.
     Buckets,
+    /// List the buckets whose settings an administrator has made; shard 0 only.
+    ConfiguredBuckets,
     /// Read the settings of a bucket.
     Bucket(String),
     /// Set a bucket's settings; shard 0 only.
@@ -163,6 +173,7 @@ impl Request {
                 self,
                 List(_) | Copy(_) | Restore(_) | Locate(_) | SetBucket(..) | Request::SetBucketDefault(..)
             )
+            || matches!(self, Request::RestoreStrict(_) | Request::MarkRestored(..))
             || matches!(self, Request::Confirm(..) | Request::Replicate(..) | Request::SetNotifications(_))
             || matches!(
                 self,
@@ -232,10 +243,18 @@ pub enum Response {
     Restored(Acks),
     /// For `RestoreNew`: the outcome of each record. The caller sends those that are not applied one by one.
     RestoredNew(Vec<Outcome>),
+    /// For `RestoreStrict`, with one item per row.
+    RestoredStrict(Vec<Result<RowResult, Failure>>),
+    /// For `MarkRestored`.
+    Marked,
+    /// For `ClosedGroups`.
+    ClosedGroups(std::collections::BTreeSet<gramme_core::Incarnation>),
     /// For `Locate`.
     Located(Located),
     /// For `Buckets`, sorted by name.
     Buckets(Vec<(String, BucketSettings)>),
+    /// For `ConfiguredBuckets`.
+    ConfiguredBuckets(Vec<String>),
     /// For `Bucket` and `SetBucket`: the current settings.
     Bucket(BucketSettings),
     /// For `Recover`: the node whose replica has founded the bucket anew.
@@ -332,15 +351,6 @@ pub struct Flushed {
     pub keys: u64,
     /// How many homes have durably removed them.
     pub homes: u8,
-}
-
-/// A record from a backup. It is not treated as a new write, so values that were overwritten or deleted since the backup do not come back
-/// (`docs/protocol.md#late-copies`).
-#[derive(Clone, Debug)]
-pub struct Restore {
-    pub key: Key,
-    /// The caller must have verified the record's values, and that no elements are missing.
-    pub record: Record,
 }
 
 /// The homes and the fallbacks of a key.

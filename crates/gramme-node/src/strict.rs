@@ -4,6 +4,7 @@
 //! ```text
 //! as a door     calls          turns clients' requests into work for the leader (`pages`: listings and backups)
 //!               door           resends work until a leader replies
+//!               restore        writes the values of a backup that the bucket has lost
 //!               status         asks the replicas for their state
 //!               remote         reaches the group's nodes in other regions
 //! as a leader   queue          holds the work that waits for a round
@@ -48,6 +49,7 @@ mod records;
 mod remote;
 mod repair;
 mod replica;
+mod restore;
 mod serve;
 mod sessions;
 mod startup;
@@ -58,13 +60,14 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use calls::{close, confirm, get, inspect, majority, put, restore, run, watch};
+pub(crate) use calls::{close, confirm, get, inspect, put, run, watch};
 pub(crate) use convert::has_ordinary_values;
 pub(crate) use draft::being_converted;
 pub(crate) use feed::feed_page;
 pub(crate) use found::prepare_founder;
 pub(crate) use pages::{copy, list};
 pub(crate) use remote::serve_region;
+pub(crate) use restore::{closed_groups, mark_recovery, mark_restored, restore, surviving_index};
 pub(crate) use status::{best_survivor, locate, own_replica, statuses};
 
 use crate::env::{Env, Mono};

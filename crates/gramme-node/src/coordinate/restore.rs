@@ -2,27 +2,29 @@
 //!
 //! A backup's record is sent without a frontier. So if the homes know that a value was overwritten or deleted after the
 //! backup, the value does not come back, however old the backup is (`docs/protocol.md#late-copies`). The record keeps
-//! the dots of its writes, so restoring a backup twice changes nothing.
+//! the dots of its writes, so restoring a backup twice changes nothing. A write that the homes have declared lost gets the
+//! [same new dot](crate::saved) in every restore.
 
-use crate::coordinate::OVERDUE;
 use crate::coordinate::batch::{Batch, split_for_peers};
 use crate::coordinate::explain::Explain;
 use crate::coordinate::fast_path::forces_slow_path;
 use crate::coordinate::latest::are_absent;
 use crate::coordinate::quorums::{Need, Quorums};
 use crate::coordinate::spread::Spread;
+use crate::coordinate::{OVERDUE, get};
 use crate::env::Mono;
 use crate::replica::Sent;
-use crate::request::{Health, Restore};
+use crate::request::{Get, Health, Restore};
+use crate::saved::{dots_of, with_valid_dots};
 use crate::shard::{Node, local};
 use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_core::bucket::Level;
-use gramme_core::codec::decode_record;
+use gramme_core::codec::{decode_record, encode_record};
 use gramme_core::limits::FETCH_PAGE_BYTES_MAX;
-use gramme_core::{Frontier, Key, NodeId, Outcome, PartitionId, Verdict};
+use gramme_core::{Dot, Frontier, Key, NodeId, Outcome, PartitionId, Verdict};
 use gramme_wire::{Acks, Failure, Pulled, Reason, Replicated};
 use std::collections::BTreeSet;
 
@@ -61,7 +63,7 @@ pub(crate) async fn restore(
             return Ok(spread.quorum.acks());
         }
         if !spread.step(deadline).await {
-            let reason = if spread.is_void { Reason::Invalid(VOID.to_owned()) } else { spread.shortfall };
+            let reason = if spread.is_void { Reason::Void } else { spread.shortfall };
             return Err(Failure {
                 acks: spread.quorum.acks(),
                 needed: spread.quorum.need() as u8,
@@ -70,6 +72,22 @@ pub(crate) async fn restore(
             });
         }
     }
+}
+
+/// [Restores](restore) a backup's record. Its lost writes come back too, unless the key's record shows that they were overwritten.
+pub(crate) async fn restore_saved(node: &Node, mut saved: Restore, deadline: Mono) -> Result<Acks, Failure> {
+    let partition = node.partition_of(&saved.key);
+    if let Some(ended) = node.0.ended.get(&partition).filter(|ended| ended.has_void_sibling(&saved.record)) {
+        let read = Get { r: Some(Level::Quorum), ..Get::new(saved.key.clone()) };
+        let got = get(node, partition, read, deadline).await?;
+        let is_overwritten = |dot: &Dot| ended.closed().is_void(*dot) && got.record.clock.covers(*dot);
+        let rest = saved.record.without(&Vec::from_iter(dots_of(&saved.record).filter(is_overwritten)));
+        if rest.siblings().is_empty() {
+            return Ok(got.acks);
+        }
+        saved.record = with_valid_dots(&rest, &ended.closed());
+    }
+    restore(node, saved, None, (&Frontier::none(), Bytes::new()), deadline).await
 }
 
 /// Restores records in batches. Returns those that the caller must still [`restore`] one by one; the others are durable at all their homes.
@@ -116,6 +134,7 @@ pub(crate) async fn restore_batch<'r>(
 /// Restores a backup's records in a batch, as far as no home has a record of their keys. The caller [restores](restore) those that
 /// are not `Applied` one by one. `MaybeApplied` means that the key was new, but some homes may have its record by now.
 pub(crate) async fn restore_new(node: &Node, records: Vec<Pulled>, deadline: Mono) -> Vec<Outcome> {
+    let records: Vec<Pulled> = records.into_iter().map(|pulled| with_lost_writes(node, pulled)).collect();
     let new: Vec<Pulled> = with_absence(node, &records)
         .await
         .filter_map(|(pulled, is_absent)| is_absent.then_some(pulled))
@@ -137,10 +156,18 @@ pub(crate) async fn restore_new(node: &Node, records: Vec<Pulled>, deadline: Mon
     records.iter().map(outcome).collect()
 }
 
+/// Gives the writes of a record that were declared lost their new dots.
+fn with_lost_writes(node: &Node, pulled: Pulled) -> Pulled {
+    let ended = node.0.ended.get(&node.partition_of(&pulled.key)).filter(|ended| !ended.closed().is_empty());
+    let revived = ended.and_then(|ended| {
+        let record = decode_record(&pulled.record).ok().filter(|record| ended.has_void_sibling(record))?;
+        Some(encode_record(&with_valid_dots(&record, &ended.closed())))
+    });
+    Pulled { record: revived.unwrap_or(pulled.record), key: pulled.key }
+}
+
 /// Pairs each record with whether all homes say that they have no record of its key.
 async fn with_absence<'r>(node: &Node, records: &'r [Pulled]) -> impl Iterator<Item = (&'r Pulled, bool)> {
     let keys: Vec<_> = records.iter().map(|pulled| (node.partition_of(&pulled.key), &pulled.key)).collect();
     records.iter().zip(are_absent(node, &keys, |partition| node.live().homes(partition)).await)
 }
-
-const VOID: &str = "the record has a write that this cluster has declared lost: restore its key with --anew or --overwrite, which write the value again";

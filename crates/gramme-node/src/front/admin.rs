@@ -22,6 +22,8 @@ impl Node {
                 self.change("notifications", set).await?
             }
             Request::Buckets => Response::Buckets(self.all_settings()),
+            Request::ConfiguredBuckets => Response::ConfiguredBuckets(bucket_gossip::configured(self)),
+            Request::ClosedGroups => Response::ClosedGroups(strict::closed_groups(self)),
             Request::SetBucket(name, settings) => {
                 let set = async move |node: &Node| bucket_gossip::set_bucket(node, &name, settings).await;
                 Response::Bucket(self.task("settings", set).await?)

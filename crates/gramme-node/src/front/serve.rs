@@ -208,6 +208,10 @@ pub(crate) fn serve(
             steps::differs(node, from);
             respond(refused(Reason::StaleLayout));
         }
+        // A survey without a fence closes nothing.
+        PeerRequest::Survey { about, fence: 0 } => serve_async(node, "survey", respond, async move |node| {
+            closing::report(node, partition, &about).await
+        }),
         PeerRequest::Survey { about, .. } => serve_async(node, "survey", respond, async move |node| {
             closing::survey(node, partition, &about).await
         }),

@@ -9,11 +9,10 @@ use crate::{strict, transact};
 use futures_util::stream::{self, StreamExt};
 use gramme_commands::script::Query;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
-use gramme_core::codec::decode_record;
 use gramme_core::strict::StrictBuckets;
 use gramme_core::{Key, Outcome, PartitionId};
 use gramme_wire::transact::{Ran, Run, Transact};
-use gramme_wire::{Failure, PeerRequest, Pulled, Put};
+use gramme_wire::{Failure, PeerRequest, Put};
 use std::rc::Rc;
 
 /// Whether a call needs [`dispatch`]. Runs have their own [`route`].
@@ -68,29 +67,12 @@ pub(super) async fn dispatch(
         }
         Request::Watch(key, tag) => Response::Watched(strict::watch(node, key, tag, deadline).await?),
         Request::Locate(key) => Response::Located(strict::locate(node, &key, deadline).await?),
+        // The bucket has just become strict. The caller tries again, with `RestoreStrict`.
         Request::Restore(restore) => {
-            strict::restore(node, restore.key, restore.record, arrival, deadline).await?;
-            Response::Restored(strict::majority(node))
+            return Err(Failure::not_applied(strict::being_converted(restore.key.bucket())));
         }
-        Request::Create(puts) => {
-            let create = async |put| strict::put(node, put, regions, arrival, deadline).await.map(|_| true);
-            let others =
-                async move |node: &Node, puts| coordinate::create(node, puts, arrival, deadline).await;
-            Response::Created(write_batch(node, puts, |put: &Put| &put.key, create, others).await?)
-        }
-        Request::RestoreNew(records) => {
-            let restore = async |Pulled { key, record }| {
-                let record = decode_record(&record).map_err(Failure::invalid)?;
-                strict::restore(node, key, record, arrival, deadline).await
-            };
-            let others = async move |node: &Node, records: Vec<Pulled>| {
-                records.iter().for_each(|pulled| node.note_restore(&pulled.key));
-                coordinate::restore_new(node, records, deadline).await
-            };
-            Response::RestoredNew(
-                write_batch(node, records, |pulled: &Pulled| &pulled.key, restore, others).await?,
-            )
-        }
+        Request::RestoreNew(records) => Response::RestoredNew(vec![Outcome::NotApplied; records.len()]),
+        Request::Create(puts) => Response::Created(create(node, puts, regions, arrival, deadline).await?),
         Request::Feed(call) => {
             Response::Fed(Box::new(crate::feed::read_strict(node, *call, deadline).await?))
         }
@@ -107,25 +89,30 @@ pub(super) async fn dispatch(
     })
 }
 
-/// Writes the items of strict buckets one by one, and the others together. `write_strict` returns whether it has written its item.
-async fn write_batch<T: 'static>(
+/// Stores the puts of strict buckets one by one, and the others together.
+async fn create(
     node: &Node,
-    items: Vec<T>,
-    key_of: impl Fn(&T) -> &Key,
-    write_strict: impl AsyncFn(T) -> Result<bool, Failure>,
-    write_others: impl AsyncFnOnce(&Node, Vec<T>) -> Vec<Outcome> + 'static,
+    puts: Vec<Put>,
+    regions: Option<u8>,
+    arrival: Arrival,
+    deadline: Mono,
 ) -> Result<Vec<Outcome>, Failure> {
     let buckets = node.strict_buckets();
-    let is_strict = |item: &T| buckets.get(key_of(item).bucket()).is_some();
-    let kinds: Vec<bool> = items.iter().map(is_strict).collect();
-    let (strict, others): (Vec<T>, Vec<T>) = items.into_iter().partition(is_strict);
+    let is_strict = |put: &Put| buckets.get(put.key.bucket()).is_some();
+    let kinds: Vec<bool> = puts.iter().map(is_strict).collect();
+    let (strict, others): (Vec<Put>, Vec<Put>) = puts.into_iter().partition(is_strict);
     let others = match others.is_empty() {
         true => Vec::new(),
-        false => node.task("batch", async move |node| Ok(write_others(node, others).await)).await?,
+        false => {
+            node.task(
+                "batch",
+                async move |node| Ok(coordinate::create(node, others, arrival, deadline).await),
+            )
+            .await?
+        }
     };
-    let outcome = async |item| match write_strict(item).await {
-        Ok(true) => Outcome::Applied,
-        Ok(false) => Outcome::NotApplied,
+    let outcome = async |put| match strict::put(node, put, regions, arrival, deadline).await {
+        Ok(_) => Outcome::Applied,
         Err(failure) => failure.outcome,
     };
     let strict: Vec<Outcome> = stream::iter(strict).map(outcome).buffered(CONCURRENT_WRITES).collect().await;

@@ -28,7 +28,7 @@ mod lead;
 mod plan;
 mod regions;
 
-pub(crate) use answer::{freeze, learn_all, send_closed, send_closed_on_void, survey};
+pub(crate) use answer::{freeze, learn_all, report, send_closed, send_closed_on_void, survey};
 pub(crate) use lead::learn_from;
 pub(crate) use regions::{ends_for_region, freeze_for_region, learn_from_region, survey_for_region};
 

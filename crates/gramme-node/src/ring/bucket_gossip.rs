@@ -80,6 +80,16 @@ pub(crate) async fn set_default(
     store_and_send(node, name, settings, Stamp::default()).await
 }
 
+/// Returns the buckets whose settings do not come from [`set_default`].
+pub(crate) fn configured(node: &Node) -> Vec<String> {
+    let buckets = node.0.buckets.borrow();
+    buckets
+        .facts()
+        .filter(|(_, fact)| fact.stamp != Stamp::default())
+        .map(|(name, _)| name.to_owned())
+        .collect()
+}
+
 async fn store_and_send(
     node: &Node,
     name: &str,

@@ -114,6 +114,7 @@ pub(crate) async fn recover(node: &Node, name: &str) -> Result<NodeId, String> {
     let bucket = committed(node, name)
         .ok_or_else(|| format!("the bucket {name} is not strict, so it needs no recovery"))?;
     let survivor = strict::best_survivor(node, &bucket).await?;
+    let surviving_index = strict::surviving_index(node, survivor, &bucket).await;
     let group = GroupId { incarnation: new_incarnation(node), ..bucket.group };
     commit::change_strict_buckets(node, Quorum::Reachable, async |head| {
         if head.strict_buckets().get(name) != Some(&bucket) {
@@ -124,6 +125,7 @@ pub(crate) async fn recover(node: &Node, name: &str) -> Result<NodeId, String> {
     })
     .await?;
     wait_for(node, || node.strict_buckets().get(name) != Some(&bucket)).await;
+    strict::mark_recovery(node, &bucket, surviving_index).await;
     Ok(survivor)
 }
 

@@ -1,6 +1,5 @@
 //! Turns a client's request to a strict bucket into work for the leader, and the leader's output into a response.
 
-use super::convert::put_of;
 use super::door::{self, Options};
 use super::serve::WATCH_MS;
 use crate::coordinate::check_put;
@@ -18,7 +17,7 @@ use gramme_core::limits::{REGIONS_MAX, ROUND_MS, elements_ms};
 use gramme_core::{Context, Key, Record};
 use gramme_wire::strict::{BucketRow, Output, Work};
 use gramme_wire::transact::{Ran, Receipt, Run, Taken};
-use gramme_wire::{Acks, Done, Expect, Failure, Put, Reason};
+use gramme_wire::{Acks, Done, Failure, Put, Reason};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -145,26 +144,6 @@ pub(crate) async fn put(
     })
 }
 
-/// Writes the value of a backup's record anew, and returns whether it has. It skips a key that has a value. It also skips a value that the
-/// present group has written: that is still there, or has been overwritten or deleted since.
-pub(crate) async fn restore(
-    node: &Node,
-    key: Key,
-    record: Record,
-    arrival: Arrival,
-    deadline: Mono,
-) -> Result<bool, Failure> {
-    let own = node.strict_buckets().get(key.bucket()).map(|bucket| bucket.group.incarnation);
-    let is_own = record.siblings().iter().any(|sibling| Some(sibling.dot.incarnation) == own);
-    let Some((restoring, _)) = put_of(key, record, node.reading_ms()).filter(|_| !is_own) else {
-        return Ok(false);
-    };
-    match put(node, Put { expect: Some(Expect::Absent), ..restoring }, None, arrival, deadline).await {
-        Err(Failure { reason: Reason::Unexpected, .. }) => Ok(false),
-        result => result.map(|_| true),
-    }
-}
-
 /// Returns the tag of a key's record, once it differs from `tag` or at the deadline.
 pub(crate) async fn watch(node: &Node, key: Key, tag: u64, deadline: Mono) -> Result<u64, Failure> {
     let work_ms = WATCH_MS;
@@ -215,7 +194,7 @@ pub(crate) async fn close(node: &Node, bucket: &str) -> Result<(), Failure> {
 }
 
 /// How many nodes at least have taken part in a request.
-pub(crate) fn majority(node: &Node) -> Acks {
+fn majority(node: &Node) -> Acks {
     Acks { homes: gramme_core::paxos::majority(node.layout().n()) as u8, fallbacks: 0 }
 }
 

@@ -4,6 +4,7 @@ use super::calls::wrong_output;
 use super::disk::page_of;
 use super::door::{self, Options};
 use super::draft::Base;
+use super::restore::marker::is_marker;
 use crate::env::Mono;
 use crate::shard::Node;
 use crate::store::rows::{self, KIND_DATA};
@@ -80,7 +81,7 @@ impl Base<'_> {
             let record = decode_record(&encoded).map_err(|_| Reason::Damaged)?;
             // A recovered bucket has records of its former group, which only the first pass needs.
             let is_own = record.siblings().iter().any(|sibling| sibling.dot.incarnation == group.incarnation);
-            if cursor.wants(&record) && (is_own || done.is_none()) {
+            if cursor.wants(&record) && (is_own || done.is_none()) && !is_marker(&record) {
                 entries.push((Bytes::copy_from_slice(key.key()), encoded));
             }
             last = Some(key);

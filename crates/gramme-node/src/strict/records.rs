@@ -1,6 +1,7 @@
 //! The records that a round reads, and the rows by which it changes them. A record has one sibling, whose dot is the group's incarnation
 //! and the index of the round's entry. It has a row in the expiry queue while it is a tombstone or has a TTL.
 
+use super::restore::marker::is_marker;
 use crate::probe::Probe;
 use crate::replica::{events_of, overwrite_alone};
 use crate::shard::Node;
@@ -277,7 +278,8 @@ impl<'r> Records<'r> {
 
     /// Returns what replaces a record that is due.
     fn expire(&self, record: &Record, index: u64) -> Option<(Record, Vec<Event>)> {
-        let released = record.siblings().first().filter(|_| self.releases_tombstones && is_tombstone(record));
+        let is_released = self.releases_tombstones && is_tombstone(record) && !is_marker(record);
+        let released = record.siblings().first().filter(|_| is_released);
         let released_ms = released.map(|tombstone| tombstone.stamp.ms() + TOMBSTONE_MS);
         released_ms.or_else(|| due_ms(record)).filter(|&at_ms| at_ms <= self.now_ms)?;
         if is_tombstone(record) {
@@ -308,7 +310,7 @@ fn with_history(before: &Record, sibling: Sibling) -> Record {
 /// Gives a tombstone its retention as a TTL, so that its place in the expiry queue does not depend on the bucket's settings.
 fn retained(record: Record, retention_ms: u64) -> Record {
     let [tombstone] = record.siblings() else { return record };
-    if retention_ms == 0 || !is_tombstone(&record) {
+    if retention_ms == 0 || !is_tombstone(&record) || is_marker(&record) {
         return record;
     }
     let tombstone = Sibling { ttl_ms: retention_ms, ..tombstone.clone() };

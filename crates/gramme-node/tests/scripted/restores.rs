@@ -44,7 +44,7 @@ fn a_silent_home_is_replaced_as_in_a_put() {
 }
 
 #[test]
-fn a_record_with_a_void_write_is_refused_with_advice() {
+fn a_write_that_only_other_nodes_know_to_be_lost_can_be_retried() {
     let harness = Harness::at_home();
     let pending = harness.request(restore());
     for _ in 0..10 {
@@ -54,5 +54,5 @@ fn a_record_with_a_void_write_is_refused_with_advice() {
         }
     }
     let Response::Failed(failure) = pending.response() else { panic!("it should be refused") };
-    assert!(matches!(&failure.reason, Reason::Invalid(why) if why.contains("--anew")), "{failure:?}");
+    assert!(failure.reason.retryable(), "{failure:?}");
 }

@@ -17,17 +17,26 @@ use gramme_wire::{Failure, Generation, PeerReply, PeerRequest, Reason};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Reports the incarnation that this node uses for its own writes, what it has durably seen of the incarnations in `about`, and which
-/// incarnations have ended. Refuses during a restore, which may still bring writes of any incarnation.
+/// Replies to a leader with a [`report`]. Refuses during a restore, which may still bring writes of any incarnation.
 pub(crate) async fn survey(
     node: &Node,
     partition: PartitionId,
     about: &[Incarnation],
 ) -> Result<PeerReply, Reason> {
-    let ended = node.0.ended.get(&partition).ok_or(Reason::Unsuitable)?;
     if !about.is_empty() && node.0.holes.is_restoring(partition, node.0.env.now()) {
         return Err(Reason::Unsuitable);
     }
+    report(node, partition, about).await
+}
+
+/// Reports the incarnation that this node uses for its own writes, what it has durably seen of the incarnations in `about`, and which
+/// incarnations have ended.
+pub(crate) async fn report(
+    node: &Node,
+    partition: PartitionId,
+    about: &[Incarnation],
+) -> Result<PeerReply, Reason> {
+    let ended = node.0.ended.get(&partition).ok_or(Reason::Unsuitable)?;
     let (home, active, seen) = local_state(node, partition, about);
     let live = active.iter().find(|live| about.contains(live)).or(active.first()).copied();
     let ends = ended.closed().clone();

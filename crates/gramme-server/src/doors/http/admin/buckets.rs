@@ -32,16 +32,28 @@ pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Re
 /// `GET /v1/buckets`: lists the buckets that have their own settings.
 pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Buckets>, Problem> {
     input::query(&parts.uri, &[])?;
-    match service.call(REQUEST_MS, request::Request::Buckets).await {
-        request::Response::Buckets(all) => {
-            let buckets = all
-                .iter()
-                .map(|(name, settings)| describe_with_consistency(&service, name, settings))
-                .collect();
-            Ok(Json(Buckets { buckets }))
-        }
-        other => Err(failed(other)),
-    }
+    let all = match service.call(REQUEST_MS, request::Request::Buckets).await {
+        request::Response::Buckets(all) => all,
+        other => return Err(failed(other)),
+    };
+    let configured = match service.call(REQUEST_MS, request::Request::ConfiguredBuckets).await {
+        request::Response::ConfiguredBuckets(names) => names,
+        other => return Err(failed(other)),
+    };
+    let ring = service.cluster.ring();
+    let groups = ring
+        .strict
+        .all()
+        .iter()
+        .map(|bucket| (bucket.name.clone(), format!("{:016x}", bucket.group.incarnation.0)));
+    Ok(Json(Buckets {
+        buckets: all
+            .iter()
+            .map(|(name, settings)| describe_with_consistency(&service, name, settings))
+            .collect(),
+        configured: Some(configured),
+        groups: groups.collect(),
+    }))
 }
 
 /// `GET /v1/kv`: lists the names of all buckets.

@@ -1,7 +1,7 @@
 //! Handles `POST /v1/cluster/records`, which restores the rows of a backup in one of four modes:
 //!
 //! * **join**: the homes merge the records with their own, but treat them as untrusted. Values that were overwritten or
-//!   deleted after the backup do not come back.
+//!   deleted after the backup do not come back. See [`join`].
 //! * **anew**: writes the values as new versions, but only to keys that have no value.
 //! * **overwrite**: reads each key, and replaces its values with the row's. Concurrent writes survive as siblings.
 //! * **follow**: the rows come repeatedly from another store. Each key is set to its row's value, or deleted, unless
@@ -11,29 +11,33 @@
 //! The client chooses a *run id* for each restore. Each write's request id is derived from the run id and the dot in the backup. So rows
 //! that are resent within one restore are written once, while another restore writes them again.
 
+mod join;
 mod new_keys;
+mod origin;
+mod report;
+mod strict;
 
-use super::names::key_name;
 use crate::doors::http::data::output::visible_values;
+use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
-use crate::doors::http::{failed, input};
 use crate::keys::{self, Listing};
 use crate::service::Service;
 use axum::Json;
 use axum::extract::{Request, State};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use gramme_api::restore::{FailedRow, RestoreReport};
+use gramme_api::restore::RestoreReport;
 use gramme_core::backup::Rows;
 use gramme_core::bucket::{Level, Mode};
 use gramme_core::codec::decode_record;
 use gramme_core::collection::entries;
-use gramme_core::gossip::level::{HYPERLOGLOGS_FROM, LIFETIMES_FROM};
 use gramme_core::limits::{RESTORE_BYTES_MAX, VALUE_BYTES_DEFAULT_MAX, restore_ms};
 use gramme_core::record::Content;
-use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, hyperloglog, lww, ring};
-use gramme_node::request::{self, Call, Get, Listed, Restore};
+use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, ring};
+use gramme_node::request::{Get, Listed, RowResult};
+use gramme_node::saved::{self, EXPIRY_TOLERANCE_MS, RowId, are_same};
 use gramme_wire::{Expect, Op, Put};
+use origin::Origin;
 use std::sync::Arc;
 
 /// A key of a backup, with its encoded record.
@@ -41,7 +45,12 @@ use std::sync::Arc;
 struct Row {
     key: Key,
     record: Bytes,
+    id: Option<RowId>,
+    /// The dot that replaces the record's own.
+    dot: Option<Dot>,
 }
+
+type Written = (Key, Result<RowResult, Problem>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RestoreMode {
@@ -53,81 +62,70 @@ enum RestoreMode {
     Follow,
 }
 
-/// The result for one row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RowResult {
-    /// The key's visible values changed.
-    Changed,
-    /// The key's visible values are unchanged.
-    Same,
-    /// The key has a value, and the row has not replaced it.
-    Kept,
-}
-
-/// What is known about a row's key before the restore.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum KeyState {
-    Unknown,
-    /// No home had a record of it. A read would no longer show that, because a batch may have stored the row.
-    New,
-}
-
 /// Restores the rows in the body. Returns how many keys have changed, and why some rows could not be stored.
 pub(crate) async fn post(
     State(service): State<Arc<Service>>,
     request: Request,
 ) -> Result<Json<RestoreReport>, Problem> {
     let (parts, body) = request.into_parts();
-    let mode = parse_mode(&input::query(&parts.uri, &["anew", "overwrite"])?)?;
-    let run = input::request_id(&parts.headers)?;
+    let query = input::query(&parts.uri, &[&["anew", "overwrite"][..], &origin::PARAMETERS].concat())?;
+    let (mode, run) = (parse_mode(&query)?, input::request_id(&parts.headers)?);
     let (body, _permit) = input::body_up_to(RESTORE_BYTES_MAX, &service, &parts.headers, body).await?;
-    let rows: Vec<Row> = Rows::new(body)
-        .map(|row| row.map(|(key, record)| Row { key, record }))
+    let rows: Vec<(Key, Bytes)> = Rows::new(body)
         .collect::<Result<_, _>>()
         .map_err(|bad| Problem::bad_request(format!("the row at byte {}: {}", bad.at, bad.error)))?;
-    let service = &service;
-    let (created, rows) = new_keys::create(service, rows, mode, run).await;
-    let restore_row = |row: Row| async move {
-        let key = row.key.clone();
-        let result = match mode {
-            RestoreMode::Join => join(service, row, KeyState::Unknown).await,
-            RestoreMode::Anew => write_anew(service, &row, run).await,
-            RestoreMode::Overwrite | RestoreMode::DryRun => {
-                overwrite(service, &row, run, mode == RestoreMode::Overwrite).await
-            }
-            RestoreMode::Follow => follow(service, &row, run).await,
-        };
-        (key, result)
+    let origin = Origin::parse(&query, rows.len())?;
+    let numbered = |(position, (key, record))| Row { key, record, id: origin.id_of(position), dot: None };
+    let rows = rows.into_iter().enumerate().map(numbered).collect();
+    let written = match mode {
+        RestoreMode::Join => join::restore(&service, rows, &origin).await?,
+        RestoreMode::DryRun => one_by_one(rows, |row| overwrite(&service, row, run, false)).await,
+        _ => write_again(&service, rows, mode, run).await?,
     };
-    // Restore large records one at a time. A single one keeps the nodes busy for so long that concurrent rows would fail on every attempt.
+    Ok(Json(report::report(written, mode)))
+}
+
+/// Stores the values of the rows as new writes.
+async fn write_again(
+    service: &Service,
+    rows: Vec<Row>,
+    mode: RestoreMode,
+    run: RequestId,
+) -> Result<Vec<Written>, Problem> {
+    let strict_ids = strict::ids_of(service, &rows);
+    let (mut written, rest) = new_keys::create(service, rows, mode, run).await;
+    let write = |row| async move {
+        match mode {
+            RestoreMode::Anew => write_anew(service, &row, run).await,
+            RestoreMode::Follow => follow(service, &row, run).await,
+            _ => overwrite(service, row, run, true).await,
+        }
+    };
+    written.extend(one_by_one(rest, write).await);
+    strict::mark(service, &strict_ids, &written).await?;
+    Ok(written)
+}
+
+/// Handles each row with a call of its own. Large records go one at a time, since a single one keeps the nodes busy for so long that
+/// concurrent rows would fail on every attempt.
+async fn one_by_one<F: Future<Output = Result<RowResult, Problem>>>(
+    rows: Vec<Row>,
+    handle: impl Fn(Row) -> F,
+) -> Vec<Written> {
+    let with_key = |row: Row| {
+        let (key, result) = (row.key.clone(), handle(row));
+        async move { (key, result.await) }
+    };
     let (large, small): (Vec<Row>, Vec<Row>) = rows.into_iter().partition(is_large);
-    let small = stream::iter(small).map(restore_row).buffer_unordered(CONCURRENCY);
-    let all: Vec<(Key, Result<RowResult, Problem>)> =
-        stream::iter(created).chain(small).chain(stream::iter(large).then(restore_row)).collect().await;
-    let count = |wanted| all.iter().filter(|(_, result)| result.as_ref().ok() == Some(&wanted)).count();
-    let (changed, kept) = (count(RowResult::Changed), count(RowResult::Kept));
-    let failures = all.iter().filter(|(_, result)| result.is_err()).count();
-    let failed = all.iter().filter_map(|(key, result)| {
-        result.as_ref().err().map(|problem| FailedRow { key: key_name(key), problem: problem.body() })
-    });
-    let kept_keys = (mode == RestoreMode::Follow).then(|| {
-        let kept = all.iter().filter(|(_, result)| result.as_ref().ok() == Some(&RowResult::Kept));
-        kept.take(FAILURES_MAX).map(|(key, _)| key_name(key)).collect()
-    });
-    Ok(Json(RestoreReport {
-        stored: (all.len() - kept - failures) as u64,
-        changed: Some(changed as u64),
-        kept: kept as u64,
-        failures: failures as u64,
-        failed: failed.take(FAILURES_MAX).collect(),
-        kept_keys,
-    }))
+    let small = stream::iter(small).map(&with_key).buffer_unordered(CONCURRENCY);
+    small.chain(stream::iter(large).then(&with_key)).collect().await
 }
 
 fn parse_mode(query: &[(String, Vec<u8>)]) -> Result<RestoreMode, Problem> {
     let mut mode = RestoreMode::Join;
     for (name, value) in query {
         let wanted = match (&**name, &value[..]) {
+            (name, _) if origin::PARAMETERS.contains(&name) => continue,
             (_, b"0") => continue,
             ("anew", b"1") => RestoreMode::Anew,
             ("overwrite", b"1") => RestoreMode::Overwrite,
@@ -148,48 +146,6 @@ fn parse_mode(query: &[(String, Vec<u8>)]) -> Result<RestoreMode, Problem> {
     Ok(mode)
 }
 
-/// Merges a row's record unchanged, in join mode. If the key cannot be read before or after the merge, it counts as changed.
-async fn join(service: &Service, row: Row, state: KeyState) -> Result<RowResult, Problem> {
-    let (key, record, timeout_ms) = (row.key.clone(), decoded(service, &row).await?, timeout_for(&row));
-    if hyperloglog::siblings::has_additions(&record) && !service.reaches_level(HYPERLOGLOGS_FROM).await {
-        return Err(Problem::bad_request(
-            "older releases cannot merge this HyperLogLog: once all nodes are up and run this release, run `gramme cluster upgrade`",
-        ));
-    }
-    if lww::has_timed_formats(&record) && !service.reaches_level(LIFETIMES_FROM).await {
-        return Err(Problem::bad_request(
-            "older releases cannot merge this value: once all nodes are up and run this release, run `gramme cluster upgrade`, or restore with --anew",
-        ));
-    }
-    let before = match state {
-        KeyState::New => Some((Record::new(), service.cluster.time_ms())),
-        KeyState::Unknown => {
-            peek(service, &key, timeout_ms).await.ok().map(|read| (read.record, read.now_ms))
-        }
-    };
-    let call = Call::new(
-        timeout_ms,
-        request::Request::Restore(Box::new(Restore { key: key.clone(), record: record.clone() })),
-    );
-    match service.shards.call(call).await {
-        request::Response::Restored(_) => {}
-        other => return Err(failed(other)),
-    }
-    let Some((before, now_ms)) = before else { return Ok(RowResult::Changed) };
-    let live = |record: &Record| -> Vec<Dot> { record.values(now_ms).map(|s| s.dot).collect() };
-    let was = live(&before);
-    if live(&before.join(&record)) == was {
-        return Ok(RowResult::Same);
-    }
-    // Read the key again, because the homes may have rejected the row: they may know more of the key's history than its record shows.
-    let after = peek(service, &key, timeout_ms).await.ok();
-    Ok(if after.is_some_and(|after| live(&after.record) == was) {
-        RowResult::Same
-    } else {
-        RowResult::Changed
-    })
-}
-
 /// Writes a row's visible values as new versions, if the key has no value. Skips tombstones and expired values.
 async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<RowResult, Problem> {
     let mut record = decoded(service, row).await?;
@@ -208,17 +164,18 @@ async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<RowR
             return Ok(RowResult::Kept);
         }
     }
-    Ok(if values.is_empty() { RowResult::Same } else { RowResult::Changed })
+    Ok(if values.is_empty() { RowResult::Empty } else { RowResult::Changed })
 }
 
 /// Replaces a key's values with a row's visible values, if they differ. If the row has none, the key is left unchanged.
-async fn overwrite(service: &Service, row: &Row, run: RequestId, writes: bool) -> Result<RowResult, Problem> {
+async fn overwrite(service: &Service, row: Row, run: RequestId, writes: bool) -> Result<RowResult, Problem> {
+    let row = &row;
     let mut record = decoded(service, row).await?;
     let VisibleRecord { record: current, mode, now_ms } = peek(service, &row.key, timeout_for(row)).await?;
     record.resolve(now_ms);
     let (then, now) = (visible_values(&record, mode, now_ms), visible_values(&current, mode, now_ms));
     if then.is_empty() {
-        return Ok(if now.is_empty() { RowResult::Same } else { RowResult::Kept });
+        return Ok(if now.is_empty() { RowResult::Empty } else { RowResult::Kept });
     }
     // If one row of a request fails, the client sends the whole request again, so this row may already be written.
     let is_done = then.iter().all(|s| current.sibling_of(request_of(s.dot, run)).is_some());
@@ -267,33 +224,6 @@ async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<RowResul
     let put = Put { expect: Some(keys::unchanged(&got, service.cluster.users.level())), retry: true, ..put };
     let written = keys::unless_condition_failed(keys::put(service, timeout_for(row), put).await)?;
     Ok(if written.is_some() { RowResult::Changed } else { RowResult::Kept })
-}
-
-/// Returns whether readers see no difference between the values of two records.
-fn are_same(one: &[&Sibling], other: &[&Sibling], tolerance_ms: u64) -> bool {
-    one.len() == other.len()
-        && one.iter().all(|one| other.iter().any(|other| is_same(one, other, tolerance_ms)))
-}
-
-/// Compares two values. A value restored by an older release expires slightly later than the original, by the duration of the write;
-/// `tolerance_ms` allows for that. Collections are compared by their elements, which a restore rewrites.
-fn is_same(one: &Sibling, other: &Sibling, tolerance_ms: u64) -> bool {
-    let has_same_expiry = match (one.expires_ms(), other.expires_ms()) {
-        (Some(one), Some(other)) => one.abs_diff(other) < tolerance_ms,
-        (one, other) => one == other,
-    };
-    let has_same_content = match (collection::elements_of(one), collection::elements_of(other)) {
-        (Some(one), Some(other)) => {
-            one.kind() == other.kind()
-                && one.len() == other.len()
-                && one.iter().eq(other.iter())
-                && one.expiries().eq(other.expiries())
-        }
-        _ => one.checksum == other.checksum,
-    };
-    has_same_expiry
-        && has_same_content
-        && (&one.content_type, &one.meta) == (&other.content_type, &other.meta)
 }
 
 fn build_put(service: &Service, key: &Key, sibling: &Sibling, run: RequestId) -> Put {
@@ -365,7 +295,7 @@ fn decode_and_verify(row: &Row) -> Result<Record, Problem> {
     }
     match record.siblings().iter().find(|sibling| !sibling.verifies()) {
         Some(broken) => Err(bad(format!("the value of {} fails its checksum", broken.dot))),
-        None => Ok(record),
+        None => Ok(row.dot.into_iter().fold(record, saved::with_dot)),
     }
 }
 
@@ -380,9 +310,5 @@ fn follower_request(record: &Record, run: RequestId) -> RequestId {
 
 /// How many rows of one request are written concurrently.
 const CONCURRENCY: usize = 32;
-/// The maximum number of failures that a response lists.
-const FAILURES_MAX: usize = 100;
-/// Expiry times that differ by less than this count as equal.
-const EXPIRY_TOLERANCE_MS: u64 = 60_000;
-/// The expiry tolerance in follow mode.
+/// In follow mode, expiry times that differ by less than this count as equal.
 const FOLLOW_EXPIRY_TOLERANCE_MS: u64 = 500;

@@ -1,7 +1,8 @@
 //! Writes the rows of a restore or an import in batches, as far as their keys are new to the cluster. In an empty cluster that is nearly all
 //! of them.
 
-use super::{KeyState, RestoreMode, Row, RowResult, build_put, decoded, follower_request, join, timeout_for};
+use super::join::{KeyState, join};
+use super::{RestoreMode, Row, Written, build_put, decoded, follower_request, timeout_for};
 use crate::doors::http::problem::Problem;
 use crate::keys;
 use crate::service::Service;
@@ -10,11 +11,9 @@ use gramme_core::codec::encode_record;
 use gramme_core::gossip::level::BULK_WRITES_FROM;
 use gramme_core::limits::{CREATE_BYTES_MAX, CREATE_PUTS_MAX, restore_ms};
 use gramme_core::ring::partition_of;
-use gramme_core::{Key, Outcome, Record, RequestId};
-use gramme_node::request::{Request, Response};
+use gramme_core::{Outcome, Record, RequestId};
+use gramme_node::request::{Request, Response, RowResult};
 use gramme_wire::{Expect, Pulled, Put};
-
-type Written = (Key, Result<RowResult, Problem>);
 
 /// Returns the results of the rows that it has dealt with, and the other rows, which the caller must write one by one.
 pub(super) async fn create(
@@ -23,11 +22,8 @@ pub(super) async fn create(
     mode: RestoreMode,
     run: RequestId,
 ) -> (Vec<Written>, Vec<Row>) {
-    if mode == RestoreMode::DryRun || service.cluster.users.level() < BULK_WRITES_FROM {
+    if service.cluster.users.level() < BULK_WRITES_FROM {
         return (Vec::new(), rows);
-    }
-    if mode == RestoreMode::Join {
-        return merge(service, rows).await;
     }
     let mut puts = Vec::with_capacity(rows.len());
     for row in &rows {
@@ -55,7 +51,10 @@ pub(super) async fn create(
 }
 
 /// Like [`create`], but the records keep the dots of their writes.
-async fn merge(service: &Service, rows: Vec<Row>) -> (Vec<Written>, Vec<Row>) {
+pub(super) async fn merge(service: &Service, rows: Vec<Row>) -> (Vec<Written>, Vec<Row>) {
+    if service.cluster.users.level() < BULK_WRITES_FROM {
+        return (Vec::new(), rows);
+    }
     let mut records = Vec::with_capacity(rows.len());
     for row in &rows {
         let record = small_live_record(service, row).await;

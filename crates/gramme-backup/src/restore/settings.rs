@@ -1,0 +1,260 @@
+//! Restores the settings of buckets, before any key. They replace the defaults, including those that SELECT stores, but never settings that
+//! an administrator has made in this cluster.
+
+use gramme_api::regions::{Link, Region};
+use gramme_api::settings::Buckets;
+use gramme_api::status::Status;
+use gramme_api::strict::{StrictBuckets, StrictState};
+use gramme_cli::api::parse;
+use gramme_cli::conversion::follow_conversion;
+use gramme_cli::failure::Failure;
+use gramme_client::{Client, Kind};
+use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings};
+use serde::Serialize;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// What has happened to the saved settings, or would happen in a dry run.
+#[derive(Debug, Default)]
+pub(super) struct RestoredSettings {
+    /// The buckets that have got settings.
+    pub(super) restored: Vec<String>,
+    pub(super) skipped: Vec<SkippedSetting>,
+    /// The buckets whose settings the cluster has refused. Their keys are not restored.
+    pub(super) refused: Vec<RefusedBucket>,
+    /// The buckets that are strict now.
+    pub(super) strict: BTreeSet<String>,
+}
+
+/// A saved setting that differs from the bucket's present one.
+#[derive(Debug, PartialEq, Serialize)]
+pub(super) struct SkippedSetting {
+    pub(super) bucket: String,
+    pub(super) setting: String,
+    pub(super) saved: Json,
+    pub(super) current: Json,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct RefusedBucket {
+    pub(super) bucket: String,
+    pub(super) reason: String,
+}
+
+impl RestoredSettings {
+    pub(super) fn is_refused(&self, bucket: &str) -> bool {
+        self.refused.iter().any(|refused| refused.bucket == bucket)
+    }
+
+    /// The buckets that were strict, and now have their keys without being so.
+    pub(super) fn no_longer_strict(&self) -> impl Iterator<Item = &str> {
+        let dropped = self
+            .skipped
+            .iter()
+            .filter(|skipped| skipped.setting == "consistency" && skipped.saved == "strict");
+        dropped.map(|skipped| &*skipped.bucket).filter(|bucket| !self.is_refused(bucket))
+    }
+}
+
+pub(super) struct Restorer<'r> {
+    pub(super) client: &'r Client,
+    pub(super) status: &'r Status,
+    pub(super) is_dry_run: bool,
+    pub(super) is_quiet: bool,
+}
+
+impl Restorer<'_> {
+    /// Returns once the buckets that are becoming strict serve clients.
+    pub(super) async fn restore(&self, saved: &[&Json]) -> Result<RestoredSettings, Failure> {
+        let present: Buckets<Json> = parse(&self.client.buckets().await?)?;
+        let mut result = RestoredSettings {
+            strict: present.buckets.iter().filter_map(strict_name).collect(),
+            ..Default::default()
+        };
+        for &saved in saved {
+            let name = name_of(saved);
+            let mut current = present.buckets.iter().find(|current| name_of(current) == name).cloned();
+            let wanted = fitted(saved, self.status);
+            if current.as_ref().is_none_or(|current| {
+                is_automatic(&present, current) && !differences(&wanted, current).is_empty()
+            }) {
+                match self.apply(&wanted).await {
+                    Ok(applied) => {
+                        result.strict.extend(strict_name(&applied));
+                        result.restored.push(name.to_owned());
+                        current = Some(applied);
+                    }
+                    Err(failure) => result.refused.push(RefusedBucket {
+                        bucket: name.to_owned(),
+                        reason: failure.message().to_owned(),
+                    }),
+                }
+            }
+            result.skipped.extend(differences(saved, &current.unwrap_or_else(|| defaults(name, false))));
+        }
+        if !self.is_dry_run && !result.strict.is_empty() {
+            self.follow_earlier_conversions(saved).await?;
+        }
+        Ok(result)
+    }
+
+    /// Returns the bucket's new settings.
+    async fn apply(&self, wanted: &Json) -> Result<Json, Failure> {
+        if self.is_dry_run {
+            return Ok(wanted.clone());
+        }
+        let mut attempt = 1;
+        let applied = loop {
+            match self.client.set_bucket(name_of(wanted), wanted).await {
+                // A cluster that has just started declines a conversion until its members have found each other.
+                Err(error)
+                    if attempt < ATTEMPTS_MAX
+                        && (error.kind() != Kind::Refused || error.status() == Some(DECLINED)) => {}
+                result => break result?,
+            }
+            tokio::time::sleep(PAUSE).await;
+            attempt += 1;
+        };
+        if let Some(name) = strict_name(wanted) {
+            follow_conversion(self.client, &name, self.is_quiet).await?;
+        }
+        Ok(applied)
+    }
+
+    /// Waits for the conversions that an interrupted restore has left running.
+    async fn follow_earlier_conversions(&self, saved: &[&Json]) -> Result<(), Failure> {
+        let StrictBuckets { buckets } = parse(&self.client.strict_buckets().await?)?;
+        for bucket in
+            buckets.iter().filter(|bucket| saved.iter().any(|saved| name_of(saved) == bucket.bucket))
+        {
+            if matches!(bucket.state, StrictState::Waiting | StrictState::Copying) {
+                follow_conversion(self.client, &bucket.bucket, self.is_quiet).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn name_of(settings: &Json) -> &str {
+    settings["bucket"].as_str().unwrap_or_default()
+}
+
+/// Returns the name of a bucket, if it is strict.
+pub(super) fn strict_name(settings: &Json) -> Option<String> {
+    (settings["consistency"] == "strict").then(|| name_of(settings).to_owned())
+}
+
+/// Whether no administrator has made a listed bucket's settings. Release 0.3.0 does not say so, but SELECT stores only one kind.
+fn is_automatic(present: &Buckets<Json>, current: &Json) -> bool {
+    let name = name_of(current);
+    match &present.configured {
+        Some(configured) => !configured.iter().any(|configured| configured == name),
+        None => {
+            BUCKETS_OF_DATABASES[1..].contains(&name)
+                && differences(&defaults(name, true), current).is_empty()
+        }
+    }
+}
+
+/// Returns the saved settings without what this cluster cannot have: a quorum above its N, and an unknown region.
+fn fitted(saved: &Json, status: &Status) -> Json {
+    let mut fitted = saved.clone();
+    for quorum in ["r", "w"] {
+        if saved[quorum].as_u64().is_some_and(|count| count > status.layout.n) {
+            fitted[quorum] = json!("all");
+        }
+    }
+    if let Some(name) = saved["commands_in"].as_str() {
+        let is_named = |region: &Region| region.name == name && region.link != Link::Asking;
+        if status.region != name && !status.regions.iter().any(is_named) {
+            fitted["commands_in"] = Json::Null;
+        }
+    }
+    fitted
+}
+
+/// Returns the saved settings that differ from the current ones.
+fn differences(saved: &Json, current: &Json) -> Vec<SkippedSetting> {
+    let names = [saved, current].into_iter().filter_map(Json::as_object).flat_map(|settings| settings.keys());
+    let setting = |name: &String| {
+        let [saved_value, current] =
+            [saved, current].map(|settings| settings.get(name).cloned().unwrap_or_else(|| omitted(name)));
+        SkippedSetting {
+            bucket: name_of(saved).to_owned(),
+            setting: name.clone(),
+            saved: saved_value,
+            current,
+        }
+    };
+    BTreeSet::from_iter(names)
+        .into_iter()
+        .map(setting)
+        .filter(|setting| setting.saved != setting.current)
+        .collect()
+}
+
+/// The value of a setting that the API leaves out.
+fn omitted(setting: &str) -> Json {
+    match setting {
+        "consistency" => json!("eventual"),
+        "evict" => json!("none"),
+        "feed" | "regions" => json!(0),
+        _ => Json::Null,
+    }
+}
+
+/// The settings of a bucket that has none, or those that SELECT gives it.
+fn defaults(bucket: &str, is_selected: bool) -> Json {
+    let settings = BucketSettings::default_for(bucket);
+    json!({
+        "bucket": bucket,
+        "r": settings.r.to_string(),
+        "w": settings.w.to_string(),
+        "mode": if is_selected { "lww" } else { settings.mode.as_str() },
+        "require_context": settings.require_context,
+        "buffered": settings.buffered,
+        "ttl": settings.ttl_ms / 1000,
+        "value_bytes_max": settings.value_bytes_max,
+        "siblings_max": settings.siblings_max,
+    })
+}
+
+const ATTEMPTS_MAX: u32 = 5;
+const PAUSE: Duration = Duration::from_secs(1);
+/// The HTTP status of an operation that the cluster's state does not allow.
+const DECLINED: u16 = 409;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with(mut settings: Json, name: &str, value: Json) -> Json {
+        settings[name] = value;
+        settings
+    }
+
+    #[test]
+    fn only_settings_that_nobody_has_chosen_yield() {
+        let selected = defaults("redis-db-1", true);
+        let listed = |configured: Option<&[&str]>| Buckets::<Json> {
+            configured: configured.map(|names| names.iter().map(ToString::to_string).collect()),
+            ..Buckets::default()
+        };
+        assert!(is_automatic(&listed(Some(&[])), &selected));
+        assert!(!is_automatic(&listed(Some(&["redis-db-1"])), &selected), "somebody has set it back");
+        assert!(is_automatic(&listed(None), &selected), "at a node of 0.3.0");
+        assert!(!is_automatic(&listed(None), &with(selected, "ttl", json!(5))));
+        assert!(!is_automatic(&listed(None), &defaults("carts", true)));
+    }
+
+    #[test]
+    fn what_does_not_fit_a_smaller_cluster_is_adapted_and_named() {
+        let saved = with(with(defaults("default", true), "w", json!(4)), "commands_in", json!("us"));
+        let mut status = Status::default();
+        status.layout.n = 3;
+        let skipped = differences(&saved, &fitted(&saved, &status));
+        let skipped = skipped.iter().map(|skipped| (&*skipped.setting, skipped.current.to_string()));
+        assert!(skipped.eq([("commands_in", "null".to_owned()), ("w", "\"all\"".to_owned())]));
+    }
+}
