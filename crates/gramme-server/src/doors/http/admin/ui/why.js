@@ -5,6 +5,8 @@ import { made } from './write.js';
 
 const HOLDS = /^(\S+) \((home|fallback)\) holds (.*)$/;
 
+const isStrict = (seen) => seen.steps.some(({ what }) => what.includes("strict bucket's leader"));
+
 const heading = (scope, ...children) => {
   const cell = made('th', ...children);
   cell.scope = scope;
@@ -40,6 +42,7 @@ function cell(row, id) {
 function sentence(seen, rows, nodes) {
   const asked = rows.filter((row) => row.ms !== undefined).length;
   const by = nodes.get(seen.node) || 'The node';
+  if (isStrict(seen)) return `The bucket is strict, so ${by} got this answer from its leader. It reflects every acknowledged write.`;
   const heard = `${by} answered as soon as it had heard from ${asked} ${asked === 1 ? 'node' : 'nodes'}.`;
   if (seen.versions.length === 0) {
     return `${heard} ${seen.deletes.length > 0 ? 'What they know last is that the value was deleted or has expired.' : 'None of them has a value.'}`;
@@ -60,16 +63,16 @@ export function why(seen, homes, nodes) {
     ...others.map((id) => [id, 'another version']),
   ]);
   const columns = [...names.keys()];
-  const head = made('tr', heading('col', 'Node'), ...columns.map((id) => heading('col', names.get(id))), heading('col', 'Answered after'));
+  const head = made('tr', heading('col', 'Node'), ...columns.map((id) => heading('col', names.get(id))), ...(isStrict(seen) ? [] : [heading('col', 'Answered after')]));
   const body = rows.map((row) => made(
     'tr',
     heading('row', shown(row.name), styled('span', 'quiet', ` ${row.role}`)),
     ...columns.map((id) => cell(row, id)),
-    made('td', row.error ? `no answer: ${row.error}` : row.ms === undefined ? 'not waited for' : `${row.ms} ms`),
+    ...(isStrict(seen) ? [] : [made('td', row.error ? `no answer: ${row.error}` : row.ms === undefined ? 'not waited for' : `${row.ms} ms`)]),
   ));
   const steps = seen.steps.map(({ ms, what }) => {
     const told = what.replace(/[0-9a-f]{16}\.\d+/g, (id) => names.get(id) || 'an older version');
-    return made('li', styled('span', 'ms', `${ms} ms`), shown(told));
+    return made('li', ...(ms ? [styled('span', 'ms', `${ms} ms`)] : []), shown(told));
   });
   const table = styled('div', 'scroll', made('table', made('thead', head), made('tbody', ...body)));
   table.tabIndex = 0;
