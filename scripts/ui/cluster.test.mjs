@@ -46,6 +46,17 @@ test('a zone that is down is one problem, and failing requests are another', asy
   assert.deepEqual(troubles, []);
 });
 
+test('the node that is down comes before its consequences', async () => {
+  const { page } = await open(browser, '#data');
+  const subjects = await page.evaluate(async () => {
+    const { problems } = await import('/ui/model.js');
+    const node = (name, colour, what) => ({ name, colour, problems: [{ what, remedy: 'start it' }] });
+    const nodes = [node('node-0', 'green', 'it keeps 1 tombstone'), node('node-2', 'red', 'it is down')];
+    return problems({ nodes, problems: [{ area: 'strict', subject: 'strict buckets a, b' }] }).map((line) => line.node);
+  });
+  assert.deepEqual(subjects, ['node-2', 'strict buckets a, b', 'node-0']);
+});
+
 test('a problem of many nodes is one line, even if their figures differ', async () => {
   const { page } = await open(browser, '#data');
   const lines = await page.evaluate(async () => {

@@ -1,5 +1,9 @@
 //! `/v1/cluster/overview`: the status of every member, and an assessment of the cluster's health.
 
+mod listing;
+
+pub use listing::{Area, ListedProblem};
+
 use crate::Verbatim;
 use crate::layout::{HistoryEntry, Layouts};
 use crate::plan::Plan;
@@ -16,6 +20,9 @@ use std::fmt;
 #[serde(default)]
 pub struct Overview {
     pub verdict: Verdict,
+    /// The problems in all other fields, causes first. Absent if there are none, and from releases up to 0.3.0.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<ListedProblem>,
     /// Sorted by name.
     pub nodes: Vec<NodeOverview>,
     /// `None` from release 5ab0ddf3, which does not report outages.
@@ -42,6 +49,9 @@ pub struct Overview {
 pub struct Verdict {
     pub level: Level,
     pub sentence: String,
+    /// How many more nodes may fail, whichever they are, without failing a request. `None` from releases up to 0.3.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub may_fail: Option<u64>,
 }
 
 string_enum! {
@@ -84,6 +94,8 @@ string_enum! {
         Up = "up",
         /// The member is receiving partitions in a ring change, and does not serve reads for them yet.
         Filling = "filling",
+        /// The member serves, but is still fetching writes that it has missed.
+        CatchingUp = "catching up",
         Suspect = "suspect",
         Slow = "slow",
         DiskStalls = "disk stalls",
@@ -112,7 +124,13 @@ impl State {
     pub fn serves(&self) -> bool {
         matches!(
             self,
-            State::Up | State::Filling | State::Slow | State::DiskStalls | State::Suspect | State::Full
+            State::Up
+                | State::Filling
+                | State::CatchingUp
+                | State::Slow
+                | State::DiskStalls
+                | State::Suspect
+                | State::Full
         )
     }
 }

@@ -48,6 +48,20 @@ pub struct Status {
     pub regions_ever_linked: Vec<String>,
 }
 
+impl Status {
+    /// Returns how many writes the node lacks, each counted once. For releases up to 0.3.0, that is each partition's largest lag.
+    pub fn unseen_writes(&self) -> u64 {
+        self.node.unseen.unwrap_or_else(|| {
+            let mut largest: BTreeMap<u16, u64> = BTreeMap::new();
+            for lag in &self.behind {
+                let unseen = largest.entry(lag.partition).or_default();
+                *unseen = lag.unseen.max(*unseen);
+            }
+            largest.into_values().fold(0, u64::saturating_add)
+        })
+    }
+}
+
 /// The status that a user without the `metrics` permission gets.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -114,6 +128,9 @@ pub struct Node {
     pub homes: u64,
     /// The number of partitions that the node is receiving in a ring change.
     pub filling: u64,
+    /// The number of distinct writes in `behind`. `None` from releases up to 0.3.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unseen: Option<u64>,
     pub hints: u64,
     pub hint_bytes: u64,
     pub hint_bytes_max: u64,
@@ -123,6 +140,9 @@ pub struct Node {
     pub hint_alarm: bool,
     pub in_flight: u64,
     pub disk_stalls: bool,
+    /// The duration of the current stall, or of a recent one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_stall_ms: Option<u64>,
     pub clock: Clock,
     pub background: Background,
     pub clients: Clients,
@@ -203,6 +223,9 @@ pub struct Lag {
     pub peer: String,
     pub unseen: u64,
     pub known_for_ms: u64,
+    /// Whether the node has been behind ever since the two connected, so that these writes are not just in flight.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub backlog: bool,
 }
 
 /// A member, as the responding node sees it.

@@ -56,6 +56,8 @@ string_enum! {
         /// The bucket is becoming an eventual one again.
         Closed = "closed",
         NoMajority = "no majority",
+        /// A majority of the voters answers, but has not elected a leader.
+        NoLeader = "no leader",
     }
 }
 
@@ -78,6 +80,9 @@ pub struct Replica {
     pub role: Role,
     /// By how many entries its log is shorter than the longest.
     pub lag: Option<u64>,
+    /// Whether it is a voter that needs more than half a second to apply what the group has committed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub catching_up: bool,
 }
 
 string_enum! {

@@ -26,7 +26,7 @@ pub use status::{
     PeerStatus, Refilling, Status,
 };
 
-pub use strict::{Role, StrictReplica, StrictStatus};
+pub use strict::{Role, StrictReplica, StrictStatus, Voters};
 
 use crate::env::Mono;
 use gramme_core::bucket::{BucketSettings, Level, Mode};

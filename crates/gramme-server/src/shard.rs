@@ -296,8 +296,7 @@ async fn measure(
         metrics.hint_stores.set(from_usize(status.hints.stores));
         metrics.hint_oldest.set(from_u64(status.hints.oldest_ms / 1000));
         metrics.refilling.set(from_usize(status.refilling.len()));
-        let unseen: u64 = status.behind.iter().map(|lag| lag.unseen).sum();
-        metrics.unseen.set(from_u64(unseen));
+        metrics.unseen.set(from_u64(status.unseen));
         let known_for = status.behind.iter().map(|lag| lag.known_for).max().unwrap_or_default();
         metrics.unseen_ms.set(i64::try_from(known_for.as_millis()).unwrap_or(i64::MAX));
         metrics.unseen_seconds.set(known_for.as_secs_f64());

@@ -35,7 +35,8 @@ use crate::request::{Lag, Refilling};
 use crate::shard::Node;
 use crate::shard::state::{Behind, Purpose};
 use gramme_core::limits::EXCHANGE_MS;
-use gramme_core::{NodeId, PartitionId};
+use gramme_core::{NodeId, PartitionId, Seen};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Compares seen clocks with every peer now.
@@ -99,13 +100,27 @@ pub(crate) fn refilling(node: &Node) -> Vec<Refilling> {
 /// For each partition and peer, returns how many of the writes that the peer had seen at the last comparison are still missing at this
 /// home.
 pub(crate) fn behind(node: &Node) -> Vec<Lag> {
-    let now = node.0.env.now();
+    let (now, live) = (node.0.env.now(), node.live());
     let behind = node.0.exchange.behind.borrow();
     let lag = |(&(partition, peer), behind): (&(PartitionId, NodeId), &Behind)| {
-        let unseen = node.home(partition)?.seen().count_lacking(&behind.theirs);
-        (unseen > 0).then(|| Lag { partition, peer, unseen, known_for: now.since(behind.since) })
+        let replica = node.home(partition).filter(|_| live.is_counted_home(partition, peer))?;
+        let unseen = replica.seen().count_lacking(&behind.theirs);
+        let is_backlog = behind.is_backlog && !replica.is_incomplete();
+        (unseen > 0).then(|| Lag { partition, peer, unseen, known_for: now.since(behind.since), is_backlog })
     };
     behind.iter().filter_map(lag).collect()
+}
+
+/// Counts the writes that this shard is [`behind`] by. One that several peers have counts once.
+pub(crate) fn unseen(node: &Node) -> u64 {
+    let (live, mut all) = (node.live(), BTreeMap::<PartitionId, Seen>::new());
+    for (&(partition, peer), behind) in node.0.exchange.behind.borrow().iter() {
+        if live.is_counted_home(partition, peer) {
+            all.entry(partition).or_default().join(&behind.theirs);
+        }
+    }
+    let count = |(partition, theirs)| Some(node.home(partition)?.seen().count_lacking(&theirs));
+    all.into_iter().filter_map(count).fold(0, u64::saturating_add)
 }
 
 /// Periodically persists what the other homes have reported as durably seen. If a crash loses recent reports, tombstones just stay longer.

@@ -22,6 +22,8 @@ pub struct Status {
     pub filling: usize,
     /// The partitions in which this shard was behind another home at their last comparison.
     pub behind: Vec<Lag>,
+    /// The number of distinct writes in `behind`.
+    pub unseen: u64,
     /// The layout that reads use.
     pub layout: LayoutHash,
     /// Every other member, as this node sees it.
@@ -38,6 +40,8 @@ pub struct Status {
     pub broken: Option<String>,
     /// Whether this node's disk syncs take over ten times as long as they usually do.
     pub disk_stalls: bool,
+    /// The duration of the current stall, or of a recent one.
+    pub disk_stall: Duration,
     /// How background work is paced, and why.
     pub admission: AdmissionStatus,
     /// Whether the disk is full, so that this shard refuses all writes except deletes.
@@ -117,6 +121,8 @@ pub struct Lag {
     /// For how long this home has known that some of these writes are missing. They may have been missing for longer:
     /// by up to the time between two comparisons, or by as long as the two homes could not reach each other.
     pub known_for: Duration,
+    /// Whether this home has been behind ever since the two connected. It has then missed these writes, while others may be in flight.
+    pub is_backlog: bool,
 }
 
 /// A peer as one node sees it.

@@ -10,6 +10,10 @@ pub struct StrictStatus {
     pub state: Option<BucketRow>,
     /// Whether a majority of the voters has replied.
     pub has_majority: bool,
+    /// Whether a majority follows a leader that has committed an entry of its own term.
+    pub has_leader: bool,
+    /// One set, or two while they change. None if another region has the voters.
+    pub voters: Vec<Voters>,
     /// One for each home, and for each other node that is in the group.
     pub replicas: Vec<StrictReplica>,
     /// The name of the region that has the voters, unless that is this one.
@@ -24,6 +28,16 @@ pub struct StrictReplica {
     pub role: Role,
     /// By how many entries its log is shorter than the longest.
     pub lag: Option<u64>,
+    /// Whether it is a voter that needs more than a moment to apply what the group has committed.
+    pub is_behind: bool,
+}
+
+/// A set of voters, of which every decision needs a majority.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Voters {
+    pub count: usize,
+    /// The nodes of those that have replied, and are not behind.
+    pub current: Vec<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,17 +3,19 @@
 use super::calls::decode;
 use super::records::data_row;
 use super::remote::describe_region;
-use super::{DESCRIBE_TIMEOUT, Group, ask, describe};
+use super::{DESCRIBE_TIMEOUT, Group, ask, describe, is_responsive};
 use crate::env::Mono;
-use crate::request::{Located, Role, StrictReplica, StrictStatus};
+use crate::request::{Located, Role, StrictReplica, StrictStatus, Voters};
 use crate::shard::Node;
 use futures_util::future::{join, join_all};
+use gramme_core::limits::REQUEST_MS;
 use gramme_core::paxos::majority;
 use gramme_core::strict::{GroupId, StrictBucket};
 use gramme_core::{Key, NodeId, RegionId};
 use gramme_wire::strict::{Description, LogId, ReplicaId, StrictReply, StrictRequest};
 use gramme_wire::{Failure, Reason};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// Describes this node's replica, if one is running.
 pub(crate) async fn own_replica(node: &Node, group: GroupId) -> Option<Description> {
@@ -26,43 +28,63 @@ pub(crate) async fn statuses(node: &Node) -> Vec<StrictStatus> {
 }
 
 async fn status(node: &Node, bucket: &StrictBucket) -> StrictStatus {
-    let (mut local, homes) = (Replies::default(), node.strict_homes(&bucket.name));
     let regions = bucket.region().map_or_else(|| node.linked_regions(), |region| vec![region]);
-    let ((), remote) =
-        join(local.ask(node, bucket, homes.into_iter()), ask_regions(node, bucket, regions)).await;
-    local.ask_voters(node, bucket).await;
+    let ((local, committed), remote) = join(observe(node, bucket), ask_regions(node, bucket, regions)).await;
     let voters = bucket.region().map_or(&local, |region| &remote[&region]);
-    let (longest, has_majority) = (voters.longest().max(local.longest()), voters.has_majority(bucket));
+    let (longest, leader) = (voters.longest().max(local.longest()), voters.leader(bucket));
     let lag = |last: Option<LogId>| {
         longest.zip(last).map(|(longest, last)| longest.index.saturating_sub(last.index))
     };
-    let leaders = local.running().filter(|replica| replica.leader == Some(replica.id));
-    let leader =
-        leaders.max_by_key(|replica| replica.last).map(|replica| replica.id).filter(|_| has_majority);
+    let sets = if bucket.remote.is_none() { local.voters(bucket) } else { Vec::new() };
+    let is_voter =
+        |replica: &Description| replica.is_voter && sets.iter().any(|set| set.contains(&replica.id));
     let replica = |(&node, reply): (&NodeId, &Option<StrictReply>)| {
-        let (role, last) = match reply {
+        let (role, replica) = match reply {
             Some(StrictReply::Described(Some(replica))) if Some(replica.id) == leader => {
-                (Role::Leader, replica.last)
+                (Role::Leader, Some(replica))
             }
             Some(StrictReply::Described(Some(replica))) => {
-                (if replica.is_voter { Role::Voter } else { Role::Learner }, replica.last)
+                (if is_voter(replica) { Role::Voter } else { Role::Learner }, Some(replica))
             }
             Some(_) => (Role::Missing, None),
             None => (Role::Unreachable, None),
         };
-        StrictReplica { node, role, lag: lag(last) }
+        let is_behind = replica.is_some_and(|replica| is_voter(replica) && replica.applied.last < committed);
+        StrictReplica { node, role, lag: lag(replica.and_then(|replica| replica.last)), is_behind }
+    };
+    let current = |set: &Vec<ReplicaId>| {
+        let current = local.among(set).filter(|voter| voter.is_voter && voter.applied.last >= committed);
+        Voters { count: set.len(), current: current.map(|voter| voter.id.node).collect() }
     };
     let following = remote.iter().filter(|_| bucket.remote.is_none());
     StrictStatus {
         name: bucket.name.clone(),
         state: voters.most_applied().or(local.most_applied()).and_then(|replica| replica.bucket.clone()),
-        has_majority,
+        has_majority: voters.has_majority(bucket),
+        has_leader: leader.is_some(),
+        voters: sets.iter().map(current).collect(),
         replicas: local.0.iter().map(replica).collect(),
         region: bucket.region().map(|region| node.region_name(region)),
         regions: following
             .map(|(&region, replies)| (node.region_name(region), lag(replies.longest())))
             .collect(),
     }
+}
+
+/// Asks the replicas in this region, and returns their replies and the last entry that was applied anywhere at the first look.
+///
+/// A lag in entries does not say how long a voter needs for them: they may be large, or come as a copy of all rows. So this asks again
+/// until the voters have applied that entry and have a leader, but only for [`SETTLING`]. Under steady load, that takes one heartbeat.
+async fn observe(node: &Node, bucket: &StrictBucket) -> (Replies, Option<LogId>) {
+    let env = &node.0.env;
+    let mut replies = Replies::from_group(node, bucket).await;
+    let committed = replies.most_applied().and_then(|replica| replica.applied.last);
+    let until = env.now() + SETTLING;
+    while bucket.remote.is_none() && env.now() < until && replies.may_settle(node, bucket, committed) {
+        env.sleep_until(env.now() + SETTLING_POLL).await;
+        replies = Replies::from_group(node, bucket).await;
+    }
+    (replies, committed)
 }
 
 /// Returns the node with the longest log. Fails if the group can still do without a recovery, or another region has a longer log.
@@ -121,6 +143,15 @@ async fn ask_regions(
 struct Replies(BTreeMap<NodeId, Option<StrictReply>>);
 
 impl Replies {
+    /// Asks the bucket's homes, and the voters that are no longer homes.
+    async fn from_group(node: &Node, bucket: &StrictBucket) -> Replies {
+        let mut replies = Replies::default();
+        replies.ask(node, bucket, node.strict_homes(&bucket.name).into_iter()).await;
+        let voters = replies.voters(bucket).into_iter().flatten().map(|voter| voter.node);
+        replies.ask(node, bucket, voters.filter(|_| bucket.remote.is_none())).await;
+        replies
+    }
+
     /// Asks those of the nodes that have not been asked yet.
     async fn ask(&mut self, node: &Node, bucket: &StrictBucket, nodes: impl Iterator<Item = NodeId>) {
         let new: BTreeSet<NodeId> = nodes.filter(|peer| !self.0.contains_key(peer)).collect();
@@ -128,12 +159,6 @@ impl Replies {
             (peer, ask(node, peer, bucket.group, StrictRequest::Describe, DESCRIBE_TIMEOUT).await)
         };
         self.0.extend(join_all(new.into_iter().map(ask)).await);
-    }
-
-    /// Asks the voters that are no longer homes.
-    async fn ask_voters(&mut self, node: &Node, bucket: &StrictBucket) {
-        let voters = self.voters(bucket).into_iter().flatten().map(|voter| voter.node);
-        self.ask(node, bucket, voters.filter(|_| bucket.remote.is_none())).await;
     }
 
     fn longest(&self) -> Option<LogId> {
@@ -156,10 +181,38 @@ impl Replies {
         applied.filter(|voters| !voters.is_empty()).unwrap_or_else(|| vec![bucket.founders.clone()])
     }
 
+    fn among<'a>(&'a self, voters: &'a [ReplicaId]) -> impl Iterator<Item = &'a Description> {
+        self.running().filter(|replica| voters.contains(&replica.id))
+    }
+
+    /// Whether something holds for a majority of each set of voters.
+    fn is_majority(&self, bucket: &StrictBucket, holds: impl Fn(&Description) -> bool) -> bool {
+        let is_majority = |voters: &Vec<ReplicaId>| {
+            self.among(voters).filter(|voter| holds(voter)).count() >= majority(voters.len())
+        };
+        self.voters(bucket).iter().all(is_majority)
+    }
+
     fn has_majority(&self, bucket: &StrictBucket) -> bool {
-        self.voters(bucket).iter().all(|voters| {
-            self.running().filter(|replica| voters.contains(&replica.id)).count() >= majority(voters.len())
-        })
+        self.is_majority(bucket, |_| true)
+    }
+
+    /// The replica that a majority follows. It serves clients only once it has applied an entry of its own term.
+    fn leader(&self, bucket: &StrictBucket) -> Option<ReplicaId> {
+        let term = |entry: Option<LogId>| entry.map(|entry| entry.term);
+        let leads = |replica: &&Description| {
+            replica.leader == Some(replica.id)
+                && term(replica.applied.last) == term(replica.last)
+                && self.is_majority(bucket, |voter| voter.leader == Some(replica.id))
+        };
+        self.running().find(leads).map(|leader| leader.id)
+    }
+
+    /// Whether a moment may improve the replies: an election is due, a voter is behind, or a node that is up was too busy to reply.
+    fn may_settle(&self, node: &Node, bucket: &StrictBucket, committed: Option<LogId>) -> bool {
+        self.has_majority(bucket) && self.leader(bucket).is_none()
+            || self.running().any(|replica| replica.is_voter && replica.applied.last < committed)
+            || self.0.iter().any(|(&peer, reply)| reply.is_none() && is_responsive(node, peer))
     }
 }
 
@@ -183,3 +236,8 @@ pub(crate) async fn locate(node: &Node, key: &Key, deadline: Mono) -> Result<Loc
         fallbacks: Vec::new(),
     })
 }
+
+/// Half the default timeout of a request, which leaves the other half for an election after the next failure.
+const SETTLING: Duration = Duration::from_millis(REQUEST_MS / 2);
+/// A little more than the time between two heartbeats, from which followers learn of a commit.
+const SETTLING_POLL: Duration = Duration::from_millis(60);

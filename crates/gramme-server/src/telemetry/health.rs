@@ -4,9 +4,11 @@
 //! Invariant: only this module assesses health; `gramme status` and the dashboard just display the result. It sends no requests and reads
 //! no clock.
 
+mod catch_up;
 mod change;
 mod failures;
 mod links;
+mod margin;
 mod memory;
 mod outages;
 mod problems;
@@ -15,8 +17,9 @@ mod revoked;
 mod secret;
 pub(crate) mod strict;
 mod verdict;
+mod weakness;
 
-pub(crate) use verdict::Layouts;
+pub(crate) use margin::{Layouts, Requirements};
 
 use failures::Failures;
 use gramme_api::Verbatim;
@@ -24,6 +27,7 @@ use gramme_api::overview::{Change, Level, NodeOverview, Overview, State, Verdict
 use gramme_api::status::{self, Health, Standing, Status, Trust};
 use links::BrokenLinks;
 use problems::Cluster;
+use std::time::Duration;
 
 /// A member's status, or the reason why it could not be fetched.
 pub(crate) type StatusResult = Result<Verbatim<Status>, String>;
@@ -51,6 +55,8 @@ fn state(described: &status::Member, result: &StatusResult) -> State {
         State::CutOff
     } else if status.node.standing == Standing::Unproven && !is_filling(status) {
         State::Unproven
+    } else if catch_up::is_catching_up(status) {
+        State::CatchingUp
     } else if described.degraded {
         State::Slow
     } else if described.health == Health::Suspect {
@@ -71,12 +77,14 @@ fn is_filling(status: &Status) -> bool {
 }
 
 /// Builds the response of `/v1/cluster/overview`. `local` is the status of the queried node. `statuses` has the status of each member, in
-/// the order of `local.members`.
+/// the order of `local.members`. `requirements` is `None` if they could not be determined, and `timeout` is that of requests.
 pub(crate) fn overview(
     local: Status,
     statuses: &[StatusResult],
     mut change: Change,
     layouts: Layouts<'_>,
+    requirements: Option<Requirements>,
+    timeout: Duration,
 ) -> Overview {
     if let Some(state) = &change.state {
         change.problems = change::problems(state, &local.members);
@@ -107,7 +115,6 @@ pub(crate) fn overview(
             removed(&layout.name)
         }
         None => {
-            let (level, sentence) = verdict::verdict(layouts, &members, &outages);
             let (links, summary) = (BrokenLinks::find(&members), verdict::summary(&members, &outages));
             for (node, member) in nodes.iter_mut().zip(&members) {
                 node.problems.extend(links.problem(member.name));
@@ -115,7 +122,15 @@ pub(crate) fn overview(
                     .extend(member.status.as_ref().ok().and_then(|status| secret::problem(status, &local)));
                 node.problems.extend(revoked::problem(member, &members));
             }
-            let verdict = links.lower(Verdict { level, sentence }, &summary);
+            let facts = verdict::Facts {
+                layouts,
+                members: &members,
+                requirements: requirements.as_ref(),
+                change: &change,
+                timeout,
+                is_disturbed: !links.is_empty() || failures.is_some(),
+            };
+            let verdict = links.lower(verdict::verdict(&facts, &summary), &summary);
             match &failures {
                 Some(failures) => failures.lower(verdict, &summary),
                 None => verdict,
@@ -124,7 +139,10 @@ pub(crate) fn overview(
     };
     let failures = failures.as_ref().map(Failures::problem);
     let regions = regions::overview(&local, &members);
-    Overview { verdict, nodes, outages: Some(outages), failures, change, regions, strict: Vec::new(), local }
+    let strict = requirements.into_iter().flat_map(|all| all.strict).map(|strict| strict.bucket).collect();
+    let (outages, problems) = (Some(outages), Vec::new());
+    let overview = Overview { verdict, problems, nodes, outages, failures, change, regions, strict, local };
+    Overview { problems: overview.list_problems(), ..overview }
 }
 
 fn members<'a>(local: &'a Status, statuses: &'a [StatusResult]) -> Vec<Member<'a>> {
@@ -159,7 +177,7 @@ fn removed(name: &str) -> Verdict {
     let sentence = format!(
         "{name} was removed from this cluster and no longer sees it: query a member instead; to rejoin, it needs an empty directory and a new node.id"
     );
-    Verdict { level: Level::Critical, sentence }
+    Verdict { level: Level::Critical, sentence, may_fail: Some(0) }
 }
 
 /// Parses a test's JSON, in which missing fields get their defaults.

@@ -2,15 +2,15 @@
 //! (`/v1/cluster/overview`). This command only formats the result.
 
 pub(crate) mod load;
-pub(crate) mod regions;
+mod regions;
 pub(crate) mod revoked;
-pub(crate) mod strict;
+mod strict;
 
 use crate::ops::top::latency::Histogram;
 use clap::Args;
 use gramme_api::Verbatim;
 use gramme_api::layout::Layouts;
-use gramme_api::overview::{NodeOverview, Overview, Problem, State};
+use gramme_api::overview::{ListedProblem, NodeOverview, Overview, State};
 use gramme_api::status::Status as NodeStatus;
 use gramme_api::transfers::TransferSummary;
 use gramme_cli::api::parse;
@@ -196,42 +196,11 @@ fn render(overview: &Overview, ring: &[String]) -> String {
         text.push_str(&format!("\nbucket {bucket}: {keys} several values: gramme ls {bucket} --conflicts"));
     }
     ring.iter().for_each(|line| text.push_str(&format!("\n{line}")));
-    for problem in &overview.change.problems {
-        text.push_str(&format!("\nwarning  the ring: {problem}"));
-    }
-    for NodeProblem { subject, problem, .. } in node_problems(overview) {
-        text.push_str(&format!("\nwarning  {subject}: {problem}"));
-    }
-    for (subject, problem) in strict::problems(overview).chain(regions::problems(overview)) {
+    for ListedProblem { subject, problem, .. } in overview.list_problems() {
         text.push_str(&format!("\nwarning  {subject}: {problem}"));
     }
     text.push_str("\n* the queried node. P99: 99th percentile latency of its recent requests to each");
     text
-}
-
-/// A problem of a node, or of several nodes that are down together.
-pub(crate) struct NodeProblem<'a> {
-    /// The node; `None` for an outage.
-    pub(crate) node: Option<&'a NodeOverview>,
-    pub(crate) subject: &'a str,
-    pub(crate) problem: &'a Problem,
-}
-
-/// Returns the outages, and then the problems of the nodes that are not part of any outage.
-pub(crate) fn node_problems(overview: &Overview) -> Vec<NodeProblem<'_>> {
-    let outages = overview.outages.iter().flatten().map(|outage| NodeProblem {
-        node: None,
-        subject: &outage.subject,
-        problem: &outage.problem,
-    });
-    let nodes = overview.nodes.iter().filter(|node| !node.in_outage).flat_map(|node| {
-        node.problems.iter().map(move |problem| NodeProblem {
-            node: Some(node),
-            subject: &node.name,
-            problem,
-        })
-    });
-    outages.chain(nodes).collect()
 }
 
 /// Returns the number of keys with several values, for each bucket that has any.
@@ -301,7 +270,7 @@ mod tests {
             overview["nodes"][node]["says"]["conflicts"] =
                 json!({ "versions": [4994, 5, 1, 0], "buckets": buckets });
         }
-        overview["nodes"][2]["says"] = Json::Null;
+        (overview["nodes"][2]["says"], overview["nodes"][2]["colour"]) = (Json::Null, "red".into());
         overview["nodes"][2]["problems"] = json!([{ "what": "it is down", "remedy": "start it again" }]);
         let output = render(&fixture(&overview), &["n4 asks to join: gramme cluster join n4".to_string()]);
         let buffered =
@@ -312,8 +281,11 @@ mod tests {
         assert!(output.contains(versions), "{output}");
         let conflicts = "\nbucket carts: 3 keys have several values: gramme ls carts --conflicts\n";
         assert!(output.contains(conflicts), "{output}");
-        assert!(output.contains("\nn4 asks to join: gramme cluster join n4\nwarning  the ring: it waits for n3: start it again\nwarning  n2"), "{output}");
-        assert!(output.contains("\nwarning  n2: it is down: start it again\n"), "{output}");
+        assert!(output.contains("\nn4 asks to join: gramme cluster join n4\nwarning  n2"), "{output}");
+        assert!(
+            output.contains("\nwarning  n2: it is down: start it again\nwarning  the ring: it waits for n3"),
+            "{output}"
+        );
     }
 
     #[test]

@@ -134,7 +134,7 @@ pub(crate) fn on_reply(node: &Node, from: NodeId, correlation: u64, compared: Ve
                 }
                 let now = node.0.env.now();
                 if purpose != Purpose::Reclaim
-                    && (exchange.fall_behind(&replica, partition, from, difference.seen, now)
+                    && (exchange.fall_behind(&replica, partition, from, difference.seen, purpose, now)
                         || purpose == Purpose::First)
                 {
                     exchange.want(partition, from);

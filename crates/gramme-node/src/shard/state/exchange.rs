@@ -109,6 +109,7 @@ impl Exchange {
         partition: PartitionId,
         peer: NodeId,
         theirs: Seen,
+        purpose: Purpose,
         now: Mono,
     ) -> bool {
         let mut behind = self.behind.borrow_mut();
@@ -120,7 +121,8 @@ impl Exchange {
         let before = behind.get(&(partition, peer)).filter(|before| !mine.contains(&before.theirs));
         let since = before.map_or(now, |before| before.since);
         let still = before.is_some();
-        behind.insert((partition, peer), Behind { theirs, since });
+        let is_backlog = purpose == Purpose::First || before.is_some_and(|before| before.is_backlog);
+        behind.insert((partition, peer), Behind { theirs, since, is_backlog });
         still
     }
 
@@ -227,6 +229,8 @@ pub(crate) struct Behind {
     pub(crate) theirs: Seen,
     /// Since when this node has known that it lacks some of these writes.
     pub(crate) since: Mono,
+    /// Whether it has been behind ever since the two connected.
+    pub(crate) is_backlog: bool,
 }
 
 /// The sender's state of a pull session, kept from one page to the next.

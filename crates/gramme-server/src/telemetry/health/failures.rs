@@ -45,7 +45,8 @@ impl<'a> Failures<'a> {
             _ => format!("{}; {failures}", verdict.sentence),
         };
         let is_critical = verdict.level == Level::Critical || self.reach(CRITICAL);
-        Verdict { level: if is_critical { Level::Critical } else { Level::Degraded }, sentence }
+        let level = if is_critical { Level::Critical } else { Level::Degraded };
+        Verdict { level, sentence, may_fail: Some(0) }
     }
 
     pub(super) fn problem(&self) -> Problem {

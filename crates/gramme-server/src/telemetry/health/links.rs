@@ -38,10 +38,15 @@ impl<'a> BrokenLinks<'a> {
             1 => format!("the link between {first} and {second} is broken"),
             count => format!("{count} links are broken, such as that between {first} and {second}"),
         };
-        match verdict.level {
-            Level::Healthy => Verdict { level: Level::Degraded, sentence: format!("{summary}, but {links}") },
-            level => Verdict { level, sentence: format!("{}; {links}", verdict.sentence) },
-        }
+        let (level, sentence) = match verdict.level {
+            Level::Healthy => (Level::Degraded, format!("{summary}, but {links}")),
+            level => (level, format!("{}; {links}", verdict.sentence)),
+        };
+        Verdict { level, sentence, may_fail: Some(0) }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// Returns one problem for all links whose first end is this node.
@@ -68,6 +73,17 @@ fn is_running(member: &Member<'_>) -> bool {
         Ok(status) => !status.node.draining && status.node.uptime_ms >= CONNECTING_MS,
         Err(_) => member.state == State::NoAnswer && member.described.health == Health::Up,
     }
+}
+
+/// Whether a member has just started, and still lacks a link with one that answers.
+pub(super) fn is_connecting(member: &Member<'_>, members: &[Member<'_>]) -> bool {
+    let lacks_link = |from: &Member<'_>, to: &Member<'_>| {
+        let mut peers = from.status.iter().flat_map(|status| &status.members);
+        peers.any(|peer| peer.id == to.described.id && peer.health == Health::Down)
+    };
+    let mut answering = members.iter().filter(|other| other.status.is_ok());
+    member.status.as_ref().is_ok_and(|status| status.node.uptime_ms < CONNECTING_MS)
+        && answering.any(|other| lacks_link(member, other) || lacks_link(other, member))
 }
 
 /// The time that a node gets to connect to its peers after it has started.

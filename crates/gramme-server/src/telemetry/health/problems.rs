@@ -1,6 +1,6 @@
 //! Finds a node's problems, each with a remedy for the administrator. If a problem resolves itself, the text says so.
 
-use super::{Member, State, is_filling, memory};
+use super::{Member, State, catch_up, memory};
 use gramme_api::overview::Problem;
 use gramme_api::status::{Status, Trust};
 use gramme_core::gossip::level::COUNTERS_FROM;
@@ -37,7 +37,7 @@ pub(super) fn find(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
         found.extend(damaged_partitions(status, copies));
         found.extend(clock(status));
         found.extend(hints(status));
-        found.extend(lag(status));
+        found.extend(catch_up::stuck(status));
         found.extend(tombstones(status, &(cluster.leaving | cluster.in_outage)));
         found.extend(audits(status));
         found.extend(crowded_keys(status));
@@ -95,6 +95,7 @@ fn state_problem(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> 
         ),
         State::NoAnswer => no_answer(member),
         State::Unproven => unproven(status.ok()?),
+        State::CatchingUp => catch_up::catching_up(status.ok()?),
         State::Stopping => problem("it is shutting down", "start it again when you are done with it"),
         State::Slow if cluster.is_slow => problem(
             "it answers over ten times slower than usual, as most nodes do",
@@ -253,26 +254,6 @@ fn hints(status: &Status) -> Option<Problem> {
     })
 }
 
-/// Finds writes that a home has been missing for a long time although another home has them. Anti-entropy runs every few seconds, so this
-/// should happen only while the home is being filled in a ring change.
-fn lag(status: &Status) -> Option<Problem> {
-    if is_filling(status) {
-        return None;
-    }
-    let longest =
-        status.behind.iter().max_by_key(|lag| lag.known_for_ms).filter(|lag| lag.known_for_ms > LAG_MS)?;
-    let unseen: u64 = status.behind.iter().map(|lag| lag.unseen).sum();
-    let peer = &longest.peer;
-    Some(problem(
-        format!(
-            "it has not seen {} that other homes have; {peer} has had some for {}",
-            counted(unseen, "write", "writes"),
-            span(longest.known_for_ms / 1000)
-        ),
-        format!("check that it and {peer} can reach each other; anti-entropy then fetches the writes"),
-    ))
-}
-
 /// Finds tombstones that cannot be removed, and names the nodes that have not seen them. Omits the nodes in `reported`: removed nodes and
 /// those in an outage, which are reported elsewhere.
 fn tombstones(status: &Status, reported: &BTreeSet<&str>) -> Option<Problem> {
@@ -323,8 +304,6 @@ fn crowded_keys(status: &Status) -> Option<Problem> {
 const HINTS_OLD_MS: u64 = 3_600_000;
 /// Audits are a problem after this many intervals without a successful one.
 const AUDITS_OVERDUE: u64 = 4;
-/// How long a home may lack a write before that is a problem. Until then, the write is assumed to be on its way.
-const LAG_MS: u64 = 15_000;
 
 #[cfg(test)]
 mod tests {
@@ -337,27 +316,15 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_refilled_or_lags_says_from_whom() {
+    fn a_node_that_is_refilled_says_from_whom() {
         let status: Status = fixture(json!({
             "refilling": [
                 { "partition": 3, "from": ["n1", "n2"] },
                 { "partition": 9, "from": ["n2"] },
             ],
-            "behind": [
-                { "partition": 3, "peer": "n1", "unseen": 4, "known_for_ms": 2_000 },
-                { "partition": 7, "peer": "n2", "unseen": 5, "known_for_ms": 65_000 },
-            ],
         }));
         assert_eq!(refilling(&status), "2 partitions still need data from n1, n2");
-        let expected = "it has not seen 9 writes that other homes have; n2 has had some for 1 min";
-        assert_eq!(what(lag(&status)).as_deref(), Some(expected));
-        let healthy =
-            json!({ "refilling": [], "behind": [{ "peer": "n1", "unseen": 4, "known_for_ms": 2_000 }] });
-        let healthy = fixture(healthy);
-        assert_eq!((refilling(&healthy), lag(&healthy)), (String::new(), None));
-        let mut filling = status;
-        (filling.refilling, filling.node.filling) = (Vec::new(), 3);
-        assert_eq!(lag(&filling), None, "what it lacks is on its way");
+        assert_eq!(refilling(&Status::default()), "");
     }
 
     #[test]

@@ -1,42 +1,61 @@
 //! Assesses strict buckets. One can be unavailable while every ordinary bucket works, so it has its own say in the verdict.
 
 use super::problems::problem;
-use gramme_api::overview::{Level, Overview, Problem, Verdict};
+use gramme_api::overview::Problem;
 use gramme_api::status::Colour;
 use gramme_api::strict::{RegionLag, Replica, Role, StrictBucket, StrictState};
 use gramme_core::{NodeId, PartitionId};
-use gramme_node::request::{self, StrictReplica, StrictStatus};
+use gramme_node::request::{self, StrictReplica, StrictStatus, Voters};
 use gramme_wire::strict::Stage;
+
+/// A strict bucket as the API shows it, and the voters that its requests need.
+pub(crate) struct Assessed {
+    pub(crate) bucket: StrictBucket,
+    pub(super) voters: Vec<Voters>,
+}
+
+impl Assessed {
+    pub(super) fn serves(&self) -> bool {
+        matches!(self.bucket.state, StrictState::Open | StrictState::Cleaning)
+    }
+}
 
 pub(crate) fn assess(
     status: StrictStatus,
     partitions: usize,
     name_of: impl Fn(NodeId) -> String,
-) -> StrictBucket {
+) -> Assessed {
     let percent = |done: PartitionId| Some(100 * u64::from(done.0) / partitions as u64);
     let (state, percent) = match status.state.as_ref().map(|state| &state.stage) {
         _ if !status.has_majority => (StrictState::NoMajority, None),
         None | Some(Stage::Waiting) => (StrictState::Waiting, None),
+        _ if !status.has_leader => (StrictState::NoLeader, None),
         Some(Stage::Copying { partition, .. }) => (StrictState::Copying, percent(*partition)),
         Some(Stage::Cleaning(partition)) => (StrictState::Cleaning, percent(*partition)),
         Some(Stage::Open) => (StrictState::Open, None),
         Some(Stage::Closed) => (StrictState::Closed, None),
     };
-    let replica =
-        |StrictReplica { node, role, lag }| Replica { name: name_of(node), role: role_of(role), lag };
+    let replica = |StrictReplica { node, role, lag, is_behind }| Replica {
+        name: name_of(node),
+        role: role_of(role),
+        lag,
+        catching_up: is_behind,
+    };
     let mut replicas: Vec<Replica> = status.replicas.into_iter().map(replica).collect();
     replicas.sort_by(|one, other| one.name.cmp(&other.name));
     let regions: Vec<RegionLag> =
         status.regions.into_iter().map(|(name, lag)| RegionLag { name, lag }).collect();
     let problem = match &status.region {
         Some(region) if state == StrictState::NoMajority => Some(unreachable_region(&status.name, region)),
-        Some(_) if state == StrictState::Open => missing_learners(&replicas),
-        _ => problem_of(&status.name, &state, &replicas).or_else(|| missing_regions(&regions)),
+        Some(_) if matches!(state, StrictState::Open | StrictState::Cleaning) => missing_learners(&replicas),
+        _ => problem_of(&status.name, &state, &replicas)
+            .or_else(|| unsettled_voters(&status.voters, &replicas))
+            .or_else(|| missing_regions(&regions)),
     };
     let problems = Vec::from_iter(problem);
-    StrictBucket {
+    let bucket = StrictBucket {
         colour: match state {
-            StrictState::NoMajority => Colour::Red,
+            StrictState::NoMajority | StrictState::NoLeader => Colour::Red,
             _ if problems.is_empty() => Colour::Green,
             _ => Colour::Yellow,
         },
@@ -53,7 +72,8 @@ pub(crate) fn assess(
         region: status.region,
         regions,
         problems,
-    }
+    };
+    Assessed { bucket, voters: status.voters }
 }
 
 fn role_of(role: request::Role) -> Role {
@@ -76,6 +96,10 @@ fn problem_of(name: &str, state: &StrictState, replicas: &[Replica]) -> Option<P
                 "start those nodes; if their disks are lost for good, run `gramme bucket recover {name}`"
             ),
         ),
+        StrictState::NoLeader => problem(
+            "it serves no clients, because its voters have not elected a leader",
+            "if that lasts, check their disks, their load and the network between them: an election needs quick syncs",
+        ),
         StrictState::Waiting | StrictState::Copying => problem(
             "it serves no clients until it is converted, which needs all members",
             format!("wait, or abort with `gramme bucket set {name} consistency=eventual`"),
@@ -90,6 +114,19 @@ fn problem_of(name: &str, state: &StrictState, replicas: &[Replica]) -> Option<P
             "start the nodes that are down; a new replica votes once it has caught up",
         ),
     })
+}
+
+/// Finds voters that answer, but cannot make up for the failure of another.
+fn unsettled_voters(voters: &[Voters], replicas: &[Replica]) -> Option<Problem> {
+    let behind =
+        Vec::from_iter(replicas.iter().filter(|replica| replica.catching_up).map(|replica| &*replica.name));
+    let what = match voters {
+        _ if !behind.is_empty() => format!("it is catching up at {}", behind.join(", ")),
+        [] => return None,
+        [only] if only.current.len() == only.count && only.count >= replicas.len() => return None,
+        _ => "it is changing its voters".to_owned(),
+    };
+    Some(problem(what, "wait, and stop no other node meanwhile"))
 }
 
 fn unreachable_region(name: &str, region: &str) -> Problem {
@@ -116,68 +153,30 @@ fn missing_regions(regions: &[RegionLag]) -> Option<Problem> {
     ))
 }
 
-/// Adds the buckets to an overview, and lowers its verdict for the worst of them.
-pub(crate) fn add(overview: &mut Overview, buckets: Vec<StrictBucket>) {
-    let Verdict { level, sentence } = &mut overview.verdict;
-    if let Some(down) = buckets.iter().find(|bucket| bucket.state == StrictState::NoMajority) {
-        let what = match &down.region {
-            Some(region) => format!("the strict bucket {} is out of reach in region {region}", down.bucket),
-            None => format!("the strict bucket {} has no majority", down.bucket),
-        };
-        *sentence = if *level == Level::Healthy { what } else { format!("{what}; {sentence}") };
-        *level = Level::Critical;
-    } else if let Some((bucket, problem)) =
-        buckets.iter().find_map(|bucket| Some((bucket, bucket.problems.first()?)))
-        && *level == Level::Healthy
-    {
-        (*level, *sentence) = (Level::Degraded, format!("strict bucket {}: {}", bucket.bucket, problem.what));
-    }
-    overview.strict = buckets;
+/// Says which buckets have no leader, if any.
+pub(super) fn outage(all: &[Assessed]) -> Option<String> {
+    let mut down = all.iter().map(|strict| &strict.bucket).filter(|bucket| bucket.colour == Colour::Red);
+    let first = down.next()?;
+    let what = match (&first.state, &first.region) {
+        (StrictState::NoLeader, _) => "has no leader".to_owned(),
+        (_, Some(region)) => format!("is out of reach in region {region}"),
+        (_, None) => "has no majority".to_owned(),
+    };
+    Some(match down.count() {
+        0 => format!("the strict bucket {} {what}", first.bucket),
+        more => format!("{} strict buckets serve no clients: {} {what}", more + 1, first.bucket),
+    })
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use gramme_wire::strict::BucketRow;
-    use request::Role::{Leader, Learner, Unreachable, Voter};
-
-    fn verdict(stage: Stage, has_majority: bool, roles: [request::Role; 3]) -> String {
-        let replicas =
-            (1..).zip(roles).map(|(id, role)| StrictReplica { node: NodeId(id), role, lag: None }).collect();
-        let status = StrictStatus {
-            name: "locks".to_owned(),
-            state: Some(BucketRow { stage, ..BucketRow::default() }),
-            has_majority,
-            replicas,
-            region: None,
-            regions: Vec::new(),
-        };
-        let mut overview = Overview {
-            verdict: Verdict { level: Level::Healthy, sentence: "all up".to_owned() },
-            ..Overview::default()
-        };
-        add(&mut overview, vec![assess(status, 64, |node| format!("n{}", node.0))]);
-        format!(
-            "{} | {} | {}",
-            overview.strict[0].state_text(),
-            overview.verdict.level,
-            overview.verdict.sentence
-        )
-    }
-
-    #[test]
-    fn a_strict_bucket_lowers_the_verdict_of_a_healthy_cluster() {
-        assert_eq!(
-            verdict(Stage::Cleaning(PartitionId(16)), true, [Leader, Voter, Voter]),
-            "cleaning 25% | healthy | all up"
-        );
-        assert_eq!(
-            verdict(Stage::Open, true, [Leader, Voter, Learner]),
-            "open | degraded | strict bucket locks: it lacks the votes of n3"
-        );
-        assert_eq!(
-            verdict(Stage::Open, false, [Voter, Unreachable, Learner]),
-            "no majority | critical | the strict bucket locks has no majority"
-        );
-    }
+/// Names the worst problem for the verdict. If the verdict `has_cause` already, that explains all but a conversion.
+pub(super) fn cause(all: &[Assessed], has_cause: bool) -> Option<String> {
+    let unexplained = all.iter().filter(|strict| !has_cause || !strict.serves());
+    let troubled = unexplained.filter(|strict| !strict.bucket.problems.is_empty());
+    let StrictBucket { bucket, problems, .. } =
+        &troubled.clone().min_by_key(|strict| strict.serves())?.bucket;
+    let others = match troubled.count() - 1 {
+        0 => String::new(),
+        more => format!(" ({more} more with problems)"),
+    };
+    Some(format!("strict bucket {bucket}{others}: {}", problems[0].what))
 }

@@ -1,3 +1,5 @@
+mod claims;
+
 use super::*;
 use gramme_core::{Layout, NodeId, PartitionId};
 use serde_json::{Value as Json, json};
@@ -5,12 +7,33 @@ use serde_json::{Value as Json, json};
 type StatusResult = Result<Json, String>;
 
 fn assess(local: Json, statuses: &[StatusResult], change: Json, layouts: Layouts<'_>) -> Json {
+    assess_with(local, statuses, change, layouts, Some(Requirements::default()))
+}
+
+fn assess_with(
+    local: Json,
+    statuses: &[StatusResult],
+    change: Json,
+    layouts: Layouts<'_>,
+    requirements: Option<Requirements>,
+) -> Json {
     let statuses: Vec<_> = statuses.iter().map(|status| status.clone().map(fixture)).collect();
-    json!(super::overview(fixture(local), &statuses, fixture(change), layouts))
+    json!(super::overview(
+        fixture(local),
+        &statuses,
+        fixture(change),
+        layouts,
+        requirements,
+        Duration::from_secs(1)
+    ))
 }
 
 /// Returns a layout of nodes n0, n1 and so on, assigned round-robin to zones z0, z1 and so on.
 fn layout(nodes: usize, zones: usize) -> Layout {
+    layout_with_n(nodes, zones, 3)
+}
+
+fn layout_with_n(nodes: usize, zones: usize, n: usize) -> Layout {
     let member = |at: usize| gramme_core::Member {
         id: id(at),
         name: format!("n{at}"),
@@ -19,7 +42,7 @@ fn layout(nodes: usize, zones: usize) -> Layout {
         zone: format!("z{}", at % zones),
         weight: 1,
     };
-    Layout::first((0..nodes).map(member).collect(), 3, 256).unwrap()
+    Layout::first((0..nodes).map(member).collect(), n, 256).unwrap()
 }
 
 fn id(at: usize) -> NodeId {
@@ -277,7 +300,7 @@ fn full_memory_shows_in_the_state_the_problems_and_the_verdict() {
     let one = judge([status_with("continuous"), with(10, "normal"), with(91, "full")]);
     assert_eq!(
         first_line(&one),
-        "degraded 3 of 3 nodes up; 1 is full: the other nodes take the writes that need more space"
+        "degraded 3 of 3 nodes up; 1 is full: the other nodes take the writes that need more space; no node may fail"
     );
     assert_eq!(one["nodes"][2]["state"], "full");
     assert_eq!(

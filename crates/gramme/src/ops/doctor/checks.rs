@@ -3,8 +3,8 @@
 use super::clocks::{self, Reading};
 use super::disk::{judge_files, judge_space};
 use super::{Finding, Verdict, ring};
-use crate::ops::status::{NodeProblem, node_problems, regions, revoked, strict};
-use gramme_api::overview::{self, NodeOverview, Overview, State};
+use crate::ops::status::revoked;
+use gramme_api::overview::{self, Area, ListedProblem, NodeOverview, Overview};
 use gramme_api::settings::{Buckets, Quorum};
 use gramme_api::status::{Colour, Health, Pressure, Status};
 use gramme_cli::overview::statuses;
@@ -30,12 +30,10 @@ pub(super) fn all(
     let for_each_node = |check: fn(&str, &Status) -> CheckResults| -> CheckResults {
         status.iter().flat_map(|(name, status)| check(name, status)).collect()
     };
+    let listed = overview.list_problems();
+    let problems = |area: Area| listed.iter().filter(|listed| listed.area == area).map(problem).collect();
     let checks: [(&'static str, CheckResults, &str); 15] = [
-        (
-            "nodes",
-            node_problems(overview).into_iter().map(problem).collect(),
-            "every node responds and serves requests",
-        ),
+        ("nodes", problems(Area::Nodes), "every node responds and serves requests"),
         ("homes", homes(&overview.verdict), ""),
         ("links", links(&status), "all responding nodes can reach each other"),
         ("versions", versions(&status), "all responding nodes have the same version and layout"),
@@ -55,15 +53,10 @@ pub(super) fn all(
         ("conflicts", conflicts(nodes), "the nodes have seen no key with siblings since they started"),
         ("doors", for_each_node(doors), "no port is open to other machines without a token or TLS"),
     ];
-    let regions = (!overview.regions.is_empty()).then(|| {
-        let problems =
-            regions::problems(overview).map(|(subject, problem)| (Warn, format!("{subject}: {problem}")));
-        ("regions", problems.collect(), "the links with all other regions work")
-    });
+    let regions = (!overview.regions.is_empty())
+        .then(|| ("regions", problems(Area::Regions), "the links with all other regions work"));
     let strict = (!overview.strict.is_empty()).then(|| {
-        let problems =
-            strict::problems(overview).map(|(subject, problem)| (Warn, format!("{subject}: {problem}")));
-        ("strict", problems.collect(), "every strict bucket has all its voters")
+        ("strict", problems(Area::Strict), "every strict bucket has a leader, and all its voters are current")
     });
     let revoked = revoked::summary(overview)
         .map(|summary| ("tls", vec![(if revoked::is_uniform(overview) { Fine } else { Warn }, summary)], ""));
@@ -82,9 +75,8 @@ pub(super) fn all(
 }
 
 /// Turns a warning of `gramme status` into a check result. Such warnings are about a node's hints, tombstones, audits or rows, for example.
-fn problem(problem: NodeProblem<'_>) -> (Verdict, String) {
-    let is_bad = problem.node.is_none_or(|node| node.colour == Colour::Red || node.state == State::Full);
-    (if is_bad { Bad } else { Warn }, format!("{}: {}", problem.subject, problem.problem))
+fn problem(listed: &ListedProblem) -> (Verdict, String) {
+    (if listed.colour == Colour::Red { Bad } else { Warn }, format!("{}: {}", listed.subject, listed.problem))
 }
 
 /// Returns the verdict of `gramme status`, which says whether every partition has a quorum of live homes.

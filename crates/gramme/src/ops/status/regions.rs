@@ -1,6 +1,6 @@
-//! The regions in `gramme status`, `gramme top` and `gramme doctor`.
+//! The regions in `gramme status`.
 
-use gramme_api::overview::{Overview, Problem};
+use gramme_api::overview::Overview;
 use gramme_api::regions::{Link, RegionOverview};
 use gramme_cli::output::{grouped, lines_hiding, table};
 use gramme_text::figures::span;
@@ -32,13 +32,6 @@ pub(super) fn render(overview: &Overview) -> Option<String> {
         ]);
     }
     Some(lines_hiding(&rows, &["WAITING IN", "ROUND TRIP"]))
-}
-
-/// Returns the problems of all regions, each with its subject.
-pub(crate) fn problems(overview: &Overview) -> impl Iterator<Item = (String, &Problem)> {
-    overview.regions.iter().flat_map(|other| {
-        other.problems.iter().map(|problem| (format!("region {}", other.region.name), problem))
-    })
 }
 
 fn lag(ms: u64) -> String {

@@ -1,6 +1,6 @@
-//! The strict buckets in `gramme status`, `gramme top` and `gramme doctor`.
+//! The strict buckets in `gramme status`.
 
-use gramme_api::overview::{Overview, Problem};
+use gramme_api::overview::Overview;
 use gramme_api::strict::{Role, StrictBucket};
 use gramme_cli::natural;
 use gramme_cli::output::{grouped, lines_hiding, table};
@@ -26,13 +26,6 @@ pub(super) fn render(overview: &Overview) -> Option<String> {
         ]);
     }
     Some(lines_hiding(&rows, &["SIZE", "KEYS"]))
-}
-
-/// Returns the problems of all strict buckets, each with its subject.
-pub(crate) fn problems(overview: &Overview) -> impl Iterator<Item = (String, &Problem)> {
-    overview.strict.iter().flat_map(|strict| {
-        strict.problems.iter().map(|problem| (format!("strict bucket {}", strict.bucket), problem))
-    })
 }
 
 #[cfg(test)]

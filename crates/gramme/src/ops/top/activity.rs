@@ -21,7 +21,7 @@ pub(super) struct Activity {
     pub(super) audits_begin_ms: Option<u64>,
     pub(super) audits_missing: u64,
     pub(super) audits_different: u64,
-    /// How many writes the homes were missing when they last compared, summed over all comparisons.
+    /// How many writes the homes were missing when they last compared, summed over the nodes.
     pub(super) unseen: u64,
     pub(super) tombstones: u64,
     /// The nodes that must see the tombstones before they can be reclaimed.
@@ -37,7 +37,7 @@ impl Activity {
             (partitions > 0).then(|| (node.name.clone(), partitions))
         });
         // Skip nodes that are being filled for a new layout: what they lack is on its way, and not a sign of trouble.
-        let lags = all().filter(|status| status.node.filling == 0).flat_map(|status| &status.behind);
+        let settled = all().filter(|status| status.node.filling == 0);
         let audits_missing = sum(|status| status.audits.missing);
         Activity {
             hints: sum(|status| status.node.hints),
@@ -54,7 +54,7 @@ impl Activity {
                 .filter(|_| audits_missing > 0),
             audits_missing,
             audits_different: sum(|status| status.audits.different),
-            unseen: lags.map(|lag| lag.unseen).sum(),
+            unseen: settled.map(Status::unseen_writes).sum(),
             tombstones: sum(|status| status.store.tombstones),
             waits_for: all().flat_map(|status| &status.store.reclaim_blocked_by).cloned().collect(),
         }

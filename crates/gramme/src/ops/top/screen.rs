@@ -8,8 +8,7 @@ use super::ring;
 use super::terminal::{Line, Size, Style};
 use super::view::{Rate, Row, View};
 use crate::ops::status::load::Load;
-use crate::ops::status::{node_problems, regions, strict};
-use gramme_api::overview::{Level, NodeOverview};
+use gramme_api::overview::{Level, ListedProblem, NodeOverview};
 use gramme_api::status::{Colour, Pressure, Status};
 use gramme_cli::natural;
 use gramme_cli::wrap::sentence_lines;
@@ -353,26 +352,15 @@ fn truncate(name: &str) -> String {
     truncated
 }
 
-/// Returns the problems and their remedies, the worst first.
+/// Returns the problems and their remedies, causes first.
 fn problem_lines(frame: &Frame<'_>, columns: usize) -> Vec<Line> {
-    let mut problems: Vec<(Style, String, String)> = Vec::new();
-    for problem in &frame.view.overview.change.problems {
-        problems.push((Style::Warn, "the ring: ".to_string(), problem.to_string()));
-    }
-    for (subject, problem) in
-        strict::problems(&frame.view.overview).chain(regions::problems(&frame.view.overview))
-    {
-        problems.push((Style::Warn, format!("{subject}: "), problem.to_string()));
-    }
-    let mut of_nodes = node_problems(&frame.view.overview);
-    of_nodes.sort_by_cached_key(|problem| problem.node.map(|node| natural::key(&node.name)));
-    for problem in of_nodes {
-        let is_bad = problem.node.is_none_or(|node| node.colour == Colour::Red);
-        let paint = if is_bad { Style::Bad } else { Style::Warn };
-        problems.push((paint, format!("{}: ", problem.subject), problem.problem.to_string()));
-    }
-    problems.sort_by_key(|(paint, _, _)| *paint != Style::Bad);
-    problems.iter().flat_map(|(paint, name, sentence)| labelled(*paint, name, sentence, columns)).collect()
+    let lines = |ListedProblem { subject, colour, problem, .. }: &ListedProblem| {
+        let paint = if *colour == Colour::Red { Style::Bad } else { Style::Warn };
+        labelled(paint, &format!("{subject}: "), &problem.to_string(), columns)
+    };
+    let mut overview = frame.view.overview.clone();
+    overview.nodes.sort_by_cached_key(|node| natural::key(&node.name));
+    overview.list_problems().iter().flat_map(lines).collect()
 }
 
 /// Returns the lines of each sentence on background activity.

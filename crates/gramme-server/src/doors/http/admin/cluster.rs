@@ -133,6 +133,7 @@ async fn node_status(service: &Service, shards: &[Status]) -> api::Node {
         shards: service.shards.count() as u64,
         homes: sum(shards, |shard| shard.homes as u64),
         filling: sum(shards, |shard| shard.filling as u64),
+        unseen: Some(sum(shards, |shard| shard.unseen)),
         hints: sum(shards, |shard| shard.hints.hints),
         hint_bytes: sum(shards, |shard| shard.hints.bytes),
         hint_bytes_max: sum(shards, |shard| shard.hints.bytes_max),
@@ -141,6 +142,7 @@ async fn node_status(service: &Service, shards: &[Status]) -> api::Node {
         hint_alarm: shards.iter().any(|shard| shard.hints.alarm),
         in_flight: sum(shards, |shard| shard.in_flight as u64),
         disk_stalls: shards.iter().any(|shard| shard.disk_stalls),
+        disk_stall_ms: Some(max(shards, |shard| shard.disk_stall.as_millis() as u64)).filter(|ms| *ms > 0),
         clock: api::Clock {
             sure: shards.iter().all(|shard| shard.clock.sure),
             ahead_ms: shards[0].clock.ahead_ms,
@@ -196,6 +198,7 @@ fn lags(service: &Service, shards: &[Status]) -> Vec<api::Lag> {
         peer: service.cluster.name_of(lag.peer),
         unseen: lag.unseen,
         known_for_ms: lag.known_for.as_millis() as u64,
+        backlog: lag.is_backlog,
     };
     shards.iter().flat_map(|shard| &shard.behind).map(entry).collect()
 }

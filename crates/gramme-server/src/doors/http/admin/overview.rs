@@ -1,7 +1,8 @@
 //! Handles `/v1/cluster/overview`: the status of every member, and what [`crate::telemetry::health`] concludes from them. The node queries
 //! the members through their HTTP doors, like a client.
 //!
-//! Invariant: the members are queried at most once per [`CACHE_TTL`] for each form, however many clients call this.
+//! Invariant: the members are queried at most once per [`CACHE_TTL`] for each form, however many clients call this. Only a
+//! change of the [`Situation`] ends that time early.
 
 mod change;
 mod fetch;
@@ -14,7 +15,7 @@ use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
 use crate::service::Service;
 use crate::telemetry::health;
-use crate::telemetry::health::{Layouts, StatusResult};
+use crate::telemetry::health::{Layouts, Requirements, StatusResult};
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::request::Parts;
@@ -22,6 +23,9 @@ use axum::http::{HeaderValue, Response, header};
 use bytes::Bytes;
 use gramme_api::status::{Member, Status};
 use gramme_api::{Verbatim, overview};
+use gramme_core::LayoutHash;
+use gramme_core::limits::REQUEST_MS;
+use gramme_node::request::{self, Request};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,18 +43,41 @@ pub(crate) struct Overview {
 
 /// A response body that all clients share while it is fresh.
 #[derive(Default)]
-struct CachedBody(Mutex<Option<(Instant, Bytes)>>);
+struct CachedBody(Mutex<Option<(Instant, Situation, Bytes)>>);
+
+/// What this node notices by itself. A script that restarts a node must not get the verdict from before that restart.
+#[derive(PartialEq, Eq)]
+struct Situation {
+    peer_changes: u64,
+    layout: LayoutHash,
+    is_draining: bool,
+}
+
+impl Situation {
+    fn now(service: &Service) -> Situation {
+        Situation {
+            peer_changes: service.cluster.presence.changes(),
+            layout: service.cluster.ring().newest.hash(),
+            is_draining: service.is_draining(),
+        }
+    }
+}
 
 impl CachedBody {
-    async fn get_or_refresh(&self, gather: impl Future<Output = impl Serialize>) -> Response<Body> {
+    async fn get_or_refresh(
+        &self,
+        service: &Service,
+        gather: impl Future<Output = impl Serialize>,
+    ) -> Response<Body> {
         // If a refresh is in progress for another client, wait here and share its result.
         let mut latest = self.0.lock().await;
+        let situation = Situation::now(service);
         let text = match &*latest {
-            Some((at, text)) if at.elapsed() < CACHE_TTL => text.clone(),
+            Some((at, before, text)) if at.elapsed() < CACHE_TTL && *before == situation => text.clone(),
             _ => {
                 let text =
                     Bytes::from(serde_json::to_vec(&gather.await).expect("responses have only string keys"));
-                *latest = Some((Instant::now(), text.clone()));
+                *latest = Some((Instant::now(), situation, text.clone()));
                 text
             }
         };
@@ -69,7 +96,7 @@ pub(crate) async fn overview(
     input::query(&parts.uri, &[])?;
     let form = Form::preferred(&parts.headers);
     let cache = if form == Form::Compact { &cached.compact } else { &cached.full };
-    Ok(compact::varies(cache.get_or_refresh(gather(&service, form)).await))
+    Ok(compact::varies(cache.get_or_refresh(&service, gather(&service, form)).await))
 }
 
 async fn gather(service: &Service, form: Form) -> overview::Overview {
@@ -79,11 +106,19 @@ async fn gather(service: &Service, form: Form) -> overview::Overview {
     let reports = futures_util::future::join_all(
         own_status.members.iter().map(|member| member_status(service, &own_status, member, form)),
     );
-    let (reports, change, strict) =
-        tokio::join!(reports, change::gather(service), buckets::strict::gather(service));
-    let mut overview =
-        health::overview(own_status, &reports, change, Layouts { reads: &ring.reads, newest: &ring.newest });
-    health::strict::add(&mut overview, strict.unwrap_or_default());
+    let (reports, change, strict, settings) = tokio::join!(
+        reports,
+        change::gather(service),
+        buckets::strict::gather(service),
+        service.call(REQUEST_MS, Request::Buckets)
+    );
+    let requirements = match (strict, settings) {
+        (Ok(strict), request::Response::Buckets(settings)) => Some(Requirements { strict, settings }),
+        _ => None,
+    };
+    let layouts = Layouts { reads: &ring.reads, newest: &ring.newest };
+    let timeout = service.cluster.timeouts.request();
+    let mut overview = health::overview(own_status, &reports, change, layouts, requirements, timeout);
     if form == Form::Compact {
         compact::overview(&mut overview);
     }

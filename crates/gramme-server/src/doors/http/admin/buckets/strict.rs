@@ -8,7 +8,7 @@ use crate::telemetry::health;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::request::Parts;
-use gramme_api::strict::{Recovered, StrictBucket, StrictBuckets};
+use gramme_api::strict::{Recovered, StrictBuckets};
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::gossip::level::STRICT_FROM;
 use gramme_core::limits::{REQUEST_MS, REQUEST_MS_MAX};
@@ -117,12 +117,13 @@ pub(crate) async fn all(
     parts: Parts,
 ) -> Result<Json<StrictBuckets>, Problem> {
     input::query(&parts.uri, &[])?;
-    Ok(Json(StrictBuckets { buckets: gather(&service).await? }))
+    let buckets = gather(&service).await?.into_iter().map(|strict| strict.bucket).collect();
+    Ok(Json(StrictBuckets { buckets }))
 }
 
 /// Asks the replicas of every strict bucket for their state.
-pub(crate) async fn gather(service: &Service) -> Result<Vec<StrictBucket>, Problem> {
-    match service.call(REQUEST_MS, Request::StrictBuckets).await {
+pub(crate) async fn gather(service: &Service) -> Result<Vec<health::strict::Assessed>, Problem> {
+    match service.call(REQUEST_MS_MAX, Request::StrictBuckets).await {
         Response::StrictBuckets(all) => {
             let assess = |status| {
                 health::strict::assess(status, service.partitions(), |node| service.cluster.name_of(node))

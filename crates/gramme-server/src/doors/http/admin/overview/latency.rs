@@ -40,7 +40,7 @@ pub(in crate::doors::http) async fn for_cluster(
         let reports = join_all(members.iter().map(|member| for_member(&service, member))).await;
         ClusterLatency { nodes: reports.into_iter().flatten().collect() }
     };
-    Ok(cached.latency.get_or_refresh(gather).await)
+    Ok(cached.latency.get_or_refresh(&service, gather).await)
 }
 
 fn own(service: &Service) -> LatencyHistory {

@@ -108,7 +108,10 @@ export function row(node, share) {
 export function unseen(node) {
   if (at(node, 'says.node.filling') > 0) return undefined;
   const behind = at(node, 'says.behind');
-  return behind && behind.reduce((sum, lag) => sum + lag.unseen, 0);
+  // Releases up to 0.3.0 report only the lag behind each peer, and the peers have mostly the same writes.
+  const largest = new Map();
+  for (const lag of behind ?? []) largest.set(lag.partition, Math.max(lag.unseen, largest.get(lag.partition) ?? 0));
+  return behind && (at(node, 'says.node.unseen') ?? [...largest.values()].reduce((sum, writes) => sum + writes, 0));
 }
 
 const NAMED_MAX = 3;
@@ -133,16 +136,14 @@ function grouped(nodes) {
   });
 }
 
-/** Returns all problems with their subjects: outages first, then strict buckets, failing requests, the ring, the nodes, the worst first, and other regions. */
+/** Returns all problems with their subjects, causes first, in the order of `overview.problems`. Nodes with the same problem share a line. */
 export function problems(overview) {
   const rank = { red: 0, yellow: 1, green: 2 };
   const worst = overview.nodes.filter((node) => !node.in_outage).sort((a, b) => rank[a.colour] - rank[b.colour] || byName(a.name, b.name));
-  const ofRing = overview.change.problems.map((problem) => ({ node: 'the ring', ...problem }));
-  const outages = (overview.outages ?? []).map(({ subject, what, remedy }) => ({ node: subject, what, remedy }));
-  const failures = overview.failures ? [{ node: 'requests', ...overview.failures }] : [];
-  const ofRegions = (overview.regions ?? []).flatMap((region) => region.problems.map((problem) => ({ node: `region ${region.name}`, ...problem })));
-  const ofStrict = (overview.strict ?? []).flatMap(({ bucket, problems: own }) => own.map((problem) => ({ node: `strict bucket ${bucket}`, ...problem })));
-  return [...outages, ...ofStrict, ...failures, ...ofRing, ...grouped(worst), ...ofRegions];
+  const ofNodes = (isWell) => grouped(worst.filter((node) => (node.colour === 'green') === isWell));
+  const line = ({ subject, what, remedy }) => ({ node: subject, what, remedy });
+  const about = (...areas) => (overview.problems ?? []).filter(({ area }) => areas.includes(area)).map(line);
+  return [...(overview.outages ?? []).map(line), ...ofNodes(false), ...about('strict', 'ring', 'requests'), ...ofNodes(true), ...about('regions')];
 }
 
 const sum = (nodes, path) => nodes.reduce((total, node) => total + (at(node, path) || 0), 0);

@@ -5,7 +5,7 @@ import { element } from './svg.js';
 import { made, write } from './write.js';
 
 /** The states in which a node counts towards quorums, as in the verdict. */
-const SERVING = ['up', 'filling', 'slow', 'disk stalls', 'suspect', 'full'];
+const SERVING = ['up', 'filling', 'catching up', 'slow', 'disk stalls', 'suspect', 'full'];
 const COPIES = [['all', 'All copies available'], ['some', 'Lack a copy, have a quorum'], ['few', 'No quorum']];
 
 const point = (radius, turn) => {

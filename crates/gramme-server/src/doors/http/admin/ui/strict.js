@@ -1,7 +1,7 @@
 // Shows a card for each strict bucket: its state, its size, and the role and lag of each replica.
 
 import { showCards } from './cards.js';
-import { count } from './model.js';
+import { bytes, count } from './model.js';
 
 /**
  * @typedef {object} StrictBucket
@@ -10,6 +10,7 @@ import { count } from './model.js';
  * @property {string} colour
  * @property {number | null} percent
  * @property {number | null} keys
+ * @property {number | null} bytes
  * @property {{ name: string, role: string, lag: number | null }[]} replicas
  * @property {string | null} region
  * @property {{ name: string, lag: number | null }[]} regions
@@ -19,10 +20,11 @@ import { count } from './model.js';
  * @param {StrictBucket} strict
  * @returns {import('./cards.js').Card}
  */
-function cardOf({ bucket, state, colour, percent, keys, replicas, region, regions }) {
+function cardOf({ bucket, state, colour, percent, keys, bytes: size, replicas, region, regions }) {
   const roles = replicas.map(({ name, role, lag }) => [name, lag ? `${role}, ${count(lag)} behind` : role]);
   const lags = regions.map(({ name, lag }) => [`Region ${name}`, lag === null ? 'unreachable' : `${count(lag)} behind`]);
-  const figures = [['Keys', keys === null ? '?' : count(keys)], ...(region ? [['Runs in', region]] : []), ...roles, ...lags];
+  const sizes = [['Keys', keys === null ? '?' : count(keys)], ['Size', size === null ? '?' : bytes(size)]];
+  const figures = [...sizes, ...(region ? [['Runs in', region]] : []), ...roles, ...lags];
   return { name: `Strict bucket ${bucket}`, state: percent === null ? state : `${state} ${percent}%`, colour, figures };
 }
 
