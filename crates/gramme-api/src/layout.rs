@@ -195,4 +195,7 @@ pub struct HistoryEntry {
     pub n: Option<usize>,
     /// The version that an abort returned to.
     pub back_to: Option<u64>,
+    /// What else the layout changes, in words.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }

@@ -82,6 +82,8 @@ pub struct HistoryItem {
     pub new_n: Option<usize>,
     /// The version of the earlier layout that this layout restores; 0 if it restores none.
     pub back_to: u64,
+    /// What the layout changes that the other fields do not show, in words.
+    pub notes: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

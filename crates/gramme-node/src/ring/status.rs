@@ -1,5 +1,7 @@
 //! Reports the state of the ring, as this node knows it, to administrators.
 
+mod notes;
+
 use super::{stage, steps};
 use crate::request::{HistoryItem, NodeKnown, RingStatus, StagedItem};
 use crate::shard::Node;
@@ -104,6 +106,7 @@ fn history(chain: &Chain) -> Vec<HistoryItem> {
             moved: before.map_or(0, |before| moved(before, layout)),
             new_n: before.is_some_and(|before| before.n() != layout.n()).then(|| layout.n()),
             back_to: layout.back_to(),
+            notes: before.map_or(Vec::new(), |before| notes::between(before, layout)),
         });
         before = Some(layout);
     }

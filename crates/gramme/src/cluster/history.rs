@@ -28,7 +28,7 @@ impl History {
 }
 
 fn render(history: &layout::History) -> String {
-    let mut rows = table(["LAYOUT", "HASH", "MEMBERS", "CAME", "WENT", "MOVED", "RETURNS TO"]);
+    let mut rows = table(["LAYOUT", "HASH", "MEMBERS", "CAME", "WENT", "MOVED", "RETURNS TO", "NOTES"]);
     let names = |names: &[String]| if names.is_empty() { "-".to_string() } else { natural::joined(names) };
     for entry in &history.layouts {
         rows.add_row([
@@ -39,6 +39,7 @@ fn render(history: &layout::History) -> String {
             names(&entry.removed),
             entry.n.map_or_else(|| entry.moved.to_string(), |n| format!("{}, N={n}", entry.moved)),
             entry.back_to.map_or_else(|| "-".to_string(), |version| version.to_string()),
+            if entry.notes.is_empty() { "-".to_string() } else { entry.notes.join("; ") },
         ]);
     }
     lines_hiding(&rows, &["HASH"])
@@ -54,11 +55,11 @@ mod tests {
     fn each_layout_is_a_line() {
         let history = json!({ "layouts": [
             { "version": 1, "lineage": 0, "hash": "aa", "members": 3, "came": ["n10", "n2", "n3"], "went": [], "moved": 0, "back_to": null },
-            { "version": 2, "lineage": 1, "hash": "bb", "members": 3, "came": [], "went": ["n3"], "moved": 85, "back_to": 1 },
+            { "version": 2, "lineage": 1, "hash": "bb", "members": 3, "came": [], "went": ["n3"], "moved": 85, "back_to": 1, "notes": ["n3 is lost"] },
         ] });
-        let expected = "LAYOUT          HASH  MEMBERS  CAME         WENT  MOVED  RETURNS TO\n\
-            1               aa    3        n2, n3, n10  -     0      -\n\
-            2 of lineage 1  bb    3        -            n3    85     1";
+        let expected = "LAYOUT          HASH  MEMBERS  CAME         WENT  MOVED  RETURNS TO  NOTES\n\
+            1               aa    3        n2, n3, n10  -     0      -           -\n\
+            2 of lineage 1  bb    3        -            n3    85     1           n3 is lost";
         assert_eq!(render(&fixture(&history)), expected);
     }
 }

@@ -114,6 +114,7 @@ fn history_entry(item: &HistoryItem) -> HistoryEntry {
         moved: item.moved,
         n: item.new_n,
         back_to: Some(item.back_to).filter(|version| *version > 0),
+        notes: item.notes.clone(),
     }
 }
 
@@ -177,6 +178,7 @@ mod tests {
                 removed: Vec::new(),
                 moved: 85,
                 back_to: 0,
+                notes: Vec::new(),
             }],
         }
     }

@@ -133,5 +133,6 @@ export function history(change) {
     went: inOrder(item.went) || '–',
     moved: count(item.moved),
     back: item.back_to === null ? '–' : `layout ${item.back_to}`,
+    notes: item.notes?.join('; ') ?? '–',
   }));
 }

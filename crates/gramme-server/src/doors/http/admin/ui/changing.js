@@ -163,7 +163,7 @@ function showMoves(told) {
   write(byId('more-moves'), more);
 }
 
-const HISTORY = ['layout', 'state', 'members', 'came', 'went', 'moved', 'back', 'hash'];
+const HISTORY = ['layout', 'state', 'members', 'came', 'went', 'moved', 'back', 'notes', 'hash'];
 const NUMBERS = new Set(['members', 'moved']);
 
 /** Shows all layouts that the cluster has had. */
