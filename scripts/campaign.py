@@ -22,7 +22,7 @@ import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 SIM = str(ROOT / "target/planted/release/gramme-sim")
-PREVIOUS = "0.2.0"
+PREVIOUS = "0.3.0"
 # The programs that a part needs. Without them, it is skipped by name.
 NEEDS = {"move-back": ["redis-server"], "statefulset": ["ip", "root"], "package": ["dpkg-deb"], "machines": ["dpkg-deb", "debootstrap", "systemd-nspawn", "ip", "root"]}
 STRICT_CHAOS = "--workload strict --round-secs 3 --stop-secs 2 --copy-age-secs 1"

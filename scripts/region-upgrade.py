@@ -3,7 +3,7 @@
 upgrades the formats. Meanwhile Redis clients write at all six nodes. No command may get an error, all nodes must agree on every
 acknowledged write after each step, and no node may log an error.
 
-    scripts/region-upgrade.py "$(scripts/build-release 0.2.0)"
+    scripts/region-upgrade.py "$(scripts/build-release 0.3.0)"
 
 GRAMME names this release: target/release/gramme if not set. The nodes use the ports from PORT (17800) to PORT + 52.
 """
@@ -103,10 +103,10 @@ def upgrade(deployment: Deployment, old: str, new: str) -> list[str]:
     def levels() -> list[int]:
         return [json.loads(deployment.command(new, "cluster", "upgrade", node=nodes[0]))["level"] for nodes in REGIONS.values()]
 
-    old_level = max(levels())
+    newest = json.loads(deployment.command(new, "cluster", "upgrade"))["newest"]
     with running(clients):
         deployment.command(new, "cluster", "upgrade", "--yes")
-        wait_until("both regions use the new formats", lambda: min(levels()) > old_level)
+        wait_until("both regions use the new formats", lambda: min(levels()) == newest)
         time.sleep(LOAD_AFTER_RESTART_S)
     print(f"both regions use format level {min(levels())}: all agree after {settle(REDIS_PORTS, clients):.1f} s")
     errors = [reply for client in clients for reply in client.error_replies]

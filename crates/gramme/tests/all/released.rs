@@ -5,6 +5,7 @@ mod client;
 mod command;
 mod data;
 mod http;
+mod level4;
 mod raw_http;
 mod redis;
 mod regions;

@@ -1,6 +1,7 @@
-//! Opens the two regions of release fcea4cc0, which were stopped during a network partition, and restores their backups.
+//! Opens the two regions of each release, which were stopped during a network partition, and restores their backups.
 
 use super::data::{assert_replies, level, redis_replies, relocate, rewrite, unpack};
+use super::raw_http::send;
 use crate::local::{Local, output_text};
 use crate::regions::wait_for;
 use gramme_core::gossip::level::LEVEL;
@@ -10,7 +11,6 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::ops::Range;
 use std::path::Path;
 
-const ARCHIVE: &str = "fcea4cc0/regions.tar.gz";
 const US: Range<u16> = 0..3;
 const EU: Range<u16> = 3..6;
 /// The first port of the regions when they were recorded.
@@ -18,11 +18,31 @@ const OLD_PORT: u16 = 29_600;
 
 #[test]
 fn the_regions_of_release_fcea4cc0_catch_up_and_are_upgraded_together() {
+    let cluster = reunite("fcea4cc0", |cluster| {
+        let refusal = output_text(&cluster.run(0, &["cluster", "upgrade", "--yes"], b""));
+        assert!(refusal.contains("region eu is unreachable"), "{refusal}");
+    });
+    assert_eq!([level(&cluster, US.start), level(&cluster, EU.start)], [3, 3]);
+    cluster.ok(0, &["cluster", "upgrade", "--yes"], b"");
+    wait_for(&[&LEVEL.to_string()], || level(&cluster, EU.start).to_string());
+}
+
+#[test]
+fn the_regions_of_release_25fa660e_catch_up() {
+    let cluster = reunite("25fa660e", |cluster| {
+        assert_eq!([level(cluster, US.start), level(cluster, EU.start)], [4, 4]);
+    });
+    let cache = send(&cluster.address(EU.start), "GET /v1/buckets/redis-db-5", &[], b"").json();
+    assert_eq!(cache["evict"], "lru", "{cache}");
+}
+
+/// Starts a release's regions, calls `while_cut`, and then connects them and waits until each has the other's keys.
+fn reunite(release: &str, while_cut: impl FnOnce(&Local)) -> Local {
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let (old_proxy, new_proxy) =
         (format!("127.0.0.1:{}", OLD_PORT + 3), proxy.local_addr().unwrap().to_string());
     let cluster = Local::start_on(EU.end, |dir, port| {
-        unpack(ARCHIVE, dir);
+        unpack(&format!("{release}/regions.tar.gz"), dir);
         let dev = dir.join("dev");
         std::fs::rename(dir.join("data"), &dev).unwrap();
         for node in 0..EU.end {
@@ -35,8 +55,7 @@ fn the_regions_of_release_fcea4cc0_catch_up_and_are_upgraded_together() {
     let expected = expected(cluster.dir.path());
     assert_replies(&cluster, US, &expected["us"]);
     assert_replies(&cluster, EU, &expected["eu"]);
-    let refusal = output_text(&cluster.run(0, &["cluster", "upgrade", "--yes"], b""));
-    assert!(refusal.contains("region eu is unreachable"), "{refusal}");
+    while_cut(&cluster);
 
     let port = cluster.port;
     std::thread::spawn(move || {
@@ -49,21 +68,28 @@ fn the_regions_of_release_fcea4cc0_catch_up_and_are_upgraded_together() {
             wait_for(&[replies.as_str().unwrap()], || redis_replies(port + 10 * other + 1, commands));
         }
     }
-    assert_eq!([level(&cluster, US.start), level(&cluster, EU.start)], [3, 3]);
-    cluster.ok(0, &["cluster", "upgrade", "--yes"], b"");
-    wait_for(&[&LEVEL.to_string()], || level(&cluster, EU.start).to_string());
+    cluster
 }
 
 #[test]
 fn an_incremental_backup_of_release_fcea4cc0_is_restored_into_a_new_cluster() {
+    assert_restores("fcea4cc0");
+}
+
+#[test]
+fn an_incremental_backup_of_release_25fa660e_is_restored_into_a_new_cluster() {
+    assert_restores("25fa660e");
+}
+
+fn assert_restores(release: &str) {
     let cluster = Local::start(1);
     let dir = cluster.dir.path();
-    unpack(ARCHIVE, dir);
+    unpack(&format!("{release}/regions.tar.gz"), dir);
     cluster.ok(0, &["restore", dir.join("backups").to_str().unwrap(), "--anew"], b"");
     assert_replies(&cluster, 0..1, &expected(dir)["us"]);
 }
 
-fn expected(dir: &Path) -> Json {
+pub(super) fn expected(dir: &Path) -> Json {
     serde_json::from_slice(&std::fs::read(dir.join("expected.json")).unwrap()).unwrap()
 }
 
