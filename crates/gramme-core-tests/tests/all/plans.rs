@@ -253,6 +253,31 @@ fn every_refusal_is_one_sentence_and_changes_nothing() {
 }
 
 #[test]
+fn lost_members_lower_n_to_the_members_that_are_left_and_only_they_do() {
+    let layout = even(1..=3, 3, 16);
+    let lost = [(2, Change::Lost), (3, Change::Lost)];
+    assert_eq!(planned(&layout, lost.clone()).last().n(), 1);
+    assert_eq!(planned(&layout, lost.clone().into_iter().chain([join(4)])).last().n(), 2);
+    assert_eq!(planned(&layout, lost.clone().into_iter().chain([join(4), join(5)])).last().n(), 3);
+    let refused = staged(&layout, [(2, Change::Lost), (3, Change::Leave)]);
+    assert_eq!(refused, Err(BadChange::TooFew { members: 1, n: 3 }));
+
+    let after_copies = staged(&layout, [(0, Change::Copies(3))].into_iter().chain(lost)).expect("staged");
+    let lowered = plan(&layout, &after_copies).expect("a plan");
+    assert_eq!(after_copies.pending(lowered.last()).count(), 0, "an earlier change of N stays done");
+}
+
+#[test]
+fn one_plan_replaces_several_members_with_nodes_at_their_addresses_and_under_their_names() {
+    let layout = even(1..=4, 3, 16);
+    let successor =
+        |old: u64| (old, Change::ReplaceLost(Member { id: NodeId(10 * old), ..member(old, "z", 1) }));
+    let plan = planned(&layout, [successor(3), successor(4)]);
+    assert!(plan.chain().len() > 1, "old and new members meet in a layout");
+    assert_eq!(plan.last().member(NodeId(40)).map(|new| &new.address), Some(&member(4, "z", 1).address));
+}
+
+#[test]
 fn wishes_that_are_sound_alone_and_not_together_are_refused_by_the_plan() {
     let layout = even(1..=4, 3, 16);
     let mut here = staged(&layout, [(1, Change::Leave)]).expect("three are left");

@@ -15,7 +15,7 @@ use super::steps::{Step, steps};
 use super::{BadLayout, Layout, LayoutHash, Member};
 use crate::id::{NodeId, PartitionId};
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::fmt;
@@ -273,7 +273,16 @@ fn members_of(last: &Layout, members: &[Member], homes: &[Vec<NodeId>]) -> Vec<M
     let used: BTreeSet<NodeId> = homes.iter().flatten().copied().collect();
     let is_leaving = |member: &&Member| members.binary_search_by_key(&member.id, |m| m.id).is_err();
     let leaving = last.members().iter().filter(is_leaving).filter(|member| used.contains(&member.id));
-    members.iter().chain(leaving).cloned().collect()
+    members.iter().cloned().chain(leaving.map(|member| giving_way(member, members))).collect()
+}
+
+/// Returns a leaving member, with its id in place of a name or an address that one of `members` has taken over.
+fn giving_way(leaving: &Member, members: &[Member]) -> Member {
+    let own = |text: fn(&Member) -> &String| match members.iter().any(|other| text(other) == text(leaving)) {
+        true => leaving.id.to_string(),
+        false => text(leaving).clone(),
+    };
+    Member { name: own(|member| &member.name), address: own(|member| &member.address), ..leaving.clone() }
 }
 
 fn shares(parent: &Layout, last: &Layout) -> Vec<Share> {

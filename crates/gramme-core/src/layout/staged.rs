@@ -113,7 +113,7 @@ impl Staged {
     ///
     /// The change is refused if it would make a valid set of staged changes impossible to plan. If the set was already impossible to plan,
     /// the change is accepted, and planning reports what is wrong. If a node that was staged to join now replaces another one, its join is
-    /// withdrawn.
+    /// withdrawn. If lost members leave fewer than N, the next layout has a copy on each of the others.
     pub fn stage(
         &mut self,
         layout: &Layout,
@@ -130,6 +130,11 @@ impl Staged {
                 .any(|(node, pending, _)| node == new.id && matches!(pending, Change::Join(_)))
         {
             updated.put(new.id, Aspect::Membership, StagedChange { change: None, stamp, author })?;
+        }
+        // A change of N that was carried out long ago would be pending again if this loss lowers N.
+        let earlier = self.entries.get(&(CLUSTER, Aspect::Copies)).and_then(|entry| entry.change.as_ref());
+        if change == Change::Lost && earlier == Some(&Change::Copies(layout.n())) {
+            updated.put(CLUSTER, Aspect::Copies, StagedChange { change: None, stamp, author })?;
         }
         updated.put(node, change.aspect(), StagedChange { change: Some(change), stamp, author })?;
         if let (Err(refused), Ok(_)) = (updated.next(layout), self.next(layout)) {
@@ -247,6 +252,10 @@ impl Staged {
             }
         }
         let members: Vec<Member> = members.into_values().collect();
+        let unreplaced = lost.iter().filter(|node| !replacements.contains_key(node)).count();
+        if n == layout.n() && (n.saturating_sub(unreplaced).max(1)..n).contains(&members.len()) {
+            n = members.len();
+        }
         check_together(layout, &members, n)?;
         // Removals come first, so that a new region can take the name of the one that it replaces.
         changed_regions.sort_by_key(|(_, region)| region.state != LinkState::Removed);

@@ -53,9 +53,25 @@ pub(crate) fn planned(node: &Node) -> Result<Planned, String> {
             size::OLD_LAYOUT_BYTES_MAX >> 10
         ));
     }
+    if plan.last().n() != head.n() && node.0.cluster.known().level() < COPIES_FROM {
+        return Err(format!(
+            "only {} of the {} members that N needs would be left, and older releases cannot change N: stage a join, or replace the lost members",
+            plan.last().members().len(),
+            head.n()
+        ));
+    }
     let live_homes_kept = plan.live_homes_kept(|id| is_up(node, id));
     let zones = (min_zones(&head), min_zones(plan.last()));
-    let bucket_warnings = copies::bucket_warnings(&node.0.buckets.borrow(), head.n(), plan.last().n());
+    let mut bucket_warnings = copies::bucket_warnings(&node.0.buckets.borrow(), head.n(), plan.last().n());
+    let staged = staged(node, &head);
+    let is_requested = staged.pending(&head).any(|(_, change, _)| matches!(change, Change::Copies(_)));
+    if plan.last().n() < head.n() && !is_requested {
+        bucket_warnings.push(format!(
+            "too few members are left, so N falls to {}: add nodes soon, and stage `gramme cluster copies {}` with their joins",
+            plan.last().n(),
+            head.n()
+        ));
+    }
     let region_effects = region_changes::effects(node, head.regions(), plan.last().regions());
     Ok(Planned { plan, after, live_homes_kept, zones, bucket_warnings, region_effects })
 }
