@@ -28,7 +28,15 @@ pub(crate) async fn set(
     let entry = {
         let known = node.0.cluster.known();
         if known.level() == 0 {
-            return Err("this cluster does not use the formats that users need yet, so that nodes of an older release can come back: enable them with `gramme cluster upgrade`".to_string());
+            let unheard =
+                Vec::from_iter(node.0.cluster.unheard(&head).into_iter().map(|id| node.name_of(id)));
+            return Err(match unheard.is_empty() {
+                true => "this cluster does not use the formats that users need yet, so that nodes of an older release can come back: enable them with `gramme cluster upgrade`".to_string(),
+                false => format!(
+                    "a new cluster can have users only once all its members have started, and it has never heard from {}: start what is missing; if these are the files of a cluster that has changed since, write new ones with `gramme cluster init --rebuild`",
+                    unheard.join(", ")
+                ),
+            });
         }
         let mut rights = user.iter().flat_map(|user| &user.grants).map(|grant| grant.right);
         if let Some(right) = rights.find(|right| right.level() > known.level()) {

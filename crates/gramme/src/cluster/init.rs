@@ -7,7 +7,9 @@
 mod directory;
 mod list;
 mod operator;
+mod rebuild;
 mod region;
+mod seeds;
 mod steps;
 
 pub(super) use operator::{PROFILE, random_token, shell_quote};
@@ -26,13 +28,14 @@ use gramme_server::cluster_file::ClusterFile;
 use gramme_server::partitions::ClusterSize;
 use list::{NodeSpec, check_reachable, from_hosts, host_of, read_list, shares_a_machine};
 use operator::{OPERATOR, Operator, add_to_profile};
+use rebuild::LostCluster;
 use region::RegionFlags;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme cluster init 10.0.0.1 10.0.0.2 10.0.0.3 --out shop\n  gramme cluster init --nodes nodes.toml --expect-nodes 100 --cores 16\n  gramme cluster init --add 10.0.0.4 --out shop\n  gramme cluster init --nodes nodes.toml --host db.example --out shop\n  gramme cluster init --nodes eu.toml --region eu --of us=shop --out shop-eu\n\nnodes.toml:\n  [[node]]\n  name = \"n1\"\n  address = \"10.0.0.1:7402\"    # where the other nodes reach it\n  http = \"10.0.0.1:7400\"       # where clients reach it\n  zone = \"rack-a\"              # its failure domain; \"default\" if left out\n  weight = 1                   # its relative share; 1 if left out"
+    after_help = "Examples:\n  gramme cluster init 10.0.0.1 10.0.0.2 10.0.0.3 --out shop\n  gramme cluster init --nodes nodes.toml --expect-nodes 100 --cores 16\n  gramme cluster init --add 10.0.0.4 --out shop\n  gramme cluster init 10.0.0.1 10.0.0.4 10.0.0.5 --rebuild shop.old --out shop\n  gramme cluster init --nodes nodes.toml --host db.example --out shop\n  gramme cluster init --nodes eu.toml --region eu --of us=shop --out shop-eu\n\nnodes.toml:\n  [[node]]\n  name = \"n1\"\n  address = \"10.0.0.1:7402\"    # where the other nodes reach it\n  http = \"10.0.0.1:7400\"       # where clients reach it\n  zone = \"rack-a\"              # its failure domain; \"default\" if left out\n  weight = 1                   # its relative share; 1 if left out"
 )]
 pub(super) struct Init {
     /// The machines, as IP addresses or names at which they reach each other. Their nodes are named n1, n2 and so on, and use ports 7400 to
@@ -48,6 +51,12 @@ pub(super) struct Init {
     /// Add nodes to the cluster in --out: they ask to join when they start
     #[arg(long, conflicts_with_all = ["n", "partitions", "expect_nodes", "cores"])]
     add: bool,
+    /// With --add: allow the address of a first member that is gone for good
+    #[arg(long, requires = "add")]
+    reuse_address: bool,
+    /// Rebuild the cluster in this directory after it has lost all data: keep its id, CA and token, so that its backups restore
+    #[arg(long, value_name = "DIR", value_parser = gramme_cli::paths::whole(), conflicts_with_all = ["add", "region", "partitions", "expect_nodes"])]
+    rebuild: Option<PathBuf>,
     /// The replication factor: the number of copies of each key; `gramme cluster copies` changes it later
     #[arg(long, default_value_t = 3)]
     n: usize,
@@ -84,7 +93,10 @@ impl Init {
         if let Some(origin) = &origin {
             origin.check(&specs, self.partitions)?;
         }
-        let inherited = origin.as_ref().map(|origin| origin.file.layout.partitions());
+        let lost =
+            self.rebuild.as_deref().map(|directory| LostCluster::read(directory, &specs)).transpose()?;
+        let earlier = origin.as_ref().map(|origin| &origin.file).or(lost.as_ref().map(|lost| &lost.file));
+        let inherited = earlier.map(|file| file.layout.partitions());
         let partitions = inherited.or(self.partitions).unwrap_or(size.partitions() as usize);
         let mut layout = Layout::first(members, self.n, partitions).map_err(|error| {
             let reason = match error {
@@ -114,7 +126,10 @@ impl Init {
             file.secrets = origin.file.secrets;
             file.layout = file.layout.with_regions(origin.regions.clone());
         }
-        let shared = origin.as_ref().and_then(|origin| origin.operator.as_deref());
+        let mut shared = origin.as_ref().and_then(|origin| origin.operator.as_deref());
+        if let Some(lost) = &lost {
+            (file.cluster, shared) = (lost.file.cluster, lost.operator.as_deref());
+        }
         let operator = match is_local {
             true => None,
             false => Some(Operator::create(&self.out.join(OPERATOR), &file, &specs, shared)?),
@@ -127,6 +142,7 @@ impl Init {
         if size.partitions() > partitions as u64 && size.outgrows(partitions as u64).is_some() {
             let advice = match origin {
                 Some(_) => "all regions must have the same number".to_string(),
+                None if lost.is_some() => "a rebuilt cluster must keep its number".to_string(),
                 None => format!("leave --partitions out to get {}", size.partitions()),
             };
             remark(&format!(
@@ -149,6 +165,9 @@ impl Init {
             print_text(&steps::to_deploy(&self.out, &specs))?;
         } else {
             print_text(&steps::to_start(&self.out, &specs))?;
+        }
+        if lost.is_some() {
+            print_text(rebuild::RESTORE)?;
         }
         origin.map_or(Ok(()), |origin| print_text(&origin.next_steps(&self.out, &specs)))
     }
@@ -177,9 +196,11 @@ impl Init {
         let specs = self.node_specs(&names)?;
         for node in &specs {
             node.check()?;
-            if let Some(member) = members.iter().find(|member| member.address == node.address) {
+            if let Some(member) = members.iter().find(|member| member.address == node.address)
+                && !self.reuse_address
+            {
                 return Err(Failure::usage(format!(
-                    "{} is already the address of {}: nothing was written",
+                    "{} is already the address of {}: nothing was written; if that node is gone for good, add --reuse-address",
                     node.address, member.name
                 )));
             }
@@ -189,8 +210,13 @@ impl Init {
         let own: Vec<&str> =
             members.iter().flat_map(|member| [host_of(&member.address), host_of(&member.http)]).collect();
         let hosts = merge_hosts(&self.host, &shared_hosts(&self.out.join(OPERATOR), &own));
-        let mut seeds: Vec<String> = members.iter().map(|member| member.address.clone()).collect();
-        seeds.sort();
+        let mut seeds = Vec::from_iter(seeds::find(&self.out, members));
+        seeds.retain(|seed| specs.iter().all(|node| node.address != *seed));
+        if seeds.is_empty() {
+            return Err(Failure::usage(
+                "the new nodes take the addresses of all known nodes, so they have no member to join: if all are lost, use --rebuild",
+            ));
+        }
         let mut added = Vec::new();
         for node in &specs {
             let id = random_node_id()?;
