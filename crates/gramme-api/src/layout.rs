@@ -113,6 +113,17 @@ pub struct NodeAddress {
     pub http: Option<String>,
 }
 
+/// How many members can vote on a ring change, which needs a majority.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Votes {
+    pub members: u64,
+    pub voting: u64,
+    /// The names of the members that answer, but cannot vote.
+    pub abstaining: Vec<String>,
+}
+
 /// The newest layout for which a node has completed each step.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

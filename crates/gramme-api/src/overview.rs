@@ -5,7 +5,7 @@ mod listing;
 pub use listing::{Area, ListedProblem};
 
 use crate::Verbatim;
-use crate::layout::{HistoryEntry, Layouts};
+use crate::layout::{HistoryEntry, Layouts, Votes};
 use crate::plan::Plan;
 use crate::regions::RegionOverview;
 use crate::status::{Colour, Member, Status};
@@ -168,6 +168,9 @@ pub struct Outage {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Change {
+    /// Absent from release 0.3.0 and earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub votes: Option<Votes>,
     /// `None` if there is an `error`.
     #[serde(flatten)]
     pub state: Option<ChangeState>,

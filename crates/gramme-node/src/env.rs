@@ -287,6 +287,11 @@ impl Env {
         }
     }
 
+    /// Whether a peer is connected directly, and has this feature.
+    pub(crate) fn has_feature(&self, peer: NodeId, feature: u64) -> bool {
+        self.runtime.peer_features(peer) & feature != 0
+    }
+
     /// See [`Runtime::shard_stride`].
     pub(crate) fn shard_stride(&self) -> usize {
         self.runtime.shard_stride()

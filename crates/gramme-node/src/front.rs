@@ -29,8 +29,8 @@ use crate::heal::trees;
 use crate::heal::{closing, exchange, handoff, hint_holders, merge_siblings, reclaim, repair_row};
 use crate::peers::Arrival;
 use crate::request::{Call, Request, Response};
-use crate::ring::{cluster_gossip, commit, install, leave, startup, steps, strict_buckets};
-use crate::ring::{notifications, upgrade, users};
+use crate::ring::{cluster_gossip, install, leave, lost_votes, startup, steps, strict_buckets};
+use crate::ring::{notifications, upgrade, users, votes};
 use crate::shard::{Node, Options};
 use crate::transact::{self, Delivery, Popped};
 use gramme_core::bucket::Level;
@@ -54,7 +54,7 @@ impl Node {
             node.0.startup.began.set(node.0.env.now());
             if node.0.options.shard == 0 {
                 if node.0.options.directory == DataState::Refilling {
-                    commit::forget(&node);
+                    votes::forget(&node);
                 }
                 steps::update_runtime(&node);
                 upgrade::share_level(&node);
@@ -90,7 +90,7 @@ impl Node {
         if self.0.options.shard == 0 {
             self.0.env.spawn("cluster gossip", cluster_gossip::run_loop(self.clone()));
             self.0.env.spawn("cluster news", cluster_gossip::apply_loop(self.clone()));
-            self.0.env.spawn("vote again", commit::recover_loop(self.clone()));
+            self.0.env.spawn("vote again", lost_votes::recover_loop(self.clone()));
         }
         strict_buckets::follow_layouts(&self);
         trees::begin(&self);

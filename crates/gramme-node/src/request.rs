@@ -18,7 +18,7 @@ pub use repair::{PartitionRepair, PeerRepair, RepairStatus, TaskStatus, Verify};
 pub use restore::{Restore, RowResult, StrictRestore};
 pub use ring::{
     ChangeRequest, Committed, HistoryItem, Incoming, NodeKnown, Outgoing, Planned, RegionChange, RingStatus,
-    StagedItem, TransfersStatus,
+    StagedItem, TransfersStatus, Votes,
 };
 pub use sizes::{BucketSize, PartitionSizes};
 pub use status::{
@@ -134,6 +134,8 @@ pub enum Request {
     /// Show the ring as this node knows it: layouts, staged changes, nodes that ask to join, and each node's
     /// progress; shard 0 only.
     Ring,
+    /// Ask the members whether they can vote on a ring change; shard 0 only.
+    Votes,
     /// Stage a change of the ring; shard 0 only.
     Stage(ChangeRequest),
     /// Discard all staged changes; shard 0 only.
@@ -273,6 +275,8 @@ pub enum Response {
     Nodes(Vec<NodeKnown>),
     /// For `Ring`, `Stage`, `Unstage` and `Abort`.
     Ring(Box<RingStatus>),
+    /// For `Votes`.
+    Votes(Votes),
     /// For `Plan`.
     Planned(Box<Planned>),
     /// For `Commit` and `ForceCommit`.

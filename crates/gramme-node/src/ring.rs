@@ -4,6 +4,8 @@
 //! ```text
 //! stage           stages requested changes, and computes the resulting plan
 //! commit          the members agree on each layout in turn, by Paxos
+//! votes           this member's acceptor, and which members can vote
+//! lost_votes      gives a member that has lost its disk its vote back
 //! steps           shard 0 reads every node's progress, and takes the next step when it may
 //! install         a shard switches to the layouts from shard 0: it opens new replicas and retires old ones
 //! startup         delays the first requests until the node knows the newest layout
@@ -34,6 +36,7 @@ mod copies;
 pub(crate) mod greetings;
 pub(crate) mod install;
 pub(crate) mod leave;
+pub(crate) mod lost_votes;
 pub(crate) mod notifications;
 mod region_changes;
 pub(crate) mod stage;
@@ -45,3 +48,4 @@ pub(crate) mod strict_regions;
 pub(crate) mod transfers;
 pub(crate) mod upgrade;
 pub(crate) mod users;
+pub(crate) mod votes;

@@ -17,6 +17,7 @@ mod load;
 mod redis;
 mod regions;
 mod ring;
+mod votes;
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::harness::run::Plan;
@@ -126,7 +127,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 142] = [
+pub const ALL: [Scenario; 146] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -412,6 +413,10 @@ pub const ALL: [Scenario; 142] = [
     copies::LONE,
     copies::FAULTS,
     copies::REDIS,
+    votes::IN_TURN,
+    votes::AT_ONCE,
+    votes::ABSENT,
+    votes::CONTESTED,
     absent::DOWN,
     absent::STALE,
     absent::FAULTS,

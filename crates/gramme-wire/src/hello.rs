@@ -390,7 +390,9 @@ pub const FAILOVER: u64 = 1 << 11;
 pub const SAFE_QUEUES: u64 = 1 << 12;
 /// Feature bit: both sides of a connection between regions send heartbeats.
 pub const HEARTBEATS: u64 = 1 << 13;
-pub const FEATURES: u64 = REQUIRED | LIFETIMES | FAILOVER | SAFE_QUEUES | HEARTBEATS;
+/// Feature bit: the node reports its Paxos acceptor's state to a member that has lost its own.
+pub const ACCEPTOR_STATES: u64 = 1 << 14;
+pub const FEATURES: u64 = REQUIRED | LIFETIMES | FAILOVER | SAFE_QUEUES | HEARTBEATS | ACCEPTOR_STATES;
 /// The oldest peer protocol of this release.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The newest peer protocol of this release.

@@ -28,7 +28,7 @@ pub use replica::{
 pub use reply::PeerReply;
 pub use request::PeerRequest;
 
-use crate::hello::{FAILOVER, SAFE_QUEUES};
+use crate::hello::{ACCEPTOR_STATES, FAILOVER, SAFE_QUEUES};
 use crate::transact::Transact;
 use gramme_core::PartitionId;
 use gramme_core::limits::BULK_BYTES_MIN;
@@ -105,6 +105,7 @@ impl Body {
             {
                 SAFE_QUEUES
             }
+            Body::Request(PeerRequest::Acceptor) => ACCEPTOR_STATES,
             Body::Reply(PeerReply::Fenced { .. }) => FAILOVER,
             Body::Request(PeerRequest::Transact { message, .. }) if message.needs_failover() => FAILOVER,
             Body::Request(PeerRequest::Relay(relay)) => match &relay.content {

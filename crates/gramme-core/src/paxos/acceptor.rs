@@ -55,6 +55,21 @@ impl Acceptor {
         Ok(is_new)
     }
 
+    /// Whether the acceptor has accepted a proposal for the open decree.
+    pub fn has_accepted(&self) -> bool {
+        self.accepted.is_some()
+    }
+
+    /// Returns an acceptor with the higher promise of the two, and the proposal that was accepted under the higher ballot. Returns `None` if
+    /// they do not follow the same layout.
+    pub fn merge(self, other: Acceptor) -> Option<Acceptor> {
+        (self.settled == other.settled).then(|| Acceptor {
+            settled: self.settled,
+            promised: self.promised.max(other.promised),
+            accepted: self.accepted.max(other.accepted),
+        })
+    }
+
     /// Handles a proposer's request. A repeated request gets the same reply.
     pub fn handle(&mut self, request: &Request) -> Decision {
         let (decree, parent, ballot) = request.head();
@@ -109,7 +124,7 @@ impl Acceptor {
     }
 
     /// Decodes the output of [`Acceptor::encode`]. If the bytes are damaged, the acceptor has lost its promises. It must then not vote
-    /// until the decree for which it may have promised something is settled.
+    /// until it has recovered (`docs/protocol.md#lost-votes`).
     pub fn decode(bytes: &[u8]) -> Result<Acceptor, BadBytes> {
         let mut r = unseal(bytes, FORMAT)?;
         let settled = read_settled(&mut r)?;

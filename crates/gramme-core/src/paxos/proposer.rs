@@ -32,6 +32,7 @@ pub struct Proposer {
     highest: u64,
     /// Whether this proposer has asked any member to accept its own proposal.
     asked_for_own: bool,
+    found_open: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,6 +105,7 @@ impl Proposer {
             outbid_by: BTreeSet::new(),
             highest: 1,
             asked_for_own: false,
+            found_open: false,
         })
     }
 
@@ -119,6 +121,11 @@ impl Proposer {
     /// Returns the hash of the layout that the decree follows.
     pub fn parent(&self) -> LayoutHash {
         self.parent.hash
+    }
+
+    /// Whether a majority has promised without having accepted anything. If so, nothing had been chosen when this proposer began.
+    pub fn found_open(&self) -> bool {
+        self.found_open
     }
 
     /// Returns the current request, and the members that have not replied to it.
@@ -163,6 +170,7 @@ impl Proposer {
         if promised.len() < quorum {
             return Step::Wait;
         }
+        self.found_open |= best.is_none();
         let proposal = best.take().map_or_else(|| self.own.clone(), |accepted| accepted.proposal);
         self.asked_for_own |= proposal.hash == self.own.hash;
         self.outbid_by.clear();

@@ -54,6 +54,7 @@ impl Node {
             Request::StrictBuckets => Response::StrictBuckets(strict::statuses(self).await),
             Request::Nodes => Response::Nodes(self.nodes_known()),
             Request::Ring => self.ring(),
+            Request::Votes => Response::Votes(ring::votes::survey(self).await),
             Request::Stage(wanted) => {
                 let stage = async move |node: &Node| stage::stage(node, &wanted).await.map(|()| node.ring());
                 self.change("stage", stage).await?

@@ -6,7 +6,7 @@ use crate::env::{Event, Fact};
 use crate::front::{regions, relay, serve};
 use crate::heal::exchange::{self, refill};
 use crate::heal::{evict, handoff, trees};
-use crate::ring::{bucket_gossip, cluster_gossip, commit, greetings, install, startup, steps};
+use crate::ring::{bucket_gossip, cluster_gossip, greetings, install, startup, steps, votes};
 use crate::shard::Node;
 use crate::transact;
 use gramme_core::NodeId;
@@ -151,7 +151,7 @@ fn set_directory_state(node: &Node, state: DataState) {
         return;
     }
     if node.0.options.shard == 0 {
-        commit::forget(node);
+        votes::forget(node);
     }
     for (_, replica) in node.homes() {
         // If the store refuses this, it refuses client writes too. Either way, the replica's "not found" no longer counts.

@@ -10,7 +10,7 @@ use crate::heal::trees::roots;
 use crate::heal::{closing, evict, exchange, handoff};
 use crate::peers::{Arrival, refused};
 use crate::probe::Probe;
-use crate::ring::{bucket_gossip, cluster_gossip, commit, notifications, steps};
+use crate::ring::{bucket_gossip, cluster_gossip, lost_votes, notifications, steps, votes};
 use crate::shard::local::{acknowledge_merge, holds, merge_here, read, rows_here, take_over};
 use crate::shard::merge_batch::merge_batch;
 use crate::shard::{Node, fetch, now_or_later};
@@ -223,8 +223,9 @@ pub(crate) fn serve(
         PeerRequest::Ends { ends } => closing::learn_all(node, partition, &ends),
         // A node votes even while it is overloaded, because votes are few.
         PeerRequest::Paxos(message) => {
-            now_or_later(node, "paxos", async move |node| respond(commit::vote(&node, &message).await))
+            now_or_later(node, "paxos", async move |node| respond(votes::vote(&node, &message).await))
         }
+        PeerRequest::Acceptor => respond(lost_votes::report(node)),
         PeerRequest::TreeRoots { reply, roots, .. } => {
             let roots: Arc<[TreeRoot]> = roots.into();
             node.0.env.notify_shards(Fact::Roots { from, reply, roots: roots.clone() });

@@ -3,7 +3,7 @@
 use gramme_core::change::{Progress, Step};
 use gramme_core::gossip::NodeFact;
 use gramme_core::layout::plan::Plan;
-use gramme_core::paxos::Decree;
+use gramme_core::paxos::{Decree, majority};
 use gramme_core::{LayoutHash, NodeId, PartitionId};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -130,6 +130,20 @@ pub struct RingStatus {
     pub contradiction: Option<Decree>,
     /// The history, oldest first.
     pub history: Vec<HistoryItem>,
+}
+
+/// Which members of the last committed layout can vote on the next one. Those that are in neither list have not answered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Votes {
+    pub members: usize,
+    pub voting: Vec<NodeId>,
+    pub abstaining: Vec<NodeId>,
+}
+
+impl Votes {
+    pub(crate) fn has_majority(&self) -> bool {
+        self.voting.len() >= majority(self.members)
+    }
 }
 
 /// What a commit of the staged changes would do.

@@ -12,7 +12,7 @@
 //! and entries about nodes that were removed long ago.
 
 use crate::probe::Probe;
-use crate::ring::{bucket_gossip, commit, notifications, startup, steps, upgrade, users};
+use crate::ring::{bucket_gossip, notifications, startup, steps, upgrade, users, votes};
 use crate::shard::Node;
 use crate::shard::state::row;
 use crate::store::rows::{self, KIND_CLUSTER};
@@ -84,7 +84,7 @@ pub(crate) async fn apply_loop(node: Node) {
         notifications::update_runtime(&node);
         *node.0.ring_change.chain.borrow_mut() = chain;
         if before != after {
-            commit::learn(&node, after);
+            votes::learn(&node, after);
         }
         node.0.ring_change.news.notify();
         steps::advance(&node);

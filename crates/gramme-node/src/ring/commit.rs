@@ -1,27 +1,22 @@
 //! Commits layouts. The members of the last layout agree on the next one by single-decree Paxos ([`gramme_core::paxos`]), and the proposer
 //! gossips the result with its proof. Only administrators wait for that; reads and writes never do.
 //!
-//! Invariant: an acceptor makes its vote durable before it replies. An acceptor that may have lost a vote abstains until the decree in
-//! question is settled.
+//! [`super::votes`] has the acceptor.
 
 use super::stage;
-use crate::data_state::DataState;
+use super::votes::{self, member_ids};
 use crate::env::Mono;
-use crate::peers::{Gather, PeerOutcome, Step as Heard, refused};
-use crate::probe::Probe;
+use crate::peers::{Gather, PeerOutcome, Step as Heard};
 use crate::request::Committed;
 use crate::ring::strict_regions;
 use crate::shard::Node;
-use crate::store::rows::{self, KIND_ACCEPTOR};
 use gramme_core::change::{Cause, Link};
 use gramme_core::gossip::{Difference, Entry, Name};
 use gramme_core::limits::{COMMIT_MS, COMMIT_RETRY_MS, STAGE_MS};
-use gramme_core::paxos::{
-    Acceptor, Ballot, Decree, Outcome, Proposal, Proposer, Request, Settled, Step, Vote, majority,
-};
+use gramme_core::paxos::{Decree, Outcome, Proposal, Proposer, Request, Settled, Step, Vote, majority};
 use gramme_core::strict::StrictBuckets;
 use gramme_core::{Layout, LayoutHash, NodeId};
-use gramme_wire::{Message, PeerReply, PeerRequest, Reason, Reconcile};
+use gramme_wire::{Message, PeerReply, PeerRequest, Reconcile};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -53,19 +48,23 @@ pub(crate) async fn force(node: &Node, hash: LayoutHash) -> Result<Committed, St
     let planned = checked_plan(node, hash)?;
     strict_regions::check_links(node, &planned).await?;
     let (decree, head) = stage::head(node);
-    let members: Vec<NodeId> = head.members().iter().map(|member| member.id).collect();
-    let reachable = 1 + heads_of(node, &members).await.len();
-    if reachable >= majority(head.members().len()) {
+    let votes = votes::survey(node).await;
+    if votes.has_majority() {
         return Err(format!(
-            "{reachable} of {} members are reachable and can vote, which is a majority: use `gramme cluster commit`",
-            head.members().len()
+            "{} of {} members are reachable and can vote, which is a majority: use `gramme cluster commit`",
+            votes.voting.len(),
+            votes.members
         ));
     }
-    let lost: usize = planned.plan.last().removed().len().saturating_sub(head.removed().len());
-    if head.members().len().saturating_sub(lost) > 2 * reachable {
-        return Err(
-            "the plan keeps members that are unreachable: stage the leave of each with --lost first, or they would continue with the old lineage".to_string(),
-        );
+    let mut kept = member_ids(&head);
+    kept.retain(|&id| planned.plan.last().member(id).is_some());
+    let (reachable, unreachable): (Vec<NodeId>, Vec<NodeId>) =
+        kept.into_iter().partition(|id| votes.voting.contains(id) || votes.abstaining.contains(id));
+    if unreachable.len() > reachable.len() {
+        return Err(format!(
+            "the plan keeps members that are unreachable ({}): replace each, or stage its leave with --lost first, or they would continue with the old lineage",
+            names(node, unreachable)
+        ));
     }
     let mut layouts = Vec::new();
     for layout in planned.plan.chain() {
@@ -120,17 +119,25 @@ pub(super) async fn change_strict_buckets(
     stage::may_change(node)?;
     let (decree, head) = stage::head(node);
     let layout = head.next_with_strict_buckets(change(&head).await?).map_err(|error| error.to_string())?;
-    let members: Vec<NodeId> = head.members().iter().map(|member| member.id).collect();
-    let needed = majority(members.len());
-    let may_vote = usize::from(node.0.ring_change.acceptor.borrow().is_some());
-    if quorum == Quorum::Voting || may_vote + heads_of(node, &members).await.len() >= needed {
+    if quorum == Quorum::Voting || votes::survey(node).await.has_majority() {
         return settle(node, &layout).await.map(drop);
     }
-    if members.iter().filter(|&&member| node.reaches(member)).count() < needed {
+    let members = member_ids(&head);
+    if members.iter().filter(|&&member| node.reaches(member)).count() < majority(members.len()) {
         return Err("most members of the cluster are down: start them, or first remove them with `gramme cluster force-commit`".to_owned());
     }
     let decree = Decree { lineage: decree.lineage + 1, version: layout.version() };
     publish(node, &Link { decree, layout, cause: Cause::Forced { by: node.id() } }).await
+}
+
+/// Proposes a layout without changes. Returns whether the decree was still open when this began, and is settled now.
+pub(super) async fn settle_open_decree(node: &Node) -> bool {
+    let Ok(_guard) = CommitGuard::take(node) else { return false };
+    let Ok(layout) = stage::head(node).1.with_lost(BTreeSet::new()) else { return false };
+    let Ok(mut proposer) = proposer_of(node, &layout) else { return false };
+    // It does not matter whose layout is chosen.
+    let _ = run_proposer(node, &mut proposer, &layout).await;
+    proposer.found_open() && stage::head(node).0 >= proposer.decree()
 }
 
 /// Which majority of the members a commit needs.
@@ -187,16 +194,23 @@ fn committed_as(node: &Node, hash: LayoutHash) -> Option<Decree> {
 /// Proposes `layout` as the next one, and stores the layout that the members have chosen. Fails if they have chosen
 /// another.
 async fn settle(node: &Node, layout: &Layout) -> Result<Decree, String> {
+    run_proposer(node, &mut proposer_of(node, layout)?, layout).await
+}
+
+fn proposer_of(node: &Node, layout: &Layout) -> Result<Proposer, String> {
     let settled = node.0.ring_change.chain.borrow().settled();
-    let members: Vec<NodeId> = stage::head(node).1.members().iter().map(|member| member.id).collect();
     if settled.hash != layout.parent() {
         return Err("another layout was committed meanwhile: this one was not; check again with `gramme cluster plan`".to_string());
     }
     let own = Proposal { hash: layout.hash(), bytes: layout.encode().into() };
-    let proposer = Proposer::new(settled, &members, own, node.id(), node.0.env.random())
-        .ok_or("layout numbers are exhausted")?;
-    let decree = proposer.decree();
-    match propose(node, proposer).await {
+    Proposer::new(settled, &member_ids(&stage::head(node).1), own, node.id(), node.0.env.random())
+        .ok_or_else(|| "layout numbers are exhausted".to_string())
+}
+
+async fn run_proposer(node: &Node, proposer: &mut Proposer, layout: &Layout) -> Result<Decree, String> {
+    let (decree, members) = (proposer.decree(), stage::head(node).1.members().len());
+    let mut abstaining = BTreeSet::new();
+    match propose(node, proposer, &mut abstaining).await {
         Outcome::Chosen(certificate) => {
             publish(node, &Link { decree, layout: layout.clone(), cause: Cause::Chosen(certificate) })
                 .await?;
@@ -227,16 +241,26 @@ async fn settle(node: &Node, layout: &Layout) -> Result<Decree, String> {
                 true => "it may still be committed once they are back, if somebody commits then",
                 false => "nothing was committed",
             };
+            let (verb, cause) = match abstaining.len() {
+                0 => ("responded", String::new()),
+                _ => ("voted", format!("; {} cannot vote yet, see `gramme status`", names(node, abstaining))),
+            };
             Err(format!(
-                "only {answered} of {} members have responded, and a ring change needs {needed}: {consequence}; reads and writes do not depend on it",
-                members.len()
+                "only {answered} of {members} members have {verb}, and a ring change needs {needed}: {consequence}{cause}; reads and writes do not depend on it"
             ))
         }
     }
 }
 
-/// Runs one proposal to its outcome.
-async fn propose(node: &Node, mut proposer: Proposer) -> Outcome {
+fn names(node: &Node, members: impl IntoIterator<Item = NodeId>) -> String {
+    let mut names: Vec<String> = members.into_iter().map(|id| node.name_of(id)).collect();
+    names.sort();
+    names.join(", ")
+}
+
+/// Runs one proposal to its outcome. `abstaining` gets the members whose last answer was that they cannot vote.
+async fn propose(node: &Node, proposer: &mut Proposer, abstaining: &mut BTreeSet<NodeId>) -> Outcome {
+    node.0.ring_change.must_restart_round.set(false);
     let env = node.0.env.clone();
     let end = env.now() + Duration::from_millis(COMMIT_MS);
     while env.now() < end {
@@ -244,7 +268,7 @@ async fn propose(node: &Node, mut proposer: Proposer) -> Outcome {
         let until = (env.now() + Duration::from_millis(COMMIT_RETRY_MS)).min(end);
         let mut gather = node.0.routes.open(Message::NO_PARTITION, until);
         ask(node, &gather, &to, &request);
-        if let Some(outcome) = collect_replies(node, &mut proposer, &mut gather, until).await {
+        if let Some(outcome) = collect_replies(node, proposer, abstaining, &mut gather, until).await {
             return outcome;
         }
     }
@@ -255,7 +279,7 @@ fn ask(node: &Node, gather: &Gather, to: &[NodeId], request: &Request) {
     for &member in to {
         if member == node.id() {
             let (own, request) = (gather.ask_here(member), request.clone());
-            node.spawn("own vote", async move |node| own(vote(&node, &request).await));
+            node.spawn("own vote", async move |node| own(votes::vote(&node, &request).await));
         } else {
             gather.ask(member, PeerRequest::Paxos(Box::new(request.clone())));
         }
@@ -266,14 +290,20 @@ fn ask(node: &Node, gather: &Gather, to: &[NodeId], request: &Request) {
 async fn collect_replies(
     node: &Node,
     proposer: &mut Proposer,
+    abstaining: &mut BTreeSet<NodeId>,
     gather: &mut Gather,
     until: Mono,
 ) -> Option<Outcome> {
-    let env = node.0.env.clone();
+    let (env, mut is_outbid) = (node.0.env.clone(), false);
     loop {
         let (from, reply) = match gather.next(until).await {
             Heard::Outcome(from, PeerOutcome::Replied(PeerReply::Paxos(reply))) => (from, *reply),
-            Heard::Outcome(..) => continue,
+            Heard::Outcome(from, outcome) => {
+                abstaining.extend(votes::is_abstention(&outcome).then_some(from));
+                continue;
+            }
+            // The members that could still make a majority for this ballot are down, or abstain.
+            Heard::Timeout | Heard::Exhausted if is_outbid => return back_off(node, proposer).await,
             Heard::Timeout => return None,
             Heard::Exhausted => {
                 // Pauses before retrying the unreachable members.
@@ -281,18 +311,27 @@ async fn collect_replies(
                 return None;
             }
         };
+        abstaining.remove(&from);
+        is_outbid |= matches!(reply.vote, Vote::Outbid(_));
+        if node.0.ring_change.must_restart_round.take() {
+            return (!proposer.retry()).then(|| proposer.give_up());
+        }
         match proposer.handle_reply(from, reply) {
             Step::Wait => {}
             Step::Send => return None,
-            Step::BackOff => {
-                let pause = BACKOFF_MS + env.random() % (4 * BACKOFF_MS);
-                env.sleep_until(env.now() + Duration::from_millis(pause)).await;
-                return (!proposer.retry()).then(|| proposer.give_up());
-            }
+            Step::BackOff => return back_off(node, proposer).await,
             Step::SendLayouts(member, settled) => send_missing_layouts(node, member, settled),
             Step::End(outcome) => return Some(outcome),
         }
     }
+}
+
+/// Waits for a random time, and begins a round with a higher ballot. Returns an outcome if there is none.
+async fn back_off(node: &Node, proposer: &mut Proposer) -> Option<Outcome> {
+    let env = &node.0.env;
+    let pause = BACKOFF_MS + env.random() % (4 * BACKOFF_MS);
+    env.sleep_until(env.now() + Duration::from_millis(pause)).await;
+    (!proposer.retry()).then(|| proposer.give_up())
 }
 
 /// Sends a member the layouts that it has not learned. The next request goes to that member too.
@@ -310,6 +349,7 @@ async fn publish(node: &Node, link: &Link) -> Result<(), String> {
     let (name, entry) = link.entry();
     let _queued = node.0.cluster.enqueue(name, entry);
     let change = &node.0.ring_change;
+    change.published.set(link.decree);
     let is_known = || {
         let chain = change.chain.borrow();
         chain.layout(link.decree).is_some_and(|layout| layout.hash() == link.layout.hash()).then_some(())
@@ -323,125 +363,6 @@ async fn publish(node: &Node, link: &Link) -> Result<(), String> {
     })
 }
 
-/// Handles a Paxos request as an acceptor. Local and remote requests go to the same acceptor.
-pub(crate) async fn vote(node: &Node, request: &Request) -> PeerReply {
-    if node.0.options.shard != 0 || !is_proposable(request) {
-        return refused(Reason::Invalid("this layout cannot be committed".to_string()));
-    }
-    // A member that has not heard from all others may have lost its disk without knowing it yet, so it does not vote.
-    if node.0.directory.get() != DataState::Complete {
-        return refused(Reason::Unavailable);
-    }
-    let vote_result = node.0.ring_change.acceptor.borrow_mut().as_mut().map(|acceptor| {
-        let output = acceptor.handle(request);
-        (output.reply, output.changed.then(|| acceptor.encode()))
-    });
-    let Some((reply, state)) = vote_result else { return refused(Reason::Unavailable) };
-    node.0.env.probe(Probe::Voted);
-    let persisted = match state
-        .map(|state| node.0.store.append_raw([(rows::node_row(KIND_ACCEPTOR, &[]), state.into())]))
-    {
-        Some(Err(cause)) => Err(cause),
-        _ => node.0.store.wait_all().await,
-    };
-    match persisted {
-        Ok(()) => PeerReply::Paxos(Box::new(reply)),
-        // The vote may or may not be on disk, so this member abstains for the rest of this decree.
-        Err(cause) => {
-            *node.0.ring_change.acceptor.borrow_mut() = None;
-            refused(crate::store::disk(cause))
-        }
-    }
-}
-
-/// Whether the proposed bytes are the layout that the proposal names.
-fn is_proposable(request: &Request) -> bool {
-    let Request::Accept { decree, parent, proposal, .. } = request else { return true };
-    Layout::decode(&proposal.bytes).is_ok_and(|layout| {
-        layout.hash() == proposal.hash && layout.parent() == *parent && layout.version() == decree.version
-    })
-}
-
-/// Discards the acceptor's state, because this member's disk was lost. The member abstains until all decrees on which it may have voted are
-/// settled.
-pub(crate) fn forget(node: &Node) {
-    *node.0.ring_change.acceptor.borrow_mut() = None;
-    node.0.ring_change.silent_until.set(None);
-    // If the store refuses this, it cannot store votes either, so the member does not vote.
-    let _ = node.0.store.append_raw([(rows::node_row(KIND_ACCEPTOR, &[]), FORGOT.into())]);
-}
-
-/// Determines the first decree on which a member that has lost its votes may vote again.
-///
-/// A lost vote mattered only if a majority voted on the same decree, and each of those voters knew that all earlier decrees were settled.
-/// Any majority of the other members includes one such voter. So if D is the highest settled decree that such a majority knows, the
-/// member's last vote was at most for D + 1.
-pub(crate) async fn recover_loop(node: Node) {
-    let env = node.0.env.clone();
-    loop {
-        env.sleep_until(env.now() + Duration::from_millis(COMMIT_MS)).await;
-        let change = &node.0.ring_change;
-        if change.acceptor.borrow().is_some() {
-            continue;
-        }
-        if change.silent_until.get().is_none() {
-            let (_, head) = stage::head(&node);
-            let members: Vec<NodeId> = head.members().iter().map(|member| member.id).collect();
-            if members == [node.id()] {
-                // Nobody else has voted, so no other layout can be settled.
-                change.silent_until.set(Some(change.chain.borrow().settled().decree));
-            } else {
-                let heads = heads_of(&node, &members).await;
-                if heads.len() >= majority(members.len()) || heads.len() + 1 == members.len() {
-                    change.silent_until.set(heads.into_iter().max().and_then(Decree::next));
-                }
-            }
-        }
-        let settled = change.chain.borrow().settled();
-        learn(&node, settled);
-    }
-}
-
-/// Asks the other members for the last decree that they know to be settled. Only members that may vote report one.
-async fn heads_of(node: &Node, members: &[NodeId]) -> Vec<Decree> {
-    let until = node.0.env.now() + Duration::from_millis(COMMIT_RETRY_MS);
-    let others: Vec<NodeId> = members.iter().copied().filter(|&id| id != node.id()).collect();
-    // If an acceptor is asked about a decree that was settled long ago, it answers with the last one that it
-    // knows to be settled.
-    let (decree, parent) = (Decree::default(), LayoutHash::default());
-    let prepare = Request::Prepare { decree, parent, ballot: Ballot::default() };
-    let body = PeerRequest::Paxos(Box::new(prepare));
-    let mut gather = node.0.routes.fan_out(&others, Message::NO_PARTITION, body, until);
-    let mut heads = Vec::new();
-    while let Heard::Outcome(_, outcome) = gather.next(until).await {
-        if let PeerOutcome::Replied(PeerReply::Paxos(reply)) = outcome
-            && let Vote::Settled(settled) = reply.vote
-        {
-            heads.push(settled.decree);
-        }
-    }
-    heads
-}
-
-/// Tells this member's acceptor which decree is settled. If the acceptor was lost, creates a new one as soon as all decrees on which the
-/// member may have voted are settled.
-pub(crate) fn learn(node: &Node, settled: Settled) {
-    let mut acceptor = node.0.ring_change.acceptor.borrow_mut();
-    let may_begin = node.0.ring_change.silent_until.get().is_some_and(|until| settled.decree >= until);
-    match acceptor.as_mut() {
-        // If there is a contradiction, the chain of layouts raises the alarm.
-        Some(acceptor) => _ = acceptor.settle(settled),
-        None if may_begin => *acceptor = Some(Acceptor::new(settled)),
-        None => return,
-    }
-    if let Some(acceptor) = acceptor.as_ref() {
-        // If the disk loses this row, the chain of layouts still shows what is settled.
-        let _ = node.0.store.append_raw([(rows::node_row(KIND_ACCEPTOR, &[]), acceptor.encode().into())]);
-    }
-}
-
-/// Stored in place of an acceptor that has lost its votes. These bytes deliberately fail to decode.
-const FORGOT: &[u8] = b"forgot";
 const ASK_PAUSE: Duration = Duration::from_millis(100);
 const BACKOFF_MS: u64 = 40;
 /// The maximum number of committed layouts to which this node has not yet begun to move.

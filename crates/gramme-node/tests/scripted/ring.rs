@@ -3,6 +3,7 @@
 
 mod commits;
 mod lost;
+mod lost_votes;
 mod moves;
 mod users;
 

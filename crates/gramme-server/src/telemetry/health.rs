@@ -17,6 +17,7 @@ mod revoked;
 mod secret;
 pub(crate) mod strict;
 mod verdict;
+mod votes;
 mod weakness;
 
 pub(crate) use margin::{Layouts, Requirements};
@@ -141,7 +142,9 @@ pub(crate) fn overview(
     let regions = regions::overview(&local, &members);
     let strict = requirements.into_iter().flat_map(|all| all.strict).map(|strict| strict.bucket).collect();
     let (outages, problems) = (Some(outages), Vec::new());
-    let overview = Overview { verdict, problems, nodes, outages, failures, change, regions, strict, local };
+    let mut overview =
+        Overview { verdict, problems, nodes, outages, failures, change, regions, strict, local };
+    votes::add(&mut overview);
     Overview { problems: overview.list_problems(), ..overview }
 }
 

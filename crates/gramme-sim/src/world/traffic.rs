@@ -54,9 +54,10 @@ impl Traffic {
                 Request::Reconcile(_)
                 | Request::BucketsDigest { .. }
                 | Request::Buckets { .. }
-                | Request::Paxos(_),
+                | Request::Paxos(_)
+                | Request::Acceptor,
             )
-            | Body::Reply(Reply::Paxos(_)) => &mut self.gossip_bytes,
+            | Body::Reply(Reply::Paxos(_) | Reply::Acceptor(_)) => &mut self.gossip_bytes,
             _ => &mut self.repair_bytes,
         };
         *total += bytes as u64;

@@ -5,7 +5,7 @@ use crate::transact::Latest;
 use bytes::Bytes;
 use gramme_core::cache::CacheFrontiers;
 use gramme_core::closed::Closed;
-use gramme_core::paxos::Reply;
+use gramme_core::paxos::{Acceptor, Reply};
 use gramme_core::seen::SeenRow;
 use gramme_core::terms::Term;
 use gramme_core::{Dot, Frontier, Incarnation, Key, Outcome, PartitionId, Seen};
@@ -170,6 +170,8 @@ pub enum PeerReply {
     },
     /// Reply to `Paxos`, sent only once the acceptor's state is durable.
     Paxos(Box<Reply>),
+    /// Reply to `Acceptor`. A member that has lost its votes too sends one that has promised nothing.
+    Acceptor(Box<Acceptor>),
     /// Reply to a request from another region.
     Region(Box<super::RegionReply>),
     Feed(Box<crate::feed::FeedReply>),

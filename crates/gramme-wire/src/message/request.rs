@@ -223,6 +223,8 @@ pub enum PeerRequest {
     /// A node that wants to commit a layout sends a Paxos request to a member of the previous layout, shard 0 to shard 0
     /// ([`gramme_core::paxos`]).
     Paxos(Box<Request>),
+    /// A member that has lost its votes asks for the state of the receiver's acceptor. A proposer at the receiver starts a new round.
+    Acceptor,
     /// The node of a feed's consumer asks a home. Needs format level 4.
     Feed(Box<crate::feed::FeedRequest>),
     /// A request about a strict bucket. The message names the partition of its group.

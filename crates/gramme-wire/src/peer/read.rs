@@ -21,7 +21,7 @@ use gramme_core::limits::{
 };
 use gramme_core::limits::{BUCKETS_MAX, FETCH_RANGES_MAX, LIST_PAGE_KEYS_MAX};
 use gramme_core::merkle::FAN_OUT;
-use gramme_core::paxos::{read_reply, read_request};
+use gramme_core::paxos::{Acceptor, read_reply, read_request};
 use gramme_core::seen::read_row;
 use gramme_core::{Dot, Incarnation, NodeId, PartitionId};
 
@@ -144,6 +144,7 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
             fence: read_fence(r)?,
         },
         ENDS => PeerRequest::Ends { ends: read_closed(&mut r.r)? },
+        ACCEPTOR => PeerRequest::Acceptor,
         FEED => PeerRequest::Feed(Field::read(r)?),
         STRICT => PeerRequest::Strict(Field::read(r)?),
         REGION => PeerRequest::Region(Field::read(r)?),
@@ -224,6 +225,7 @@ fn read_reply_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerReply>, W
             ends: read_closed(&mut r.r)?,
         },
         FREEZE_REPLY => PeerReply::Freeze { frozen: r.flag()?, seen: read_row(&mut r.r)? },
+        ACCEPTOR_REPLY => PeerReply::Acceptor(Box::new(Acceptor::decode(r.r.slice()?)?)),
         FEED_REPLY => PeerReply::Feed(Field::read(r)?),
         STRICT_REPLY => PeerReply::Strict(Field::read(r)?),
         REGION_REPLY => PeerReply::Region(Field::read(r)?),

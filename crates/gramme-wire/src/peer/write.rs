@@ -63,6 +63,7 @@ fn tag_of_request(request: &PeerRequest) -> u8 {
         PeerRequest::Freeze { .. } => FREEZE,
         PeerRequest::Ends { .. } => ENDS,
         PeerRequest::Paxos(_) => PAXOS,
+        PeerRequest::Acceptor => ACCEPTOR,
         PeerRequest::Feed(_) => FEED,
         PeerRequest::Strict(_) => STRICT,
         PeerRequest::Region(_) => REGION,
@@ -100,6 +101,7 @@ fn tag_of_reply(reply: &PeerReply) -> u8 {
         PeerReply::Survey { .. } => SURVEY_REPLY,
         PeerReply::Freeze { .. } => FREEZE_REPLY,
         PeerReply::Paxos(_) => PAXOS_REPLY,
+        PeerReply::Acceptor(_) => ACCEPTOR_REPLY,
         PeerReply::Feed(_) => FEED_REPLY,
         PeerReply::Strict(_) => STRICT_REPLY,
         PeerReply::Region(_) => REGION_REPLY,
@@ -267,6 +269,7 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             write_fence(w, *fence);
         }
         PeerRequest::Ends { ends } => w.core(|w| write_closed(w, ends)),
+        PeerRequest::Acceptor => {}
         PeerRequest::Feed(request) => request.write(w),
         PeerRequest::Strict(request) => request.write(w),
         PeerRequest::Region(call) => call.write(w),
@@ -409,6 +412,7 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
             w.u8((*frozen).into());
             w.core(|w| write_row(w, seen));
         }
+        PeerReply::Acceptor(acceptor) => w.slice(&acceptor.encode()),
         PeerReply::Feed(reply) => reply.write(w),
         PeerReply::Strict(reply) => reply.write(w),
         PeerReply::Region(reply) => reply.write(w),

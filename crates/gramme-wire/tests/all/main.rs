@@ -11,6 +11,7 @@ mod feed;
 mod frames;
 mod handoff;
 mod handshake;
+mod lost_votes;
 mod messages;
 mod operations;
 mod pubsub;

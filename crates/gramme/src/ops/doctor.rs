@@ -9,6 +9,7 @@ mod ring;
 use clap::Args;
 use clocks::Reading;
 use gramme_api::overview::Overview;
+use gramme_api::transfers::Transfers;
 use gramme_cli::api::parse;
 use gramme_cli::failure::Failure;
 use gramme_cli::natural;
@@ -104,11 +105,19 @@ impl Doctor {
             readings.extend(clocks::read(client, &node).await);
         }
         let mut findings = checks::all(&overview, &buckets, &readings);
+        let blockers = ring::next_change(&overview, &paused_nodes(client).await);
+        if !blockers.is_empty() {
+            findings.retain(|finding| (finding.check, finding.verdict) != ("ring", Verdict::Ok));
+        }
         let gone = crate::ops::status::non_member_layouts(client)
             .await
             .into_iter()
             .flat_map(|layout| ring::gone(&layout));
-        findings.extend(gone.map(|(verdict, message)| Finding { check: "ring", verdict, message }));
+        findings.extend(blockers.into_iter().chain(gone).map(|(verdict, message)| Finding {
+            check: "ring",
+            verdict,
+            message,
+        }));
         Ok((findings, readings))
     }
 
@@ -135,6 +144,15 @@ impl Doctor {
         }
         Err(Failure::failed(format!("{} bad", counted(bad, "finding is", "findings are"))))
     }
+}
+
+/// Returns the names of the nodes whose transfers are paused.
+async fn paused_nodes(client: &Client) -> Vec<String> {
+    let reports =
+        client.transfers().await.into_iter().filter_map(|(_, report)| parse::<Transfers>(&report.ok()?).ok());
+    let mut names: Vec<String> = reports.filter(|report| report.paused).map(|report| report.name).collect();
+    names.sort();
+    names
 }
 
 fn unreachable_finding(error: &gramme_client::Error) -> Finding {

@@ -13,12 +13,14 @@ use std::sync::Arc;
 /// What shard 0 knows of the ring change that is under way.
 pub(crate) struct RingChange {
     pub(crate) chain: RefCell<Chain>,
-    /// This member's Paxos acceptor for the next layout. `None` if its state was lost from disk, in which case the member abstains until
-    /// the decree `silent_until` is settled.
+    /// This member's Paxos acceptor for the next layout. `None` if its state was lost from disk, in which case the member abstains.
     pub(crate) acceptor: RefCell<Option<Acceptor>>,
-    /// The last decree on which this member may have voted before it lost its acceptor state. `None` if nothing was lost, or while the
-    /// decree is still unknown.
-    pub(crate) silent_until: Cell<Option<Decree>>,
+    /// Whether the acceptor was rebuilt for the open decree only.
+    pub(crate) is_provisional: Cell<bool>,
+    /// Whether this node's proposer may have replies from an acceptor whose state was lost since.
+    pub(crate) must_restart_round: Cell<bool>,
+    /// The latest layout that this process has committed. It enters `chain` once it is durable.
+    pub(crate) published: Cell<Decree>,
     /// The layouts that shard 0 last sent to the shards.
     installed: RefCell<Arc<LiveLayouts>>,
     epoch: Cell<u64>,
@@ -47,7 +49,9 @@ impl RingChange {
         RingChange {
             chain: RefCell::new(chain),
             acceptor: RefCell::new(acceptor),
-            silent_until: Cell::new(None),
+            is_provisional: Cell::new(false),
+            must_restart_round: Cell::new(false),
+            published: Cell::default(),
             installed: RefCell::new(Arc::new(live)),
             epoch: Cell::default(),
             reports: RefCell::default(),

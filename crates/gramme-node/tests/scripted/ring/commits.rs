@@ -3,22 +3,22 @@
 use super::*;
 use gramme_core::gossip::NodeFact;
 
-fn ballot(round: u64) -> Ballot {
+pub(super) fn ballot(round: u64) -> Ballot {
     Ballot { round, node: NodeId(2), attempt: 7 }
 }
 
-fn accept(layout: &Layout, round: u64) -> Ask {
+pub(super) fn accept(layout: &Layout, round: u64) -> Ask {
     let proposal = Proposal { hash: layout.hash(), bytes: layout.encode().into() };
     Ask::Accept { decree: SECOND, parent: first().hash(), ballot: ballot(round), proposal }
 }
 
-fn vote(harness: &Harness, ask: Ask) -> Option<Body> {
+pub(super) fn vote(harness: &Harness, ask: Ask) -> Option<Body> {
     harness.take_sent();
     harness.receive(harness.list[1], 73, 500_000, PeerRequest::Paxos(Box::new(ask)));
     harness.take_sent().into_iter().find(|sent| sent.correlation == 73).map(|sent| sent.body)
 }
 
-fn vote_in(body: Option<Body>) -> Vote {
+pub(super) fn vote_in(body: Option<Body>) -> Vote {
     match body {
         Some(Body::Reply(PeerReply::Paxos(reply))) => reply.vote,
         other => panic!("a vote was expected: {other:?}"),
@@ -65,7 +65,7 @@ fn what_is_no_layout_is_not_voted_for() {
     assert!(matches!(vote(&harness, ask), Some(Body::Reply(PeerReply::Refused { .. }))));
 }
 
-fn stage(harness: &Harness, wanted: ChangeRequest) -> Result<RingStatus, String> {
+pub(super) fn stage(harness: &Harness, wanted: ChangeRequest) -> Result<RingStatus, String> {
     let pending = harness.request(Request::Stage(wanted));
     harness.pass_ms(10);
     match pending.response() {
@@ -75,7 +75,7 @@ fn stage(harness: &Harness, wanted: ChangeRequest) -> Result<RingStatus, String>
     }
 }
 
-fn leave(node: &str) -> ChangeRequest {
+pub(super) fn leave(node: &str) -> ChangeRequest {
     ChangeRequest::Leave { node: node.to_string(), lost: false }
 }
 

@@ -80,6 +80,7 @@ pub fn kind_of(body: &Body) -> &'static str {
         Body::Request(PeerRequest::Ends { .. }) => "ends",
         Body::Request(PeerRequest::Paxos(_)) => "paxos",
         Body::Reply(PeerReply::Paxos(_)) => "paxos reply",
+        Body::Request(PeerRequest::Acceptor) | Body::Reply(PeerReply::Acceptor(_)) => "acceptor",
     }
 }
 

@@ -1,9 +1,11 @@
-//! Checks the ring for stalled changes, and for nodes or plans that await a decision. It uses only the overview's `change` field.
+//! Checks the ring for stalled changes, for whatever would block the next one, and for nodes or plans that await a decision.
 
 use super::Verdict;
 use super::checks::CheckResults;
 use gramme_api::layout::{JoinRequest, Layouts};
-use gramme_api::overview::{Change, PlanResult};
+use gramme_api::overview::{Change, NodeOverview, Overview, PlanResult, State};
+use gramme_api::status::Colour;
+use gramme_api::strict::StrictBucket;
 use gramme_text::figures::span;
 
 use Verdict::{Bad, Warn};
@@ -23,6 +25,59 @@ pub(super) fn change(change: &Change) -> CheckResults {
         (verdict, problem.to_string())
     });
     problems.chain(waiting_to_join(layout)).chain(gone(layout)).collect()
+}
+
+/// Finds what would keep the next ring change from being committed, or from finishing. `paused` names the nodes that transfer no data.
+pub(super) fn next_change(overview: &Overview, paused: &[String]) -> CheckResults {
+    let (change, mut found) = (&overview.change, Vec::new());
+    if let Some(votes) = change.votes.as_ref().filter(|votes| 2 * votes.voting <= votes.members) {
+        // If members abstain, the problem that names them has these figures too.
+        found.extend(votes.abstaining.is_empty().then(|| format!(
+            "only {} of {} members can vote, so no ring change can be committed: start the others, or see gramme cluster force-commit --help",
+            votes.voting, votes.members
+        )));
+    }
+    let holds_up = |node: &&NodeOverview| {
+        (!node.state.serves() || node.state == State::Full) && !change.blocked_by.contains(&node.name)
+    };
+    let awaited = Vec::from_iter(
+        overview.nodes.iter().filter(holds_up).map(|node| format!("{} ({})", node.name, node.state)),
+    );
+    if !awaited.is_empty() {
+        found.push(format!(
+            "a ring change may wait for {}, unless it removes the node as lost: see gramme status",
+            listed(&awaited)
+        ));
+    }
+    let is_unavailable = |bucket: &&StrictBucket| bucket.region.is_none() && bucket.colour == Colour::Red;
+    let buckets =
+        Vec::from_iter(overview.strict.iter().filter(is_unavailable).map(|bucket| bucket.bucket.clone()));
+    if !buckets.is_empty() {
+        found.push(format!(
+            "a ring change may wait for strict buckets that are unavailable ({}): see gramme status",
+            listed(&buckets)
+        ));
+    }
+    let state = change.state.as_ref();
+    if !paused.is_empty() && !state.is_some_and(|state| state.layout.changing) {
+        found.push(format!(
+            "a ring change would wait, because transfers are paused at {}: run gramme transfers resume",
+            listed(paused)
+        ));
+    }
+    if let Some(PlanResult::Failed { .. }) = state.and_then(|state| state.plan.as_ref()) {
+        found.push(
+            "no ring change can be committed with the staged changes: see gramme cluster plan".to_owned(),
+        );
+    }
+    found.into_iter().map(|message| (Warn, message)).collect()
+}
+
+fn listed(names: &[String]) -> String {
+    match names.split_at_checked(NAMED_MAX) {
+        Some((named, rest)) if !rest.is_empty() => format!("{} and {} more", named.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
 }
 
 /// Finds problems with the staged plan that an operator should know about before committing it.
@@ -74,6 +129,7 @@ pub(super) fn gone(layout: &Layouts) -> CheckResults {
 
 /// A node is reported once it has been asking to join for this long without a staged change.
 const JOIN_WAIT_WARN_MS: u64 = 600_000;
+const NAMED_MAX: usize = 5;
 
 #[cfg(test)]
 mod tests {
@@ -116,6 +172,30 @@ mod tests {
         );
         report["layout"]["staged"] = json!([{ "node": "4" }]);
         assert_eq!(change(&report), []);
+    }
+
+    #[test]
+    fn whatever_would_hold_up_the_next_change_is_named() {
+        let check = |overview: Json, paused: &[String]| {
+            Vec::from_iter(next_change(&fixture(&overview), paused).into_iter().map(|(_, message)| message))
+        };
+        let votes = |voting: u64| json!({ "votes": { "members": 4, "voting": voting } });
+        assert_eq!(check(json!({ "change": votes(3), "nodes": [{ "state": "slow" }] }), &[]), [""; 0]);
+        for (overview, expected) in [
+            (json!({ "change": votes(2) }), "only 2 of 4 members can vote"),
+            (json!({ "nodes": [{ "name": "n2", "state": "down" }] }), "may wait for n2 (down)"),
+            (json!({ "nodes": [{ "name": "n2", "state": "full" }] }), "may wait for n2 (full)"),
+            (json!({ "nodes": [{ "name": "n2", "state": "unproven" }] }), "may wait for n2 (unproven)"),
+            (json!({ "strict": [{ "bucket": "bank", "colour": "red" }] }), "unavailable (bank)"),
+            (
+                json!({ "change": { "layout": {}, "plan": { "error": "too few" } } }),
+                "with the staged changes",
+            ),
+        ] {
+            let found = check(overview, &[]);
+            assert!(matches!(&*found, [message] if message.contains(expected)), "{expected}: {found:?}");
+        }
+        assert!(check(json!({}), &["n3".to_owned()])[0].contains("transfers are paused at n3"));
     }
 
     #[test]

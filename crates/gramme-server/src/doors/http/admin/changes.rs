@@ -14,7 +14,7 @@ use crate::service::Service;
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
-use gramme_api::layout::{Committed, History, Layouts};
+use gramme_api::layout::{Committed, History, Layouts, Votes};
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::request::{self, Response, RingStatus};
 use std::sync::Arc;
@@ -35,6 +35,15 @@ pub(super) async fn with_history(service: &Service) -> Result<(Layouts, History)
     let status = ring(service, request::Request::Ring).await?;
     let names = Names::collect(service).await?;
     Ok((to_json::layouts(service.node(), &service.name, &status, names), to_json::history(&status)))
+}
+
+/// Asks the members whether they can vote on a ring change.
+pub(super) async fn votes(service: &Service) -> Option<Votes> {
+    let Response::Votes(votes) = service.call(COMMIT_MS, request::Request::Votes).await else { return None };
+    let names = Names::collect(service).await.ok()?;
+    let mut abstaining: Vec<String> = votes.abstaining.iter().map(|&node| names.get(node).name).collect();
+    abstaining.sort();
+    Some(Votes { members: votes.members as u64, voting: votes.voting.len() as u64, abstaining })
 }
 
 /// `GET /v1/cluster/history`: returns all layouts, oldest first.

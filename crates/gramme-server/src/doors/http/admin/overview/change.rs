@@ -1,6 +1,6 @@
 //! Describes a ring change for the overview: this node's view of it, and each node's report of its own transfers.
 //!
-//! Invariant: other nodes are queried only if changes are staged, the ring is changing, or a node is still handing over data.
+//! Invariant: other nodes are asked for their transfers only if changes are staged, the ring is changing, or a node is still handing over data.
 
 use super::{Form, fetch};
 use crate::doors::http::admin::{changes, plan, transfers};
@@ -11,6 +11,11 @@ use std::collections::BTreeMap;
 
 /// Returns the ring change, without the problems that [`crate::telemetry::health`] adds.
 pub(super) async fn gather(service: &Service) -> Change {
+    let (change, votes) = tokio::join!(without_votes(service), changes::votes(service));
+    Change { votes, ..change }
+}
+
+async fn without_votes(service: &Service) -> Change {
     match changes::with_history(service).await {
         Ok((layout, history)) => {
             Change { state: Some(change_state(service, layout, history.layouts).await), ..Change::default() }
