@@ -1,6 +1,6 @@
 //! Bucket operations: listing, settings and removal.
 
-use crate::client::Client;
+use crate::client::{Client, OVERVIEW_TIMEOUT};
 use crate::error::Error;
 use crate::request::{KV, NodeRequest, bucket_path};
 use gramme_api::settings::{BucketNames, RemovedKeys};
@@ -26,7 +26,9 @@ impl Client {
 
     /// Returns the state and the replicas of each strict bucket; see docs/http-operators.md.
     pub async fn strict_buckets(&self) -> Result<Json, Error> {
-        self.json(&NodeRequest::new(Method::GET, "/v1/cluster/strict".to_string())).await
+        let mut request = NodeRequest::new(Method::GET, "/v1/cluster/strict".to_string());
+        request.timeout = Some(OVERVIEW_TIMEOUT);
+        self.json(&request).await
     }
 
     /// Founds a strict bucket anew from its best replica, after its majority is lost. Acknowledged writes may be lost.

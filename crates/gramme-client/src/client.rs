@@ -431,7 +431,7 @@ fn written(response: NodeResponse) -> Result<Written, Error> {
     Ok(Written { context: context_of(&response)?, via: Via::from_response(&response) })
 }
 
-const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a commit may take: members sync before they reply, and a plan may have several layouts.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 const OVERVIEW: &str = "/v1/cluster/overview";

@@ -76,13 +76,12 @@ async fn status(node: &Node, bucket: &StrictBucket) -> StrictStatus {
 /// A lag in entries does not say how long a voter needs for them: they may be large, or come as a copy of all rows. So this asks again
 /// until the voters have applied that entry and have a leader, but only for [`SETTLING`]. Under steady load, that takes one heartbeat.
 async fn observe(node: &Node, bucket: &StrictBucket) -> (Replies, Option<LogId>) {
-    let env = &node.0.env;
+    let (env, until) = (&node.0.env, node.0.env.now() + SETTLING);
     let mut replies = Replies::from_group(node, bucket).await;
     let committed = replies.most_applied().and_then(|replica| replica.applied.last);
-    let until = env.now() + SETTLING;
     while bucket.remote.is_none() && env.now() < until && replies.may_settle(node, bucket, committed) {
         env.sleep_until(env.now() + SETTLING_POLL).await;
-        replies = Replies::from_group(node, bucket).await;
+        replies.update(Replies::from_group(node, bucket).await);
     }
     (replies, committed)
 }
@@ -159,6 +158,14 @@ impl Replies {
             (peer, ask(node, peer, bucket.group, StrictRequest::Describe, DESCRIBE_TIMEOUT).await)
         };
         self.0.extend(join_all(new.into_iter().map(ask)).await);
+    }
+
+    /// Takes over newer replies. A node that has missed only the newer request is busy rather than unreachable.
+    fn update(&mut self, mut newer: Replies) {
+        for (peer, reply) in newer.0.iter_mut().filter(|(_, reply)| reply.is_none()) {
+            *reply = self.0.remove(peer).flatten();
+        }
+        *self = newer;
     }
 
     fn longest(&self) -> Option<LogId> {
