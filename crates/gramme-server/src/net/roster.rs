@@ -72,6 +72,11 @@ impl Roster {
         self.doors.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
     }
 
+    /// Returns the session of each connected peer. They change whenever a peer starts or stops.
+    pub(crate) fn sessions(&self) -> Vec<u64> {
+        self.present().values().map(|present| present.session).collect()
+    }
+
     /// Records which node was reached at a seed address.
     pub(crate) fn met_at(&self, seed: &str, node: NodeId) {
         self.at_seeds.lock().unwrap_or_else(PoisonError::into_inner).insert(seed.to_owned(), node);

@@ -278,10 +278,7 @@ fn check_expected(expected_peer: ExpectedPeer, found: NodeId) -> Result<(), Hand
 
 async fn register(peers: &Peers, met: &Handshake) -> Result<Registration, PeerError> {
     match peers.cluster.roster.register(&met.peer).await {
-        Some(registration) => {
-            peers.cluster.presence.record_change();
-            Ok(registration)
-        }
+        Some(registration) => Ok(registration),
         None => Err(HandshakeError::from(Refusal::DuplicateIdentity(met.peer.node)).into()),
     }
 }

@@ -2,7 +2,7 @@
 
 use gramme_core::NodeId;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
 /// What a failed attempt to dial a peer revealed.
@@ -20,8 +20,6 @@ pub(crate) enum Absence {
 pub(crate) struct Presence {
     /// The peers that appeared not to be running when last dialled.
     absent: Mutex<BTreeMap<NodeId, Absence>>,
-    /// Counts the new connections, and the peers that were found absent.
-    changes: AtomicU64,
     has_had_quorum: AtomicBool,
     is_leaving: AtomicBool,
     is_keep_alive_disabled: AtomicBool,
@@ -31,23 +29,10 @@ impl Presence {
     /// Records the result of dialling a peer. `None` means that a process is, or may be, listening there.
     pub(super) fn record_dial(&self, peer: NodeId, absence: Option<Absence>) {
         let mut absent = self.absent.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = match absence {
-            Some(absence) => absent.insert(peer, absence),
-            None => absent.remove(&peer),
-        };
-        if before != absence {
-            self.record_change();
+        match absence {
+            Some(absence) => _ = absent.insert(peer, absence),
+            None => _ = absent.remove(&peer),
         }
-    }
-
-    /// Records that a peer may have started or stopped.
-    pub(super) fn record_change(&self) {
-        self.changes.fetch_add(1, Relaxed);
-    }
-
-    /// Returns a number that grows whenever a peer may have started or stopped.
-    pub(crate) fn changes(&self) -> u64 {
-        self.changes.load(Relaxed)
     }
 
     /// If this peer appears not to be running, returns the reason.

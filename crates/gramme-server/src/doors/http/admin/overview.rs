@@ -48,7 +48,7 @@ struct CachedBody(Mutex<Option<(Instant, Situation, Bytes)>>);
 /// What this node notices by itself. A script that restarts a node must not get the verdict from before that restart.
 #[derive(PartialEq, Eq)]
 struct Situation {
-    peer_changes: u64,
+    sessions: Vec<u64>,
     layout: LayoutHash,
     is_draining: bool,
 }
@@ -56,7 +56,7 @@ struct Situation {
 impl Situation {
     fn now(service: &Service) -> Situation {
         Situation {
-            peer_changes: service.cluster.presence.changes(),
+            sessions: service.cluster.roster.sessions(),
             layout: service.cluster.ring().newest.hash(),
             is_draining: service.is_draining(),
         }
