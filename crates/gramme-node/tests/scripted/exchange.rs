@@ -122,6 +122,26 @@ fn what_was_missing_a_round_ago_and_still_is_gets_pulled_and_is_seen_once_all_of
 }
 
 #[test]
+fn a_missed_write_that_two_peers_have_counts_once() {
+    let harness = Harness::at_home();
+    digest_round(&harness, 1, up_to(3), None);
+    digest_round(&harness, 2, up_to(5), None);
+    let status = harness.node.status();
+    assert_eq!((status.behind.len(), status.unseen), (2, 5));
+    assert!(status.behind.iter().all(|lag| !lag.is_backlog), "they may be in flight");
+}
+
+#[test]
+fn what_a_node_lacks_when_it_connects_is_a_backlog() {
+    let harness = Harness::at_home();
+    harness.post(Event::PeerDown(harness.list[1]));
+    harness.post(Event::PeerUp(harness.list[1]));
+    let digests = harness.digests_to(harness.list[1]).expect("on a new connection");
+    harness.reply(&digests, difference_reply(&digests, up_to(3), None));
+    assert!(harness.node.status().behind[0].is_backlog);
+}
+
+#[test]
 fn a_session_that_breaks_keeps_its_records_and_claims_nothing() {
     let harness = Harness::at_home();
     digest_round(&harness, 1, up_to(3), None);

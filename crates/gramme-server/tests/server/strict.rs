@@ -250,6 +250,29 @@ fn a_bucket_that_has_lost_its_majority_stays_closed_until_it_is_recovered() {
 }
 
 #[test]
+fn once_the_verdict_lets_a_node_fail_a_voter_that_was_away_can_stand_in() {
+    let mut cluster = strict_cluster(&on_disks());
+    let overview = |cluster: &Cluster| cluster.get(0, "/v1/cluster/overview").is(200).json();
+    until(|| overview(&cluster)["verdict"]["may_fail"] == 1).unwrap();
+    cluster.stop(2);
+    cluster.wait_strict(0, "default", &[], |bucket| bucket["replicas"][2]["role"] == "unreachable");
+    assert_eq!(overview(&cluster)["verdict"]["may_fail"], 0, "the cached verdict has ended");
+    let value = vec![b'x'; 500_000];
+    (0..16).for_each(|key| _ = cluster.put(0, &format!("/v1/kv/default/{key}"), &value).is(204));
+    cluster.restart(2);
+    let mut last = Value::Null;
+    until(|| {
+        last = overview(&cluster);
+        last["verdict"]["may_fail"] == 1 && last["strict"][0]["keys"] == 16
+    })
+    .unwrap();
+    // The removal of the former records may still add an entry.
+    assert!(last["strict"][0]["replicas"][2]["lag"].as_u64() < Some(8), "{:#}", last["strict"]);
+    cluster.stop(1);
+    cluster.put(0, "/v1/kv/default/k", b"v").is(204);
+}
+
+#[test]
 fn conditional_writes_and_places_work_across_nodes_in_both_kinds_of_bucket() {
     let cluster = strict_cluster(&on_disks());
     for select in ["SELECT 0", "SELECT 1"] {
