@@ -119,6 +119,41 @@ fn holes_stay_open_while_a_restore_may_still_fill_them() {
     assert_eq!(harness.world.probed(Probe::IncarnationClosed), 1, "once the restore has ended");
 }
 
+/// A restore that went on after a pause used to fail for these writes, and `--anew` also revived the deleted ones.
+#[test]
+fn a_restore_brings_a_lost_write_back_once() {
+    let harness = Harness::at_home();
+    delete_above_hole(&harness);
+    run_closing(&harness, &[]);
+    assert_eq!(harness.world.probed(Probe::IncarnationClosed), 1);
+    let finish = |pending: Pending| {
+        for _ in 0..3 {
+            for sent in harness.take_sent() {
+                match kind_of(&sent.body) {
+                    "merge" => harness.reply(&sent, PeerReply::Merge),
+                    "read" => harness.reply(&sent, read_reply(&gramme_core::Record::new())),
+                    _ => {}
+                }
+            }
+        }
+        assert!(matches!(pending.response(), Response::Restored(_) | Response::Done(_)));
+        harness.peer_read("k").1
+    };
+    let restore = || {
+        let restore = Restore { key: key("k"), record: foreign(DEAD.0, 1, "saved") };
+        finish(harness.request(Request::Restore(Box::new(restore))))
+    };
+    let restored = restore();
+    assert_eq!(values_of(&restored), ["saved"]);
+    assert_eq!(restore(), restored);
+
+    let context = Some(Context::from_record(&restored, None));
+    finish(harness.request(write(Put { context, ..delete("k", 3) })));
+    (0..2).for_each(|_| drop(run_closing(&harness, &[])));
+    assert_eq!(tombstones(&harness), (0, 0));
+    assert!(values_of(&restore()).is_empty(), "it stays deleted");
+}
+
 #[test]
 fn while_a_node_is_silent_nothing_is_closed_and_the_status_names_it() {
     let harness = Harness::at_home();
