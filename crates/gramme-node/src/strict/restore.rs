@@ -22,7 +22,7 @@ use crate::shard::Node;
 use futures_util::future::join_all;
 use gramme_core::bucket::Mode;
 use gramme_core::strict::StrictBucket;
-use gramme_core::{NodeId, Record, RequestId, Sibling, View};
+use gramme_core::{Content, NodeId, Record, RequestId, Sibling, View};
 use gramme_wire::{Expect, Failure, Put, Reason};
 use std::time::Duration;
 
@@ -34,12 +34,12 @@ pub(crate) async fn restore(
 ) -> Result<Vec<Result<RowResult, Failure>>, Failure> {
     let bucket = node.strict_buckets().get(&restore.bucket).cloned();
     let bucket = bucket.ok_or_else(|| Failure::not_applied(being_converted(&restore.bucket)))?;
-    let had = history::rows_had(node, &bucket, &restore, deadline).await?;
-    let rows = restore.rows.iter().zip(had);
+    let known = history::known_rows(node, &bucket, &restore, deadline).await?;
+    let rows = restore.rows.iter().zip(known);
     let results =
-        join_all(rows.clone().map(|((row, _), was_had)| restore_row(node, row, was_had, deadline))).await;
-    let settled = rows.zip(&results).filter(|((_, was_had), result)| {
-        !was_had && result.as_ref().is_ok_and(|result| *result != RowResult::Conflict)
+        join_all(rows.clone().map(|((row, _), is_known)| restore_row(node, row, is_known, deadline))).await;
+    let settled = rows.zip(&results).filter(|((_, is_known), result)| {
+        !is_known && result.as_ref().is_ok_and(|result| *result != RowResult::Conflict)
     });
     let ids: Vec<RowId> = settled.filter_map(|(((_, id), _), _)| *id).collect();
     mark_restored(node, &bucket.name, &ids).await?;
@@ -54,12 +54,12 @@ pub(crate) async fn mark_restored(node: &Node, bucket: &str, rows: &[RowId]) -> 
 async fn restore_row(
     node: &Node,
     Restore { key, record }: &Restore,
-    was_had: bool,
+    is_known: bool,
     deadline: Mono,
 ) -> Result<RowResult, Failure> {
     loop {
         let got = get(node, Get::new(key.clone()), deadline).await?;
-        if let Some(result) = result_without_write(record, &got.record, was_had, got.now_ms) {
+        if let Some(result) = result_without_write(record, &got.record, is_known, got.now_ms) {
             return Ok(result);
         }
         let Some((saved, _)) = put_of(key.clone(), record.clone(), got.now_ms) else {
@@ -77,7 +77,7 @@ async fn restore_row(
 }
 
 /// Returns `None` if the saved value must be written.
-fn result_without_write(saved: &Record, current: &Record, was_had: bool, now_ms: u64) -> Option<RowResult> {
+fn result_without_write(saved: &Record, current: &Record, is_known: bool, now_ms: u64) -> Option<RowResult> {
     let [saved_resolved, current_resolved] = [saved, current].map(|record| {
         let mut resolved = record.clone();
         resolved.resolve(now_ms);
@@ -90,11 +90,24 @@ fn result_without_write(saved: &Record, current: &Record, was_had: bool, now_ms:
     };
     Some(match value_of(&current_resolved, now_ms) {
         Some(value) if are_same(&[value], &[saved_value], EXPIRY_TOLERANCE_MS) => RowResult::Same,
-        _ if !was_had && current.siblings().iter().all(is_outdated) => return None,
+        _ if !is_known && current.siblings().iter().all(is_outdated) => return None,
         None => RowResult::Deleted,
-        Some(_) if !was_had && current.is_crdt() => RowResult::Conflict,
+        Some(value) if !is_known && is_built_up(value, saved.is_crdt() || current.is_crdt()) => {
+            RowResult::Conflict
+        }
         Some(_) => RowResult::Overwritten,
     })
+}
+
+/// Whether clients have added to a value, and not replaced it as a whole. A conversion turns a counter into a plain number, so `is_counter`
+/// must consider the saved record too.
+fn is_built_up(value: &Sibling, is_counter: bool) -> bool {
+    let is_number = |bytes: &[u8]| str::from_utf8(bytes).is_ok_and(|text| text.parse::<i64>().is_ok());
+    match &value.content {
+        Content::Value(bytes) => bytes.starts_with(b"HYLL") || is_counter && is_number(bytes),
+        Content::Elements(_) => true,
+        Content::Tombstone => false,
+    }
 }
 
 fn value_of(resolved: &Record, now_ms: u64) -> Option<&Sibling> {
@@ -132,7 +145,7 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use gramme_core::record::checksum;
-    use gramme_core::{Content, Dot, Incarnation, Stamp};
+    use gramme_core::{Dot, Incarnation, Stamp};
 
     /// A write of the group `group`, at `index`. `None` is a delete.
     fn written(group: u64, index: u64, value: Option<&'static str>) -> Record {
@@ -155,7 +168,7 @@ mod tests {
             (written(1, 5, Some("earlier")), [Some(Overwritten), None]),
             (written(1, 5, None), [Some(Deleted), None]),
         ] {
-            let results = [true, false].map(|was_had| result_without_write(&saved, &current, was_had, 10));
+            let results = [true, false].map(|is_known| result_without_write(&saved, &current, is_known, 10));
             assert_eq!(results, expected, "{current:?}");
         }
     }

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Returns for each row whether the bucket has had its value.
-pub(super) async fn rows_had(
+pub(super) async fn known_rows(
     node: &Node,
     bucket: &StrictBucket,
     restore: &StrictRestore,
@@ -35,15 +35,15 @@ pub(super) async fn rows_had(
     let has_survived = |dot: Dot| surviving.get(&dot.incarnation).is_some_and(|&last| dot.n <= last);
     let ids = rows.iter().filter_map(|(_, id)| *id);
     let restored = marker::restored_rows(node, &bucket.name, ids, deadline).await?;
-    let mut had: Vec<bool> = rows
+    let mut known: Vec<bool> = rows
         .iter()
         .map(|(row, id)| dots_of(&row.record).all(has_survived) || id.is_some_and(|id| restored.has(id)))
         .collect();
     // A bucket that was recovered without its first group's rows has lost what the conversion had copied.
     if surviving.contains_key(&bucket.first_incarnation()) {
-        add_converted(node, restore, &mut had).await?;
+        add_converted(node, restore, &mut known).await?;
     }
-    Ok(had)
+    Ok(known)
 }
 
 /// Returns the groups of this region's buckets that were converted back, as far as the ring's history goes. Only an empty bucket can be, so
@@ -63,9 +63,9 @@ pub(crate) fn closed_groups(node: &Node) -> BTreeSet<Incarnation> {
 }
 
 /// Adds the rows that the bucket has had while it was an ordinary one, under their own dots or those that a restore gives them.
-async fn add_converted(node: &Node, restore: &StrictRestore, had: &mut [bool]) -> Result<(), Failure> {
+async fn add_converted(node: &Node, restore: &StrictRestore, known: &mut [bool]) -> Result<(), Failure> {
     let mut by_partition: BTreeMap<PartitionId, Vec<usize>> = BTreeMap::new();
-    for (position, (row, _)) in restore.rows.iter().enumerate().filter(|&(position, _)| !had[position]) {
+    for (position, (row, _)) in restore.rows.iter().enumerate().filter(|&(position, _)| !known[position]) {
         by_partition.entry(node.partition_of(&row.key)).or_default().push(position);
     }
     let check = async |(partition, positions): (PartitionId, Vec<usize>)| {
@@ -84,7 +84,7 @@ async fn add_converted(node: &Node, restore: &StrictRestore, had: &mut [bool]) -
         stream::iter(by_partition).map(check).buffered(CONCURRENT_PARTITIONS).collect().await;
     for rows in checked {
         for (position, was_seen) in rows.ok_or_else(|| Failure::not_applied(Reason::Unavailable))? {
-            had[position] = was_seen;
+            known[position] = was_seen;
         }
     }
     Ok(())

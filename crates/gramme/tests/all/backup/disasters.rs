@@ -139,6 +139,45 @@ fn a_strict_backup_is_restored_whole_into_an_ordinary_bucket_and_the_restore_fai
     assert_eq!(restore_plainly(&cluster, &[]), expected, "the conversion has copied what was restored");
 }
 
+/// Regression test: a second restore revived the keys that clients had deleted since the first one.
+#[test]
+fn a_strict_bucket_remembers_which_rows_it_has_been_given() {
+    let cluster = Local::start(1);
+    set(&cluster, "default", &["consistency=strict", "feed=600"]);
+    run_all(
+        &mut cluster.redis(0),
+        &["MSET a:token 1 b:token 1 lock ann", "SADD a:set pen", "INCRBY balance 100"],
+    );
+    back_up(&cluster);
+
+    let cluster = lose_disks(cluster, &[0]);
+    let mut redis = cluster.redis(0);
+    run_all(&mut redis, &["SET lock bob", "INCR balance"]);
+    assert_eq!(restore_plainly(&cluster, &["--bucket", "default", "--prefix", "a:"]), (json!(2), json!({})));
+    run_all(&mut redis, &["DEL a:token", "SADD a:set ink"]);
+    for changed in [1, 0] {
+        let (code, result) = restore(&cluster, &[]);
+        let skipped = json!({"conflict": 1, "deleted": 1, "overwritten": 2});
+        assert_eq!(
+            (code, &result["changed"], &result["skipped"]),
+            (1, &json!(changed), &skipped),
+            "{result}"
+        );
+        assert_eq!(
+            result["skipped_keys"][0],
+            json!({"bucket": "default", "key": "balance", "reason": "conflict"})
+        );
+    }
+    assert_eq!(restore(&cluster, &["--bucket", "default", "--key", "balance", "--overwrite", "--yes"]).0, 0);
+    assert_eq!(redis.call("INCR balance"), ":101");
+    assert_eq!(restore_plainly(&cluster, &[]), (json!(0), json!({"deleted": 1, "overwritten": 3})));
+
+    assert_eq!([redis.call("MGET a:token b:token lock"), redis.call("DBSIZE")], ["[(nil) 1 bob]", ":4"]);
+    let cursor = cluster.dir.path().join("cursor");
+    let feed = cluster.ok(0, &["feed", "default", "--cursor", cursor.to_str().unwrap()], b"");
+    assert!(!feed.contains("marker") && !feed.contains("key_base64"), "no client sees a marker: {feed}");
+}
+
 /// Regression test: keys that nobody had written since a recovery passed for lost in every later backup, and were revived.
 #[test]
 fn deleted_keys_stay_deleted_whether_the_backup_is_from_before_a_recovery_or_after_it() {
