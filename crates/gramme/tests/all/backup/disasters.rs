@@ -192,6 +192,8 @@ fn deleted_keys_stay_deleted_whether_the_backup_is_from_before_a_recovery_or_aft
         cluster.run(0, &["bucket", "recover", "default", "--yes-majority-is-lost"], b"").status.success()
     })
     .unwrap();
+    // A listing, like a backup, needs the empty nodes to be refilled.
+    until(|| cluster.run(0, &["ls", "carts"], b"").status.success()).unwrap();
     let after = back_up(&cluster);
     let mut redis = cluster.redis(0);
     run_all(&mut redis, &["DEL token:1", "SADD cart ink"]);
