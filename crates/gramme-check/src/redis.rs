@@ -19,7 +19,7 @@ mod tests;
 mod workload;
 
 pub use durable::check_reads_durable;
-pub use faults::{check_with_faults, check_without_crashes, final_reads};
+pub use faults::{check_with_faults, final_reads};
 pub use history::{Anomaly, AnomalyKind, Operation, Reply, Request, Verdict, Words};
 pub use scripts::Script;
 pub use strict::check_strict;

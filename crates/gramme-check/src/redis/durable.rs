@@ -13,9 +13,9 @@ pub fn check_reads_durable(history: &[Operation], finals: &[Operation]) -> Vec<A
         sizes.extend(words.get(1).map(String::as_str).zip(size));
     }
     for effect in history.iter().flat_map(effects) {
-        // A resent write may temporarily appear twice, in a list or in a transaction's counter.
+        // A resent write may temporarily appear twice in a list.
         let only_grows = match effect.change {
-            Change::Add(amount) => amount > 0 && !effect.is_in_transaction,
+            Change::Add(amount) => amount > 0,
             Change::Insert(collection, _) => collection != Collection::List,
             _ => false,
         };

@@ -5,8 +5,7 @@
 //! - In the end, a collection has every acknowledged element that nobody could have removed. A list has no element more often than it was
 //!   pushed.
 //! - In the end, a HyperLogLog that nobody has deleted counts every acknowledged element.
-//! - In the end, a counter includes every acknowledged addition once, and each uncertain one at most once. An addition in a multi-key
-//!   transaction may count twice if a process has crashed.
+//! - In the end, a counter includes every acknowledged addition once, and each uncertain one at most once.
 //! - In the end, a string that nobody has deleted has a value that no acknowledged write has replaced.
 
 use super::effects::{Change, Collection, Effect, effects};
@@ -46,21 +45,6 @@ pub fn final_reads(history: &[Operation]) -> Vec<Request> {
 /// Checks a history with faults against the results of its [`final_reads`]. `clock_error` is the maximum clock skew between two nodes, in
 /// microseconds: of two writes closer than that, either may win. Use `u64::MAX` if it is unknown.
 pub fn check_with_faults(history: &[Operation], finals: &[Operation], clock_error: u64) -> Verdict {
-    check(history, finals, Tolerances { clock_error, has_crashes: true })
-}
-
-/// Like [`check_with_faults`], for a run in which no process has crashed. Then no addition may count twice.
-pub fn check_without_crashes(history: &[Operation], finals: &[Operation], clock_error: u64) -> Verdict {
-    check(history, finals, Tolerances { clock_error, has_crashes: false })
-}
-
-#[derive(Clone, Copy)]
-struct Tolerances {
-    clock_error: u64,
-    has_crashes: bool,
-}
-
-fn check(history: &[Operation], finals: &[Operation], tolerances: Tolerances) -> Verdict {
     let mut verdict = Verdict::default();
     let mut finals = by_group(finals);
     for (group, operations) in by_group(history) {
@@ -87,7 +71,7 @@ fn check(history: &[Operation], finals: &[Operation], tolerances: Tolerances) ->
         for (key, effects) in &by_key {
             let is_cleared = cleared.iter().any(|prefix| key.starts_with(prefix));
             if let Some(value) = final_values.get(key).filter(|_| !is_cleared) {
-                findings.extend(check_key(key, effects, value, tolerances));
+                findings.extend(check_key(key, effects, value, clock_error));
             }
         }
         let torn = operations.iter().filter(|operation| is_torn(operation, &final_values));
@@ -146,12 +130,12 @@ fn phantom<'a>(
     })
 }
 
-fn check_key(key: &str, effects: &[&Effect<'_>], value: &Reply, tolerances: Tolerances) -> Option<Finding> {
+fn check_key(key: &str, effects: &[&Effect<'_>], value: &Reply, clock_error: u64) -> Option<Finding> {
     let all = |test: fn(Change<'_>) -> bool| effects.iter().all(|effect| test(effect.change));
     if all(|change| matches!(change, Change::Add(_))) {
-        check_counter(key, effects, value, tolerances.has_crashes)
+        check_counter(key, effects, value)
     } else if all(|change| matches!(change, Change::Store(_))) {
-        check_string(key, effects, value, tolerances.clock_error)
+        check_string(key, effects, value, clock_error)
     } else if all(|change| matches!(change, Change::Insert(Collection::HyperLogLog, _))) {
         check_hyperloglog(key, effects, value)
     } else if all(|change| matches!(change, Change::Insert(..) | Change::Remove(_))) {
@@ -161,16 +145,13 @@ fn check_key(key: &str, effects: &[&Effect<'_>], value: &Reply, tolerances: Tole
     }
 }
 
-fn check_counter(key: &str, effects: &[&Effect<'_>], value: &Reply, has_crashes: bool) -> Option<Finding> {
+fn check_counter(key: &str, effects: &[&Effect<'_>], value: &Reply) -> Option<Finding> {
     let (mut acknowledged, mut optional) = (0, Vec::new());
     for effect in effects {
         let Change::Add(amount) = effect.change else { continue };
         if effect.is_acknowledged {
             acknowledged += amount;
         } else {
-            optional.push(amount);
-        }
-        if effect.is_in_transaction && has_crashes {
             optional.push(amount);
         }
     }

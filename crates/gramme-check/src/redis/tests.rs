@@ -228,11 +228,10 @@ fn a_write_without_a_reply_may_vanish_only_if_nobody_has_read_it() {
 }
 
 #[test]
-fn an_addition_of_a_transaction_may_count_twice_only_after_a_crash() {
+fn an_addition_of_a_transaction_must_not_count_twice() {
     let transaction = history(&["0 0 1 | MULTI; INCR a; INCR b | [:1 :1]"]);
     let finals = history(&["9 8 9 | GET a | 2"]);
-    assert_eq!(check_with_faults(&transaction, &finals, 0).anomalies, []);
-    assert_eq!(check_without_crashes(&transaction, &finals, 0).anomalies[0].kind, AnomalyKind::Duplicated);
+    assert_eq!(check_with_faults(&transaction, &finals, 0).anomalies[0].kind, AnomalyKind::Duplicated);
 }
 
 #[test]

@@ -11,7 +11,6 @@ use crate::check::evidence::{Evidence, Violation};
 use crate::workload::redis::{Promise, RedisHistory};
 use gramme_check::redis::{
     Operation, Reply, Request, Script, Verdict, check_reads_durable, check_strict, check_with_faults,
-    check_without_crashes,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -50,7 +49,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
             Promise::Throughput { fault_ms, think_us } => {
                 ("redis throughput", available::lost_throughput(history, fault_ms, think_us))
             }
-            Promise::Serializable | Promise::NoErrors | Promise::AddsOnce => continue,
+            Promise::Serializable | Promise::NoErrors => continue,
         };
         finding.into_iter().for_each(|text| report(rule, text));
     }
@@ -109,9 +108,7 @@ fn forbidden_failure(history: &RedisHistory) -> Option<&String> {
 /// Returns the verdict of the rules that hold in every run.
 pub fn with_faults(history: &RedisHistory) -> Verdict {
     let clock_error = history.clock_error_us.unwrap_or(u64::MAX);
-    let adds_once = history.stopped_hosts.is_empty() || history.promises.contains(&Promise::AddsOnce);
-    let check = if adds_once { check_without_crashes } else { check_with_faults };
-    check(&history.work.operations, &history.final_reads.operations, clock_error)
+    check_with_faults(&history.work.operations, &history.final_reads.operations, clock_error)
 }
 
 /// In a healthy run, a key's events repeat this cycle: `new`, other events, and one that removes the key. Every lease expires.

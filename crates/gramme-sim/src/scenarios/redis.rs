@@ -153,7 +153,7 @@ pub(super) const ECHO: Scenario = Scenario {
 pub(super) const KILL: Scenario = Scenario {
     set: |options, rng| {
         one_burst(options, rng);
-        redis(options).promises = vec![Promise::NoErrors, Promise::Atomic, Promise::AddsOnce];
+        redis(options).promises = vec![Promise::NoErrors, Promise::Atomic];
     },
     must_cover: &["change sent again", "kept change sent"],
     ..scenario("redis-kill", "one process is killed in the middle of Redis transactions", |s| {

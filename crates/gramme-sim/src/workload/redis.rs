@@ -78,8 +78,6 @@ pub enum Promise {
     NoErrors,
     /// No transaction stays partly applied.
     Atomic,
-    /// No increment counts twice, even if a process has crashed.
-    AddsOnce,
     /// A side with W nodes and a home of the key accepts writes.
     Writeable,
     /// Clients that pause for `think_us` between requests regain most of their throughput after the fault.

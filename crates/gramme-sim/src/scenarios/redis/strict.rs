@@ -217,7 +217,7 @@ pub(super) fn make_strict(options: &mut RunOptions, rng: &mut Rng) {
     let allows_errors = !redis.is_healthy && !redis.promises.contains(&Promise::NoErrors);
     let session_ms = if allows_errors { rng.pick(&[300, 600_000]) } else { rng.pick(&[5_000, 600_000]) };
     redis.strict = Some(StrictOptions { log_bytes, session_ms, page_rows_max, ..StrictOptions::default() });
-    redis.promises.extend([Promise::Serializable, Promise::Atomic, Promise::AddsOnce]);
+    redis.promises.extend([Promise::Serializable, Promise::Atomic]);
     // They explain a missed write by the nodes that had it. Here no write may be missed.
     redis.tracers = 0;
     // Clients begin once the founders have had time for their first election.
