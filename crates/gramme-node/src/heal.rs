@@ -4,7 +4,8 @@
 //! exchange        anti-entropy: homes compare seen clocks, and pull the writes that they lack
 //! handoff         hinted handoff: a fallback delivers its hints to the homes
 //! hint_holders    homes find out which fallbacks still have hints, which block reclaiming
-//! trees           homes compare Merkle trees, and scrub their rows
+//! trees           homes compare Merkle trees
+//! scrub           rereads all rows, to find damage
 //! repair_row      repairs unreadable rows from the other nodes
 //! reclaim         removes tombstones and expired values that every home has seen
 //! expiry          replaces expired values that cannot be reclaimed with tombstones
@@ -27,4 +28,5 @@ pub(crate) mod regions;
 pub(crate) mod repair_row;
 mod retention;
 mod runner;
+mod scrub;
 pub(crate) mod trees;

@@ -6,6 +6,7 @@
 //! announcements  publishes the keyspace notifications of such a write
 //! merge          joins a record from another node
 //! overwrite      replaces a record without decoding it, for a blind SET or a record that is based on the local one
+//! repair         overwrites damaged rows
 //! seen           the seen clock: all writes that were merged here
 //! refill         the replica's data state, and refills after data loss
 //! members        what the other homes have reported as durably seen
@@ -50,6 +51,7 @@ mod overwrite;
 mod put;
 mod reclaim;
 mod refill;
+mod repair;
 mod seen;
 mod sent;
 mod snapshots;

@@ -14,6 +14,7 @@ mod strict;
 pub use feed::{Changes, Fed, FeedCall};
 pub use pages::{Copied, CopyPage, ListPage, Listed};
 pub use regions::{Contact, Contacts, RegionStatus};
+pub(crate) use repair::Findings;
 pub use repair::{PartitionRepair, PeerRepair, RepairStatus, TaskStatus, Verify};
 pub use restore::{Restore, RowResult, StrictRestore};
 pub use ring::{

@@ -36,10 +36,9 @@ pub(crate) use capacity::{Standing, shortage_reason};
 pub(crate) use conflicts::Conflicts;
 use disk_pulse::DiskPulse;
 use large::Large;
-pub(crate) use pages::Pages;
+pub(crate) use pages::{Pages, page_cost};
 pub(crate) use recent::Recent;
-use stored_record::is_hint;
-pub(crate) use stored_record::{RowLock, StoredRecord, element_bytes};
+pub(crate) use stored_record::{RowLock, StoredRecord, element_bytes, is_hint};
 use watched::Watched;
 
 use crate::admission::Admission;
@@ -116,7 +115,7 @@ struct State {
     full: bool,
     /// Whether the disk was full at the last check.
     was_full: bool,
-    /// Rows of homes whose stored bytes could not be read, until they are repaired.
+    /// Rows of homes and hints whose stored bytes could not be read, until they are repaired.
     damaged: BTreeSet<Bytes>,
     /// Home partitions with a damaged page, whose missing keys are unknown. A partition leaves this set once all its rows can be read.
     damaged_partitions: BTreeSet<PartitionId>,

@@ -72,6 +72,7 @@ pub(crate) use status::{best_survivor, locate, own_replica, statuses};
 
 use crate::env::{Env, Mono};
 use crate::peers::refused;
+use crate::request::Findings;
 use crate::shard::{Node, now_or_later};
 use crate::signal::Signal;
 use disk::Disk;
@@ -191,11 +192,30 @@ pub(crate) async fn hand_over_all(node: &Node) {
     join_all(Group::all(node).into_iter().filter_map(hand_over)).await;
 }
 
-/// Makes this shard's replicas of a bucket, or of all buckets, reread their rows soon.
-pub(crate) fn reread(node: &Node, bucket: Option<&str>) {
-    let groups =
-        Group::all(node).into_iter().filter(|group| bucket.is_none_or(|name| name == group.bucket.name));
-    groups.filter_map(|group| group.replica()).for_each(|replica| replica.reread_at.set(node.0.env.now()));
+/// Returns the names of the buckets of which this shard has a running replica.
+pub(crate) fn replicated_here(node: &Node) -> Vec<String> {
+    Group::all(node)
+        .iter()
+        .filter(|group| group.replica().is_some())
+        .map(|group| group.bucket.name.clone())
+        .collect()
+}
+
+/// Rereads this shard's replica of a bucket, and repairs it. Also returns whether it got to the end.
+pub(crate) async fn verify(node: &Node, name: &str) -> (Findings, bool) {
+    let Some(group) = Group::named(node, name) else { return Default::default() };
+    let node = node.clone();
+    let scrub = Scoped::new(&group.env.clone(), async move {
+        let Some(replica) = group.replica() else { return Default::default() };
+        let mut findings = Findings::default();
+        let is_complete =
+            group.unless_retired(repair::scrub(&node, &replica, &mut findings)).await.flatten().is_some();
+        if !is_complete {
+            replica.parts.disk.has_damaged_rows.set(true);
+        }
+        (findings, is_complete)
+    });
+    scrub.await
 }
 
 /// Serves a peer's request.

@@ -17,6 +17,7 @@ mod load;
 mod redis;
 mod regions;
 mod ring;
+mod rot;
 mod votes;
 
 use crate::check::evidence::{Evidence, Violation};
@@ -105,7 +106,7 @@ fn standard(options: &mut RunOptions) {
     options.siblings_max = 100;
     options.length_ms = 6_000;
     options.clients = 4;
-    options.healer = Healer::Exchange;
+    (options.healer, options.scrub_ms) = (Healer::Exchange, gramme_core::limits::SCRUB_MS);
     (options.spares, options.loses_node, options.lost_return) = (0, false, false);
 }
 
@@ -127,7 +128,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 146] = [
+pub const ALL: [Scenario; 149] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -463,6 +464,9 @@ pub const ALL: [Scenario; 146] = [
     redis::everyday::MUTE,
     redis::everyday::PAUSE,
     redis::FAULTS,
+    rot::AMONG_REDIS_CLIENTS,
+    rot::TWICE,
+    rot::BEHIND,
     feed::SINGLE,
     feed::FAULTS,
     feed::AWAY,

@@ -36,6 +36,7 @@ fn world(seed: u64, hosts: usize, shards: usize) -> Rc<World> {
             reads_see_waiting: seed.is_multiple_of(2),
             is_log: seed.is_multiple_of(3),
             has_index: false,
+            names_damaged_rows: false,
             write_mb_per_s: 0,
         },
         trace: Trace::Off,

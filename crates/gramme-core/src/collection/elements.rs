@@ -398,7 +398,7 @@ impl Elements {
     }
 }
 
-fn checksum_of(name: &[u8], version: &Version) -> u64 {
+pub(super) fn checksum_of(name: &[u8], version: &Version) -> u64 {
     let mut head = [0; 25];
     head[..8].copy_from_slice(&version.dot.incarnation.0.to_le_bytes());
     head[8..16].copy_from_slice(&version.dot.n.to_le_bytes());

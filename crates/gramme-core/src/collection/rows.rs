@@ -4,6 +4,7 @@
 //! the record's order, with the element's versions in that sibling. Trailing duplicates are omitted: the last entry also applies to all
 //! further siblings. So a second sibling, or a change to either, costs only the elements that differ.
 
+use super::elements::checksum_of;
 use super::{Elements, Kind, Version};
 use crate::codec::BadBytes;
 use crate::limits::ELEMENT_ROW_NAME_BYTES_MAX;
@@ -75,4 +76,39 @@ pub fn filled(record: &Record, mut rows: Vec<(Bytes, Row)>) -> Result<Record, Ba
     let mut record = record.clone();
     record.complete(|summary| all.iter().find(|elements| ***elements == *summary).cloned());
     if record.summaries().next().is_none() { Ok(record) } else { Err(BadBytes::Checksum) }
+}
+
+/// Compares a record's summaries with its rows, one row at a time, so that the collections need not fit into memory.
+pub struct Totals {
+    /// For each summary, its checksum minus those of the rows so far.
+    remaining: Vec<u64>,
+    has_rows: bool,
+}
+
+impl Totals {
+    pub fn new(record: &Record) -> Totals {
+        let of_elements =
+            |summary: &Elements| summary.checksum().wrapping_sub(Elements::new(summary.kind()).checksum());
+        Totals {
+            remaining: record.summaries().map(|(_, summary)| of_elements(summary)).collect(),
+            has_rows: false,
+        }
+    }
+
+    pub fn add(&mut self, name: &[u8], row: &Row) {
+        self.has_rows = true;
+        for (at, remaining) in self.remaining.iter_mut().enumerate() {
+            for version in row.get(at).or(row.last()).into_iter().flatten() {
+                *remaining = remaining.wrapping_sub(checksum_of(name, version));
+            }
+        }
+    }
+
+    /// Whether the rows so far are exactly those that the record should have.
+    pub fn match_record(&self) -> bool {
+        match self.remaining[..] {
+            [] => !self.has_rows,
+            _ => self.remaining.iter().all(|&remaining| remaining == 0),
+        }
+    }
 }

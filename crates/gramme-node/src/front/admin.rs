@@ -107,10 +107,7 @@ impl Node {
             Request::Status => Response::Status(Box::new(self.status())),
             Request::Repair => Response::Repair(Box::new(repair::status(self))),
             Request::RepairNow => Response::Repair(Box::new(repair::now(self))),
-            Request::Verify(bucket) => {
-                strict::reread(self, bucket.as_deref());
-                Response::Repair(Box::new(repair::verify(self, bucket)?))
-            }
+            Request::Verify(bucket) => Response::Repair(Box::new(repair::verify(self, bucket)?)),
             request => unreachable!("{request:?} is a client's request"),
         })
     }

@@ -1,7 +1,8 @@
-//! Repairs rows whose stored bytes are unreadable. A home fails reads of such a row, and never reports "not found", until all other members
-//! have sent their records of the key. Then it overwrites the row with the join of those records.
+//! Repairs rows whose stored bytes are unreadable. If the record is still in memory, it is written again. Otherwise a home fails reads of
+//! the row, and never reports "not found", until all other members have sent their records of the key. Then it overwrites the row with the
+//! join of those records. A fallback repairs a hint in the same way.
 //!
-//! Invariant: a damaged row is overwritten only after all other members have replied, and the new row includes everything that they hold.
+//! Invariant: the new row includes everything that all other members hold, or else everything that the damaged row held ([`one_home`]).
 //! One of the other homes that clients read from must have a complete replica. The rest may be filling, and so waiting for this very row.
 //! Writes that only the damaged row had are lost, but an acknowledged write is durable on W nodes, so its other copies remain.
 //!
@@ -13,18 +14,21 @@
 //! fail with an error that reports the damage, and the next write of the key replaces the row.
 
 pub(crate) mod locate;
+mod one_home;
 
 use crate::peers::{PeerOutcome, Step};
 use crate::probe::Probe;
+use crate::replica::Replica;
 use crate::shard::state::Source;
 use crate::shard::{Node, fetch};
-use crate::store::rows;
+use crate::store::{Standing, is_hint, rows};
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
 use gramme_core::limits::ROW_REPAIR_RETRY_MS;
 use gramme_core::reclaim::{Reply, fill};
 use gramme_core::{Clock, Frontier, Key, NodeId, PartitionId, Record, RegionId};
 use gramme_wire::{PeerReply, PeerRequest, RegionRequest};
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Repairs damaged rows one at a time, forever. If a row cannot be repaired yet, pauses, and tries all other damaged rows before retrying
@@ -38,7 +42,7 @@ pub(crate) async fn run_loop(node: Node) {
             reported = true;
             node.0.env.probe(Probe::OnlyCopyDamaged);
         }
-        if !repair_row(&node, &row).await {
+        if repair_row(&node, &row).await.is_none() {
             let env = &node.0.env;
             env.sleep_until(env.now() + Duration::from_millis(ROW_REPAIR_RETRY_MS)).await;
         }
@@ -51,27 +55,62 @@ fn is_only_copy(node: &Node, row: &Bytes) -> bool {
     parse_row(row).is_some_and(|(partition, _)| node.co_homes(partition).is_empty())
 }
 
-/// Repairs a row. Returns whether the row can be read again.
-async fn repair_row(node: &Node, row: &Bytes) -> bool {
-    let Some((partition, key)) = parse_row(row) else { return false };
-    // A former home repairs its rows too, because the current homes cannot finish pulling a partition that has an unreadable row.
-    let former = || {
-        let all = node.0.former_homes.borrow();
-        all.get(&partition).filter(|former| !former.wiping.get()).map(|former| former.replica().clone())
-    };
-    let Some(replica) = node.home(partition).or_else(former) else { return false };
-    match read_from_others(node, partition, &key).await {
-        Some(record) => replica.repair_row(&key, &record).await.is_ok(),
-        None => false,
+/// Repairs a row. Returns `None` if it stays damaged.
+async fn repair_row(node: &Node, row: &Bytes) -> Option<()> {
+    let (partition, key) = parse_row(row)?;
+    if is_hint(row) {
+        return repair_hint(node, partition, &key).await;
     }
+    let Some(replica) = own_replica(node, partition) else {
+        // The row is removed with the rest of its partition.
+        node.0.store.repaired(row);
+        return Some(());
+    };
+    if replica.rewrite(&key).await.ok()? {
+        return Some(());
+    }
+    let records = match read_from_others(node, partition, &key).await {
+        Some(records) => records,
+        None => vec![one_home::read(node, &replica, &key).await?],
+    };
+    replica.repair_row(&key, &join(node, &records), Vec::new()).await.ok()
 }
 
-/// Joins the records that all other members hold for a key, as a read does. Returns `None` unless all have replied, and a home that
+/// A hint cannot simply be dropped: the homes that pull from its store would count its writes as seen.
+async fn repair_hint(node: &Node, partition: PartitionId, key: &Key) -> Option<()> {
+    let hints = node.0.hints.reserve(partition, 0, Standing::Committed).await.ok()?;
+    if hints.replica().rewrite(key).await.ok()? {
+        return Some(());
+    }
+    let mut records = read_from_others(node, partition, key).await?;
+    if let Some(replica) = own_replica(node, partition) {
+        records.push((replica.read(key).await.ok()?.record().clone(), Frontier::none()));
+    }
+    let homes = node.live().homes(partition);
+    hints.replica().repair_row(key, &join(node, &records), homes).await.ok()
+}
+
+/// A former home repairs its rows too, because the current homes cannot finish pulling a partition that has an unreadable row.
+fn own_replica(node: &Node, partition: PartitionId) -> Option<Rc<Replica>> {
+    node.home(partition).or_else(|| {
+        let all = node.0.former_homes.borrow();
+        all.get(&partition).filter(|former| !former.wiping.get()).map(|former| former.replica().clone())
+    })
+}
+
+/// Joins the records of several nodes, as a read does.
+fn join(node: &Node, records: &[(Record, Frontier)]) -> Record {
+    let replies: Vec<Reply<'_>> =
+        records.iter().map(|(record, frontier)| Reply { record, frontier }).collect();
+    fill(&replies, node.past_ms()).record
+}
+
+/// Returns the records that all other members hold for a key, with their frontiers. Returns `None` unless all have replied, and a home that
 /// clients read from has a complete replica.
 ///
 /// Fallbacks must reply too, because the only other copy of an acknowledged write may be a hint. They are asked before the homes, so that
 /// a hint that is handed off in the meantime shows up in the home's reply.
-async fn read_from_others(node: &Node, partition: PartitionId, key: &Key) -> Option<Record> {
+async fn read_from_others(node: &Node, partition: PartitionId, key: &Key) -> Option<Vec<(Record, Frontier)>> {
     let (homes, fallbacks): (Vec<NodeId>, Vec<NodeId>) =
         node.peers().partition(|&peer| node.layout().is_home(partition, peer));
     let mut records = read_from(node, partition, key, &fallbacks, false).await?;
@@ -83,9 +122,7 @@ async fn read_from_others(node: &Node, partition: PartitionId, key: &Key) -> Opt
     for region in node.awaited_regions() {
         records.push((read_from_region(node, region, partition, key).await?, Frontier::none()));
     }
-    let replies: Vec<Reply<'_>> =
-        records.iter().map(|(record, frontier)| Reply { record, frontier }).collect();
-    Some(fill(&replies, node.past_ms()).record)
+    Some(records)
 }
 
 /// Reads a key from all its homes in another region.

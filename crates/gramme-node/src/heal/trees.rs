@@ -19,14 +19,16 @@ pub(crate) mod repair;
 pub(crate) mod roots;
 pub(crate) mod scan;
 
+use crate::heal::scrub;
 use crate::shard::Node;
+use futures_util::future::{FutureExt, join};
 use gramme_core::limits::TREE_CHECKPOINT_MS;
 use std::time::Duration;
 
-/// Starts the tasks of a shard that build, checkpoint and compare Merkle trees.
+/// Starts the tasks of a shard that build, scrub, checkpoint and compare Merkle trees.
 pub(crate) fn begin(node: &Node) {
     let env = &node.0.env;
-    env.spawn("trees", scan::run_loop(node.clone()));
+    env.spawn("trees", join(scan::run_loop(node.clone()), scrub::run_loop(node.clone())).map(drop));
     env.spawn("checkpoints", checkpoint_loop(node.clone()));
     env.spawn("audits", audit::run_loop(node.clone()));
 }

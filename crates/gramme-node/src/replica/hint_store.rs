@@ -1,7 +1,6 @@
 //! A hint store: one partition's hints on one fallback. A writer that adds a hint, or a home that pulls hints, holds a [`HintGuard`], which
 //! keeps the store from being removed.
 
-use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::store::element_bytes;
 use crate::store::large::changed_elements;
@@ -164,8 +163,8 @@ impl Replica {
                 self.note_seen(record.siblings().iter().map(|sibling| sibling.dot));
                 homes
             }
-            Err(_) => {
-                self.env.probe(Probe::Corrupt);
+            Err(error) => {
+                self.store.damaged(row, error.to_string());
                 Vec::new()
             }
         }

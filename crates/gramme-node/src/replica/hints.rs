@@ -60,10 +60,13 @@ impl HintStores {
     /// Opens a partition's hint store from the rows on the disk, if there are any, and gives the store a new
     /// incarnation.
     pub(crate) async fn load(&self, partition: PartitionId) -> Result<(), EngineError> {
-        let since = self.shared.env.engine().get(&rows::row(partition.0, KIND_HINTS_SINCE, &[])).await?;
+        let since = match self.shared.env.engine().get(&rows::row(partition.0, KIND_HINTS_SINCE, &[])).await {
+            Err(EngineError::Corrupt(_)) => None,
+            since => since?,
+        };
         let mut opened: Option<Rc<HintStore>> = None;
         let mut pages = Pages::new(rows::row(partition.0, KIND_HINT, &[]), 1024, 4 << 20);
-        while let Some(page) = pages.next(|scan| self.shared.env.engine().scan(scan)).await? {
+        while let Some(page) = pages.next(|scan| self.shared.store.scan(scan)).await? {
             for (row, value) in &page.rows {
                 let store = match &opened {
                     Some(store) => store,

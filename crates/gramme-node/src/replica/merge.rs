@@ -7,16 +7,13 @@ use crate::env::Env;
 use crate::memory::Pressure;
 use crate::probe::Probe;
 use crate::replica::{Replica, Role, check_clock, union_of_homes};
-use crate::store::large::changed_elements;
 use crate::store::{BatchId, Standing, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::cache::evicted_on_arrival;
 use gramme_core::codec::decode_record;
 use gramme_core::reclaim::{Admission, admit_while_filling, has_lost_data};
 use gramme_core::{Dot, Frontier, Key, NodeId, Record};
-use gramme_storage::EngineError;
 use gramme_wire::Reason;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The result of a merge. The merged record is durable once `batch` is.
@@ -104,41 +101,6 @@ impl Replica {
         let batch = self.append(row, &local, Rc::new(stored), &joined, fresh).map_err(disk)?;
         self.watch_merge(key, local.record(), &joined);
         Ok(Merged { batch })
-    }
-
-    /// Overwrites an unreadable row with `record`, the join of the other homes' records. Leaves the row alone if it turns out to be
-    /// readable. The replica takes a new incarnation, because the lost record may have had dots of the old incarnation, and no later write
-    /// may claim to have seen them.
-    pub(crate) async fn repair_row(&self, key: &Key, record: &Record) -> Result<(), Reason> {
-        self.check_capacity()?;
-        if self.ended.has_void_sibling(record) {
-            return Err(Reason::Void);
-        }
-        let row = self.row(key);
-        let _lock = self.store.lock(&row).await;
-        match self.store.latest(&row).await {
-            Err(EngineError::Corrupt(_)) => {}
-            Err(cause) => return Err(disk(cause)),
-            Ok(_) => {
-                self.store.repaired(&row);
-                return Ok(());
-            }
-        }
-        let mut elements: BTreeMap<_, _> =
-            self.store.element_removals(&row).await.map_err(disk)?.into_iter().collect();
-        elements.extend(changed_elements(&row, &StoredRecord::default(), record));
-        self.renew().map_err(disk)?;
-        self.observe_stamps(record);
-        let fresh = self.note_seen(record.siblings().iter().map(|sibling| sibling.dot));
-        let seen = fresh.into_iter().map(|incarnation| self.seen_row(incarnation));
-        // The lost record's hash is unknown, so a scan must rebuild the tree.
-        let tree = self.trees.get().map(|trees| trees.forget(self.partition));
-        let others = seen.chain(tree).chain(self.entry_for(&row, &Record::new(), record));
-        let others = others.map(|(row, value)| (row, Some(value))).chain(elements);
-        self.store.append(row.clone(), Rc::new(StoredRecord::new(record)), others).map_err(disk)?;
-        self.store.repaired(&row);
-        self.env.probe(Probe::RowRepaired);
-        Ok(())
     }
 
     /// The tripwire: checks whether a peer's record has dots of this replica's current incarnation that the replica does not know. If so,

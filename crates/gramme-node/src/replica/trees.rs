@@ -22,13 +22,18 @@ pub(crate) struct Trees {
     partitions: RefCell<ByPartition<Box<TreeState>>>,
     /// Notified when a partition is added.
     pub(crate) added: Signal,
+    /// Held during a scan that builds a tree.
+    pub(crate) scanning: tokio::sync::Mutex<()>,
 }
 
 impl Trees {
     /// Starts maintaining the Merkle tree of a home partition, from the stored checkpoint if that is still valid.
     pub(crate) async fn watch(&self, env: &Env, partition: PartitionId) -> Result<(), EngineError> {
         let row = rows::row(partition.0, KIND_TREE, &[]);
-        let stored = env.engine().get(&row).await?.unwrap_or_default();
+        let stored = match env.engine().get(&row).await {
+            Err(EngineError::Corrupt(_)) => Bytes::new(),
+            stored => stored?.unwrap_or_default(),
+        };
         let watched = match rows::decode_tree(&stored) {
             Ok(tree) => TreeState::from_checkpoint(load_sizes(env, partition, &tree).await, tree),
             Err(_) => TreeState::default(),

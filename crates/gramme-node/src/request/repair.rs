@@ -68,14 +68,22 @@ pub struct Verify {
     pub running: bool,
     /// The number of partitions read so far.
     pub done: usize,
-    /// The total number of partitions to read.
+    /// The total number of partitions to read. A strict bucket counts as one.
     pub total: usize,
     /// The number of keys read so far.
     pub keys: u64,
-    /// The number of rows that cannot be read, or whose values fail their checksums.
+    /// The number of rows that cannot be read, or whose values fail their checksums. A large collection counts once.
     pub corrupt: u64,
     /// The number of partitions whose Merkle tree did not match their rows.
     pub mismatches: u64,
     /// The number of partitions that could not be read to the end.
     pub failed: usize,
+}
+
+/// What a scrub has read.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Findings {
+    pub(crate) keys: u64,
+    /// The number of rows that cannot be read, or whose values fail their checksums.
+    pub(crate) corrupt: u64,
 }

@@ -4,12 +4,11 @@
 use crate::probe::Work;
 use crate::replica::Replica;
 use crate::shard::Node;
-use crate::store::Pages;
 use crate::store::large::may_have_elements;
 use crate::store::rows::{self, KIND_DATA};
+use crate::store::{Pages, is_hint, page_cost};
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
-use gramme_core::limits::ROW_COST_BYTES;
 use gramme_storage::{EngineError, Page};
 
 /// Scans every row of a former home, adding its dots to the seen clock and removing void records. Stops early if the node becomes a home
@@ -55,8 +54,7 @@ pub(crate) fn pages_of(prefix: Bytes) -> Pages {
 pub(crate) async fn next_page(node: &Node, pages: &mut Pages) -> Result<Option<Page>, EngineError> {
     let page = pages.next(|scan| node.0.store.scan(scan)).await?;
     if let Some(page) = &page {
-        let cost = |(row, value): &(Bytes, Bytes)| (row.len() + value.len()) as u64 + ROW_COST_BYTES;
-        node.admission().slice_unless_idle(Work::Handoff, page.rows.iter().map(cost).sum()).await;
+        node.admission().slice_unless_idle(Work::Handoff, page_cost(page)).await;
     }
     Ok(page)
 }
@@ -66,7 +64,10 @@ pub(crate) async fn next_page(node: &Node, pages: &mut Pages) -> Result<Option<P
 pub(crate) async fn remove_rows(node: &Node, prefix: Bytes) -> Result<(), EngineError> {
     let mut pages = pages_of(prefix);
     while let Some(page) = next_page(node, &mut pages).await? {
-        for (row, value) in &page.rows {
+        let unreadable = Bytes::new();
+        // A damaged hint stays until it is repaired. Its writes may have no other copy than a home's row that is damaged too.
+        let damaged = page.damaged_keys.iter().filter(|row| !is_hint(row)).map(|row| (row, &unreadable));
+        for (row, value) in page.rows.iter().map(|(row, value)| (row, value)).chain(damaged) {
             let elements = match may_have_elements(row, value) {
                 true => node.0.store.element_removals(row).await?,
                 false => Vec::new(),

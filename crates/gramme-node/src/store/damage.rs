@@ -9,13 +9,13 @@ use gramme_storage::{EngineError, Page, Scan};
 use std::ops::Bound;
 
 impl Store {
-    /// Handles a row whose stored bytes cannot be read. If the row is home data, the store remembers it, so that it is
+    /// Handles a row whose stored bytes cannot be read. If the row is home data or a hint, the store remembers it, so that it is
     /// repaired from the other nodes. Returns the error for the reader.
     pub(crate) fn damaged(&self, row: &Bytes, place: String) -> EngineError {
         self.env.probe(Probe::Corrupt);
         let mut state = self.state.borrow_mut();
-        let is_home_data = crate::store::rows::partition_of_home_data(row).is_some();
-        if is_home_data && state.damaged.len() < DAMAGED_ROWS_MAX && state.damaged.insert(row.clone()) {
+        let is_repairable = crate::store::rows::partition_of_home_data(row).is_some() || super::is_hint(row);
+        if is_repairable && state.damaged.len() < DAMAGED_ROWS_MAX && state.damaged.insert(row.clone()) {
             drop(state);
             self.env.probe(Probe::Damaged);
             self.damage.notify();

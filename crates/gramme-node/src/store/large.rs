@@ -6,6 +6,7 @@
 //! it knows, or else fetches what it lacks ([`crate::shard::fetch`]).
 
 mod busy;
+mod damage;
 mod element_rows;
 mod latest;
 mod push_bases;

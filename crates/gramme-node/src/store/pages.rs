@@ -4,6 +4,7 @@
 //! decides what to do about a damaged page.
 
 use bytes::Bytes;
+use gramme_core::limits::ROW_COST_BYTES;
 use gramme_storage::{EngineError, Page, Scan};
 use std::future::Future;
 
@@ -39,4 +40,9 @@ impl Pages {
         }
         Ok(Some(page))
     }
+}
+
+/// The cost of reading a page, in bytes of background work.
+pub(crate) fn page_cost(page: &Page) -> u64 {
+    page.rows.iter().map(|(row, value)| (row.len() + value.len()) as u64 + ROW_COST_BYTES).sum()
 }

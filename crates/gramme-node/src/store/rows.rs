@@ -110,6 +110,17 @@ pub fn name_in(row: &[u8]) -> &[u8] {
     rest.get(2 + key..).unwrap_or_default()
 }
 
+/// Returns the row key of the record to which an element's row belongs, or `None` if it is not an element's row.
+pub fn record_row(element: &[u8]) -> Option<Bytes> {
+    let (&[high, low, kind, len_high, len_low], rest) = element.split_first_chunk()?;
+    let kind = match kind {
+        KIND_ELEMENT => KIND_DATA,
+        KIND_HINT_ELEMENT => KIND_HINT,
+        _ => return None,
+    };
+    Some(concat_bytes(&[&[high, low, kind], rest.get(..u16::from_be_bytes([len_high, len_low]).into())?]))
+}
+
 /// The row key of a key's record or hint.
 pub fn key_row(partition: PartitionId, kind: u8, key: &Key) -> Bytes {
     row(partition.0, kind, key.as_bytes())

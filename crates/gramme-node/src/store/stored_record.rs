@@ -109,7 +109,7 @@ pub(crate) fn element_bytes(record: &Record) -> usize {
 /// Memory overhead per record: its entries in the cache's tables, buffer headers, and rounding by buffers and the allocator.
 const OVERHEAD_BYTES: usize = 320;
 
-pub(super) fn is_hint(row: &Bytes) -> bool {
+pub(crate) fn is_hint(row: &Bytes) -> bool {
     row.get(2) == Some(&crate::store::rows::KIND_HINT)
 }
 

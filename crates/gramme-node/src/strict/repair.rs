@@ -7,12 +7,14 @@ use super::ranges::{self, SHARED_KINDS};
 use super::replica::{Parts, Replica};
 use crate::coordinate::within;
 use crate::probe::{Probe, Work};
+use crate::request::Findings;
 use crate::shard::Node;
-use crate::store::rows;
+use crate::store::rows::{self, KIND_DATA, KIND_ELEMENT};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use gramme_core::NodeId;
+use gramme_core::codec::check_record;
 use gramme_wire::strict::{RowPage, StrictReply, StrictRequest};
 use std::time::Duration;
 
@@ -33,7 +35,7 @@ async fn repair_record(node: &Node, replica: &Replica, row: &Bytes) -> Option<()
 }
 
 /// Rereads all rows, and repairs the damaged pages. Returns `None` if one of them stays damaged.
-pub(super) async fn scrub(node: &Node, replica: &Replica) -> Option<()> {
+pub(super) async fn scrub(node: &Node, replica: &Replica, findings: &mut Findings) -> Option<()> {
     let disk = &replica.parts.disk;
     for prefix in SHARED_KINDS.map(|kind| disk.row(kind, &[])) {
         let (mut after, mut has_repaired) = (None, false);
@@ -43,13 +45,22 @@ pub(super) async fn scrub(node: &Node, replica: &Replica) -> Option<()> {
                 let bytes: usize = page.rows.iter().map(|(row, value)| row.len() + value.len()).sum();
                 node.admission().slice_unless_idle(Work::Scrub, bytes as u64).await;
             }
-            if page.damaged {
-                // The other replica's page may end sooner. The rest is then repaired in the next turn.
-                let repaired = repair_page(node, replica, &prefix, after, None).await?;
-                (after, has_repaired) = (repaired.end().cloned(), true);
-            } else {
-                after = page.rows.last().filter(|_| page.more).map(|(row, _)| row.clone());
+            let undecodable = page.rows.iter().filter(|(row, value)| !is_decodable(row, value));
+            let damaged = Vec::from_iter(page.damaged_keys.iter().chain(undecodable.map(|(row, _)| row)));
+            let corrupt = damaged.len().max(page.damaged.into());
+            findings.corrupt += corrupt as u64;
+            let (mut rows, mut end) =
+                (page.rows.len(), page.rows.last().filter(|_| page.more).map(|(row, _)| row.clone()));
+            if corrupt > 0 {
+                has_repaired = true;
+                match repair_page(node, replica, &prefix, after, None).await {
+                    // The other replica's page may end sooner. The rest is then repaired in the next turn.
+                    Some(repaired) => (rows, end) = (repaired.rows.len(), repaired.end().cloned()),
+                    None => repair_each(node, replica, &damaged).await?,
+                }
             }
+            findings.keys += if prefix[2] == KIND_DATA { rows as u64 } else { 0 };
+            after = end;
             if after.is_none() {
                 break;
             }
@@ -60,6 +71,24 @@ pub(super) async fn scrub(node: &Node, replica: &Replica) -> Option<()> {
         }
     }
     Some(())
+}
+
+/// Repairs the damaged rows of a page one by one, since every other replica may have damage elsewhere in that page.
+async fn repair_each(node: &Node, replica: &Replica, rows: &[&Bytes]) -> Option<()> {
+    rows.first()?;
+    for row in rows {
+        repair_page(node, replica, row, None, Some(row)).await?;
+    }
+    Some(())
+}
+
+/// Whether a record or an element passes its own checksum. One that `gramme convert` found damaged passes only that of the engine.
+fn is_decodable(row: &Bytes, value: &Bytes) -> bool {
+    match row[2] {
+        KIND_DATA => check_record(value).is_ok(),
+        KIND_ELEMENT => rows::decode_element(row, value).is_ok(),
+        _ => true,
+    }
 }
 
 /// With `only`, the page ends at that row if it exists. If not, the row is removed, even if no scan shows it.
@@ -119,7 +148,8 @@ pub(super) async fn serve_fetch(
     let level = Some(parts.state_machine.level()).filter(|_| ranges::is_shared(parts, &prefix))?;
     parts.disk.sync().await;
     let page = ranges::read(parts, prefix, after, rows_max.try_into().unwrap_or(usize::MAX)).await?;
-    Some(StrictReply::Fetched { level, page })
+    let is_intact = page.rows.iter().all(|(row, value)| is_decodable(row, value));
+    is_intact.then_some(StrictReply::Fetched { level, page })
 }
 
 /// The replica applies nothing meanwhile, so this is short.

@@ -244,7 +244,7 @@ async fn repair_loop(node: &Node, replica: &Replica) {
             continue;
         }
         replica.reread_at.set(now + interval);
-        let has_failed = repair::scrub(node, replica).await.is_none();
+        let has_failed = repair::scrub(node, replica, &mut Default::default()).await.is_none();
         has_damaged_rows.set(has_failed);
         pause_ms = if has_failed { (2 * pause_ms).min(SCRUB_RETRY_MS_MAX) } else { IDLE_MS };
     }

@@ -182,3 +182,20 @@ fn a_conversion_keeps_every_type_and_its_ttl_and_removes_the_ordinary_records() 
     assert_eq!((state.stage, state.keys), (Stage::Open, 6));
     assert!((0..4).all(|partition| harness.world.disk.rows(&[0, partition, KIND_DATA]).is_empty()));
 }
+
+#[test]
+fn a_verification_reads_the_rows_of_a_strict_bucket() {
+    let harness = started(MemoryEngine::new());
+    execute_and_store(&harness, "MSET a 1 b 2");
+    let verify = || {
+        call(&harness, Request::Verify(Some("redis-db-1".to_owned())));
+        harness.pass_ms(1_000);
+        let Response::Repair(status) = call(&harness, Request::Repair) else {
+            panic!("a status was expected")
+        };
+        status.verify.map(|verify| (verify.keys, verify.corrupt, verify.failed))
+    };
+    assert_eq!(verify(), Some((2, 0, 0)));
+    harness.world.disk.set_row(rows(&harness, KIND_DATA).remove(0).0, "garbage".into());
+    assert_eq!(verify(), Some((0, 1, 1)), "there is no other replica to repair it from");
+}

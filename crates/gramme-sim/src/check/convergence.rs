@@ -62,6 +62,8 @@ pub fn differences(layout: &Layout, dumps: &[Dump], claims: Claims) -> Vec<Strin
     for dump in dumps {
         let name = comparison.name(dump.node);
         found.extend(dump.garbled.iter().map(|what| format!("{name}: a row cannot be read: {what}")));
+        let damaged = dump.awaiting_scrub.iter().filter(|_| claims.scrubbed);
+        found.extend(damaged.map(|row| format!("{name} has not repaired the damaged row {row:?}")));
         // If a damaged row makes a ring change wait, former homes still keep their data.
         if !claims.has_unknown_damaged_key {
             comparison.misplaced(dump, &mut found);

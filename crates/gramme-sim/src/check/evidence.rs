@@ -93,6 +93,8 @@ pub struct Claims {
     /// Whether the only copy of a row is damaged, so that no node knows its key. Until a client reads that key, a pull session that scans
     /// the whole partition cannot finish, nor can a ring change that waits for that session.
     pub has_unknown_damaged_key: bool,
+    /// Whether the nodes had time to scrub all rows, so that no damage may be left that a scrub finds.
+    pub scrubbed: bool,
     /// Whether the homes had time to remove all tombstones.
     pub reclaimed: bool,
     /// Whether nodes replaced expired values with tombstones during the run, so that some tombstones were not written by a client.
@@ -126,6 +128,8 @@ pub struct Dump {
     pub data: BTreeMap<Key, Record>,
     /// The keys in `data` whose rows are damaged, and which the node therefore cannot read.
     pub damaged: BTreeSet<Key>,
+    /// The damaged rows that a scrub would find.
+    pub awaiting_scrub: Vec<Bytes>,
     /// The hints, each with the homes that it is for.
     pub hints: BTreeMap<Key, (Vec<NodeId>, Record)>,
     /// The node's seen clock for each partition of which it is a home.

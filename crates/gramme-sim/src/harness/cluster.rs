@@ -42,6 +42,8 @@ struct Inner {
     exits: RefCell<Vec<(usize, u64)>>,
     /// The number of admin commands in progress.
     admin_commands: Rc<Cell<usize>>,
+    /// The record whose row, or one of whose elements, has rotted last.
+    last_rotten: RefCell<Option<Bytes>>,
 }
 
 /// The state of one host, as its supervisor knows it.
@@ -106,6 +108,7 @@ impl Cluster {
             hosts: RefCell::new(hosts),
             exits: RefCell::default(),
             admin_commands: Rc::default(),
+            last_rotten: RefCell::default(),
         });
         let served_by: Weak<Inner> = Rc::downgrade(&inner);
         inner.world.set_server(served_by);

@@ -153,7 +153,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
 }
 
 /// The events that a batch of at least [`BATCH`] runs must cover.
-pub const MUST_BE_SEEN: [&str; 60] = [
+pub const MUST_BE_SEEN: [&str; 62] = [
     "get answered",
     "put answered",
     "list answered",
@@ -178,6 +178,8 @@ pub const MUST_BE_SEEN: [&str; 60] = [
     "disk stalled",
     "disk read-only",
     "rotted",
+    "element rotted",
+    "hint rotted",
     "row mended",
     "elements fetched",
     "lost in silence",

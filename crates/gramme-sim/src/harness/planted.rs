@@ -58,6 +58,8 @@ pub const ALL: &[Planted] = &[
     of(Bug::FullIsDone, 1000),
     of(Bug::CommitErrorSwallowed, 1000),
     of(Bug::MendAlone, 3000),
+    within(Bug::ElementsUnscrubbed, "rot-twice", 50),
+    within(Bug::StaleHomeRepairs, "rot-behind", 50),
     of(Bug::StoredUnseen, 10),
     of(Bug::RepairStorm, 500),
     of(Bug::SessionJoinedEarly, 1500),

@@ -6,7 +6,7 @@ use crate::harness::simulation::{Facts, RIGHT_CLOCK_MS, Simulation};
 use crate::workload::admin::AdminCommand;
 use crate::workload::nemesis;
 use crate::workload::nemesis::{Fault, TimedFault};
-use crate::workload::options::RunOptions;
+use crate::workload::options::{RunOptions, SHORT_SCRUB_MS};
 use crate::workload::{self, Step};
 use crate::world::log::Trace;
 use crate::world::{World, WorldOptions};
@@ -105,6 +105,10 @@ impl Plan {
         if was_raised("amnesia") && !self.faults.iter().any(forgets) {
             report("a node reported that it had lost data, but it had not");
         }
+        let damages = |timed: &TimedFault| matches!(timed.fault, Fault::Rot { .. }) || loses(timed);
+        if was_raised("row damaged") && !self.faults.iter().any(damages) {
+            report("a node reported a damaged row, but there was none");
+        }
         // If several clocks are wrong, the cluster's time may jump back. A value is then alive again at one home, while
         // another has removed it as expired.
         let is_expiry = self.knobs.buries() && !self.has_one_wrong_clock();
@@ -179,7 +183,10 @@ impl Plan {
             ended.as_ref().map_or(0, |(evidence, _)| evidence.history.fields.len() as u64) * PER_EDIT_MAX;
         let steps = self.clients.iter().map(Vec::len).sum::<usize>().saturating_sub(ORDINARY_STEPS) as u64;
         let edits = edits + steps * PER_STEP_MAX;
+        let scrubs =
+            world.now() / 1_000_000 / options.scrub_ms * (options.partitions * options.machines()) as u64;
         let longer = (options.linger_ms + options.length_ms) / 1_000 * PER_SECOND_MAX + ring + redis + edits;
+        let longer = longer + scrubs * PER_SCRUB_MAX;
         // Idle traffic grows with the number of pairs of nodes, and the limits are set for nine nodes and three copies.
         let size = options.machines().pow(2).div_ceil(81).max(options.n.pow(2).div_ceil(9)) as u64;
         let (polls_max, events_max) = ((POLLS_MAX + longer) * size, (EVENTS_MAX + longer) * size);
@@ -259,8 +266,8 @@ const PER_STRICT_SECOND_MAX: u64 = 2_000;
 const PER_EDIT_MAX: u64 = 100;
 /// The same for each step of the other clients, beyond the steps of an ordinary run.
 const PER_STEP_MAX: u64 = 25;
+/// The same for each time that a node scrubs a partition.
+const PER_SCRUB_MAX: u64 = 20;
 const ORDINARY_STEPS: usize = 4_000;
 /// In plans with more faults than this, fewer operations have to succeed.
 const HEAVY_FAULTS: usize = 12;
-/// The time between two scrubs in a run in which rows vanish.
-const SHORT_SCRUB_MS: u64 = 30_000;

@@ -11,6 +11,7 @@
 
 mod claims;
 mod clients;
+mod dumps;
 mod feed;
 mod regions;
 
@@ -32,13 +33,13 @@ use crate::workload::redis::phases::Phases;
 use crate::workload::{self, LWW};
 use crate::world::executor::Owner;
 use crate::world::{World, host_of, node_id};
-use bytes::Bytes;
+use dumps::dump;
 use gramme_core::gossip::Name;
 
 use gramme_core::limits::{AUDIT_MS, RECLAIM_MS, RECLAIM_QUIET_ROUNDS};
 use gramme_core::paxos::Decree;
 use gramme_core::{Key, Layout, LayoutHash};
-use gramme_node::rows::{self, KIND_CLUSTER, KIND_REPLICA, decode_gossip};
+use gramme_node::rows::{self, KIND_CLUSTER, decode_gossip};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -404,25 +405,6 @@ pub struct Facts {
     pub tombstones: usize,
     /// In a run with regions, the violations in all of them.
     pub region_violations: Option<Vec<Violation>>,
-}
-
-/// Returns the durable contents of a host's disk.
-fn dump(world: &World, host: usize) -> Dump {
-    // Damaged rows of a deleted partition may remain on disk, because no node knows their keys. Leave them out.
-    let rows: Vec<_> = world.with_disk(host, |disk| {
-        let is_wiped = |row: &Bytes| !disk.rows().contains_key(&[&row[..2], &[KIND_REPLICA]].concat()[..]);
-        let shows = |row: &Bytes| !disk.rotten().contains(row) || !is_wiped(row);
-        let shown = disk.rows().iter().filter(|(row, _)| shows(row));
-        shown.map(|(row, value)| (row.clone(), value.clone())).collect()
-    });
-    let mut dump = Dump::from_rows(node_id(host), rows);
-    dump.damaged = world.with_disk(host, |disk| disk.rotten().iter().filter_map(key_of_data).collect());
-    dump
-}
-
-/// The key of a row that holds home data.
-fn key_of_data(row: &Bytes) -> Option<Key> {
-    rows::partition_of_home_data(row).and_then(|_| Key::from_joined(rows::rest(row)).ok())
 }
 
 /// With audits at least this frequent, the harness also checks the Merkle trees at the end.

@@ -207,11 +207,6 @@ pub(super) const VISITORS: Scenario = Scenario {
 pub(super) const FAULTS: Scenario = Scenario {
     set: |options, rng| {
         *options = RunOptions::draw(rng.draw());
-        // Exclude faults that lose single rows: a node notices a damaged or missing element of a collection only when it reads the whole
-        // collection.
-        options
-            .classes
-            .retain(|class| !matches!(class, FaultClass::Rot | FaultClass::SilentLoss | FaultClass::Lies));
         options.classes.push(rng.pick(&[FaultClass::Crash, FaultClass::Cut, FaultClass::Freeze]));
         without_other_clients(options);
         (options.healer, options.clients) = (Healer::Exchange, 1);

@@ -127,9 +127,11 @@ pub enum Fault {
         /// How far the clock jumps, in milliseconds.
         by_ms: i64,
     },
-    /// One row of a host's home data fails its checksum until the row is overwritten.
+    /// One of a host's records, elements or hints fails its checksum until the row is overwritten.
     Rot { host: usize },
-    /// One row of a host's home data disappears without a trace.
+    /// Like `Rot`, for a row of the same key as at the last `Rot`.
+    RotAgain { host: usize },
+    /// One of a home's records or elements disappears without a trace.
     SilentLoss { host: usize },
     /// A disk starts or stops lying. While it lies, it reports syncs as done, but loses the data at the next power failure.
     Lies { host: usize, lies: bool },
@@ -185,7 +187,7 @@ impl Fault {
             Fault::ClockJump { .. } => "fault: clock jump",
             Fault::Pause { .. } => "fault: pause",
             Fault::Slew { ppm: ..=-1 | 1.., .. } => "fault: clock slewed",
-            Fault::Rot { .. } => "fault: rot",
+            Fault::Rot { .. } | Fault::RotAgain { .. } => "fault: rot",
             Fault::SilentLoss { .. } => "fault: silent loss",
             Fault::Lies { lies: true, .. } => "fault: lie",
             Fault::Stall { stalled: true, .. } => "fault: stall",
@@ -202,7 +204,7 @@ pub fn draw(seed: u64, options: &RunOptions) -> Vec<TimedFault> {
     let mut plan = Plan {
         rng: Rng::stream(seed, "nemesis", 0),
         hosts: options.machines(),
-        lossy_host: Rng::stream(seed, "loser", 0).index(options.machines()),
+        lossy_host: lossy_host(seed, options),
         faults: Vec::new(),
     };
     let mut at_ms = BEGIN_MS + plan.rng.below(400);
@@ -223,6 +225,11 @@ pub fn draw(seed: u64, options: &RunOptions) -> Vec<TimedFault> {
     plan.faults.extend(admin::draw_upgrade(seed, options));
     plan.faults.sort_by_key(|timed| timed.at_ms);
     plan.faults
+}
+
+/// Returns the only host whose disk loses or damages anything among the faults of [`draw`].
+pub fn lossy_host(seed: u64, options: &RunOptions) -> usize {
+    Rng::stream(seed, "loser", 0).index(options.machines())
 }
 
 struct Plan {

@@ -293,6 +293,7 @@ impl RunOptions {
                 reads_see_waiting: rng.chance(500),
                 is_log: Rng::stream(seed, "engine", 0).chance(LOG_PERMILLE),
                 has_index: Rng::stream(seed, "index", 0).chance(600),
+                names_damaged_rows: Rng::stream(seed, "damaged keys", 0).chance(600),
                 write_mb_per_s: 0,
             },
             wall_offset_ms: (0..hosts)
@@ -341,6 +342,7 @@ impl RunOptions {
         }
         options.draw_ring(seed, loses);
         options.draw_fields(seed);
+        options.draw_scrub(seed);
         if Rng::stream(seed, "counter knobs", 0).chance(COUNTER_PERMILLE) {
             options.counter_clients = 2;
         }
@@ -385,17 +387,23 @@ impl RunOptions {
         self.grow_machines(rng);
     }
 
-    /// Adds clients that change a hash or a queue to some runs. A node notices a damaged or missing element row only when it reads the
-    /// whole collection, so the disks of these runs never lose single rows.
+    /// Adds clients that change a hash or a queue to some runs.
     fn draw_fields(&mut self, seed: u64) {
         let rng = &mut Rng::stream(seed, "fields knobs", 0);
-        let loses_rows =
-            |class: &FaultClass| matches!(class, FaultClass::Rot | FaultClass::SilentLoss | FaultClass::Lies);
-        if rng.chance(FIELDS_PERMILLE) && !self.classes.iter().any(loses_rows) {
+        if rng.chance(FIELDS_PERMILLE) {
             (self.fields_clients, self.fields_kind, self.fields_cleared) = (2, rng.index(4), rng.chance(500));
         }
-        if rng.chance(QUEUE_PERMILLE) && !self.classes.iter().any(loses_rows) {
+        if rng.chance(QUEUE_PERMILLE) {
             (self.queue_clients, self.queue_is_stream) = (3, rng.chance(400));
+        }
+    }
+
+    /// Lets the nodes scrub during most runs with rot, and during some others, in which they must find nothing.
+    fn draw_scrub(&mut self, seed: u64) {
+        let rng = &mut Rng::stream(seed, "scrub", 0);
+        let permille = if self.classes.contains(&FaultClass::Rot) { 600 } else { 50 };
+        if rng.chance(permille) && self.healer == Healer::Exchange {
+            self.scrub_ms = rng.pick(&[3_000, SHORT_SCRUB_MS]);
         }
     }
 
@@ -464,14 +472,16 @@ const NEWEST_FORMATS_PERMILLE: u32 = 700;
 const MANY_COPIES_PERMILLE: u32 = 150;
 /// In how many runs per thousand the ring changes.
 const RING_PERMILLE: u32 = 300;
-/// In how many runs per thousand clients change a hash, if the disks allow it.
+/// In how many runs per thousand clients change a hash.
 const FIELDS_PERMILLE: u32 = 350;
-/// In how many runs per thousand clients use a queue, if the disks allow it.
+/// In how many runs per thousand clients use a queue.
 const QUEUE_PERMILLE: u32 = 250;
 /// In how many runs per thousand a client watches keys.
 const WATCHES_PERMILLE: u32 = 300;
 /// In how many runs per thousand clients add to a counter.
 const COUNTER_PERMILLE: u32 = 300;
+/// If nodes scrub at least this often, a run waits until they have found all damage.
+pub const SHORT_SCRUB_MS: u64 = 30_000;
 /// An hour, which is longer than any run.
 pub const HOUR_MS: u64 = 3_600_000;
 /// In how many runs per thousand the disks use the log engine.

@@ -46,6 +46,9 @@ pub struct DiskProfile {
     /// Whether the engine knows without a read that a row is absent, as `log` does from its index.
     #[serde(default)]
     pub has_index: bool,
+    /// Whether a scan reports the keys of damaged rows, as `log` does.
+    #[serde(default)]
+    pub names_damaged_rows: bool,
     /// How fast a sync writes its rows, on top of `sync_us`; 0 if their size does not matter.
     #[serde(default)]
     pub write_mb_per_s: u64,
@@ -96,6 +99,8 @@ pub struct Disk {
     not_synced: Option<usize>,
     /// Rows whose bytes fail their checksum.
     rotten: BTreeSet<Bytes>,
+    /// Every row that has ever been damaged, by the time of its last damage.
+    rot_order: Vec<Bytes>,
     /// Rows whose keys are garbled in the log, so that the next start may lose them.
     garbled: BTreeSet<Bytes>,
     /// Rows that were ever made to disappear silently.
@@ -141,6 +146,7 @@ impl Disk {
             poisoned: false,
             not_synced: None,
             rotten: BTreeSet::new(),
+            rot_order: Vec::new(),
             garbled: BTreeSet::new(),
             vanished: BTreeSet::new(),
             lied: Vec::new(),
@@ -281,6 +287,7 @@ impl Disk {
             }
             if self.rotten.contains(&key) {
                 page.damaged = true;
+                page.damaged_keys.extend(self.profile.names_damaged_rows.then_some(key));
                 continue;
             }
             if !page.rows.is_empty() && (page.rows.len() >= scan.rows_max || page_bytes >= scan.bytes_max) {
@@ -311,6 +318,10 @@ impl Disk {
     /// Returns the rows that fail their checksums.
     pub fn rotten(&self) -> &BTreeSet<Bytes> {
         &self.rotten
+    }
+
+    pub fn names_damaged_rows(&self) -> bool {
+        self.profile.names_damaged_rows
     }
 
     /// Returns the durable rows, for the checkers.

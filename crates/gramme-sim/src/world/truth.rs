@@ -60,6 +60,8 @@ pub struct StoredCopy {
     /// Whether the row got the token only as a prefix of a later write's value.
     pub is_prefix: bool,
     pub span: Range<u64>,
+    /// When its record or one of that record's elements was damaged. The repair makes a new copy.
+    pub rotted: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -92,6 +94,17 @@ impl GroundTruth {
     pub fn record_wipe(&mut self, host: usize, now: u64) {
         self.wipes.push((host, now));
         self.rows.retain(|(owner, _), _| *owner != host);
+    }
+
+    pub fn record_rot(&mut self, host: usize, row: &[u8], now: u64) {
+        let record = record_of(row);
+        for (_, positions) in
+            self.rows.extract_if(.., |(owner, row), _| *owner == host && record_of(row) == record)
+        {
+            for (token, position) in positions {
+                self.copies.entry(token).and_modify(|copies| copies[position].rotted = Some(now));
+            }
+        }
     }
 
     pub(super) fn record_batch(&mut self, host: usize, batch: &Batch) {
@@ -142,6 +155,7 @@ impl GroundTruth {
                             is_hint,
                             is_prefix: is_prefix(token),
                             span: now..FOREVER,
+                            rotted: None,
                         });
                         copies.len() - 1
                     });
@@ -154,6 +168,11 @@ impl GroundTruth {
             }
         }
     }
+}
+
+/// Returns the row of the record to which an element belongs, and any other row as it is.
+pub fn record_of(row: &[u8]) -> Bytes {
+    gramme_node::rows::record_row(row).unwrap_or_else(|| Bytes::copy_from_slice(row))
 }
 
 /// Whether a row holds data of a traced key, at a home or as a hint.

@@ -4,16 +4,15 @@
 //! A command only starts the work. The work runs at the pace of all background work, and the status shows its progress.
 
 use crate::env::Mono;
-use crate::heal::trees::scan;
-use crate::heal::{exchange, runner};
+use crate::heal::{exchange, runner, scrub};
 use crate::probe::Work;
 use crate::replica::AuditState;
-use crate::request::{AuditsStatus, PartitionRepair, PeerRepair, RepairStatus, Verify};
+use crate::request::{AuditsStatus, Findings, PartitionRepair, PeerRepair, RepairStatus, Verify};
 use crate::shard::Node;
-use crate::store::rows::{self, KIND_DATA};
+use crate::store::rows;
+use crate::strict;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::Failure;
-use std::time::Duration;
 
 /// Returns how this shard's home partitions compare with the other homes, and the progress of the last verification.
 pub(crate) fn status(node: &Node) -> RepairStatus {
@@ -94,36 +93,37 @@ pub(crate) fn verify(node: &Node, bucket: Option<String>) -> Result<RepairStatus
     if let Some(bucket) = &bucket {
         gramme_core::id::check_bucket(bucket).map_err(Failure::invalid)?;
     }
-    {
-        let mut verify = node.0.verify.borrow_mut();
-        if verify.as_ref().is_some_and(|verify| verify.running) {
-            return Err(Failure::invalid(
-                "this node is already verifying: see `gramme repair status`".to_string(),
-            ));
-        }
-        let total = node.0.trees.partitions().len();
-        *verify = Some(Verify { bucket: bucket.clone(), running: true, total, ..Verify::default() });
+    if node.0.verify.borrow().as_ref().is_some_and(|verify| verify.running) {
+        return Err(Failure::invalid(
+            "this node is already verifying: see `gramme repair status`".to_string(),
+        ));
     }
+    let partitions: Vec<PartitionId> =
+        node.0.options.own_partitions().filter(|&partition| scrub::has_data(node, partition)).collect();
+    let mut strict_buckets = strict::replicated_here(node);
+    strict_buckets.retain(|name| bucket.as_ref().is_none_or(|bucket| bucket == name));
+    let total = partitions.len() + strict_buckets.len();
+    node.0.verify.replace(Some(Verify { bucket: bucket.clone(), running: true, total, ..Verify::default() }));
     let before = mismatches(node);
-    if bucket.is_none() {
-        // All partitions are marked at once, so that the scan goes from one to the next without a pause.
-        for partition in node.0.trees.partitions() {
-            node.0.trees.with(partition, |watched| watched.scan_wanted = true);
-        }
-    }
-    node.spawn("verify", async move |verifier| {
-        for partition in verifier.0.trees.partitions() {
-            let succeeded = match &bucket {
-                Some(bucket) => verify_bucket(&verifier, partition, bucket).await,
-                None => verify_partition(&verifier, partition).await,
-            };
-            update_progress(&verifier, |verify| {
+    node.spawn("verify", async move |node| {
+        let note = |findings: Findings, is_complete: bool| {
+            update_progress(&node, |verify| {
                 verify.done += 1;
-                verify.failed += usize::from(!succeeded);
-                verify.mismatches = mismatches(&verifier).saturating_sub(before);
+                verify.failed += usize::from(!is_complete);
+                verify.keys += findings.keys;
+                verify.corrupt += findings.corrupt;
+                verify.mismatches = mismatches(&node).saturating_sub(before);
             });
+        };
+        for partition in partitions {
+            let findings = scrub::scrub(&node, partition, bucket.as_deref(), Work::Rebuild).await.ok();
+            note(findings.unwrap_or_default(), findings.is_some());
         }
-        update_progress(&verifier, |verify| verify.running = false);
+        for name in strict_buckets {
+            let (findings, is_complete) = strict::verify(&node, &name).await;
+            note(findings, is_complete);
+        }
+        update_progress(&node, |verify| verify.running = false);
     });
     Ok(status(node))
 }
@@ -140,48 +140,5 @@ fn update_progress(node: &Node, change: impl FnOnce(&mut Verify)) {
     }
 }
 
-async fn verify_bucket(node: &Node, partition: PartitionId, bucket: &str) -> bool {
-    let prefix = [&[bucket.len() as u8], bucket.as_bytes()].concat();
-    let prefix = rows::row(partition.0, KIND_DATA, &prefix);
-    let mut after = None;
-    loop {
-        let Ok(page) = scan::page_within(node, prefix.clone(), after.take()).await else { return false };
-        update_progress(node, |verify| {
-            verify.keys += page.rows.len() as u64;
-            // A damaged page counts as at least one corrupt row, since it may lack rows whose keys nobody knows.
-            verify.corrupt += (page.corrupt.len() as u64).max(u64::from(!page.is_intact));
-        });
-        if page.next.is_none() {
-            return true;
-        }
-        after = page.next;
-        node.admission().slice(Work::Rebuild, page.cost).await;
-    }
-}
-
-/// Waits until a partition that was marked for a scan has been read. Returns `false` if that takes too long.
-async fn verify_partition(node: &Node, partition: PartitionId) -> bool {
-    let trees = &node.0.trees;
-    let deadline = node.0.env.now() + SCAN_TIMEOUT;
-    while trees.with(partition, |watched| watched.scan_wanted) == Some(true) {
-        if node.0.env.now() >= deadline || node.0.store.broken().is_some() {
-            return false;
-        }
-        node.0.env.sleep_until(node.0.env.now() + POLL_INTERVAL).await;
-    }
-    let read =
-        trees.with(partition, |watched| (watched.tree().map_or(0, |tree| tree.keys()), watched.corrupt));
-    let (keys, corrupt) = read.unwrap_or_default();
-    update_progress(node, |verify| {
-        verify.keys += keys;
-        verify.corrupt += corrupt;
-    });
-    true
-}
-
 /// The maximum number of damaged keys listed in the status.
 const DAMAGED_KEYS_SHOWN: usize = 16;
-/// How often to check whether a partition has been scanned.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long the scan of a partition may take. After that the verification counts it as failed.
-const SCAN_TIMEOUT: Duration = Duration::from_secs(3600);

@@ -1,18 +1,19 @@
-//! Scans a partition page by page, to build its Merkle tree and count its buckets if there is no valid checkpoint. A slow periodic scan,
-//! the *scrub*, also checks that all rows are readable, that their checksums match, and that the tree is correct.
+//! Scans a partition page by page, to build its Merkle tree and count its buckets if there is no valid checkpoint. The
+//! [scrub](crate::heal::scrub) uses the same scan to check that all records are readable, and that the tree is correct.
 //!
 //! A shard scans one partition at a time, and each page is charged to the background budget. An unreadable row is counted and skipped, so
 //! it blocks neither the tree nor the other rows.
 
-use crate::env::Mono;
 use crate::heal::runner;
 use crate::probe::{Probe, Work};
 use crate::replica::Footprint;
+use crate::request::Findings;
 use crate::shard::Node;
+use crate::store::page_cost;
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
-use gramme_core::limits::{ROW_COST_BYTES, TREE_PAGE_BYTES, TREE_PAGE_ROWS};
+use gramme_core::limits::{TREE_PAGE_BYTES, TREE_PAGE_ROWS};
 use gramme_core::merkle::{FAN_OUT, KEYS_PER_LEAF};
 use gramme_core::{Key, PartitionId, Record};
 use gramme_storage::{EngineError, Scan};
@@ -22,22 +23,22 @@ use std::time::Duration;
 pub(crate) async fn run_loop(node: Node) {
     let env = node.0.env.clone();
     while node.0.store.broken().is_none() {
-        let Some((partition, work)) = next(&node) else {
+        let Some(partition) = next(&node) else {
             node.wait_until(env.now() + POLL_INTERVAL, &node.0.trees.added, || next(&node)).await;
             continue;
         };
-        let step = async || scan(&node, partition, work).await.map_err(|error| error.to_string());
+        let step =
+            async || scan(&node, partition, Work::Rebuild).await.map(drop).map_err(|error| error.to_string());
         if !runner::run(&node, "scan", partition, Duration::ZERO, step).await {
             // The partition is scanned again later, if it is still the most urgent.
-            node.0.trees.with(partition, |watched| watched.scan_failed());
             env.sleep_until(env.now() + RETRY).await;
         }
     }
 }
 
-/// Chooses the partition to scan next, by priority: one without a tree, one that was marked for a scan, one whose tree has too many keys
-/// per leaf, and finally one that is due for the scrub.
-fn next(node: &Node) -> Option<(PartitionId, Work)> {
+/// Chooses the partition to scan next, by priority: one without a tree, one that was marked for a scan, and one whose tree has too many
+/// keys per leaf.
+fn next(node: &Node) -> Option<PartitionId> {
     let trees = &node.0.trees;
     let partitions = trees.partitions();
     let first = |wanted: &dyn Fn(PartitionId) -> bool| partitions.iter().copied().find(|&p| wanted(p));
@@ -49,34 +50,50 @@ fn next(node: &Node) -> Option<(PartitionId, Work)> {
         };
         trees.tree(p, |tree| (tree.keys(), tree.depth())).is_some_and(|(keys, depth)| deeper(keys, depth))
     };
-    if let Some(partition) = first(&unbuilt).or_else(|| first(&wanted)).or_else(|| first(&crowded)) {
-        return Some((partition, Work::Rebuild));
-    }
-    let now = node.0.env.now();
-    let scrub = Duration::from_millis(node.0.options.upkeep.scrub_ms);
-    let count = partitions.len().max(1) as u32;
-    let due = |index: usize, p| {
-        // The first scrubs after startup are staggered by position in the list, so that they are not all due at once.
-        let first_due = Mono::default() + scrub / count * (index as u32 + 1);
-        let scanned = trees.with(p, |watched| watched.scanned_at).flatten();
-        scanned.map_or(first_due, |scanned| scanned + scrub)
-    };
-    let schedule = partitions.iter().enumerate().map(|(index, &p)| (due(index, p), p));
-    schedule.min().filter(|entry| entry.0 <= now).map(|entry| (entry.1, Work::Scrub))
+    first(&unbuilt).or_else(|| first(&wanted)).or_else(|| first(&crowded))
 }
 
-/// Reads a partition from end to end, builds a new tree from its rows, and replaces the old tree if the two differ.
-pub(crate) async fn scan(node: &Node, partition: PartitionId, work: Work) -> Result<(), EngineError> {
+/// What a pass over records has found.
+#[derive(Default)]
+pub(crate) struct Scanned {
+    pub(crate) findings: Findings,
+    /// The keys whose elements have rows of their own, in order.
+    pub(crate) large: Vec<Key>,
+}
+
+impl Scanned {
+    pub(crate) fn add_page(&mut self, page: &ScannedPage) {
+        self.findings.corrupt += page.corrupt.len() as u64 + page.missing;
+        page.rows.iter().for_each(|(key, record)| self.add_record(key, record));
+    }
+
+    pub(crate) fn add_record(&mut self, key: &Key, record: &Record) {
+        self.findings.keys += u64::from(record.siblings().iter().any(|sibling| !sibling.is_dead(0)));
+        self.large.extend(record.summaries().next().map(|_| key.clone()));
+    }
+}
+
+/// Reads a partition's records, builds a new tree from them, and replaces the old tree if the two differ.
+pub(crate) async fn scan(node: &Node, partition: PartitionId, work: Work) -> Result<Scanned, EngineError> {
+    let _scanning = node.0.trees.scanning.lock().await;
+    let scanned = build_tree(node, partition, work).await;
+    if scanned.is_err() {
+        node.0.trees.with(partition, |watched| watched.scan_failed());
+    }
+    scanned
+}
+
+async fn build_tree(node: &Node, partition: PartitionId, work: Work) -> Result<Scanned, EngineError> {
     let trees = &node.0.trees;
     trees.with(partition, |watched| watched.begin_scan());
     let mut after = None;
-    let mut corrupt = 0;
+    let mut scanned = Scanned::default();
     let mut is_intact = true;
     loop {
         trees.with(partition, |watched| watched.begin_page());
         node.0.store.wait_all().await?;
         let page = page(node, partition, after.take()).await?;
-        corrupt += page.corrupt.len() as u64;
+        scanned.add_page(&page);
         is_intact &= page.is_intact;
         let footprint = |((key, record), encoded): (&(Key, Record), &Bytes)| {
             (key.joined(), Footprint::from_record(key, record, encoded))
@@ -98,7 +115,7 @@ pub(crate) async fn scan(node: &Node, partition: PartitionId, work: Work) -> Res
     let depth = trees.depth_for(keys);
     let now = node.0.env.now();
     let differed = trees.with(partition, |watched| {
-        watched.corrupt = corrupt;
+        watched.corrupt = scanned.findings.corrupt;
         watched.end_scan(depth, now, is_intact)
     });
     node.0.env.probe(Probe::PartitionScanned);
@@ -109,7 +126,7 @@ pub(crate) async fn scan(node: &Node, partition: PartitionId, work: Work) -> Res
         // The cache may have rows that the disk has lost. Another home's audit would read them, and find nothing to repair.
         node.0.store.forget_all_cached(&rows::row(partition.0, KIND_DATA, &[]));
     }
-    Ok(())
+    Ok(scanned)
 }
 
 /// A page of a partition's rows, as read from the engine.
@@ -120,6 +137,8 @@ pub(crate) struct ScannedPage {
     encoded: Vec<Bytes>,
     /// Rows that cannot be read, or that hold a value which fails its checksum.
     pub(crate) corrupt: Vec<Bytes>,
+    /// How many rows the engine could not return; 1 if it does not know how many.
+    missing: u64,
     /// False if an unreadable row is missing from `rows`.
     pub(crate) is_intact: bool,
     /// The cost of reading the page, in bytes of background work.
@@ -151,11 +170,11 @@ pub(crate) async fn page_within(
         encoded: Vec::with_capacity(page.rows.len()),
         corrupt: Vec::new(),
         is_intact: !page.damaged,
-        cost: 0,
+        missing: page.damaged_keys.len().max(page.damaged.into()) as u64,
+        cost: page_cost(&page),
         next,
     };
     for (row, value) in page.rows {
-        read.cost += (row.len() + value.len()) as u64 + ROW_COST_BYTES;
         let record = Key::from_joined(rows::rest(&row)).ok().zip(decode_record(&value).ok());
         match record {
             Some((key, record)) => {
@@ -170,8 +189,7 @@ pub(crate) async fn page_within(
                 read.encoded.push(value);
             }
             None => {
-                // Reads the row through the store, which then remembers it as damaged, so that it is repaired.
-                let _ = node.0.store.durable(&row).await;
+                node.0.store.damaged(&row, "a record that cannot be decoded".to_string());
                 read.is_intact = false;
                 read.corrupt.push(row);
             }

@@ -63,7 +63,7 @@ impl Store {
 
     /// Builds a record's collections from their rows. For many rows it does so on a thread: a shard that is silent for so long would lose
     /// the lead of its strict buckets, and each successor would load the same collection.
-    async fn fill(
+    pub(super) async fn fill(
         &self,
         record: &Record,
         rows: Vec<(Bytes, Row)>,
@@ -83,13 +83,14 @@ impl Store {
     ) -> Result<Vec<(Bytes, Option<Bytes>)>, EngineError> {
         let (mut pages, mut all) = (pages_of(row), Vec::new());
         while let Some(page) = pages.next(|scan| self.env.engine().scan(scan)).await? {
-            all.extend(page.rows.into_iter().map(|(row, _)| (row, None)));
+            let rows = page.rows.into_iter().map(|(row, _)| row).chain(page.damaged_keys);
+            all.extend(rows.map(|row| (row, None)));
         }
         Ok(all)
     }
 }
 
-fn pages_of(row: &Bytes) -> Pages {
+pub(super) fn pages_of(row: &Bytes) -> Pages {
     Pages::new(element_row(row, &[]), PAGE_ROWS, 1 << 20)
 }
 

@@ -202,11 +202,17 @@ mod tests {
             is_hint: host == 2,
             is_prefix: false,
             span: SECOND..FOREVER,
+            rotted: None,
         });
         history.truth.copies.insert(Token(0), copies.to_vec());
         // It reaches host 0 just after the outages.
-        let late_copy =
-            StoredCopy { host: 0, is_hint: false, is_prefix: false, span: 4 * SECOND + 50..FOREVER };
+        let late_copy = StoredCopy {
+            host: 0,
+            is_hint: false,
+            is_prefix: false,
+            span: 4 * SECOND + 50..FOREVER,
+            rotted: None,
+        };
         history.truth.copies.entry(Token(0)).or_default().push(late_copy);
         for &(invoked, written, seen) in [(SECOND, Some(0), &[0][..])].iter().chain(commands) {
             let request = Request::Command(vec!["GET".into(), "k".into()]);
@@ -258,8 +264,13 @@ mod tests {
             history.traced[0].operation.returned = 5 * SECOND;
             history.traced[0].door = 1;
             history.truth.copies.entry(Token(0)).or_default().drain(copies..2);
-            let copy =
-                StoredCopy { host: 3, is_hint: false, is_prefix: false, span: 3 * SECOND + 5..FOREVER };
+            let copy = StoredCopy {
+                host: 3,
+                is_hint: false,
+                is_prefix: false,
+                span: 3 * SECOND + 5..FOREVER,
+                rotted: None,
+            };
             history.truth.copies.insert(Token(1), vec![copy]);
             check(&history).len()
         };
@@ -275,8 +286,13 @@ mod tests {
             let mut history = history(KeyKind::Log, &ISOLATED, &[(3 * SECOND, Some(1), &[1])]);
             (history.traced[0].operation.returned, history.traced[0].door) = (5 * SECOND, 1);
             history.truth.copies.entry(Token(0)).or_default()[1].span.start = at;
-            let copy =
-                StoredCopy { host: 3, is_hint: false, is_prefix: false, span: 3 * SECOND + 5..FOREVER };
+            let copy = StoredCopy {
+                host: 3,
+                is_hint: false,
+                is_prefix: false,
+                span: 3 * SECOND + 5..FOREVER,
+                rotted: None,
+            };
             history.truth.copies.insert(Token(1), vec![copy]);
             check(&history).len()
         };
@@ -289,7 +305,8 @@ mod tests {
             let commands = [(3 * SECOND, Some(1), &[0, 1][..]), (9 * SECOND, None, &[0])];
             let mut history = history(KeyKind::Register, &ISOLATED, &commands);
             history.stamp_skew_us = stamp_skew_us;
-            let copy = StoredCopy { host: 0, is_hint: true, is_prefix, span: 2 * SECOND..FOREVER };
+            let copy =
+                StoredCopy { host: 0, is_hint: true, is_prefix, span: 2 * SECOND..FOREVER, rotted: None };
             history.truth.copies.entry(Token(0)).or_default().push(copy);
             check(&history).len()
         };
@@ -307,8 +324,13 @@ mod tests {
                 &[(3 * SECOND, Some(1), &[0, 1]), (3 * SECOND + 5, Some(2), &[0, 2])],
             );
             (history.traced[1].operation.returned, history.traced[2].door) = (5 * SECOND, 1);
-            let copy =
-                |host| StoredCopy { host, is_hint: false, is_prefix: false, span: 3 * SECOND + 9..FOREVER };
+            let copy = |host| StoredCopy {
+                host,
+                is_hint: false,
+                is_prefix: false,
+                span: 3 * SECOND + 9..FOREVER,
+                rotted: None,
+            };
             history.truth.copies.insert(Token(2), vec![copy(1), copy(0)]);
             check(&history).len()
         };

@@ -72,17 +72,18 @@ pub(super) fn was_out_of_reach(
     let changes = outages.chain(removals).filter(|at| span.contains(at));
     std::iter::once(span.start).chain(changes).any(|at| {
         let Some(reach) = Reach::new(truth, hosts, node, at) else { return false };
-        let is_wiped = |copy: &StoredCopy| {
-            truth
-                .wipes
-                .iter()
-                .any(|&(host, wiped)| host == copy.host && (copy.span.start..=at).contains(&wiped))
+        let is_destroyed = |copy: &StoredCopy| {
+            copy.rotted.is_some_and(|rotted| rotted <= at)
+                || truth
+                    .wipes
+                    .iter()
+                    .any(|&(host, wiped)| host == copy.host && (copy.span.start..=at).contains(&wiped))
         };
         // Until a node has discovered that a link is back, it has no reason to look for copies that have since crossed it.
         reach.undiscovered_returns.iter().chain([&at]).any(|&known| {
             let mut present =
                 copies.iter().filter(|copy| copy.span.contains(&known.max(completed))).peekable();
-            present.peek().is_some() && present.all(|copy| is_wiped(copy) || !reach.includes(copy.host))
+            present.peek().is_some() && present.all(|copy| is_destroyed(copy) || !reach.includes(copy.host))
         })
     })
 }

@@ -5,8 +5,10 @@ use crate::workload::admin;
 use crate::workload::nemesis::Fault;
 use crate::world::executor::Owner;
 use crate::world::timer::Sleep;
+use crate::world::truth::record_of;
+use bytes::Bytes;
 use gramme_node::data_state::{DataState, Directory};
-use gramme_node::rows::KIND_DATA;
+use gramme_node::rows::{KIND_DATA, KIND_ELEMENT, KIND_HINT, KIND_HINT_ELEMENT};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Cluster {
@@ -83,8 +85,14 @@ impl Cluster {
             Fault::Thaw { host } => world.thaw(host),
             Fault::Pause { host } => world.pause(host),
             Fault::Slew { host, ppm } => world.set_clock(host, |clock| clock.slew(world.now(), ppm)),
-            Fault::Rot { host } => self.corrupt(host, false, ["rotted", "fault: rot"]),
-            Fault::SilentLoss { host } => self.corrupt(host, true, ["lost in silence", "fault: silent loss"]),
+            Fault::Rot { host } => self.rot(host, None),
+            Fault::RotAgain { host } => self.rot(host, self.0.last_rotten.take()),
+            Fault::SilentLoss { host } => {
+                if world.with_disk(host, |disk| disk.corrupt(true, is_home_data)).is_some() {
+                    world.log.borrow_mut().count("lost in silence");
+                    world.log.borrow_mut().count("fault: silent loss");
+                }
+            }
             Fault::Lies { host, lies } => world.with_disk(host, |disk| disk.condition.lies = lies),
             Fault::Stall { host, stalled } => {
                 world.log.borrow_mut().count("disk stalled");
@@ -158,10 +166,26 @@ impl Cluster {
         });
     }
 
-    fn corrupt(&self, host: usize, silently: bool, events: [&'static str; 2]) {
-        if self.0.world.with_disk(host, |disk| disk.corrupt(silently, |key| key.get(2) == Some(&KIND_DATA))) {
-            events.into_iter().for_each(|event| self.0.world.log.borrow_mut().count(event));
-        }
+    /// Damages a random row, or one that belongs to `record`. Only a refill helps against a damaged hint whose key the engine does not name.
+    fn rot(&self, host: usize, record: Option<Bytes>) {
+        let (world, has_hints) = (&self.0.world, self.0.options.disk.names_damaged_rows);
+        let is_eligible = |row: &[u8]| match &record {
+            Some(record) => record_of(row) == record,
+            None => {
+                is_home_data(row) || has_hints && matches!(row.get(2), Some(&(KIND_HINT | KIND_HINT_ELEMENT)))
+            }
+        };
+        let Some(row) = world.with_disk(host, |disk| disk.corrupt(false, is_eligible)) else { return };
+        let event = match row[2] {
+            KIND_DATA => "rotted",
+            KIND_ELEMENT => "element rotted",
+            _ => "hint rotted",
+        };
+        world.log.borrow_mut().count(event);
+        world.log.borrow_mut().count("fault: rot");
+        world.note("rot", 0, 0, || format!("{row:?}"));
+        world.record_truth(|truth, now| truth.record_rot(host, &row, now));
+        self.0.last_rotten.replace(Some(record_of(&row)));
     }
 
     fn wipe(&self, host: usize) {
@@ -193,4 +217,8 @@ impl Cluster {
             Default::default()
         });
     }
+}
+
+fn is_home_data(row: &[u8]) -> bool {
+    matches!(row.get(2), Some(&(KIND_DATA | KIND_ELEMENT)))
 }

@@ -1,16 +1,18 @@
 //! Derives from the faults of a run what its checkers may demand.
 
-use super::{CONVERGE_MS, RIGHT_CLOCK_MS, Simulation, key_of_data};
+use super::dumps::key_of_data;
+use super::{CONVERGE_MS, RIGHT_CLOCK_MS, Simulation};
 use crate::check::evidence::{Claims, Dump};
 use crate::check::history::{History, PutOp};
 use crate::workload::nemesis::Fault;
-use crate::workload::options::{HOUR_MS, Healer};
+use crate::workload::options::{HOUR_MS, Healer, SHORT_SCRUB_MS};
 use crate::workload::redis::is_redis_key;
 use crate::workload::{self};
 use bytes::Bytes;
 use gramme_core::limits::CLOCK_AHEAD_MS_MAX;
 use gramme_core::record::Content;
 use gramme_core::{Key, RequestId};
+use gramme_node::rows::KIND_DATA;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Simulation<'_> {
@@ -25,8 +27,10 @@ impl Simulation<'_> {
         // With N < 3, no other node can supply a page that contains a damaged row. If no other home has the row at all, no node knows its
         // key. A pull session that scans the whole partition then cannot finish until a client has read that key.
         let has_unknown_damaged_key = self.has_unknown_damaged_key();
-        let pages_missing = self.plan.knobs.n < 3 && any(|fault| matches!(fault, Fault::Rot { .. }))
-            || has_unknown_damaged_key;
+        let names_damaged_rows = self.plan.knobs.disk.names_damaged_rows;
+        let pages_missing =
+            self.plan.knobs.n < 3 && !names_damaged_rows && any(|fault| matches!(fault, Fault::Rot { .. }))
+                || has_unknown_damaged_key;
         // If a clock jumps forward by more than the retention time of expired values, a node may bury them at once.
         let leaps =
             any(|fault| matches!(fault, Fault::ClockJump { by_ms, .. } if by_ms.unsigned_abs() >= HOUR_MS));
@@ -63,6 +67,7 @@ impl Simulation<'_> {
             },
             Healer::Exchange => Claims {
                 clocks: !pages_missing,
+                scrubbed: self.plan.cluster_options().scrub_ms <= SHORT_SCRUB_MS,
                 // If a lost disk was the only one that had seen a write, no node knows the write's outcome. Also, homes remove a tombstone
                 // whose row is damaged only after a client has read its key.
                 reclaimed: !set_back
@@ -82,17 +87,18 @@ impl Simulation<'_> {
         (0..self.plan.knobs.machines()).flat_map(rows).filter_map(|row| key_of_data(&row)).collect()
     }
 
-    /// Whether a row is damaged on one host and missing on all others.
+    /// Whether a record is damaged on one host and missing on all others, and the engine does not name it.
     fn has_unknown_damaged_key(&self) -> bool {
         let hosts = 0..self.plan.knobs.machines();
         let has = |host: usize, row: &Bytes| {
             self.world.with_disk(host, |disk| disk.rows().contains_key(row) && !disk.rotten().contains(row))
         };
         let has_intact_copy = |row: &Bytes| hosts.clone().any(|host| has(host, row));
-        hosts.clone().any(|host| {
-            let rotten = self.world.with_disk(host, |disk| disk.rotten().clone());
-            !rotten.iter().all(has_intact_copy)
-        })
+        !self.plan.knobs.disk.names_damaged_rows
+            && hosts.clone().any(|host| {
+                let rotten = self.world.with_disk(host, |disk| disk.rotten().clone());
+                !rotten.iter().filter(|row| row[2] == KIND_DATA).all(has_intact_copy)
+            })
     }
 
     pub(super) fn keys_with_ttl(&self, history: &History, dumps: &[Dump]) -> BTreeSet<Key> {
@@ -170,7 +176,10 @@ impl Simulation<'_> {
     pub(super) fn has_unreliable_disk(&self, host: usize) -> bool {
         self.plan.faults.iter().any(|timed| {
             let affected = match timed.fault {
-                Fault::SilentLoss { host } | Fault::Lies { host, .. } | Fault::Rot { host } => Some(host),
+                Fault::SilentLoss { host }
+                | Fault::Lies { host, .. }
+                | Fault::Rot { host }
+                | Fault::RotAgain { host } => Some(host),
                 _ => None,
             };
             affected == Some(host)

@@ -85,6 +85,8 @@ pub(crate) const FAULTS: Scenario = Scenario {
     set: |options, rng| {
         (super::FAULTS.set)(options, rng);
         options.n = options.n.max(3);
+        // Replicas are not compared with each other, and Raft trusts its syncs.
+        options.classes.retain(|class| !matches!(class, FaultClass::SilentLoss | FaultClass::Lies));
         // A group does not survive the loss of a majority of its disks.
         if options.loses_node {
             options.classes.retain(|class| *class != FaultClass::Wipe);

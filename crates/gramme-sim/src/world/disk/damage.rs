@@ -4,7 +4,7 @@ use super::Disk;
 use bytes::Bytes;
 use gramme_storage::Batch;
 use gramme_storage::log::BrittleLog;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Disk {
     /// Empties the data directory of a host that is down.
@@ -30,17 +30,24 @@ impl Disk {
         has_lost_rows
     }
 
-    /// Damages one random row that `is_eligible` accepts, or deletes it silently. Returns `false` if there is no such row.
-    pub fn corrupt(&mut self, silently: bool, is_eligible: impl Fn(&[u8]) -> bool) -> bool {
-        let eligible: Vec<Bytes> = self.rows.keys().filter(|key| is_eligible(key)).cloned().collect();
+    /// Damages one random row that `is_eligible` accepts, or deletes it silently, and returns it. All kinds of rows are equally likely,
+    /// since the elements of one collection outnumber all records.
+    pub fn corrupt(&mut self, silently: bool, is_eligible: impl Fn(&[u8]) -> bool) -> Option<Bytes> {
+        let mut eligible: Vec<Bytes> = self.rows.keys().filter(|key| is_eligible(key)).cloned().collect();
+        let kinds = Vec::from_iter(BTreeSet::from_iter(eligible.iter().map(|key| key.get(2).copied())));
+        if kinds.len() > 1 {
+            let kind = self.rng.pick(&kinds);
+            eligible.retain(|key| key.get(2).copied() == kind);
+        }
         if eligible.is_empty() {
-            return false;
+            return None;
         }
         let key = eligible[self.rng.index(eligible.len())].clone();
         if silently {
             self.vanished.insert(key.clone());
             if !self.garble_key(&key) {
                 self.rows.remove(&key);
+                self.rotten.remove(&key);
                 self.rewrite_log();
             }
         } else {
@@ -50,9 +57,17 @@ impl Disk {
             if let Some(log) = self.log.as_mut().filter(|_| may_flip) {
                 log.flip(&key, self.log_rng.chance(500));
             }
-            self.rotten.insert(key);
+            if self.rotten.insert(key.clone()) {
+                self.rot_order.retain(|earlier| *earlier != key);
+                self.rot_order.push(key.clone());
+            }
         }
-        true
+        Some(key)
+    }
+
+    /// Returns the damaged rows, in the order in which they were damaged.
+    pub fn rotten_in_order(&self) -> impl Iterator<Item = &Bytes> {
+        self.rot_order.iter().filter(|key| self.rotten.contains(*key))
     }
 
     /// Garbles a row's key in the log with a probability of 50%, if that is possible. The row is then lost at the next restart, and the log

@@ -11,6 +11,7 @@ fn disk(seed: u64) -> Disk {
         reads_see_waiting: false,
         is_log: false,
         has_index: false,
+        names_damaged_rows: false,
         write_mb_per_s: 0,
     };
     Disk::new(seed, 0, profile)

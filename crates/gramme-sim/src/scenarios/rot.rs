@@ -1,0 +1,59 @@
+//! Scenarios in which rows rot, and the scrub must find them.
+
+use super::{BEGIN_MS, Scenario, default_quorums, redis, scenario};
+use crate::workload::nemesis::{self, Fault};
+use crate::workload::options::{FaultClass, RunOptions};
+use crate::world::rng::Rng;
+
+pub(super) const AMONG_REDIS_CLIENTS: Scenario = Scenario {
+    set: |options, rng| {
+        (redis::FAULTS.set)(options, rng);
+        // Only one disk may lose data, and every write has a second copy.
+        (options.n, options.r, options.w, options.loses_node) = (options.n.max(2), 0, 0, false);
+        options.classes.retain(|class| !matches!(class, FaultClass::SilentLoss | FaultClass::Lies));
+        options.scrub_ms = rng.pick(&[SCRUB_MS, 10 * SCRUB_MS]);
+    },
+    must_cover: &["rotted", "element rotted", "row mended"],
+    ..scenario("redis-rot", "like redis-faults, while the rows of one disk keep rotting", |s| {
+        let seed = s.rng.draw();
+        nemesis::draw(seed, &s.options).into_iter().for_each(|timed| s.at(timed.at_ms, timed.fault));
+        let host = nemesis::lossy_host(seed, &s.options);
+        (BEGIN_MS..s.length_ms).step_by(400).for_each(|at| s.at(at, Fault::Rot { host }));
+    })
+};
+
+pub(super) const TWICE: Scenario = Scenario {
+    set: three_homes,
+    must_cover: &["element rotted", "row mended"],
+    ..scenario("rot-twice", "the same key rots at two of its three homes at once", |s| {
+        let (first, second) = s.pair();
+        for at in (2_000..=s.length_ms).step_by(2_000) {
+            s.at(at, Fault::Rot { host: first });
+            s.at(at, Fault::RotAgain { host: second });
+        }
+    })
+};
+
+pub(super) const BEHIND: Scenario = Scenario {
+    set: |options, rng| {
+        three_homes(options, rng);
+        (options.cache_bytes, options.fields_clients) = (0, 0);
+    },
+    shape: |_, clients| clients.iter_mut().flatten().for_each(default_quorums),
+    must_cover: &["row mended"],
+    ..scenario("rot-behind", "rows rot at a home that can reach only a home that is behind", |s| {
+        let (rotting, behind) = s.pair();
+        let current = 3 - rotting - behind;
+        s.down(BEGIN_MS..2_500, behind);
+        s.down(2_400..s.length_ms, current);
+        (0..8).for_each(|_| s.at(2_450, Fault::Rot { host: rotting }));
+    })
+};
+
+fn three_homes(options: &mut RunOptions, rng: &mut Rng) {
+    (options.hosts, options.classes, options.scrub_ms) = (3, vec![FaultClass::Rot], SCRUB_MS);
+    (options.fields_clients, options.fields_kind, options.buffered) = (2, rng.index(4), false);
+    options.disk.names_damaged_rows = true;
+}
+
+const SCRUB_MS: u64 = 1_000;
