@@ -21,7 +21,7 @@ pub(crate) use detector::{Detector, RequestKind};
 pub(crate) use fan_out::{Gather, PeerOutcome, Routes, Step, is_peer_failure, request_kind};
 pub(crate) use once::Once;
 pub(crate) use pulse::{Arrival, Pulse};
-pub(crate) use reach::{REDIAL, Reach};
+pub(crate) use reach::Reach;
 pub(crate) use slow_disks::SlowDisks;
 
 use crate::store::disk;

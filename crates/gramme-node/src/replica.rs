@@ -113,6 +113,8 @@ pub(crate) struct Shared {
     pub(crate) ended: Rc<EndedByPartition>,
     /// The delay between a value's expiry and its first reclaim check, in milliseconds.
     pub(crate) expiry_after_ms: u64,
+    /// The same for a tombstone.
+    pub(crate) reclaim_delay_ms: u64,
 }
 
 /// The replica of one partition on one node: a home's data, or a fallback's hints.
@@ -169,7 +171,7 @@ impl Replica {
     }
 
     fn blank(shared: &Shared, partition: PartitionId, role: Role) -> Replica {
-        let Shared { env, node, store, hlc, ended, expiry_after_ms } = shared.clone();
+        let Shared { env, node, store, hlc, ended, expiry_after_ms, reclaim_delay_ms } = shared.clone();
         let born = hlc.borrow_mut().next(env.time_ms()).0;
         Replica {
             alone: Cell::new(false),
@@ -186,7 +188,7 @@ impl Replica {
             reclaim: Reclaim::default(),
             caches: RefCell::default(),
             feeds: RefCell::default(),
-            due: ReclaimQueue::new(expiry_after_ms),
+            due: ReclaimQueue::new(expiry_after_ms, reclaim_delay_ms),
             timers: RefCell::default(),
             lru: RefCell::default(),
             event_queues: Rc::default(),

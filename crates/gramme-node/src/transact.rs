@@ -74,7 +74,7 @@ pub(crate) use watch::{
 use crate::env::{Envelope, Fact, Mono};
 use crate::shard::state::Mail;
 use crate::shard::{Node, now_or_later};
-use gramme_core::limits::{BUSY_FROM_MS, COMMIT_WAIT_MS, REQUEST_MS_MAX};
+use gramme_core::limits::{BUSY_FROM_MS, REQUEST_MS_MAX};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::PeerRequest;
@@ -251,18 +251,18 @@ pub(crate) async fn announce_work(node: &Node, ms: u64) {
 }
 
 /// Whether a commit with this much work may outlast the usual deadlines of its doors and locks.
-fn is_long_work(ms: u64) -> bool {
-    WORK_FACTOR * ms > COMMIT_WAIT_MS
+fn is_long_work(node: &Node, ms: u64) -> bool {
+    Duration::from_millis(WORK_FACTOR * ms) > node.timeouts().commit_wait()
 }
 
 /// A short command, such as COPY or a script, can have a large commit. Its door cannot know that in advance.
 fn extend_timeouts(node: &Node, executor: NodeId, ms: u64) {
     let (now, ms) = (node.0.env.now(), ms.min(REQUEST_MS_MAX));
     node.0.reach.borrow_mut().mark_busy(now + Duration::from_millis(ms));
-    if !is_long_work(ms) {
+    if !is_long_work(node, ms) {
         return;
     }
-    let until = now + Duration::from_millis(COMMIT_WAIT_MS + WORK_FACTOR * ms);
+    let until = now + node.timeouts().commit_wait() + Duration::from_millis(WORK_FACTOR * ms);
     for run in node.0.rounds.submitted.borrow_mut().values_mut() {
         // Other commits of that executor must not keep a run waiting forever.
         if run.claim.is_some_and(|(holder, _)| holder.node == executor) {

@@ -128,7 +128,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 149] = [
+pub const ALL: [Scenario; 150] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -461,6 +461,7 @@ pub const ALL: [Scenario; 149] = [
     redis::everyday::STALLS_MANY,
     redis::everyday::DISK,
     redis::everyday::DEATH,
+    redis::everyday::SLOW_DEATH,
     redis::everyday::MUTE,
     redis::everyday::PAUSE,
     redis::FAULTS,

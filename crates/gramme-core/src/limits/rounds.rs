@@ -4,10 +4,6 @@
 pub const SILENCE_MS: u64 = 300;
 /// A command that has not begun to commit after this many milliseconds fails. Scripts and large commands get more.
 pub const ROUND_MS: u64 = 10_000;
-/// How long past a command's deadline its door still waits for the commit and its primaries keep its locks, in milliseconds.
-pub const COMMIT_WAIT_MS: u64 = 5000;
-/// A round continues without a door that has not replied to a claim for this many milliseconds.
-pub const CLAIM_MS: u64 = 100;
 /// After a round has waited this long for a slow round's lock, the commands that do not need that lock continue separately.
 pub const BLOCKED_MS: u64 = 10;
 /// A round counts as slow if it runs on its own thread, or has held locks for this many milliseconds.
@@ -31,8 +27,6 @@ pub const COMMIT_BYTES_MAX: usize = 4 << 20;
 /// If a round's transactions total at most this many bytes, other nodes keep a copy of them, so that they can finish the commit if the
 /// executor dies.
 pub const KEPT_COMMIT_BYTES_MAX: usize = 256 << 10;
-/// How long a node keeps the copy of a commit, in milliseconds.
-pub const KEPT_COMMIT_MS: u64 = 1000;
 /// Copies of commits that one shard keeps.
 pub const KEPT_COMMITS_MAX: usize = 1024;
 /// The largest run, in bytes, that a door resends in case a message was lost.

@@ -35,11 +35,9 @@ pub const ROW_REPAIR_RETRY_MS: u64 = 500;
 pub const RECLAIM_MS: u64 = 2000;
 /// In a partition without tombstones, a home runs only one in this many reclaim passes.
 pub const RECLAIM_QUIET_ROUNDS: u32 = 32;
-/// A home first checks a tombstone this long after the delete. It is unlikely that all homes have seen it sooner.
-pub const RECLAIM_DELAY_MS: u64 = 4000;
 /// [`RECLAIM_MS`] at a node that evicts, and so needs the memory of its tombstones.
 pub const RECLAIM_URGENT_MS: u64 = 200;
-/// [`RECLAIM_DELAY_MS`] in a cluster that has a cache.
+/// A home first checks a tombstone in a cache this long after the delete.
 pub const RECLAIM_URGENT_DELAY_MS: u64 = 1000;
 /// A cache frontier takes effect this long after its cutoff. That is the time which a write has to reach the other homes and regions.
 pub const CACHE_FRONTIER_MS: u64 = 500;

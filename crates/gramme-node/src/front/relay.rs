@@ -2,9 +2,9 @@
 //! as long as some path to it works.
 
 use crate::paths::{Interruption, envelope};
-use crate::peers::REDIAL;
 use crate::probe::Probe;
 use crate::shard::Node;
+use crate::timeouts::REDIAL;
 use crate::transact;
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::{Message, Relay, Relayed};

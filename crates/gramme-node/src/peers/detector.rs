@@ -124,14 +124,15 @@ impl Detector {
 
     /// Returns the connected peers that are suspect or down because they are quiet, each with the time since when it should have been heard.
     pub(crate) fn unresponsive(&self, now: Mono) -> Vec<(NodeId, Mono)> {
-        let overdue = self.overdue(self.timeouts.scale(SUSPECT_AFTER) * self.timeout_factor, now);
+        let overdue = self.overdue(self.timeouts.suspect_after() * self.timeout_factor, now);
         overdue.into_iter().map(|peer| (peer, now - self.peers[&peer].overdue_for(now))).collect()
     }
 
     /// Records that another shard has found a peer unresponsive. Unless this one has heard from it lately, that counts as if it had asked.
     pub(crate) fn suspect(&mut self, peer: NodeId, since: Mono, now: Mono) {
+        let suspect_after = self.timeouts.suspect_after();
         self.change(peer, |state| {
-            if state.connected && now.since(state.heard_at) >= SUSPECT_AFTER {
+            if state.connected && now.since(state.heard_at) >= suspect_after {
                 state.asked_at = Some(state.asked_at.unwrap_or(now).min(since.max(state.heard_at)));
             }
         });
@@ -296,9 +297,9 @@ impl Detector {
             return Health::Down;
         }
         let quiet = state.overdue_for(now);
-        if quiet > self.timeouts.scale(DOWN_AFTER) * self.timeout_factor {
+        if quiet > self.timeouts.down_after() * self.timeout_factor {
             Health::Down
-        } else if quiet > self.timeouts.scale(SUSPECT_AFTER) * self.timeout_factor
+        } else if quiet > self.timeouts.suspect_after() * self.timeout_factor
             || state.silent_since.is_some()
             || now < state.probation_until
             || state.is_poor(now)
@@ -411,9 +412,6 @@ impl PeerState {
     }
 }
 
-/// A working peer answers pings long before this, so a longer silence is a reason to suspect it.
-const SUSPECT_AFTER: Duration = Duration::from_millis(600);
-const DOWN_AFTER: Duration = Duration::from_millis(1500);
 const TIMEOUT_MIN: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MIN);
 const TIMEOUT_MAX: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MAX);
 /// A request that stays unanswered for this long counts against the peer.

@@ -1,13 +1,12 @@
 //! Decides which peers a shard treats as unreachable when it chooses primaries and releases locks.
 //!
 //! This verdict is slower than the failure detector's, because a wrong one gives a partition two primaries. A peer is lost once it has
-//! ignored pings for [`SILENCE_MS`], also those through relays. Only time in which this shard was running counts, so its own stalls are
+//! ignored pings for [`Timeouts::silence`], also those through relays. Only time in which this shard was running counts, so its own stalls are
 //! not blamed on a peer.
 
 use crate::env::Mono;
-use crate::timeouts::Timeouts;
+use crate::timeouts::{REDIAL, Timeouts};
 use gramme_core::NodeId;
-use gramme_core::limits::SILENCE_MS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ struct Silence {
 
 impl Reach {
     pub(crate) fn new(now: Mono, timeouts: Timeouts) -> Reach {
-        Reach { grace_until: now + timeouts.scale(STARTUP_GRACE), timeouts, ..Reach::default() }
+        Reach { grace_until: now + timeouts.startup_grace(), timeouts, ..Reach::default() }
     }
 
     pub(crate) fn is_silent(&self, peer: NodeId) -> bool {
@@ -68,20 +67,20 @@ impl Reach {
     /// Records that another shard, here or at another node, has been waiting for a probed peer.
     pub(crate) fn suspected(&mut self, peer: NodeId) {
         if let Some(silence) = self.probed.get_mut(&peer) {
-            silence.total = silence.total.max(self.timeouts.scale(HEARSAY));
+            silence.total = silence.total.max(self.timeouts.hearsay());
         }
     }
 
     /// Returns the peers that need another path, each with whether this shard knows that from its own pings alone.
     pub(crate) fn overdue(&self) -> Vec<(NodeId, bool)> {
-        let limit = self.timeouts.scale(SEARCH_AFTER);
+        let limit = self.timeouts.search_after();
         let overdue = self.probed.iter().filter(|(_, silence)| silence.total >= limit);
         overdue.map(|(&peer, silence)| (peer, silence.own >= limit)).collect()
     }
 
     /// Records that a link works again after a stall, which suggests packet loss.
     pub(crate) fn link_recovered(&mut self, now: Mono) {
-        self.lossy_until = now + LOSSY_FOR;
+        self.lossy_until = now + self.timeouts.lossy_for();
     }
 
     /// Records any reply from a peer. Returns whether the peer had been lost.
@@ -99,7 +98,8 @@ impl Reach {
         for silence in self.probed.values_mut() {
             *silence = Silence { own: silence.own + running, total: silence.total + running };
         }
-        let limit = self.timeouts.scale(if now < self.lossy_until { LOSSY_SILENCE } else { SILENCE });
+        let limit =
+            if now < self.lossy_until { self.timeouts.lossy_silence() } else { self.timeouts.silence() };
         self.probed.iter().filter(|(_, silence)| silence.total >= limit).map(|(peer, _)| *peer).collect()
     }
 
@@ -108,13 +108,13 @@ impl Reach {
         self.probed.remove(&peer);
         self.silent.insert(peer);
         self.lost_at.insert(peer, now);
-        self.settles_at.insert(peer, now + RESEND);
+        self.settles_at.insert(peer, now + self.timeouts.settle());
     }
 
     pub(crate) fn disconnected(&mut self, peer: NodeId, now: Mono) {
         self.replied(peer);
         self.lost_at.insert(peer, now);
-        self.settles_at.insert(peer, now + REDIAL + RESEND);
+        self.settles_at.insert(peer, now + REDIAL + self.timeouts.settle());
     }
 
     pub(crate) fn connected(&mut self, peer: NodeId) {
@@ -142,7 +142,7 @@ impl Reach {
         let is_new = self.stopped.insert(peer);
         if is_new {
             let at = self.settles_at.entry(peer).or_insert(self.grace_until);
-            *at = (*at).min(now + RESEND);
+            *at = (*at).min(now + self.timeouts.settle());
         }
         is_new
     }
@@ -158,7 +158,7 @@ impl Reach {
 
     /// Whether a peer was lost so recently that its changes may still be on their way to the next primaries, even if it is back.
     pub(crate) fn was_just_lost(&self, peer: NodeId, now: Mono) -> bool {
-        self.lost_at.get(&peer).is_some_and(|&at| now.since(at) < REDIAL + 2 * RESEND)
+        self.lost_at.get(&peer).is_some_and(|&at| now.since(at) < REDIAL + 2 * self.timeouts.settle())
     }
 
     /// Suspends the counting of silence until `until`, because a large command is keeping nodes busy.
@@ -171,25 +171,13 @@ impl Reach {
     }
 }
 
-const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
-/// The time within which a node redials a peer, and so learns whether its process has exited.
-pub(crate) const REDIAL: Duration = Duration::from_millis(80);
-/// The time within which all nodes give up on a peer, and resend what it has left unfinished.
-const RESEND: Duration = Duration::from_millis(50);
-const STARTUP_GRACE: Duration = Duration::from_millis(2 * SILENCE_MS);
-/// After this much silence, a shard searches for a relay.
-const SEARCH_AFTER: Duration = Duration::from_millis(SILENCE_MS / 3);
-/// The silence that another shard's suspicion counts for. It leaves the direct link time for one round trip.
-const HEARSAY: Duration = Duration::from_millis(SILENCE_MS / 3 - 20);
-/// On a lossy network, all links of a node can wait for TCP's retransmission timers at once. This allows for three timeouts in a row.
-const LOSSY_SILENCE: Duration = Duration::from_millis(1500);
 const DISCOVERY: Duration = Duration::from_secs(3);
 const CATCH_UP: Duration = Duration::from_secs(600);
-const LOSSY_FOR: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use gramme_core::limits::SILENCE_MS;
 
     const PEER: NodeId = NodeId(2);
     const STEP: Duration = Duration::from_millis(SILENCE_MS / 2);
@@ -212,7 +200,10 @@ mod tests {
     #[test]
     fn a_shard_that_has_just_started_waits_for_its_peers_unless_their_ports_refuse() {
         let mut reach = Reach::new(Mono(0), Timeouts::default());
-        assert!(!reach.has_settled(PEER, Mono(0) + STEP) && reach.has_settled(PEER, Mono(0) + STARTUP_GRACE));
+        assert!(
+            !reach.has_settled(PEER, Mono(0) + STEP)
+                && reach.has_settled(PEER, Mono(0) + Timeouts::default().startup_grace())
+        );
         reach.stopped(PEER, Mono(0));
         assert!(reach.has_settled(PEER, Mono(0) + STEP));
     }
@@ -223,9 +214,9 @@ mod tests {
         reach.probe(PEER);
         reach.suspected(PEER);
         assert_eq!(reach.overdue(), []);
-        reach.add_silence(SEARCH_AFTER / 2, Mono(0));
+        reach.add_silence(Timeouts::default().search_after() / 2, Mono(0));
         assert_eq!(reach.overdue(), [(PEER, false)]);
-        reach.add_silence(SEARCH_AFTER / 2, Mono(0));
+        reach.add_silence(Timeouts::default().search_after() / 2, Mono(0));
         assert_eq!(reach.overdue(), [(PEER, true)]);
     }
 
@@ -234,16 +225,16 @@ mod tests {
         let mut reach = Reach::default();
         reach.link_recovered(Mono(0));
         reach.probe(PEER);
-        assert_eq!(reach.add_silence(2 * SILENCE, Mono(0)), []);
-        assert_eq!(reach.add_silence(Duration::ZERO, Mono(0) + LOSSY_FOR), [PEER]);
+        assert_eq!(reach.add_silence(2 * Timeouts::default().silence(), Mono(0)), []);
+        assert_eq!(reach.add_silence(Duration::ZERO, Mono(0) + Timeouts::default().lossy_for()), [PEER]);
     }
 
     #[test]
     fn with_longer_timeouts_a_peer_may_be_silent_for_longer() {
         let mut reach = Reach::new(Mono(0), Timeouts::times(3));
         reach.probe(PEER);
-        assert_eq!(reach.add_silence(2 * SILENCE, Mono(0)), []);
-        assert_eq!(reach.add_silence(SILENCE, Mono(0)), [PEER]);
+        assert_eq!(reach.add_silence(2 * Timeouts::default().silence(), Mono(0)), []);
+        assert_eq!(reach.add_silence(Timeouts::default().silence(), Mono(0)), [PEER]);
     }
 
     #[test]

@@ -27,6 +27,8 @@ use std::time::Duration;
 pub(crate) struct ReclaimQueue {
     /// The delay between a value's expiry and its first check, in milliseconds.
     pub(super) expiry_after_ms: u64,
+    /// The same for a tombstone.
+    pub(super) delay_ms: u64,
     /// Whether every record that needs an entry has one.
     is_complete: Cell<bool>,
     /// A lower bound on the time of all unchecked entries, in seconds since 1970.
@@ -54,9 +56,10 @@ pub(crate) struct ReclaimQueue {
 }
 
 impl ReclaimQueue {
-    pub(super) fn new(expiry_after_ms: u64) -> ReclaimQueue {
+    pub(super) fn new(expiry_after_ms: u64, delay_ms: u64) -> ReclaimQueue {
         ReclaimQueue {
             expiry_after_ms,
+            delay_ms,
             is_complete: Cell::new(false),
             next_s: Cell::new(0),
             checked_s: Cell::new(0),
@@ -127,12 +130,12 @@ impl ReclaimQueue {
         key: &[u8],
         before_s: Option<u32>,
         due_s: u32,
-        soon_ms: u64,
+        soon_ms: impl FnOnce() -> u64,
     ) -> Option<(Bytes, Bytes)> {
         if before_s.is_some_and(|before_s| before_s <= due_s) {
             return None;
         }
-        Some(self.enter(partition, key, if due_s == 0 { (soon_ms / 1000) as u32 } else { due_s }))
+        Some(self.enter(partition, key, if due_s == 0 { (soon_ms() / 1000) as u32 } else { due_s }))
     }
 
     /// Returns a new entry, which the caller must store.
@@ -232,7 +235,7 @@ mod tests {
     #[test]
     fn an_entry_that_comes_while_the_home_looks_at_later_ones_has_its_turn_in_the_next_round() {
         let partition = PartitionId(0);
-        let due = ReclaimQueue::new(0);
+        let due = ReclaimQueue::new(0, 0);
         let (later, _) = due.enter(partition, &Bytes::from_static(b"later"), 50);
         assert_eq!(due.begin(Mono(0), 100, &Frontier::none()), Some(None), "from the first entry on");
         let (earlier, _) = due.enter(partition, &Bytes::from_static(b"earlier"), 4);

@@ -8,14 +8,14 @@ use crate::caches;
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::replica::due::ReclaimQueue;
-use crate::replica::{Replica, Role};
+use crate::replica::{Lru, Replica, Role};
 use crate::store::rows::{self, KIND_FRONTIER};
 use bytes::Bytes;
 use gramme_core::bucket::Evict;
 use gramme_core::codec::{RecordPeek, decode_record};
 use gramme_core::collection::{Kind, field_ttls};
 use gramme_core::counter::RUNS_KEPT;
-use gramme_core::limits::{CLOCK_INTERVALS_KEPT, RECLAIM_DELAY_MS, RECLAIM_URGENT_DELAY_MS};
+use gramme_core::limits::{CLOCK_INTERVALS_KEPT, RECLAIM_URGENT_DELAY_MS};
 use gramme_core::reclaim::{Settling, is_dead, reclaimable, strip_clock};
 use gramme_core::region::rules::may_prune;
 use gramme_core::{Dot, Frontier, Key, NodeId, Record};
@@ -263,10 +263,13 @@ impl Replica {
         }
     }
 
-    /// Returns when a new tombstone should first be checked. It is unlikely that all homes have seen it any sooner.
-    fn soon_ms(&self) -> u64 {
-        let delay_ms = match *self.lru.borrow() {
-            None => RECLAIM_DELAY_MS,
+    /// Returns when a new tombstone in this row should first be checked. It is unlikely that all homes have seen it any sooner.
+    fn soon_ms(&self, row: &Bytes) -> u64 {
+        let is_in_cache = |lru: &&Lru| {
+            Key::from_joined(rows::rest(row)).is_ok_and(|key| lru.policy(key.bucket()) != Evict::None)
+        };
+        let delay_ms = match self.lru.borrow().as_deref().filter(is_in_cache) {
+            None => self.due.delay_ms,
             // Without a delay, every round checks the waiting tombstones again, so they must be few.
             Some(_) if self.due.tombstones() < 256 && caches::is_pressed(&self.env.memory()) => 0,
             Some(_) => RECLAIM_URGENT_DELAY_MS,
@@ -278,7 +281,7 @@ impl Replica {
     /// Returns a new reclaim queue entry for a changed record, if it needs one.
     pub(super) fn entry_for(&self, row: &Bytes, before: &Record, after: &Record) -> Option<(Bytes, Bytes)> {
         let (before_s, after_s) = (self.due.due_s(before), self.due.due_s(after)?);
-        let entry = self.due.entry(self.partition, &rows::rest(row), before_s, after_s, self.soon_ms());
+        let entry = self.due.entry(self.partition, &rows::rest(row), before_s, after_s, || self.soon_ms(row));
         self.watch_expiry(
             row,
             || after.expires_ms(),
@@ -297,8 +300,9 @@ impl Replica {
     ) -> Option<(Bytes, Bytes)> {
         let due_s = |record: &RecordPeek<'_>| self.due.due_s_of_peek(record);
         let after_s = due_s(after)?;
-        let entry =
-            self.due.entry(self.partition, &rows::rest(row), before.and_then(due_s), after_s, self.soon_ms());
+        let entry = self
+            .due
+            .entry(self.partition, &rows::rest(row), before.and_then(due_s), after_s, || self.soon_ms(row));
         self.watch_expiry(row, || after.expires_ms(), entry.is_some());
         entry
     }
@@ -313,7 +317,7 @@ impl Replica {
         if self.lru.borrow().as_ref().is_none_or(|lru| lru.policy(key.bucket()) == Evict::None) {
             return Vec::new();
         }
-        let ([before_s, after_s], soon_ms) = (due_s(), self.env.time_ms() + 2 * RECLAIM_DELAY_MS);
+        let ([before_s, after_s], soon_ms) = (due_s(), self.env.time_ms() + 2 * self.due.delay_ms);
         let Some(before_s) =
             before_s.filter(|&at_s| u64::from(at_s) * 1000 > soon_ms && Some(at_s) != after_s)
         else {

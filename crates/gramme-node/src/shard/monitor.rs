@@ -5,7 +5,7 @@ use crate::env::Mono;
 use crate::peers::RequestKind;
 use crate::probe::Probe;
 use gramme_core::NodeId;
-use gramme_core::limits::{FALLBACK_AFTER_MS_MIN, IN_FLIGHT_MAX, PING_MS, SERVED_MAX, SILENCE_MS};
+use gramme_core::limits::{FALLBACK_AFTER_MS_MIN, IN_FLIGHT_MAX, PING_MS, SERVED_MAX};
 use gramme_wire::{Message, PeerRequest};
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ impl Node {
         let gap = self.0.pulse.borrow().gap(now);
         if self.0.pulse.borrow_mut().beat(now) {
             self.thaw(now);
-        } else if gap >= self.timeouts().scale(TAKEOVER_GAP) && !self.0.reach.borrow().is_busy(now - gap) {
+        } else if gap >= self.timeouts().takeover_gap() && !self.0.reach.borrow().is_busy(now - gap) {
             self.0.locks.thawed();
         }
     }
@@ -101,6 +101,3 @@ impl Node {
         }
     }
 }
-
-/// After a stall of this length, the peers may have chosen other primaries.
-const TAKEOVER_GAP: Duration = Duration::from_millis(SILENCE_MS - 50);

@@ -3,10 +3,9 @@
 use super::Node;
 use crate::env::Fact;
 use crate::paths::envelope;
-use gramme_core::limits::{PING_MS, SMALL_CLUSTER_PEERS_MAX};
+use gramme_core::limits::SMALL_CLUSTER_PEERS_MAX;
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::{Relay, Relayed};
-use std::time::Duration;
 
 impl Node {
     /// Probes a peer through the relays. The first echo chooses the path. Returns the relays that were asked.
@@ -57,7 +56,7 @@ impl Node {
         for (peer, _) in relayed {
             self.test_path(peer, peer);
         }
-        let mut missing = self.0.detector.borrow().missing(self.timeouts().scale(QUIET), now);
+        let mut missing = self.0.detector.borrow().missing(self.timeouts().missed_ping(), now);
         self.keep_random(&mut missing, SEARCHES_PER_BEAT);
         for peer in missing {
             let mut relays = self.peers().filter(|&relay| relay != peer && self.may_relay(relay)).collect();
@@ -82,5 +81,3 @@ impl Node {
 /// How many relays a shard asks at once in a large cluster. In a small one it asks all.
 const RELAYS_ASKED: usize = 3;
 const SEARCHES_PER_BEAT: usize = 2;
-/// A peer that has been quiet for this long has missed a ping.
-const QUIET: Duration = Duration::from_millis(PING_MS + 150);

@@ -7,14 +7,13 @@ use super::watch::PROBE_AFTER;
 use super::{abandon, change_id, send_to_partition};
 use crate::coordinate;
 use crate::env::Mono;
-use crate::peers::REDIAL;
 use crate::probe::Probe;
 use crate::request::Get;
 use crate::shard::Node;
 use crate::shard::state::{Mail, Mailbox};
+use crate::timeouts::REDIAL;
 use futures_util::future::{Either, select};
 use gramme_core::bucket::Level;
-use gramme_core::limits::{REQUEST_MS, SILENCE_MS};
 use gramme_core::locks::Address;
 use gramme_core::{Clock, Context, Key, NodeId, Outcome, PartitionId};
 use gramme_wire::transact::{Change, Commit, Insist, Ran, Receipt, Transact};
@@ -134,7 +133,9 @@ impl Committer {
 
     /// Waits for the expected batches. If a primary's disk is slow, it is enough that other homes have synced what the round has read.
     pub(super) async fn wait_for_batches(&mut self, mailbox: &Mailbox, unsynced_reads: &[(Key, Clock)]) {
-        while !self.unsynced.is_empty() && self.node.0.env.now().since(self.began) < SLOW_SYNC {
+        while !self.unsynced.is_empty()
+            && self.node.0.env.now().since(self.began) < self.node.timeouts().silence()
+        {
             self.handle(mailbox.next().await);
         }
         if self.unsynced.is_empty() {
@@ -218,7 +219,7 @@ impl Committer {
     }
 
     fn watch_changes(&mut self, now: Mono) {
-        let (node, timeout) = (self.node.clone(), self.timeout + self.node.timeouts().scale(REPLY_GRACE));
+        let (node, timeout) = (self.node.clone(), self.timeout + self.node.timeouts().reply_grace());
         let mut due = Vec::new();
         for (key, sent) in &mut self.pending {
             if now.since(sent.at) >= PROBE_AFTER {
@@ -321,9 +322,5 @@ pub(super) fn add_receipt(node: &Node, ran: &mut Ran, (key, receipt): &(Key, Rec
     }
 }
 
-/// How long a commit waits for a primary's batch before it asks the other homes too.
-const SLOW_SYNC: Duration = Duration::from_millis(SILENCE_MS);
 /// How often one change is sent at most.
 const ATTEMPTS_MAX: u32 = 4;
-/// The time allowed for a primary's reply to arrive, beyond its own timeout.
-const REPLY_GRACE: Duration = Duration::from_millis(REQUEST_MS / 4);

@@ -12,9 +12,7 @@ use crate::shard::Node;
 use crate::shard::state::{Accepted, Guard, RunUpdate, Submitted};
 use gramme_commands::round::{Route, is_put_back, route};
 use gramme_core::gossip::level::COUNTERS_FROM;
-use gramme_core::limits::{
-    COMMIT_WAIT_MS, ROUND_MS, RUN_RESENT_BYTES_MAX, SCRIPT_MS, SCRIPT_SENT_BYTES_MAX, elements_ms,
-};
+use gramme_core::limits::{ROUND_MS, RUN_RESENT_BYTES_MAX, SCRIPT_MS, SCRIPT_SENT_BYTES_MAX, elements_ms};
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, Outcome, PartitionId};
 use gramme_wire::transact::{Claim, DoorCopy, End, Proposal, Ran, Run, Transact, Vote};
@@ -72,7 +70,7 @@ pub(crate) async fn submit_here(
         executor: node.id(),
         sent_at: now,
         is_small: bytes <= RUN_RESENT_BYTES_MAX,
-        deadline: deadline + node.timeouts().scale_ms(COMMIT_WAIT_MS),
+        deadline: deadline + node.timeouts().commit_wait(),
         arrival,
         claim: None,
         accepted: None,
@@ -88,7 +86,7 @@ pub(crate) async fn submit_here(
 
 /// How long a run may take until its commit begins. A script may run three times.
 pub(crate) fn allowed_ms(node: &Node, route: &Route, work_ms: u64) -> u64 {
-    node.timeouts().scale_request(ROUND_MS).as_millis() as u64
+    node.timeouts().round().as_millis() as u64
         + 4 * work_ms
         + if route.has_scripts { 3 * SCRIPT_MS } else { 0 }
 }

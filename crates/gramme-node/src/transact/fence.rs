@@ -18,7 +18,6 @@ use compare::{Comparison, commutes, compare};
 use gramme_core::{Context, Key, Outcome, PartitionId, Record, Stamp};
 use gramme_wire::transact::{Change, ChangeId, Commit, Insist};
 use gramme_wire::{Failure, Op, Reason};
-use std::time::Duration;
 
 /// Stores a change only if its key is still as the round saw it. Also succeeds if the key already has the change.
 pub(super) async fn fence<'n>(
@@ -122,7 +121,7 @@ async fn read_all_homes(
     deadline: Mono,
 ) -> Result<Record, Failure> {
     let homes = node.layout().homes(partition).iter().filter(|&&home| node.reaches(home)).count();
-    let first_deadline = deadline.min(node.0.env.now() + node.timeouts().scale(READ_ALL_TIMEOUT));
+    let first_deadline = deadline.min(node.0.env.now() + node.timeouts().silence());
     let mut result = coordinate::read_into_own_copy(node, partition, key, homes.max(1), first_deadline).await;
     if result.is_err() && homes > 2 {
         result = coordinate::read_into_own_copy(node, partition, key, homes - 1, deadline).await;
@@ -156,5 +155,3 @@ fn lock_name(step: u8, key: &Key) -> Bytes {
 
 const LOCKING: u8 = u8::MAX - 1;
 const PASSING: u8 = u8::MAX;
-/// How long the fence waits for the slowest reachable home.
-const READ_ALL_TIMEOUT: Duration = Duration::from_millis(gramme_core::limits::SILENCE_MS);

@@ -6,7 +6,6 @@ use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Node;
 use crate::shard::state::{Mailbox, Submitted};
-use gramme_core::limits::KEPT_COMMIT_MS;
 use gramme_core::locks::Owner;
 use gramme_wire::transact::{Proposal, Vote};
 use gramme_wire::{Failure, Reason};
@@ -45,8 +44,7 @@ async fn finish(
     if votes::poll(node, proposal, Vote::Commit, made_after).await.ok_or_else(in_doubt)? == Vote::Abort {
         return Err(Box::new(Failure::not_applied(Reason::Locked)));
     }
-    // The keys may since have been deleted and their tombstones reclaimed, and then the fence could not stop the changes.
-    if env.time_ms() >= commit.stamp.ms() + 3 * KEPT_COMMIT_MS {
+    if env.time_ms() >= commit.stamp.ms() + node.timeouts().resend_horizon().as_millis() as u64 {
         return Err(in_doubt());
     }
     env.probe(Probe::ProposalFinished);

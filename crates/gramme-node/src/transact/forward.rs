@@ -13,7 +13,7 @@ use crate::probe::Probe;
 use crate::request::{Get, Restore};
 use crate::shard::Node;
 use gramme_core::bucket::Level;
-use gramme_core::limits::{FALLBACK_AFTER_MS_MIN, SILENCE_MS};
+use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
 use gramme_core::{Dot, Frontier, Key, NodeId, PartitionId};
 use gramme_wire::transact::Receipt;
 use gramme_wire::{Failure, PeerReply, PeerRequest, Put, Reason};
@@ -118,7 +118,7 @@ async fn await_second_copy(
             return Err(Failure::maybe_applied(Reason::Unavailable));
         }
         node.0.env.sleep_until(until).await;
-        timeout = (2 * timeout).min(Duration::from_millis(SILENCE_MS));
+        timeout = (2 * timeout).min(node.timeouts().silence());
     }
 }
 

@@ -9,7 +9,7 @@ use crate::env::Mono;
 use crate::shard::Node;
 use crate::shard::state::Tenure;
 use crate::store::BatchId;
-use gramme_core::limits::{BLOCKED_MS, COMMIT_WAIT_MS, GRANTED_BYTES, SILENCE_MS};
+use gramme_core::limits::{BLOCKED_MS, GRANTED_BYTES};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{Content, Key, NodeId, PartitionId, Sibling};
 use gramme_wire::Failure;
@@ -70,7 +70,7 @@ async fn await_doors(node: &Node, lock: &Lock) {
 /// doors, and so does not notice their return either.
 fn resign_old_terms(node: &Node, keys: &[(PartitionId, Wanted)]) {
     let (locks, now) = (&node.0.locks, node.0.env.now());
-    let is_old = |began: Mono| now.since(began) >= Duration::from_millis(SILENCE_MS);
+    let is_old = |began: Mono| now.since(began) >= node.timeouts().silence();
     let has_old_term = |partition| {
         node.is_primary(partition) && locks.primary_state(partition).changed_at.is_none_or(is_old)
     };
@@ -123,7 +123,7 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
     let mut pause = Duration::from_millis(BLOCKED_MS);
     loop {
         let now = node.0.env.now();
-        let mut tenure = Tenure::new(now, deadline + node.timeouts().scale_ms(COMMIT_WAIT_MS), node.live());
+        let mut tenure = Tenure::new(now, deadline + node.timeouts().commit_wait(), node.live());
         if lock.is_slow {
             tenure.slow_from = now;
         }

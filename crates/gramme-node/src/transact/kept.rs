@@ -9,10 +9,9 @@ use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Node;
 use gramme_core::NodeId;
-use gramme_core::limits::{KEPT_COMMIT_MS, KEPT_COMMITS_MAX};
+use gramme_core::limits::KEPT_COMMITS_MAX;
 use gramme_wire::transact::{Change, Commit, Insist, Transact};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Keeps the changes of a commit that belong to transactions, and forgets the commits that its executor has finished.
 pub(super) fn keep(node: &Node, commit: &Commit) {
@@ -62,15 +61,14 @@ pub(super) fn expire(node: &Node, now: Mono) {
         kept.retain(|(executor, _), (at, commit)| {
             // The executor may have died since, without anything here waiting for it.
             let is_in_doubt = || {
-                node.0.detector.borrow().quiet_for(executor.node, now) >= node.timeouts().scale(RETENTION) / 2
+                node.0.detector.borrow().quiet_for(executor.node, now) >= node.timeouts().kept_commit() / 2
             };
-            let is_old = now.since(*at) >= node.timeouts().scale(RETENTION);
+            let is_old = now.since(*at) >= node.timeouts().kept_commit();
             if is_old && is_in_doubt() {
                 node.probe(executor.node);
             }
-            (!is_old || is_in_doubt()) && time_ms < commit.stamp.ms() + 3 * KEPT_COMMIT_MS
+            (!is_old || is_in_doubt())
+                && time_ms < commit.stamp.ms() + node.timeouts().resend_horizon().as_millis() as u64
         });
     }
 }
-
-const RETENTION: Duration = Duration::from_millis(KEPT_COMMIT_MS);

@@ -14,7 +14,7 @@ use crate::shard::state::{Guard, Remote};
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use gramme_commands::round::route;
-use gramme_core::limits::{COMMIT_WAIT_MS, REGION_TRANSIT_MS, elements_ms};
+use gramme_core::limits::{REGION_TRANSIT_MS, elements_ms};
 use gramme_core::{Outcome, PartitionId, RegionId};
 use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::{Ran, Run};
@@ -51,9 +51,8 @@ pub(super) async fn forward(
     let (_in_flight, route, (words, bytes)) = (node.track_in_flight(), route(&run), run.size());
     let work_ms = elements_ms(words, bytes as u64);
     let transit_ms = REGION_TRANSIT_MS + work_ms;
-    let wait_ms = 2 * transit_ms
-        + allowed_ms(node, &route, work_ms)
-        + node.timeouts().scale_ms(COMMIT_WAIT_MS).as_millis() as u64;
+    let wait_ms =
+        2 * transit_ms + allowed_ms(node, &route, work_ms) + node.timeouts().commit_wait().as_millis() as u64;
     let any_partition = || PartitionId((node.0.env.random() % node.live().partitions() as u64) as u16);
     let partition = route.queue.as_ref().map_or_else(any_partition, |name| node.partition_of(name));
     let mut failure = Failure::not_applied(Reason::Unsuitable);

@@ -252,7 +252,7 @@ impl Round {
         };
         let node = &self.node;
         executed.outcomes.iter().any(has_failed)
-            && node.0.env.now().since(self.began) < UNAVAILABLE_RETRY
+            && node.0.env.now().since(self.began) < node.timeouts().unavailable_retry()
             && node
                 .live()
                 .members()
@@ -395,6 +395,5 @@ impl Round {
     }
 }
 
-/// How long a round retries while a command is briefly unavailable, and the pause between retries.
-const UNAVAILABLE_RETRY: Duration = Duration::from_secs(3);
+/// The pause between retries while a command is briefly unavailable.
 const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(50);

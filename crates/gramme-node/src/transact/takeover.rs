@@ -128,7 +128,8 @@ fn propose_terms(node: &Node, partitions: &BTreeSet<PartitionId>) {
         };
         let waits_for_lost = now.since(began)
             < if node.0.env.has_failover(member) {
-                node.timeouts().scale(AGREEMENT_TIMEOUT)
+                // A member still hears the lost node. If no relay has worked by this time, availability comes first.
+                node.timeouts().down_after()
             } else {
                 node.timeouts().silence()
             };
@@ -302,7 +303,5 @@ pub(super) fn resign_on_return(node: &Node, member: NodeId) {
     }
 }
 
-/// How long a candidate waits for a member that still hears a lost node. If no relay has worked by then, availability comes first.
-const AGREEMENT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a node that has yielded waits before it starts a term. This is longer than a candidate's resend interval.
 const YIELD_BACKOFF: Duration = Duration::from_millis(25);

@@ -33,7 +33,7 @@ pub(super) async fn poll(node: &Node, proposal: &Proposal, wanted: Vote, made_af
                 break Some(vote);
             }
         }
-        if env.now().since(began) >= node.timeouts().scale(TIMEOUT) {
+        if env.now().since(began) >= node.timeouts().vote() {
             break None;
         }
     };
@@ -50,4 +50,3 @@ pub(super) fn handle_poll(node: &Node, from: Address, poll: u64, owner: Owner, w
 }
 
 const RESEND_AFTER: Duration = Duration::from_millis(30);
-const TIMEOUT: Duration = Duration::from_millis(1500);

@@ -4,12 +4,10 @@
 use super::{coalesce, finish, kept, send, send_local, takeover};
 use crate::coordinate::within;
 use crate::env::Mono;
-use crate::peers::REDIAL;
 use crate::request::Health;
 use crate::shard::Node;
 use crate::shard::state::{Mail, RunUpdate, Submitted};
 use gramme_core::NodeId;
-use gramme_core::limits::REQUEST_MS;
 use gramme_core::locks::{Address, Owner};
 use gramme_wire::transact::Transact;
 use std::pin::pin;
@@ -77,11 +75,11 @@ fn watch_runs(node: &Node, now: Mono) {
         } else if submitted
             .accepted
             .as_ref()
-            .is_some_and(|accepted| now.since(accepted.at) >= node.timeouts().scale(FINISH_AFTER))
+            .is_some_and(|accepted| now.since(accepted.at) >= node.timeouts().finish_after())
             && !node.0.reach.borrow().is_busy(now)
         {
             finish::start(node, submitted);
-        } else if waited >= node.timeouts().scale(RESEND_AFTER)
+        } else if waited >= node.timeouts().request()
             && is_remote
             && submitted.is_small
             && submitted.claim.is_none()
@@ -106,11 +104,13 @@ fn watch_locks(node: &Node, now: Mono) {
             node.probe(owner.executor.node);
         }
         if !node.reaches(owner.executor.node) {
-            tenure.ends_at = tenure.ends_at.min(now + ORPHAN_GRACE);
+            tenure.ends_at = tenure.ends_at.min(now + node.timeouts().orphan_grace());
         }
         if now >= tenure.ends_at && !tenure.is_pinned() {
             ended.push(*owner);
-        } else if now.since(tenure.heard_at) >= INQUIRE_AFTER && tenure.ends_at > now + ORPHAN_GRACE {
+        } else if now.since(tenure.heard_at) >= INQUIRE_AFTER
+            && tenure.ends_at > now + node.timeouts().orphan_grace()
+        {
             tenure.heard_at = now;
             old.push(*owner);
         }
@@ -168,7 +168,7 @@ fn handle_lost_peer(node: &Node, peer: NodeId) {
     let mut submitted = node.0.rounds.submitted.borrow_mut();
     submitted.values_mut().filter(|run| run.executor == peer).for_each(|run| lose_executor(node, run));
     drop(submitted);
-    let ends_at = node.0.env.now() + ORPHAN_GRACE;
+    let ends_at = node.0.env.now() + node.timeouts().orphan_grace();
     for (_, tenure) in
         node.0.locks.tenures.borrow_mut().iter_mut().filter(|(owner, _)| owner.executor.node == peer)
     {
@@ -242,10 +242,4 @@ pub(super) const PROBE_AFTER: Duration = Duration::from_millis(20);
 /// A ping may be lost, so it is repeated.
 const TICKS_PER_PING: u64 = 5;
 const TICKS_PER_SEARCH: u64 = 2;
-/// A door resends a run that has had no claim or reply for this long.
-const RESEND_AFTER: Duration = Duration::from_millis(REQUEST_MS);
-/// A door finishes a proposal whose result has not come for this long, in case that message was lost.
-const FINISH_AFTER: Duration = Duration::from_millis(2 * REQUEST_MS);
 const INQUIRE_AFTER: Duration = Duration::from_millis(250);
-/// How long a lost executor's locks stay, so that the nodes that keep its commits can complete them.
-const ORPHAN_GRACE: Duration = REDIAL.saturating_mul(2);

@@ -109,6 +109,8 @@ pub struct Claims {
     pub steady_clocks: bool,
     /// Whether all clocks were close enough for a counter to remember the request ids of its additions for the whole run.
     pub keeps_request_ids: bool,
+    /// A node refuses the writes that have waited through a freeze of this many milliseconds.
+    pub freeze_ms: u64,
     /// When the first fault or ring change began, in nanoseconds. Until then all nodes agree on each key's first home.
     pub healthy_until: u64,
 }

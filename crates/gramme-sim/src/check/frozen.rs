@@ -28,7 +28,9 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         attempt.dot.and_then(|dot| stamps.get(&dot)).is_some_and(|ms| waiting.contains(ms))
     };
     for op in &evidence.history.puts {
-        for attempt in op.attempts.iter().filter(|attempt| attempt.waited.ns > FREEZE_MS * 1_000_000) {
+        for attempt in
+            op.attempts.iter().filter(|attempt| attempt.waited.ns > evidence.claims.freeze_ms * 1_000_000)
+        {
             if attempt.waited.paused_ns > 0 && !(evidence.claims.time_known && has_recent_stamp(attempt)) {
                 continue;
             }

@@ -193,7 +193,7 @@ impl Cluster {
                 directory,
                 cache_bytes: self.0.options.cache_bytes,
                 hint_bytes_max: HINT_BYTES_MAX,
-                timeouts: Default::default(),
+                timeouts: gramme_node::Timeouts::times(self.0.options.timeout_factor),
                 upkeep: gramme_node::Upkeep {
                     expiry_after_ms: self.0.options.expiry_after_ms,
                     expiry_early_ms: self.0.options.expiry_after_ms / 2,

@@ -53,6 +53,7 @@ impl Plan {
     pub fn from_seed(seed: u64) -> Plan {
         let mut options = RunOptions::draw(seed);
         options.draw_copies(seed);
+        options.draw_timeout_factor(seed);
         let faults = nemesis::draw(seed, &options);
         let clients = workload::draw(seed, &options);
         Plan { seed, schedule: seed, knobs: options, faults, clients }

@@ -212,6 +212,7 @@ pub(super) const FAULTS: Scenario = Scenario {
         (options.healer, options.clients) = (Healer::Exchange, 1);
         let redis = RedisOptions::draw(rng, BEGIN_MS, options.length_ms, 400);
         options.redis = Some(RedisOptions { request_ms: options.request_ms, is_healthy: false, ..redis });
+        options.draw_timeout_factor(rng.clone().draw());
     },
     must_cover: &["took over", "change fenced"],
     ..scenario("redis-faults", "Redis clients under the faults and ring changes of an ordinary run", |s| {

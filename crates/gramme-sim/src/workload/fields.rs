@@ -175,7 +175,7 @@ impl FieldsClient {
             let late = if op.is_single && outcome == Outcome::Applied {
                 0
             } else {
-                2 * self.options.request_ms * 1_000_000
+                2 * self.options.stretched_ms(self.options.request_ms) * 1_000_000
             };
             op.clears_until = clears.then_some(op.returned + late);
             let known = &mut op.outcome;

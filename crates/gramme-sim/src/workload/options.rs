@@ -12,6 +12,7 @@ use crate::world::net::NetProfile;
 use crate::world::rng::Rng;
 use gramme_core::gossip::level::LEVEL;
 use gramme_core::limits::{AUDIT_MS, N_MAX, SCRUB_MS};
+use gramme_node::Timeouts;
 use serde::{Deserialize, Serialize};
 
 /// The options of one run.
@@ -36,6 +37,9 @@ pub struct RunOptions {
     pub hot_percent: u32,
     /// The time that a client gives the node for a request, in milliseconds.
     pub request_ms: u64,
+    /// The nodes' `server.timeout_factor`. It also stretches `request_ms`.
+    #[serde(default = "timeout_factor_usual")]
+    pub timeout_factor: u32,
     /// How long a client waits for the response to one attempt, in milliseconds.
     pub attempt_ms: u64,
     /// The mean pause between two steps of a client, in milliseconds.
@@ -274,6 +278,7 @@ impl RunOptions {
             keys: rng.between(1, 4) as usize,
             hot_percent: rng.pick(&[0, 30, 60]),
             request_ms: rng.pick(&[300, 600, 1000, 1000]),
+            timeout_factor: 1,
             attempt_ms: rng.pick(&[150, 300, 300]),
             think_ms: rng.pick(&[20, 40, 80]),
             cache_bytes: rng.pick(&[0, 4096, 1 << 20]),
@@ -370,6 +375,19 @@ impl RunOptions {
         self.grow_machines(rng);
     }
 
+    /// Stretches the nodes' timeouts in some runs. Most scenarios do not call this, since they demand replies within a fixed time.
+    pub fn draw_timeout_factor(&mut self, seed: u64) {
+        let rng = &mut Rng::stream(seed, "timeout factor", 0);
+        if rng.chance(TIMEOUT_FACTOR_PERMILLE) {
+            self.timeout_factor = rng.pick(&[2, 3, Timeouts::FACTOR_MAX]);
+        }
+    }
+
+    /// Returns a timeout as the nodes stretch it.
+    pub fn stretched_ms(&self, ms: u64) -> u64 {
+        ms * u64::from(self.timeout_factor)
+    }
+
     /// Enables ring changes in some runs.
     fn draw_ring(&mut self, seed: u64, loses: bool) {
         let rng = &mut Rng::stream(seed, "ring knobs", 0);
@@ -454,6 +472,10 @@ impl RunOptions {
     }
 }
 
+fn timeout_factor_usual() -> u32 {
+    1
+}
+
 fn audit_ms_usual() -> u64 {
     AUDIT_MS
 }
@@ -470,6 +492,8 @@ fn never_buried() -> u64 {
 const NEWEST_FORMATS_PERMILLE: u32 = 700;
 /// In how many runs per thousand N is 4 to 7 instead of 3.
 const MANY_COPIES_PERMILLE: u32 = 150;
+/// In how many runs per thousand the timeouts are stretched.
+const TIMEOUT_FACTOR_PERMILLE: u32 = 80;
 /// In how many runs per thousand the ring changes.
 const RING_PERMILLE: u32 = 300;
 /// In how many runs per thousand clients change a hash.

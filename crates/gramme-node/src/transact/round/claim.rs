@@ -6,12 +6,10 @@ use super::{Abort, Round};
 use crate::shard::state::{ClaimState, Job};
 use crate::transact::{queue, send};
 use gramme_commands::round::{Executed, Outcome};
-use gramme_core::limits::CLAIM_MS;
 use gramme_core::locks::Address;
 use gramme_wire::Reason;
 use gramme_wire::transact::{Claim, Transact};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 impl Round {
     /// Requests the claims that are needed regardless of the keys' values. A blocking command needs one only if it pops something.
@@ -77,8 +75,7 @@ impl Round {
             let is_lost = |job: &mut Job| match job.claim {
                 ClaimState::Asked(at) => {
                     job.door.node != node.id()
-                        && (now.since(at) >= node.timeouts().scale(CLAIM_TIMEOUT)
-                            || !node.reaches(job.door.node))
+                        && (now.since(at) >= node.timeouts().claim() || !node.reaches(job.door.node))
                 }
                 claim => claim == ClaimState::Denied,
             };
@@ -101,5 +98,3 @@ pub(super) fn forget_requests(jobs: &mut [Job]) {
         .filter(|job| matches!(job.claim, ClaimState::Asked(_)))
         .for_each(|job| job.claim = ClaimState::None);
 }
-
-pub(super) const CLAIM_TIMEOUT: Duration = Duration::from_millis(CLAIM_MS);

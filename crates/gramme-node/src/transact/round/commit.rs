@@ -45,7 +45,8 @@ impl Round {
 
     pub(super) async fn commit(mut self, executed: Executed, plan: Plan) {
         // The bulk blocks no shard for long, so it is announced only if doors and locks might not wait for it.
-        let bulk_ms = Some(bulk_ms(&plan.commit.changes)).filter(|&ms| is_long_work(ms)).unwrap_or(0);
+        let bulk_ms =
+            Some(bulk_ms(&plan.commit.changes)).filter(|&ms| is_long_work(&self.node, ms)).unwrap_or(0);
         announce_work(&self.node, plan.work_ms + bulk_ms).await;
         let publishing = (!executed.messages.is_empty()).then(|| self.line_up_to_publish());
         let (mut result, mut by_key) = self.store(plan).await;

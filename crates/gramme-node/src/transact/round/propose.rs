@@ -4,7 +4,6 @@
 //! Invariant: once a proposal is out, its runs are executed again only after a voter has refused it.
 
 use super::Round;
-use super::claim::CLAIM_TIMEOUT;
 use super::commit::Plan;
 use crate::probe::Probe;
 use crate::request::Health;
@@ -118,7 +117,7 @@ impl Round {
                 Mail::Message(from, Transact::Granted(_)) => _ = self.attempt.contacts.insert(from),
                 Mail::Message(..) => {}
                 Mail::Lost(_) => return None,
-                Mail::Tick if node.0.env.now().since(began) >= node.timeouts().scale(CLAIM_TIMEOUT) => {
+                Mail::Tick if node.0.env.now().since(began) >= node.timeouts().claim() => {
                     return None;
                 }
                 Mail::Tick => {}

@@ -9,7 +9,7 @@ use crate::workload::options::{HOUR_MS, Healer, SHORT_SCRUB_MS};
 use crate::workload::redis::is_redis_key;
 use crate::workload::{self};
 use bytes::Bytes;
-use gramme_core::limits::CLOCK_AHEAD_MS_MAX;
+use gramme_core::limits::{CLOCK_AHEAD_MS_MAX, FREEZE_MS};
 use gramme_core::record::Content;
 use gramme_core::{Key, RequestId};
 use gramme_node::rows::KIND_DATA;
@@ -51,6 +51,7 @@ impl Simulation<'_> {
             has_regions: self.plan.knobs.regions.is_some(),
             buried,
             steady_clocks,
+            freeze_ms: self.plan.knobs.stretched_ms(FREEZE_MS),
             has_unknown_damaged_key,
             ..Claims::default()
         };

@@ -122,6 +122,20 @@ pub(crate) const DEATH: Scenario = Scenario {
     })
 };
 
+pub(crate) const SLOW_DEATH: Scenario = Scenario {
+    set: |options, rng| {
+        (KILL.set)(options, rng);
+        options.timeout_factor = gramme_node::Timeouts::FACTOR_MAX;
+    },
+    must_cover: &["proposal finished", "took over"],
+    ..scenario("redis-slow-death", "like redis-death, with all timeouts ten times as long", |s| {
+        let (host, to, at) = (s.host(), s.host(), within_burst(s));
+        s.at(at, Fault::LoseUnsent { from: host, to });
+        s.at(at, Fault::PowerOff { host });
+        s.at(at + 8_000, Fault::Start { host });
+    })
+};
+
 /// The node still gets commits, so it stores changes that the next primary stores too.
 pub(crate) const MUTE: Scenario = Scenario {
     set: |options, rng| {

@@ -84,7 +84,7 @@ pub(crate) const DISKS: Scenario = Scenario {
 pub(crate) const FAULTS: Scenario = Scenario {
     set: |options, rng| {
         (super::FAULTS.set)(options, rng);
-        options.n = options.n.max(3);
+        (options.n, options.timeout_factor) = (options.n.max(3), 1);
         // Replicas are not compared with each other, and Raft trusts its syncs.
         options.classes.retain(|class| !matches!(class, FaultClass::SilentLoss | FaultClass::Lies));
         // A group does not survive the loss of a majority of its disks.

@@ -188,7 +188,8 @@ impl RedisClient {
                 cluster.call(host, call, Box::new(|_, _| {})).await
             }
         });
-        let timeout = pin!(Sleep::span(cluster.world().clone(), (request_ms + GRACE_MS) * 1_000_000));
+        let patience_ms = cluster.options().stretched_ms(request_ms + GRACE_MS);
+        let timeout = pin!(Sleep::span(cluster.world().clone(), patience_ms * 1_000_000));
         match select(called, timeout).await {
             Either::Left((called, _)) => Some(called),
             Either::Right(_) => None,
