@@ -12,9 +12,11 @@ found a fault. `docs/simulator.md` says how to look into a failed seed.
 """
 
 import argparse
+import collections
 import json
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import sys
@@ -96,22 +98,25 @@ def parts(first, scale):
 
 
 def run(name, commands):
-    """Runs a part. Returns whether it found nothing, its seconds, and what it said last."""
+    """Runs a part. Returns whether it found nothing, its seconds, what it said last, and the counts of the checkers' exemptions."""
     missing = [need for need in NEEDS.get(name, []) if (os.geteuid() != 0 if need == "root" else not shutil.which(need))]
     if missing:
         return {"part": name, "good": True, "seconds": 0, "said": [], "missing": missing}
-    began, is_good, said = time.monotonic(), True, []
+    began, is_good, said, exemptions = time.monotonic(), True, [], collections.Counter()
     for command in commands:
         shown = " ".join(command).replace(f"{ROOT}/", "")
         print(f"\n=== {name}: {shown}", file=sys.stderr, flush=True)
         process = subprocess.Popen(command, cwd=ROOT, text=True, stdout=subprocess.PIPE)
         for line in process.stdout:
             print(line, end="", file=sys.stderr, flush=True)
-            said.append(line.rstrip())
+            if excused := re.fullmatch(r" *(\d+) excused: (.+)", line.rstrip()):
+                exemptions[excused[2]] += int(excused[1])
+            else:
+                said.append(line.rstrip())
         if process.wait():
             is_good = False
             said.append(f"failed with exit code {process.returncode}: {shown}")
-    return {"part": name, "good": is_good, "seconds": round(time.monotonic() - began), "said": said[-40:]}
+    return {"part": name, "good": is_good, "seconds": round(time.monotonic() - began), "said": said[-40:], "exemptions": exemptions}
 
 
 def main():
@@ -131,8 +136,11 @@ def main():
 
     subprocess.run(["cargo", "planted", "build", "--quiet", "--release", "-p", "gramme-sim"], cwd=ROOT, check=True)
     found = [run(name, all_parts[name]) for name in given.parts or all_parts]
+    exemptions = collections.Counter()
+    for part in found:
+        exemptions.update(part.get("exemptions", {}))
     if given.json:
-        print(json.dumps({"first": given.first, "scale": given.scale, "parts": found}, indent=2))
+        print(json.dumps({"first": given.first, "scale": given.scale, "parts": found, "exemptions": exemptions}, indent=2))
     else:
         print(f"\nThe campaign from seed {given.first}:")
         for part in found:
@@ -142,6 +150,10 @@ def main():
             print(f"  {part['part']:13} {part['seconds']:>5} s  {result}")
             for line in [] if part["good"] else part["said"][-8:]:
                 print(f"      {line}")
+        if exemptions:
+            print("\nHow often the checkers' exemptions have applied. Delete one that no full campaign needs:")
+            for name, count in exemptions.most_common():
+                print(f"  {count:>10} {name}")
     sys.exit(any(not part["good"] for part in found))
 
 

@@ -20,7 +20,7 @@ mod workload;
 
 pub use durable::check_reads_durable;
 pub use faults::{check_with_faults, final_reads};
-pub use history::{Anomaly, AnomalyKind, Operation, Reply, Request, Verdict, Words};
+pub use history::{Anomaly, AnomalyKind, Excuse, Operation, Reply, Request, Verdict, Words};
 pub use scripts::Script;
 pub use strict::check_strict;
 pub use workload::{Mix, Workload};

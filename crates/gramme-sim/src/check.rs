@@ -9,6 +9,7 @@ pub mod convergence;
 pub mod counter;
 pub mod coverage;
 pub mod evidence;
+pub mod exemption;
 pub mod expiry;
 pub mod fields;
 pub mod flush;
@@ -28,6 +29,7 @@ pub mod strict;
 pub mod watches;
 
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::Exemption;
 use crate::check::history::{History, PutOp};
 use crate::workload::redis::is_redis_key;
 use gramme_core::{Content, Dot, Key, Outcome, Record, RequestId, Sibling};
@@ -61,10 +63,13 @@ pub fn all(evidence: &Evidence) -> Vec<Violation> {
         active_active::check,
     ];
     let violations = checks.iter().flat_map(|check| check(evidence));
-    violations.filter(|violation| !follows_from_silent_loss(evidence, violation)).collect()
+    violations
+        .filter(|violation| {
+            !evidence.excuse(Exemption::SilentLoss, follows_from_silent_loss(evidence, violation))
+        })
+        .collect()
 }
 
-/// A home that has lost a row without a trace still counts in quorums, so requests for that key may miss writes until it is repaired.
 fn follows_from_silent_loss(evidence: &Evidence, violation: &Violation) -> bool {
     let has_vanished = match &violation.key {
         Some(key) => evidence.may_have_vanished(key),

@@ -72,6 +72,9 @@ enum Command {
         /// How many threads to use
         #[arg(long, default_value_t = 2)]
         threads: usize,
+        /// Print the result as one JSON object
+        #[arg(long, requires = "id")]
+        json: bool,
     },
     /// Check determinism: run each seed twice in this process and once in a child process.
     Meta {
@@ -210,8 +213,8 @@ fn main() -> ExitCode {
             Some((plan, extra_check)) => run_one(&plan, extra_check, log),
             None => false,
         },
-        Command::Scenario { id, seeds, first, threads } => {
-            run_scenarios(id.as_deref(), Seeds { first, count: seeds, threads, until_failure: false })
+        Command::Scenario { id, seeds, first, threads, json } => {
+            run_scenarios(id.as_deref(), Seeds { first, count: seeds, threads, until_failure: false }, json)
         }
         Command::Meta { seeds, first } => check_determinism(first, seeds),
         Command::Digest { seed } => {

@@ -1,6 +1,7 @@
 //! The commands that run, shrink and replay seeds and scenarios.
 
 use super::{ExtraCheck, Run};
+use gramme_sim::check::exemption;
 use gramme_sim::harness::batch;
 use gramme_sim::harness::batch::{Failed, Kind, Outcome, Seeds};
 use gramme_sim::harness::regression;
@@ -10,6 +11,7 @@ use gramme_sim::harness::{meta, shrink};
 use gramme_sim::scenarios::{self, Scenario};
 use gramme_sim::world::log::Trace;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -44,19 +46,11 @@ pub(super) fn run_many(run: &Run) -> bool {
     let rate = outcome.runs as f64 / cpu_minutes;
     let (operations, succeeded) = outcome.operations;
     if run.json {
-        let failed: Vec<_> = outcome
-            .failed
-            .iter()
-            .map(|failed| {
-                let violations: Vec<_> =
-                    failed.violations.iter().map(|v| json!({"rule": v.rule, "text": v.text})).collect();
-                json!({"seed": failed.seed, "violations": violations})
-            })
-            .collect();
         let text = json!({
-            "runs": outcome.runs, "failed": failed, "vacuous": outcome.vacuous.len(), "runs_per_cpu_minute": rate as u64,
+            "runs": outcome.runs, "failed": failures_json(&outcome), "vacuous": outcome.vacuous.len(), "runs_per_cpu_minute": rate as u64,
             "operations": operations, "answered": succeeded, "polls_most": outcome.most.0, "events_most": outcome.most.1,
-            "missing": outcome.missing(), "counts": outcome.counts, "good": outcome.is_good(),
+            "missing": outcome.missing(), "counts": outcome.counts, "exemptions": exemption::counts(&outcome.counts),
+            "good": outcome.is_good(),
         });
         println!("{text}");
         return outcome.is_good();
@@ -74,9 +68,12 @@ pub(super) fn run_many(run: &Run) -> bool {
         outcome.most.0,
         outcome.most.1
     );
-    for (event, count) in &outcome.counts {
+    let is_exemption =
+        |event: &str| exemption::Exemption::ALL.iter().any(|exemption| exemption.event() == event);
+    for (event, count) in outcome.counts.iter().filter(|(event, _)| !is_exemption(event)) {
         println!("  {count:>12} {event}");
     }
+    print_exemptions(&outcome.counts);
     for event in outcome.missing() {
         println!("never seen: {event}");
     }
@@ -96,6 +93,22 @@ pub(super) fn run_many(run: &Run) -> bool {
         println!("  again: {RERUN_COMMAND} --seed {} --log", failed.seed);
     }
     outcome.is_good()
+}
+
+fn failures_json(outcome: &Outcome) -> Vec<serde_json::Value> {
+    let to_json = |failed: &Failed| {
+        let violations: Vec<_> =
+            failed.violations.iter().map(|v| json!({"rule": v.rule, "text": v.text})).collect();
+        json!({"seed": failed.seed, "violations": violations})
+    };
+    outcome.failed.iter().map(to_json).collect()
+}
+
+/// Prints how often each exemption has applied. `scripts/campaign.py` adds up these lines.
+fn print_exemptions(events: &BTreeMap<&'static str, u64>) {
+    for (name, count) in exemption::counts(events) {
+        println!("  {count:>12} excused: {name}");
+    }
 }
 
 /// Returns the CPU time that this process has used, in seconds, if the system reports it.
@@ -120,7 +133,7 @@ pub(super) fn plan_of(scenario: Option<&str>, seed: u64) -> Option<(Plan, ExtraC
     }
 }
 
-pub(super) fn run_scenarios(id: Option<&str>, seeds: Seeds) -> bool {
+pub(super) fn run_scenarios(id: Option<&str>, seeds: Seeds, json: bool) -> bool {
     let Some(id) = id else {
         scenarios::every().for_each(|scenario| println!("{:<10} {}", scenario.id, scenario.about));
         return true;
@@ -132,14 +145,36 @@ pub(super) fn run_scenarios(id: Option<&str>, seeds: Seeds) -> bool {
     if wanted.is_empty() {
         eprintln!("there is no scenario {id}: `gramme-sim scenario` lists them");
     }
-    wanted.iter().fold(!wanted.is_empty(), |good, scenario| run_scenario(scenario, seeds) && good)
+    let (mut are_all_good, mut events, mut reports) = (!wanted.is_empty(), BTreeMap::new(), Vec::new());
+    for scenario in &wanted {
+        let plan = |seed| scenario.plan(seed);
+        let kind = Kind { plan: &plan, extra_check: scenario.extra_check };
+        let outcome = batch::run_until_covered(kind, seeds, scenario.must_cover, scenarios::BATCH);
+        let unseen = outcome.unseen(scenario.must_cover);
+        let is_good = outcome.failed.is_empty() && !outcome.is_vacuous() && unseen.is_empty();
+        are_all_good &= is_good;
+        outcome.counts.iter().for_each(|(&event, count)| *events.entry(event).or_default() += count);
+        if json {
+            reports.push(json!({
+                "id": scenario.id, "runs": outcome.runs, "failed": failures_json(&outcome), "vacuous": outcome.vacuous.len(),
+                "missing": unseen, "good": is_good,
+            }));
+        } else {
+            print_scenario(scenario, &outcome, &unseen);
+        }
+    }
+    if json {
+        println!(
+            "{}",
+            json!({"scenarios": reports, "exemptions": exemption::counts(&events), "good": are_all_good})
+        );
+    } else if !wanted.is_empty() {
+        print_exemptions(&events);
+    }
+    are_all_good
 }
 
-fn run_scenario(scenario: &Scenario, seeds: Seeds) -> bool {
-    let plan = |seed| scenario.plan(seed);
-    let kind = Kind { plan: &plan, extra_check: scenario.extra_check };
-    let outcome = batch::run_until_covered(kind, seeds, scenario.must_cover, scenarios::BATCH);
-    let unseen = outcome.unseen(scenario.must_cover);
+fn print_scenario(scenario: &Scenario, outcome: &Outcome, unseen: &[&str]) {
     let (operations, succeeded) = outcome.operations;
     println!(
         "{:<10} {} runs, {} failed, {} prove too little, {:.1} % answered, converged in {} ms at most, {} events at most",
@@ -158,7 +193,6 @@ fn run_scenario(scenario: &Scenario, seeds: Seeds) -> bool {
         let (id, seed) = (scenario.id, failed.seed);
         println!("  again: {RERUN_COMMAND} --scenario {id} --seed {seed} --log");
     }
-    outcome.failed.is_empty() && !outcome.is_vacuous() && unseen.is_empty()
 }
 
 pub(super) fn run_one(plan: &Plan, extra_check: ExtraCheck, log: bool) -> bool {

@@ -1,7 +1,7 @@
 //! Checks that reads return only durable data. Unless a disk is lost, the final size of a grow-only counter or collection must be at least
 //! every size that a client has read. This holds even if the writes were not acknowledged.
 
-use super::effects::{Change, Collection, effects};
+use super::effects::{Change, effects};
 use super::history::{Anomaly, AnomalyKind, Operation, Reply, by_group};
 use std::collections::BTreeMap;
 
@@ -13,10 +13,9 @@ pub fn check_reads_durable(history: &[Operation], finals: &[Operation]) -> Vec<A
         sizes.extend(words.get(1).map(String::as_str).zip(size));
     }
     for effect in history.iter().flat_map(effects) {
-        // A resent write may temporarily appear twice in a list.
         let only_grows = match effect.change {
             Change::Add(amount) => amount > 0,
-            Change::Insert(collection, _) => collection != Collection::List,
+            Change::Insert(..) => true,
             _ => false,
         };
         if !only_grows {

@@ -9,7 +9,7 @@
 //! - In the end, a string that nobody has deleted has a value that no acknowledged write has replaced.
 
 use super::effects::{Change, Collection, Effect, effects};
-use super::history::{Anomaly, AnomalyKind, Operation, Reply, Request, Verdict, by_group};
+use super::history::{Anomaly, AnomalyKind, Excuse, Operation, Reply, Request, Verdict, by_group};
 use super::scripts::Script;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,7 +71,7 @@ pub fn check_with_faults(history: &[Operation], finals: &[Operation], clock_erro
         for (key, effects) in &by_key {
             let is_cleared = cleared.iter().any(|prefix| key.starts_with(prefix));
             if let Some(value) = final_values.get(key).filter(|_| !is_cleared) {
-                findings.extend(check_key(key, effects, value, clock_error));
+                findings.extend(check_key(key, effects, value, clock_error, &mut verdict.excused));
             }
         }
         let torn = operations.iter().filter(|operation| is_torn(operation, &final_values));
@@ -130,22 +130,36 @@ fn phantom<'a>(
     })
 }
 
-fn check_key(key: &str, effects: &[&Effect<'_>], value: &Reply, clock_error: u64) -> Option<Finding> {
+fn check_key(
+    key: &str,
+    effects: &[&Effect<'_>],
+    value: &Reply,
+    clock_error: u64,
+    excused: &mut Vec<Excuse>,
+) -> Option<Finding> {
     let all = |test: fn(Change<'_>) -> bool| effects.iter().all(|effect| test(effect.change));
     if all(|change| matches!(change, Change::Add(_))) {
-        check_counter(key, effects, value)
+        check_counter(key, effects, value, excused)
     } else if all(|change| matches!(change, Change::Store(_))) {
-        check_string(key, effects, value, clock_error)
+        let finding = check_string(key, effects, value, clock_error);
+        let needs_skew = finding.is_none() && check_string(key, effects, value, 0).is_some();
+        excused.extend(needs_skew.then_some(Excuse::ClockSkew));
+        finding
     } else if all(|change| matches!(change, Change::Insert(Collection::HyperLogLog, _))) {
         check_hyperloglog(key, effects, value)
     } else if all(|change| matches!(change, Change::Insert(..) | Change::Remove(_))) {
-        check_collection(key, effects, value)
+        check_collection(key, effects, value, excused)
     } else {
         None
     }
 }
 
-fn check_counter(key: &str, effects: &[&Effect<'_>], value: &Reply) -> Option<Finding> {
+fn check_counter(
+    key: &str,
+    effects: &[&Effect<'_>],
+    value: &Reply,
+    excused: &mut Vec<Excuse>,
+) -> Option<Finding> {
     let (mut acknowledged, mut optional) = (0, Vec::new());
     for effect in effects {
         let Change::Add(amount) = effect.change else { continue };
@@ -156,7 +170,7 @@ fn check_counter(key: &str, effects: &[&Effect<'_>], value: &Reply) -> Option<Fi
         }
     }
     let excess = value.number().map(|number| number.saturating_sub(acknowledged));
-    if excess.is_some_and(|excess| may_be_subset_sum(excess, &optional)) {
+    if excess.is_some_and(|excess| may_be_subset_sum(excess, &optional, excused)) {
         return None;
     }
     let kind = if excess > Some(0) { AnomalyKind::Duplicated } else { AnomalyKind::Lost };
@@ -172,13 +186,15 @@ fn check_counter(key: &str, effects: &[&Effect<'_>], value: &Reply) -> Option<Fi
     Some((kind, description))
 }
 
-fn may_be_subset_sum(target: i64, amounts: &[i64]) -> bool {
+fn may_be_subset_sum(target: i64, amounts: &[i64], excused: &mut Vec<Excuse>) -> bool {
     let mut sums = BTreeSet::from([0]);
     for amount in amounts {
         if sums.len() > MAX_SUMS {
             let lowest: i64 = amounts.iter().filter(|amount| **amount < 0).sum();
             let highest: i64 = amounts.iter().filter(|amount| **amount > 0).sum();
-            return (lowest..=highest).contains(&target);
+            let is_within_bounds = (lowest..=highest).contains(&target);
+            excused.extend((is_within_bounds && !sums.contains(&target)).then_some(Excuse::TooManyUncertain));
+            return is_within_bounds;
         }
         sums.extend(sums.clone().into_iter().map(|sum| sum + amount));
     }
@@ -236,7 +252,12 @@ fn check_hyperloglog(key: &str, effects: &[&Effect<'_>], value: &Reply) -> Optio
     ))
 }
 
-fn check_collection(key: &str, effects: &[&Effect<'_>], value: &Reply) -> Option<Finding> {
+fn check_collection(
+    key: &str,
+    effects: &[&Effect<'_>],
+    value: &Reply,
+    excused: &mut Vec<Excuse>,
+) -> Option<Finding> {
     let mut inserts: BTreeMap<&str, Vec<&Effect<'_>>> = BTreeMap::new();
     let (mut removed, mut unknown_removals) = (BTreeSet::new(), 0);
     for &effect in effects {
@@ -267,6 +288,7 @@ fn check_collection(key: &str, effects: &[&Effect<'_>], value: &Reply) -> Option
         .filter(|(element, _)| !counts.contains_key(*element) && !removed.contains(*element))
         .filter_map(|(_, sources)| sources.iter().find(|source| source.is_acknowledged))
         .collect();
+    excused.extend((1..=unknown_removals).contains(&missing.len()).then_some(Excuse::PopWithoutReply));
     (missing.len() > unknown_removals).then(|| {
         let mut description = format!(
             "{key} lacks {} acknowledged elements, and pops without a reply can have taken {unknown_removals}:",

@@ -153,6 +153,19 @@ pub struct Verdict {
     pub undecided: Vec<String>,
     /// Describes the unacknowledged transactions that were only partly applied. Some faults allow this.
     pub torn: Vec<String>,
+    /// An entry for each key whose final value is right only because of an exemption.
+    pub excused: Vec<Excuse>,
+}
+
+/// A reason why a final value that seems wrong is not an anomaly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Excuse {
+    /// Of two strings that were written closer together than the clock skew, the older has won.
+    ClockSkew,
+    /// Elements are missing that pops without a reply may have taken.
+    PopWithoutReply,
+    /// So many increments were uncertain that only the bounds of their sum were checked.
+    TooManyUncertain,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,6 +9,7 @@
 //! Parking has one exception (`docs/regions.md#park-a-region`): drained tokens may return if another region has changed the key meanwhile.
 
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::Exemption;
 use crate::workload::active_active::{
     Action, FinalState, KeyHistory, NO_EXPIRY, Operation, TIMEOUT_MS, Token,
 };
@@ -19,23 +20,24 @@ pub const RULE: &str = "active-active";
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let history = &evidence.history.active_active;
     let violation = |key: &KeyHistory| {
-        let wrong = judge(key, history.parked_from_ms)?;
+        let wrong = judge(evidence, key, history.parked_from_ms)?;
         Some(Violation::for_key(RULE, &key.key(), format!("{} {wrong}", key.name)))
     };
     history.keys.iter().filter_map(violation).collect()
 }
 
-fn judge(key: &KeyHistory, parked_from_ms: Option<u64>) -> Option<String> {
+fn judge(evidence: &Evidence, key: &KeyHistory, parked_from_ms: Option<u64>) -> Option<String> {
     let states = &key.final_states;
     let Some(Some(state)) = states.first().filter(|first| states.iter().all(|other| other == *first)) else {
         return Some(format!("is unreadable, or differs between the regions: {states:?}"));
     };
     let operations = key.operations.iter().filter(|op| op.outcome != Outcome::NotApplied).collect();
-    let rules = Rules { operations, state, parked_from_ms };
+    let rules = Rules { evidence, operations, state, parked_from_ms };
     rules.phantom().or_else(|| rules.lost()).or_else(|| rules.resurrected()).or_else(|| rules.wrong_expiry())
 }
 
 struct Rules<'a> {
+    evidence: &'a Evidence,
     /// The operations that may have been applied.
     operations: Vec<&'a Operation>,
     state: &'a FinalState,
@@ -75,7 +77,8 @@ impl Rules<'_> {
         self.state.tokens.iter().find_map(|&token| {
             let removes = |op: &&&Operation| {
                 op.action == Action::AddExpiring(token)
-                    || op.drained.contains(&token) && !self.may_be_undone(op)
+                    || op.drained.contains(&token)
+                        && !self.evidence.excuse(Exemption::Parking, self.may_be_undone(op))
             };
             self.operations.iter().find(removes).map(|op| format!("still has the token {token} after {op:?}"))
         })

@@ -3,6 +3,7 @@
 //! every key that must not be evicted.
 
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::Exemption;
 use crate::workload::cache::{Access, Kind, parse_version};
 use gramme_core::bucket::Mode;
 use gramme_core::{Key, Outcome};
@@ -64,9 +65,13 @@ fn wrong_record(evidence: &Evidence, key: &Key, kind: Kind, accesses: &[Access])
     let has_late_write =
         accesses.iter().any(|access| matches!(access, Access::Failed(Outcome::MaybeApplied, _)));
     match (kind, stored) {
-        (Kind::Pinned, None) if !evidence.claims.disk_lost => Some("was evicted".to_owned()),
+        (Kind::Pinned, None) if !evidence.excuse(Exemption::LostOnlyCopy, evidence.claims.disk_lost) => {
+            Some("was evicted".to_owned())
+        }
         (Kind::String | Kind::Volatile | Kind::Pinned, Some(version))
-            if version < acknowledged && !has_late_write && !evidence.claims.disk_lost =>
+            if version < acknowledged
+                && !evidence.excuse(Exemption::LateWrite, has_late_write)
+                && !evidence.excuse(Exemption::LostOnlyCopy, evidence.claims.disk_lost) =>
         {
             Some(format!("is back at version {version}"))
         }

@@ -1,12 +1,13 @@
 //! Applies the checkers of `gramme-check` to simulated nodes. Those checkers were written for real processes, and see only the responses
 //! that clients got. They know nothing about dots, so this module first replaces each dot with the id of its write.
 //!
-//! Keys with a TTL and `lww` buckets are skipped, because system clocks decide their contents. So are keys that have lost a buffered write.
+//! Keys with a TTL and `lww` buckets are skipped, because system clocks decide their contents. Keys that have lost a buffered write are excused.
 //! A late retry is allowed to reappear if its key was overwritten more often than a record remembers request ids
 //! (`docs/protocol.md#retries`).
 
 use crate::check::Writes;
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::Exemption;
 use crate::check::history::PutOp;
 use gramme_check::{Effect, FinalState, History, Key as Number, Kind, Promise, Write, WriteId, judge};
 use gramme_core::limits::SPENT_MAX;
@@ -27,12 +28,10 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         .filter(|op| op.supersedes && !op.is_delete())
         .map(|op| &op.key)
         .collect();
-    // Leave out keys that have lost a buffered write, because the writes that it had replaced are lost with it.
+    // If a key has lost a buffered write, the writes that it had replaced are lost with it.
     let is_lost = |op: &&PutOp| evidence.lost_in_memory.contains(&op.request);
     let forgotten: BTreeSet<&Key> = evidence.history.puts.iter().filter(is_lost).map(|op| &op.key).collect();
-    let is_checkable = |key: &&&Key| {
-        !evidence.keys_with_ttl.contains(**key) && !overwritten.contains(**key) && !forgotten.contains(**key)
-    };
+    let is_checkable = |key: &&&Key| !evidence.keys_with_ttl.contains(**key) && !overwritten.contains(**key);
     let keys: Vec<&Key> = writes.by_key.keys().filter(is_checkable).copied().collect();
     let mut history = History::default();
     for (number, key) in (0..).zip(&keys) {
@@ -46,12 +45,17 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let mut forgetful: BTreeSet<&Key> = deletes.map(|op| &op.key).collect();
     forgetful.extend(keys.iter().copied().filter(|key| may_forget_retry(writes.for_key(key), &writes)));
     let is_excused = |violation: &gramme_check::Violation| {
-        let key = keys.get(violation.key as usize);
-        violation.promise == Promise::LateGhost && key.is_some_and(|key| forgetful.contains(key))
+        let (key, promise) = (keys[violation.key as usize], violation.promise);
+        evidence.excuse(Exemption::BufferedLost, forgotten.contains(key))
+            || evidence.excuse(Exemption::LateRetry, promise == Promise::LateGhost && forgetful.contains(key))
+            || evidence.excuse(
+                evidence.claims.reason_to_differ(),
+                promise == Promise::Resurrected && !evidence.claims.converged,
+            )
     };
-    let violations = judge(&history, 0).into_iter().filter(|violation| !is_excused(violation));
-    violations
-        .filter(|violation| evidence.claims.converged || violation.promise != Promise::Resurrected)
+    judge(&history, 0)
+        .into_iter()
+        .filter(|violation| !is_excused(violation))
         .map(|violation| {
             let key = keys[violation.key as usize];
             Violation::for_key(

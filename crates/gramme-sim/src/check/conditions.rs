@@ -2,6 +2,7 @@
 //! coordinator, and within a region until the first fault. A write that expects a tag that the key never had is never applied.
 
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::Exemption;
 use crate::check::history::PutOp;
 use crate::workload::client::UNUSED_TAG;
 use gramme_core::{Key, Outcome};
@@ -28,7 +29,9 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
             is_healthy(op) && is_healthy(other)
                 || coordinator(op).is_some() && coordinator(op) == coordinator(other)
         };
-        if let Some(other) = earlier.iter().find(excludes) {
+        if let Some(other) =
+            earlier.iter().find(|other| !evidence.excuse(Exemption::ConditionAtTwoNodes, !excludes(other)))
+        {
             report(format!("{} and {} both expected the tag {tag:x}", other.name(), op.name()));
         }
         earlier.push(op);

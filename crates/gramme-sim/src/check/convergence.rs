@@ -6,6 +6,7 @@
 //! duplicate has nothing to pull.
 
 use crate::check::evidence::{Claims, Dump, Evidence, Violation, describe};
+use crate::check::exemption::Exemption;
 use crate::check::history::{GetOp, intervals};
 use gramme_core::closed::{Closed, holds_back};
 use gramme_core::record::{Content, Sibling};
@@ -17,13 +18,19 @@ pub const RULE: &str = "convergence";
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let mut found = differences(&evidence.layout, &evidence.dumps, evidence.claims);
+    if found.is_empty() {
+        count_excused_differences(evidence);
+    }
     for (bucket, settings) in &evidence.settings {
         if settings.windows(2).any(|pair| pair[0] != pair[1]) {
             found.push(format!("nodes disagree on the settings of bucket {bucket}: {settings:?}"));
         }
     }
     // After a silent loss, the read itself may reveal the loss to a node, which then refuses the read and refills its data.
-    let unread = evidence.unread.iter().filter(|(key, _)| !evidence.may_have_vanished(key));
+    let unread = evidence
+        .unread
+        .iter()
+        .filter(|(key, _)| !evidence.excuse(Exemption::SilentLoss, evidence.may_have_vanished(key)));
     found.extend(
         unread.map(|(key, reason)| format!("with all faults healed {key:?} cannot be read: {reason}")),
     );
@@ -31,17 +38,30 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     found.into_iter().map(|text| Violation::new(RULE, text)).collect()
 }
 
+/// Finds out which of the claims that the run does not make would have failed.
+fn count_excused_differences(evidence: &Evidence) {
+    let claims = evidence.claims;
+    let stricter = [
+        (claims.reason_to_differ(), Claims { converged: true, has_unknown_damaged_key: false, ..claims }),
+        (Exemption::SeenClocksDiffer, Claims { clocks: true, ..claims }),
+        (Exemption::TombstonesRemain, Claims { reclaimed: true, ..claims }),
+        (Exemption::ExpiredValuesRemain, Claims { buried: claims.buries, ..claims }),
+    ];
+    for (exemption, stricter) in stricter.into_iter().filter(|(_, stricter)| *stricter != claims) {
+        evidence.excuse(exemption, !differences(&evidence.layout, &evidence.dumps, stricter).is_empty());
+    }
+}
+
 /// Describes the reads after convergence whose results differ from what the homes store.
 fn misread(evidence: &Evidence) -> impl Iterator<Item = String> + '_ {
-    let late = evidence.history.gets.iter().filter(|get| get.invoked >= evidence.history.converged_at);
-    // With wrong clocks, nodes may replace an expired value by a tombstone at any time.
-    let settled = |get: &&GetOp| {
-        evidence.claims.buried || !evidence.claims.buries || !evidence.keys_with_ttl.contains(&get.key)
+    let (claims, history) = (&evidence.claims, &evidence.history);
+    let is_excused = |get: &GetOp| {
+        let may_be_buried = claims.buries && !claims.buried && evidence.keys_with_ttl.contains(&get.key);
+        // If one home may lack data, a read of some homes may show less than all homes hold together.
+        evidence.excuse(Exemption::ExpiredValuesRemain, may_be_buried)
+            || evidence.excuse(claims.reason_to_differ(), !claims.converged)
     };
-    // Check only if the run must converge. Otherwise one home may lack data, and a read of some homes may show less than all homes hold
-    // together.
-    let is_claimed = evidence.claims.drained && evidence.claims.converged;
-    late.filter(move |_| is_claimed).filter(settled).filter_map(|get| {
+    history.gets.iter().filter(|get| get.invoked >= history.converged_at).filter_map(move |get| {
         let canon = |record: &Record| match evidence.claims.has_regions {
             true => canon_across_regions(record, evidence.last_writer_wins.contains(get.key.bucket())),
             false => canon(record),
@@ -49,7 +69,7 @@ fn misread(evidence: &Evidence) -> impl Iterator<Item = String> + '_ {
         let shown = canon(get.found.as_ref().map(|found| &found.record)?);
         let record = evidence.joined_from_homes(&get.key);
         let stored = canon(&record);
-        (shown != stored).then(|| {
+        (shown != stored && !is_excused(get)).then(|| {
             format!("a read of {:?} shows {shown:?}, and its homes hold {}", get.key, describe(&record))
         })
     })
@@ -98,7 +118,7 @@ impl Comparison<'_> {
         for key in dump.hints.keys() {
             if is_home(key) {
                 found.push(format!("{name} is a home of {key:?}, but stores a hint for it"));
-            } else if self.claims.drained {
+            } else {
                 found.push(format!("{name} still has a hint for {key:?}, although its homes are up"));
             }
         }

@@ -3,6 +3,7 @@
 
 use super::fields::range;
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::Exemption;
 use crate::check::history::Addition;
 use crate::workload::counter::counter_key;
 use gramme_core::counter::parse_integer;
@@ -15,9 +16,10 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let sum = record.last_written().and_then(|last| parse_integer(last.live_value(0)?)).unwrap_or(0);
     let violation = |&Addition { by, outcome, attempts, .. }: &Addition| {
         let (times, (least, most)) = (sum / by % 4, range(outcome));
-        let most = if evidence.claims.keeps_request_ids { most } else { most * attempts };
+        let is_repeated = !evidence.claims.keeps_request_ids && (most + 1..=most * attempts).contains(&times);
         let text = || format!("{by}, which was {outcome}, counts {times} times in {sum}");
-        (!(least..=most).contains(&times)).then(|| Violation::for_key(RULE, &counter_key(), text()))
+        (!(least..=most).contains(&times) && !evidence.excuse(Exemption::ForgottenRequestId, is_repeated))
+            .then(|| Violation::for_key(RULE, &counter_key(), text()))
     };
     evidence.history.additions.iter().filter_map(violation).collect()
 }

@@ -41,8 +41,8 @@ fn resurrected(
         let replaced = record
             .siblings()
             .iter()
-            .filter(|s| evidence.claims.forbids_return_of(s))
-            .find(|s| s.request != op.request && op.sent.as_ref().is_some_and(|sent| sent.covers(s.dot)));
+            .filter(|s| s.request != op.request && op.sent.as_ref().is_some_and(|sent| sent.covers(s.dot)))
+            .find(|s| !evidence.excuse_return_of(s));
         if let Some(sibling) = replaced {
             let text = format!(
                 "{place} knows {} and shows {} (request {}), which it had replaced: {}",

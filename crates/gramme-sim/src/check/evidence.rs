@@ -4,6 +4,7 @@
 //! This module is independent of the simulated world. A [`History`] and the rows of every store make up the [`Evidence`], whether the
 //! stores are simulated or belong to real processes. [`crate::check::all`] checks it.
 
+use crate::check::exemption::{Excuses, Exemption};
 use crate::check::history::{GetOp, History, PutOp};
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
@@ -58,6 +59,8 @@ pub struct Evidence {
     pub remote_nodes: BTreeSet<NodeId>,
     /// The dots of the writes with which a region has removed values whose deletes another had forgotten.
     pub region_deletes: Vec<Dot>,
+    /// The exemptions that the checkers have needed so far.
+    pub excuses: Excuses,
 }
 
 /// The layouts of the run, and the nodes that it lost.
@@ -78,12 +81,12 @@ pub struct RingHistory {
 pub struct Claims {
     /// Whether the cluster had time to converge after the faults, so that all homes must hold the same records.
     pub converged: bool,
-    /// Whether every home was reachable long enough, so that no hint may be left.
-    pub drained: bool,
     /// Whether anti-entropy had time to finish, so that the seen clocks of all homes must be equal.
     pub clocks: bool,
     /// Whether a disk was lost. Writes that one home and fallbacks acknowledged may then exist only in hint stores until the handoff.
     pub disk_lost: bool,
+    /// Whether rows of a disk were damaged.
+    pub has_rot: bool,
     /// Whether a member was declared lost. Data that only this member had is then missing, unless the member returns.
     pub node_lost: bool,
     /// Whether acknowledged data may exist only in hint stores, because a disk was lost or no handoff took place.
@@ -116,9 +119,9 @@ pub struct Claims {
 }
 
 impl Claims {
-    /// Whether a record may not show this sibling once it has been replaced. With regions, that holds only for values.
-    pub fn forbids_return_of(&self, sibling: &Sibling) -> bool {
-        !self.has_regions || sibling.content != Content::Tombstone
+    /// Why the homes may differ in the end, if the run does not claim that they have [`converged`](Claims::converged).
+    pub fn reason_to_differ(&self) -> Exemption {
+        if self.has_unknown_damaged_key { Exemption::UnknownDamagedKey } else { Exemption::HomesDiffer }
     }
 }
 
@@ -193,7 +196,21 @@ impl Evidence {
             vanished: BTreeSet::new(),
             remote_nodes: BTreeSet::new(),
             region_deletes: Vec::new(),
+            excuses: Excuses::default(),
         }
+    }
+
+    /// Returns `applies`, and counts the exemption if it does. Call it only for what would otherwise be a violation.
+    pub fn excuse(&self, exemption: Exemption, applies: bool) -> bool {
+        self.excuses.grant(exemption, applies)
+    }
+
+    /// Whether a record may show this sibling although it has been replaced.
+    pub fn excuse_return_of(&self, sibling: &Sibling) -> bool {
+        self.excuse(
+            Exemption::RegionTombstone,
+            self.claims.has_regions && sibling.content == Content::Tombstone,
+        )
     }
 
     /// Whether a disk may have lost this key's row without a trace.

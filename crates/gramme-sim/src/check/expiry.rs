@@ -1,9 +1,10 @@
 //! Checks that an expired value stays expired. A running coordinator's hybrid clock never goes back, so once it has reported a value as
 //! expired, it never returns that value again.
 //!
-//! The checker runs only if all wall clocks are correct, because a node that finds its own clock wrong sets it back.
+//! The rule holds only if all wall clocks are correct, because a node that finds its own clock wrong sets it back.
 
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::Exemption;
 use crate::check::history::{GetOp, GetResponse};
 use std::collections::BTreeMap;
 
@@ -12,9 +13,6 @@ pub const RULE: &str = "expiry";
 type Read<'a> = (&'a GetOp, &'a GetResponse);
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
-    if !evidence.claims.steady_clocks {
-        return Vec::new();
-    }
     let mut read_by: BTreeMap<_, Vec<Read<'_>>> = BTreeMap::new();
     for get in &evidence.history.gets {
         if let Some(found) = &get.found
@@ -23,7 +21,8 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
             read_by.entry(coordinator).or_default().push((get, found));
         }
     }
-    read_by.iter().filter_map(|((node, ..), reads)| went_back(&evidence.name(*node), reads)).collect()
+    let violations = read_by.iter().filter_map(|((node, ..), reads)| went_back(&evidence.name(*node), reads));
+    violations.filter(|_| !evidence.excuse(Exemption::ClockSetBack, !evidence.claims.steady_clocks)).collect()
 }
 
 fn went_back(name: &str, reads: &[Read<'_>]) -> Option<Violation> {

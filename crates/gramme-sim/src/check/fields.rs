@@ -3,6 +3,7 @@
 //! its client had read, and may remove any write that began before the delete ended.
 
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::Exemption;
 use crate::workload::fields::{hash, sum_of};
 use bytes::Bytes;
 use gramme_core::Outcome;
@@ -61,7 +62,9 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     for (name, state) in known {
         let (least, most) = range(state.set.unwrap_or(Outcome::NotApplied));
         let least = if state.removed > Some(Outcome::NotApplied) || state.may_be_cleared { 0 } else { least };
-        let most = if state.removed == Some(Outcome::Applied) && state.is_single { 0 } else { most };
+        let is_back = state.removed == Some(Outcome::Applied) && value_of(name).is_some();
+        let most =
+            if is_back && !evidence.excuse(Exemption::TwoCoordinators, !state.is_single) { 0 } else { most };
         if !(least..=most).contains(&i64::from(value_of(name).is_some())) {
             let removed = state.removed.map_or("never".to_string(), |outcome| outcome.to_string());
             let set = state.set.map_or("never".to_string(), |outcome| outcome.to_string());

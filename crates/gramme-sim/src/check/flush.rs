@@ -8,6 +8,7 @@
 //! removal; or an earlier removal has failed, and hid the write from the successful one although it had reached a single home.
 
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::Exemption;
 use crate::workload::flush::{FlushHistory, HASHES, Removal, Write, numbers_in};
 use gramme_core::Outcome;
 use std::collections::BTreeSet;
@@ -24,7 +25,8 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
                 && removal.key.as_ref().is_none_or(|key| *key == write.key)
                 && removal.span.end > write.span.start
         };
-        let fate = Fate { history, write, removals: history.removals.iter().filter(concerns).collect() };
+        let fate =
+            Fate { evidence, history, write, removals: history.removals.iter().filter(concerns).collect() };
         let stored = numbers_in(&write.key, &evidence.final_record(&write.key));
         let mut reads = history.reads.iter().filter(|read| read.key == write.key);
         let wrong = reads.find_map(|read| fate.wrong(&read.numbers, &read.span, true));
@@ -36,6 +38,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
 
 /// A write, and the removals of its key that ended after it began.
 struct Fate<'h> {
+    evidence: &'h Evidence,
     history: &'h FlushHistory,
     write: &'h Write,
     removals: Vec<&'h Removal>,
@@ -56,9 +59,11 @@ impl Fate<'_> {
             removal.has_succeeded
                 && self.write.span.end < removal.span.start
                 && removal.span.end < span.start
-                && !(self.is_carried_past(removal) || follows_failure && may_miss_a_home)
+                && !self.evidence.excuse(Exemption::TwoCoordinators, self.write.is_retried)
+                && !self.evidence.excuse(Exemption::CarriedPastFlush, self.is_carried_past(removal))
+                && !self.evidence.excuse(Exemption::AfterFailedFlush, follows_failure && may_miss_a_home)
         };
-        let is_certain = self.write.outcome == Outcome::Applied && !self.write.is_retried;
+        let is_certain = self.write.outcome == Outcome::Applied;
         let removal = self.removals.iter().filter(|_| is_certain).find(has_removed)?;
         Some(format!("is back at {span:?}, after {removal:?}"))
     }

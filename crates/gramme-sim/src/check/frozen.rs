@@ -5,6 +5,7 @@
 //! timestamp is the time at which the clocks stopped, so newer writes win.
 
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::Exemption;
 use crate::check::history::Attempt;
 use crate::world::clock::EPOCH_MS;
 use gramme_core::Outcome;
@@ -31,10 +32,11 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         for attempt in
             op.attempts.iter().filter(|attempt| attempt.waited.ns > evidence.claims.freeze_ms * 1_000_000)
         {
-            if attempt.waited.paused_ns > 0 && !(evidence.claims.time_known && has_recent_stamp(attempt)) {
-                continue;
-            }
-            if attempt.outcome.is_some_and(|outcome| outcome != Outcome::NotApplied) {
+            let was_unaware =
+                attempt.waited.paused_ns > 0 && !(evidence.claims.time_known && has_recent_stamp(attempt));
+            if attempt.outcome.is_some_and(|outcome| outcome != Outcome::NotApplied)
+                && !evidence.excuse(Exemption::PausedClock, was_unaware)
+            {
                 let text = format!(
                     "{} waited {} ms in the sockets of {}, which was frozen, but was still accepted ({:?})",
                     op.name(),

@@ -2,6 +2,7 @@
 //! which a read returns a value.
 
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::Exemption;
 use bytes::Bytes;
 use gramme_core::{Content, Key, Sibling, View};
 use std::collections::BTreeSet;
@@ -32,16 +33,15 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
             let record = evidence.final_record(key);
             let has_value =
                 !matches!(record.view(evidence.mode_of(bucket), 0), View::Missing | View::Deleted);
-            let ignores_hints = !evidence.claims.hints_count;
             // If a record has a tombstone beside a value, its homes may remove the tombstone at different times. If the tombstone was the
             // last write, the response then depends on which homes are queried.
             let tombstone = |s: &Sibling| s.content == Content::Tombstone;
             let is_mixed =
                 record.siblings().iter().any(tombstone) && !record.siblings().iter().all(tombstone);
-            if is_mixed {
-                continue;
-            }
-            if ignores_hints && has_value != listed.contains(&Bytes::copy_from_slice(key.key())) {
+            if has_value != listed.contains(&Bytes::copy_from_slice(key.key()))
+                && !evidence.excuse(Exemption::TombstoneBesideValue, is_mixed)
+                && !evidence.excuse(Exemption::OnlyInHints, evidence.claims.hints_count)
+            {
                 report(format!(
                     "the list of {bucket} is wrong about {key:?}: it {}",
                     if has_value { "lacks it" } else { "has it" }

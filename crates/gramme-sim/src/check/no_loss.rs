@@ -12,6 +12,7 @@
 
 use crate::check::Writes;
 use crate::check::evidence::{Evidence, Violation, describe};
+use crate::check::exemption::Exemption;
 use crate::check::history::PutOp;
 use gramme_core::{Outcome, Record, RequestId};
 use std::collections::BTreeSet;
@@ -20,7 +21,26 @@ pub const RULE: &str = "no loss";
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let writes = Writes::new(evidence);
-    let check = |(key, ops): (&&_, &Vec<_>)| check_key(&evidence.final_record(key), ops, &writes, evidence);
+    let check = |(key, ops): (&&_, &Vec<_>)| {
+        let in_homes = lost(&evidence.joined_from_homes(key), ops, &writes);
+        if in_homes.is_empty() {
+            return Vec::new();
+        }
+        let record = evidence.final_record(key);
+        let mut lost = lost(&record, ops, &writes);
+        evidence.excuse(Exemption::OnlyInHints, lost.len() < in_homes.len());
+        lost.retain(|op| {
+            !evidence.excuse(Exemption::BufferedLost, evidence.lost_in_memory.contains(&op.request))
+        });
+        let text = |op: &PutOp| {
+            format!(
+                "{} is lost (neither present nor overwritten): the final record is {}",
+                op.name(),
+                describe(&record)
+            )
+        };
+        lost.into_iter().map(|op| Violation::for_key(RULE, &op.key, text(op))).collect()
+    };
     writes.by_key.iter().flat_map(check).collect()
 }
 
@@ -29,7 +49,8 @@ pub fn lost_write(violation: &Violation) -> Option<&str> {
     violation.text.split_once(" is lost ").filter(|_| violation.rule == RULE).map(|(write, _)| write)
 }
 
-fn check_key(record: &Record, ops: &[&PutOp], writes: &Writes<'_>, evidence: &Evidence) -> Vec<Violation> {
+/// Returns the acknowledged writes that a record neither has nor has overwritten.
+fn lost<'a>(record: &Record, ops: &[&'a PutOp], writes: &Writes<'_>) -> Vec<&'a PutOp> {
     let may_be_gone = |op: &PutOp| op.is_delete() || writes.may_be_buried(op);
     let is_there = |op: &&&PutOp| record.sibling_of(op.request).is_some() || may_be_gone(op);
     let mut accounted: BTreeSet<RequestId> = ops.iter().filter(is_there).map(|op| op.request).collect();
@@ -47,18 +68,8 @@ fn check_key(record: &Record, ops: &[&PutOp], writes: &Writes<'_>, evidence: &Ev
             break;
         }
     }
-    let mut violations = Vec::new();
-    let is_promised =
-        |op: &&&PutOp| op.outcome == Outcome::Applied && !evidence.lost_in_memory.contains(&op.request);
-    for op in ops.iter().filter(is_promised) {
-        if !accounted.contains(&op.request) {
-            let text = format!(
-                "{} is lost (neither present nor overwritten): the final record is {}",
-                op.name(),
-                describe(record)
-            );
-            violations.push(Violation::for_key(RULE, &op.key, text));
-        }
-    }
-    violations
+    ops.iter()
+        .copied()
+        .filter(|op| op.outcome == Outcome::Applied && !accounted.contains(&op.request))
+        .collect()
 }

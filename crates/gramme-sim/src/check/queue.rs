@@ -8,6 +8,7 @@
 //! An item that a second node may have coordinated is exempt from both rules about pops, since a pop may see only one of its two copies.
 
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::Exemption;
 use crate::workload::queue::{QueueAction, QueueOp, queue_key};
 use gramme_core::Outcome;
 use gramme_core::collection::visible;
@@ -41,7 +42,7 @@ impl Rules<'_> {
         let pops: Vec<&QueueOp> = self.pops_of(item).filter(|pop| pop.value == item.value).collect();
         let mut pairs = pops.iter().enumerate().flat_map(|(at, a)| pops[..at].iter().map(move |b| (b, a)));
         let (first, second) =
-            pairs.find(|(a, b)| self.exclude_each_other(a, b) && item.has_one_coordinator)?;
+            pairs.find(|(a, b)| self.exclude_each_other(a, b) && !self.excuse_copy(item))?;
         Some(format!("{} and {} both succeeded", describe(first), describe(second)))
     }
 
@@ -73,10 +74,16 @@ impl Rules<'_> {
         let is_hidden = stored.is_some() && self.with_same_name(item).next().is_some();
         let what = match item.outcome {
             Outcome::NotApplied if is_there => "is in the queue",
-            Outcome::Applied if is_there && is_popped && item.has_one_coordinator => {
+            Outcome::Applied if is_there && is_popped && !self.excuse_copy(item) => {
                 "was popped, but reappeared"
             }
-            Outcome::Applied if !is_there && !is_hidden && self.pops_of(item).next().is_none() => "is lost",
+            Outcome::Applied
+                if !is_there
+                    && self.pops_of(item).next().is_none()
+                    && !self.evidence.excuse(Exemption::ConditionAtTwoNodes, is_hidden) =>
+            {
+                "is lost"
+            }
             _ => return None,
         };
         Some(format!("{} {what}", describe(item)))
@@ -98,7 +105,13 @@ impl Rules<'_> {
     fn exclude_each_other(&self, a: &QueueOp, b: &QueueOp) -> bool {
         let both_applied = a.outcome == Outcome::Applied && b.outcome == Outcome::Applied;
         let same_coordinator = a.coordinator.is_some() && a.coordinator == b.coordinator;
-        both_applied && (same_coordinator || self.is_healthy(a) && self.is_healthy(b))
+        let is_checked_twice = !(same_coordinator || self.is_healthy(a) && self.is_healthy(b));
+        both_applied && !self.evidence.excuse(Exemption::ConditionAtTwoNodes, is_checked_twice)
+    }
+
+    /// Whether an item may have a second copy that its pop did not see.
+    fn excuse_copy(&self, item: &QueueOp) -> bool {
+        self.evidence.excuse(Exemption::TwoCoordinators, !item.has_one_coordinator)
     }
 
     /// Whether the key had a single first home. Each region has its own.

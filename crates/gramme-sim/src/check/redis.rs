@@ -8,18 +8,17 @@ mod missed;
 mod reach;
 
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::{Excuses, Exemption};
 use crate::workload::redis::{Promise, RedisHistory};
 use gramme_check::redis::{
-    Operation, Reply, Request, Script, Verdict, check_reads_durable, check_strict, check_with_faults,
+    Excuse, Operation, Reply, Request, Script, Verdict, check_reads_durable, check_strict, check_with_faults,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-/// The event name under which a run counts torn transactions: those that failed but were partly applied.
-pub const TORN: &str = "torn transaction";
-
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let Some(history) = &evidence.history.redis else { return Vec::new() };
+    let excuses = &evidence.excuses;
     let RedisHistory { work, final_reads, afterwards, .. } = history;
     let mut healthy = match history.is_strict() {
         true => [&work.operations[..], &final_reads.operations, &afterwards.operations].concat(),
@@ -28,19 +27,25 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     history
         .converted_us
         .iter()
-        .for_each(|converted_us| allow_abort_by_conversion(&mut healthy, converted_us));
+        .for_each(|converted_us| allow_abort_by_conversion(&mut healthy, converted_us, excuses));
     // Only a strict bucket has leases while the clock error is unknown. They may then expire at any time.
     let unknown_error_us = if history.has_strict_bucket { u64::from(u32::MAX) } else { 0 };
     let strict = check_strict(&healthy, history.clock_error_us.unwrap_or(unknown_error_us));
     let mut violations = Vec::new();
     let mut report = |rule, text: String| violations.push(Violation::new(rule, text));
-    missed::check(history).into_iter().for_each(|text| report("redis missed", text));
+    missed::check(history, excuses).into_iter().for_each(|text| report("redis missed", text));
     strict.anomalies.iter().for_each(|anomaly| report("redis order", anomaly.description.clone()));
     strict
         .undecided
         .iter()
         .for_each(|group| report("effort", format!("the search for an order of {group} gave up")));
-    let Verdict { anomalies, torn, .. } = with_faults(history);
+    let clock_error = history.clock_error_us.unwrap_or(u64::MAX);
+    let Verdict { anomalies, torn, excused, .. } =
+        check_with_faults(&work.operations, &final_reads.operations, clock_error);
+    excused.into_iter().for_each(|excuse| excuses.grant_many(exemption_for(excuse), 1));
+    if !history.promises.contains(&Promise::Atomic) {
+        excuses.grant_many(Exemption::TornTransaction, torn.len());
+    }
     anomalies.iter().for_each(|anomaly| report("redis loss", anomaly.to_string()));
     for promise in &history.promises {
         let (rule, finding) = match *promise {
@@ -53,11 +58,14 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         };
         finding.into_iter().for_each(|text| report(rule, text));
     }
-    if !evidence.claims.disk_lost && !evidence.claims.node_lost {
-        let lost = check_reads_durable(&work.operations, &final_reads.operations);
-        lost.iter().for_each(|anomaly| report("redis loss", anomaly.to_string()));
+    // A client may have read a write that failed, and had only one copy.
+    let has_lost_copies = evidence.claims.disk_lost || evidence.claims.node_lost || evidence.claims.has_rot;
+    for anomaly in check_reads_durable(&work.operations, &final_reads.operations) {
+        if !excuses.grant(Exemption::LostOnlyCopy, has_lost_copies) {
+            report("redis loss", anomaly.to_string());
+        }
     }
-    if let Some(failure) = forbidden_failure(history) {
+    if let Some(failure) = forbidden_failure(history, excuses) {
         report("redis failure", format!("a request failed at a healthy node: {failure}"));
     }
     for (_, failure) in [final_reads, afterwards].into_iter().flat_map(|phase| phase.failures.first()) {
@@ -70,15 +78,21 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     violations
 }
 
-/// A conversion writes every key anew, so it aborts a transaction whose WATCH came before it.
-fn allow_abort_by_conversion(operations: &mut [Operation], converted_us: &RangeInclusive<u64>) {
+fn allow_abort_by_conversion(
+    operations: &mut [Operation],
+    converted_us: &RangeInclusive<u64>,
+    excuses: &Excuses,
+) {
     let mut watched_at = BTreeMap::new();
     for operation in operations {
         match operation.request {
             Request::Watch(_) => _ = watched_at.insert(operation.client, operation.invoked),
             Request::Multi { watched: true, .. } if operation.replies == [Reply::Nil] => {
                 let was_before = watched_at.get(&operation.client).is_some_and(|at| at <= converted_us.end());
-                if was_before && operation.returned >= *converted_us.start() {
+                if excuses.grant(
+                    Exemption::AbortedByConversion,
+                    was_before && operation.returned >= *converted_us.start(),
+                ) {
                     operation.replies = vec![Reply::NotApplied];
                 }
             }
@@ -88,27 +102,32 @@ fn allow_abort_by_conversion(operations: &mut [Operation], converted_us: &RangeI
 }
 
 /// Returns a failure from the clients' work that the run's faults do not allow.
-fn forbidden_failure(history: &RedisHistory) -> Option<&String> {
+fn forbidden_failure<'h>(history: &'h RedisHistory, excuses: &Excuses) -> Option<&'h String> {
     let is_forbidden = |host| {
         history.is_healthy
             || history.promises.contains(&Promise::NoErrors) && !history.stopped_hosts.contains(&host)
     };
     let traced = history.traced.iter().filter_map(|command| Some((command.door, command.failure.as_ref()?)));
     let mut failures = history.work.failures.iter().map(|(host, text)| (*host, text)).chain(traced);
-    // Nobody can know whether an executor has published a script's messages before it died, and they must not be published twice.
     let is_publish_in_doubt = |text: &str| {
         history.promises.contains(&Promise::Atomic)
             && !history.has_strict_bucket
             && text.contains("EVAL <announce>")
             && text.contains("maybe_applied")
     };
-    failures.find(|(host, text)| is_forbidden(*host) && !is_publish_in_doubt(text)).map(|(_, text)| text)
+    failures
+        .find(|(host, text)| {
+            is_forbidden(*host) && !excuses.grant(Exemption::PublishInDoubt, is_publish_in_doubt(text))
+        })
+        .map(|(_, text)| text)
 }
 
-/// Returns the verdict of the rules that hold in every run.
-pub fn with_faults(history: &RedisHistory) -> Verdict {
-    let clock_error = history.clock_error_us.unwrap_or(u64::MAX);
-    check_with_faults(&history.work.operations, &history.final_reads.operations, clock_error)
+fn exemption_for(excuse: Excuse) -> Exemption {
+    match excuse {
+        Excuse::ClockSkew => Exemption::ClockSkew,
+        Excuse::PopWithoutReply => Exemption::PopWithoutReply,
+        Excuse::TooManyUncertain => Exemption::TooManyUncertain,
+    }
 }
 
 /// In a healthy run, a key's events repeat this cycle: `new`, other events, and one that removes the key. Every lease expires.

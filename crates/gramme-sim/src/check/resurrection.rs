@@ -8,21 +8,22 @@
 //! purpose, since that write may still arrive ([`gramme_core::reclaim::admit`]).
 
 use crate::check::evidence::{Evidence, Violation, describe};
+use crate::check::exemption::Exemption;
 use crate::check::{Writes, replaced_by};
 use gramme_core::{Content, Key, Record};
 
 pub const RULE: &str = "resurrection";
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
-    if !evidence.claims.drained {
-        return Vec::new();
-    }
     let writes = Writes::new(evidence);
     let mut violations = Vec::new();
     for dump in &evidence.dumps {
-        for (key, record) in dump.data.iter().filter(|(key, _)| !dump.damaged.contains(*key)) {
+        for (key, record) in &dump.data {
             let place = format!("the disk of {}", evidence.name(dump.node));
-            violations.extend(judge(evidence, &writes, &place, key, record));
+            let violation = judge(evidence, &writes, &place, key, record);
+            violations.extend(
+                violation.filter(|_| !evidence.excuse(Exemption::DamagedRow, dump.damaged.contains(key))),
+            );
         }
     }
     let late = evidence.history.gets.iter().filter(|get| get.invoked >= evidence.history.converged_at);
@@ -42,21 +43,22 @@ fn judge(
     record: &Record,
 ) -> Option<Violation> {
     let has_value = record.siblings().iter().any(|sibling| sibling.content != Content::Tombstone);
-    for sibling in record.siblings().iter().filter(|sibling| evidence.claims.forbids_return_of(sibling)) {
+    for sibling in record.siblings() {
         let replaced = |op: &&&_| {
             let op: &crate::check::history::PutOp = op;
             let at_one_home = op.done.as_ref().is_some_and(|done| done.acks.homes < 2);
-            let is_lost =
-                evidence.lost_in_memory.contains(&op.request) || evidence.claims.node_lost && at_one_home;
-            let knew_all = op
-                .sent
-                .iter()
-                .chain(op.done.as_ref().map(|done| &done.clock))
-                .any(|known| known.contains(&record.clock));
+            let knew_all = || {
+                op.sent
+                    .iter()
+                    .chain(op.done.as_ref().map(|done| &done.clock))
+                    .any(|known| known.contains(&record.clock))
+            };
             op.request != sibling.request
-                && !is_lost
                 && replaced_by(op, sibling.dot)
-                && (has_value || knew_all)
+                && !evidence.excuse_return_of(sibling)
+                && !evidence.excuse(Exemption::BufferedLost, evidence.lost_in_memory.contains(&op.request))
+                && !evidence.excuse(Exemption::LostOnlyCopy, evidence.claims.node_lost && at_one_home)
+                && !evidence.excuse(Exemption::ReturnedTombstone, !has_value && !knew_all())
         };
         if let Some(op) = writes.for_key(key).iter().find(replaced) {
             let text = format!(

@@ -5,6 +5,7 @@
 //! The *convergence* rule compares the homes' data, using the final layout.
 
 use crate::check::evidence::{Dump, Evidence, Violation};
+use crate::check::exemption::Exemption;
 use gramme_core::change::Chain;
 use gramme_core::{Layout, NodeId, PartitionId};
 use std::collections::BTreeSet;
@@ -13,10 +14,8 @@ use std::sync::Arc;
 pub const RULE: &str = "ring";
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
-    let mut found = match evidence.claims.has_unknown_damaged_key {
-        true => Vec::new(),
-        false => differences(&evidence.ring.first, &evidence.dumps),
-    };
+    let mut found = differences(&evidence.ring.first, &evidence.dumps);
+    found.retain(|_| !evidence.excuse(Exemption::UnknownDamagedKey, evidence.claims.has_unknown_damaged_key));
     for (decree, hashes) in evidence.ring.by_decree.iter().filter(|(_, hashes)| hashes.len() > 1) {
         found.push(format!("{} different layouts were chosen for {decree}", hashes.len()));
     }

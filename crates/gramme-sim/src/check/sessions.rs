@@ -5,6 +5,7 @@
 //! value was overwritten since. It must have no value that the session already knew to be overwritten.
 
 use crate::check::evidence::{Evidence, Violation, describe};
+use crate::check::exemption::Exemption;
 use crate::check::history::{GetOp, GetResponse};
 use crate::check::{Writes, replaced_by};
 use gramme_core::Clock;
@@ -38,10 +39,10 @@ fn judge(
     found: &GetResponse,
 ) -> Option<String> {
     for request in &get.last_seen {
-        let is_promised =
-            |op: &&&crate::check::history::PutOp| !evidence.lost_in_memory.contains(&op.request);
-        let op = writes.for_key(&get.key).iter().find(|op| op.request == *request).filter(is_promised);
-        if let Some(op) = op.filter(|op| !writes.may_know(&found.record, op)) {
+        let op = writes.for_key(&get.key).iter().find(|op| op.request == *request);
+        if let Some(op) = op.filter(|op| !writes.may_know(&found.record, op))
+            && !evidence.excuse(Exemption::BufferedLost, evidence.lost_in_memory.contains(request))
+        {
             return Some(format!("did not see the last write it had observed, {}", op.name()));
         }
     }
@@ -54,8 +55,12 @@ fn judge(
     // If a write that was only in memory is lost, the writes that it replaced reappear.
     let lost: Vec<_> = ops.iter().filter(|op| evidence.lost_in_memory.contains(&op.request)).collect();
     let is_back = |s: &Sibling| lost.iter().any(|op| replaced_by(op, s.dot));
-    let again =
-        |s: &&Sibling| min.covers(s.dot) && !get.last_seen.contains(&s.request) && !is_twin(s) && !is_back(s);
+    let again = |s: &&Sibling| {
+        min.covers(s.dot)
+            && !get.last_seen.contains(&s.request)
+            && !evidence.excuse(Exemption::TwoCoordinators, is_twin(s))
+            && !evidence.excuse(Exemption::BufferedLost, is_back(s))
+    };
     let again = found.record.siblings().iter().find(again)?;
     Some(format!("was shown {} (request {}) again, which it had seen overwritten", again.dot, again.request))
 }

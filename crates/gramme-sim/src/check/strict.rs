@@ -10,6 +10,7 @@
 //! the checker ignores the requests that it coordinates.
 
 use crate::check::evidence::{Evidence, Violation, describe};
+use crate::check::exemption::Exemption;
 use crate::check::history::{GetResponse, PutOp};
 use crate::check::{Writes, replaced_by};
 use gramme_core::{Key, NodeId, Sibling};
@@ -39,14 +40,15 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     for get in &evidence.history.gets {
         let Some(found) = &get.found else { continue };
         // The quorums of different regions never overlap.
-        let is_exempt = |node| evidence.remote_nodes.contains(&node) || is_lost(evidence, node);
-        if found.coordinator.map_or(evidence.claims.has_regions, |(node, ..)| is_exempt(node)) {
+        let reader = found.coordinator.map(|(node, ..)| node);
+        if reader.map_or(evidence.claims.has_regions, |node| evidence.remote_nodes.contains(&node)) {
             continue;
         }
         for write in by_key.get(&get.key).into_iter().flatten() {
             if write.returned <= get.invoked
-                && write.overlaps(evidence, found)
+                && write.overlaps(evidence, found, 0)
                 && !write.is_shown(evidence, &writes, found)
+                && !write.excuse(evidence, reader, found)
             {
                 let text = format!(
                     "{} was acknowledged by {} homes; a read by client {} from {} to {} ms, answered by {}, shows {}",
@@ -69,14 +71,7 @@ impl<'a> Acknowledged<'a> {
     /// Returns `None` if the rule does not apply to the write.
     fn new(evidence: &Evidence, writes: &Writes<'_>, op: &'a PutOp) -> Option<Acknowledged<'a>> {
         let (_, done, returned) = (op.reported_dot()?, op.done.as_ref()?, op.returned?);
-        // If only one home had the write, that home may have lost its disk and refilled its data from the others.
-        // Or it was declared lost, and its successor got its data from the others.
-        let had_lone_copy = (evidence.claims.disk_lost || evidence.claims.node_lost) && done.acks.homes < 2;
-        let is_exempt = !evidence.is_local(op)
-            || op.attempts.iter().any(|attempt| is_lost(evidence, attempt.node))
-            || evidence.lost_in_memory.contains(&op.request)
-            || had_lone_copy;
-        (!is_exempt).then(|| Acknowledged {
+        evidence.is_local(op).then(|| Acknowledged {
             op,
             returned,
             homes: done.acks.homes.into(),
@@ -86,21 +81,34 @@ impl<'a> Acknowledged<'a> {
         })
     }
 
-    fn overlaps(&self, evidence: &Evidence, found: &GetResponse) -> bool {
+    /// Whether the homes of a read must include one that has acknowledged the write, and is not among `forgotten` others.
+    fn overlaps(&self, evidence: &Evidence, found: &GetResponse, forgotten: usize) -> bool {
         match evidence.ring.changes_n {
-            true => self.forgotten == 0 && !self.has_fallbacks && found.acks.fallbacks == 0,
+            true => forgotten == 0 && !self.has_fallbacks && found.acks.fallbacks == 0,
             false => {
-                self.homes.saturating_sub(self.forgotten) + usize::from(found.acks.homes)
-                    > evidence.layout.n()
+                self.homes.saturating_sub(forgotten) + usize::from(found.acks.homes) > evidence.layout.n()
             }
         }
+    }
+
+    /// Whether a read that `reader` has coordinated may miss the write.
+    fn excuse(&self, evidence: &Evidence, reader: Option<NodeId>, found: &GetResponse) -> bool {
+        let mut coordinators = self.op.attempts.iter().map(|attempt| attempt.node).chain(reader);
+        // If only one home had the write, that home may have lost its disk and refilled its data from the others.
+        // Or it was declared lost, and its successor got its data from the others.
+        let had_lone_copy = (evidence.claims.disk_lost || evidence.claims.node_lost) && self.homes < 2;
+        evidence.excuse(Exemption::BufferedLost, evidence.lost_in_memory.contains(&self.op.request))
+            || evidence.excuse(Exemption::BufferedForgotten, !self.overlaps(evidence, found, self.forgotten))
+            || evidence.excuse(Exemption::LostOnlyCopy, had_lone_copy)
+            || evidence.excuse(Exemption::LostCoordinator, coordinators.any(|node| is_lost(evidence, node)))
     }
 
     /// Whether a read shows the write, or another write that may have replaced it, but nothing that the write had replaced.
     fn is_shown(&self, evidence: &Evidence, writes: &Writes<'_>, found: &GetResponse) -> bool {
         // A region that was restored from old disks keeps its old tombstones until it reclaims them itself.
-        let must_be_gone = |sibling| evidence.claims.forbids_return_of(sibling) || !evidence.claims.disk_lost;
-        let is_back = |sibling| must_be_gone(sibling) && self.replaces(sibling);
+        let is_back = |sibling| {
+            self.replaces(sibling) && !(evidence.claims.disk_lost && evidence.excuse_return_of(sibling))
+        };
         (self.may_leave_no_trace || writes.is_known_to(&found.record, self.op))
             && !found.record.siblings().iter().any(is_back)
     }

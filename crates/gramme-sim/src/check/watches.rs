@@ -1,6 +1,7 @@
 //! Checks that a watch waits until its timeout unless the key changes, and does not miss a write that all homes have.
 
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::Exemption;
 use crate::check::history::PutOp;
 use crate::workload::watcher::{IdleWatch, WATCH_MS};
 
@@ -41,7 +42,8 @@ fn missed_write<'e>(evidence: &'e Evidence, watch: &IdleWatch, waits_until: u64)
     };
     let is_within = |op: &PutOp| watch.invoked < op.invoked && op.returned.is_some_and(|at| at < waits_until);
     let mut puts = evidence.history.puts.iter().filter(|op| evidence.is_local(op));
-    puts.find(|op| has_same_homes && op.key == watch.key && is_within(op) && is_everywhere(op))
+    let missed = puts.find(|op| op.key == watch.key && is_within(op) && is_everywhere(op));
+    missed.filter(|_| !evidence.excuse(Exemption::WatchAtOtherHome, !has_same_homes))
 }
 
 /// A home ends a watch a little before the timeout, so that its reply arrives in time.

@@ -164,7 +164,7 @@ impl Plan {
             && violations.is_empty()
         {
             violations = facts.region_violations.clone().unwrap_or_else(|| check::all(evidence));
-            violations.extend(needless_repairs(facts).filter(|_| evidence.claims.drained));
+            violations.extend(needless_repairs(facts));
             violations.extend(facts.wrong_trees.iter().map(|text| Violation::new("trees", text.clone())));
             violations.extend(facts.wrong_sizes.iter().map(|text| Violation::new("sizes", text.clone())));
             violations.extend(facts.wrong_mirrors.iter().map(|text| Violation::new("feed", text.clone())));
@@ -201,9 +201,8 @@ impl Plan {
         let operations = history.map(|history| history.ratio()).unwrap_or_default();
         let story = history.filter(|_| is_traced).map(|history| history.story()).unwrap_or_default();
         let converged_ms = ended.as_ref().and_then(|(_, facts)| facts.converged_ms);
-        if let Some(redis) = history.and_then(|history| history.redis.as_ref()) {
-            let torn = check::redis::with_faults(redis).torn.len();
-            world.log.borrow_mut().count_many(check::redis::TORN, torn as u64);
+        for (event, count) in ended.iter().flat_map(|(evidence, _)| evidence.excuses.take_events()) {
+            world.log.borrow_mut().count_many(event, count);
         }
         world.count_fault_effects();
         drop(simulation);

@@ -4,6 +4,7 @@
 //! Strings do not merge. If one of two writes had an excuse for missing the other, either may win, and later reads lack the loser.
 
 use super::reach::{Reach, copies_at, was_out_of_reach};
+use crate::check::exemption::{Excuses, Exemption};
 use crate::workload::redis::RedisHistory;
 use crate::workload::redis::tracer::{KeyKind, TracedCommand, TracedKey};
 use crate::world::name;
@@ -11,12 +12,12 @@ use crate::world::truth::{StoredCopy, Token};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Describes the first unexcused miss of each key.
-pub(super) fn check(history: &RedisHistory) -> Vec<String> {
+pub(super) fn check(history: &RedisHistory, excuses: &Excuses) -> Vec<String> {
     let mut by_key: BTreeMap<TracedKey, Vec<&TracedCommand>> = BTreeMap::new();
     history.traced.iter().for_each(|command| by_key.entry(command.key).or_default().push(command));
     let first_miss = |commands: Vec<&TracedCommand>| {
         let writes = commands.iter().filter_map(|command| Some((command.written?, *command))).collect();
-        let key = KeyHistory { history, writes };
+        let key = KeyHistory { history, excuses, writes };
         commands.iter().find_map(|command| key.unexcused_miss(command))
     };
     by_key.into_values().filter_map(first_miss).collect()
@@ -24,6 +25,7 @@ pub(super) fn check(history: &RedisHistory) -> Vec<String> {
 
 struct KeyHistory<'a> {
     history: &'a RedisHistory,
+    excuses: &'a Excuses,
     writes: BTreeMap<Token, &'a TracedCommand>,
 }
 
@@ -43,17 +45,21 @@ impl KeyHistory<'_> {
                 .get(&rival)
                 .is_some_and(|other| self.may_miss(other, missed) || self.may_miss(write, rival))
         };
-        self.may_miss(command, missed)
-            || self.came_later_across_a_cut(command, missed)
+        let excuse = |exemption, applies| self.excuses.grant(exemption, applies);
+        excuse(Exemption::OutOfReach, self.may_miss(command, missed))
+            || excuse(Exemption::AcrossOneWayCut, self.came_later_across_a_cut(command, missed))
             || match command.key.kind {
-                KeyKind::Log => rivals(seen, write).any(were_apart),
-                // A SET that has failed may take effect at any later time.
+                KeyKind::Log => excuse(Exemption::ConflictWhileApart, rivals(seen, write).any(were_apart)),
                 KeyKind::Register => seen.last().is_some_and(|&last| {
-                    self.writes.get(&last).is_some_and(|set| set.operation.has_failed())
-                        || were_apart(last)
-                        || self.may_lose_by_timestamp(write, last)
+                    excuse(
+                        Exemption::LateWrite,
+                        self.writes.get(&last).is_some_and(|set| set.operation.has_failed()),
+                    ) || excuse(Exemption::ConflictWhileApart, were_apart(last))
+                        || excuse(Exemption::ClockSkew, self.may_lose_by_timestamp(write, last))
                 }),
-                KeyKind::Set | KeyKind::List => command.written.is_some_and(were_apart),
+                KeyKind::Set | KeyKind::List => {
+                    excuse(Exemption::ConflictWhileApart, command.written.is_some_and(were_apart))
+                }
             }
     }
 
@@ -184,6 +190,10 @@ mod tests {
     use super::*;
     use crate::world::truth::{Component, FOREVER};
     use gramme_check::redis::{Operation, Reply, Request};
+
+    fn check(history: &RedisHistory) -> Vec<String> {
+        super::check(history, &Excuses::default())
+    }
 
     const SECOND: u64 = 1_000_000;
     const ISOLATED: [Component; 3] = [Component::Link(0, 1), Component::Link(0, 2), Component::Link(3, 0)];

@@ -19,18 +19,17 @@ impl Simulation<'_> {
     pub(super) fn claims(&self) -> Claims {
         let disk_lost = (0..self.plan.knobs.machines()).any(|host| self.cluster.was_lost(host));
         let node_lost = !self.lost().is_empty();
-        // `drained` is true in every run, because fallbacks hand off their hints with either kind of `Healer`.
         let any = |is: fn(&Fault) -> bool| self.plan.faults.iter().any(|timed| is(&timed.fault));
         let disk_lied = any(|fault| matches!(fault, Fault::Lies { .. }));
         let rows_vanished = any(|fault| matches!(fault, Fault::SilentLoss { .. }));
+        let has_rot = any(|fault| matches!(fault, Fault::Rot { .. }));
         let silent_loss = disk_lied || rows_vanished;
         // With N < 3, no other node can supply a page that contains a damaged row. If no other home has the row at all, no node knows its
         // key. A pull session that scans the whole partition then cannot finish until a client has read that key.
         let has_unknown_damaged_key = self.has_unknown_damaged_key();
         let names_damaged_rows = self.plan.knobs.disk.names_damaged_rows;
         let pages_missing =
-            self.plan.knobs.n < 3 && !names_damaged_rows && any(|fault| matches!(fault, Fault::Rot { .. }))
-                || has_unknown_damaged_key;
+            self.plan.knobs.n < 3 && !names_damaged_rows && has_rot || has_unknown_damaged_key;
         // If a clock jumps forward by more than the retention time of expired values, a node may bury them at once.
         let leaps =
             any(|fault| matches!(fault, Fault::ClockJump { by_ms, .. } if by_ms.unsigned_abs() >= HOUR_MS));
@@ -51,6 +50,7 @@ impl Simulation<'_> {
             has_regions: self.plan.knobs.regions.is_some(),
             buried,
             steady_clocks,
+            has_rot,
             freeze_ms: self.plan.knobs.stretched_ms(FREEZE_MS),
             has_unknown_damaged_key,
             ..Claims::default()
@@ -58,7 +58,7 @@ impl Simulation<'_> {
         let first_fault_ms = self.plan.faults.iter().map(|timed| timed.at_ms).min();
         let healthy_until = first_fault_ms.map_or(u64::MAX, |at_ms| at_ms * 1_000_000);
         let claims = Claims { healthy_until, keeps_request_ids: self.are_within(HOUR_MS / 6), ..claims };
-        let claims = Claims { disk_lost, node_lost, disk_lied, converged: true, drained: true, ..claims };
+        let claims = Claims { disk_lost, node_lost, disk_lied, converged: true, ..claims };
         match self.plan.knobs.healer {
             // If a row disappears from a disk while it is cached, reads do not notice it.
             Healer::Reads => Claims {
@@ -71,11 +71,7 @@ impl Simulation<'_> {
                 scrubbed: self.plan.cluster_options().scrub_ms <= SHORT_SCRUB_MS,
                 // If a lost disk was the only one that had seen a write, no node knows the write's outcome. Also, homes remove a tombstone
                 // whose row is damaged only after a client has read its key.
-                reclaimed: !set_back
-                    && !retains
-                    && !disk_lost
-                    && !silent_loss
-                    && !any(|fault| matches!(fault, Fault::Rot { .. })),
+                reclaimed: !set_back && !retains && !disk_lost && !silent_loss && !has_rot,
                 converged: !has_unknown_damaged_key,
                 hints_count: disk_lost || pages_missing,
                 ..claims

@@ -4,6 +4,7 @@
 use super::Owner;
 use super::{CONVERGE_MS, Facts, LATE_POLL_MS, POLL_MS, QUIET_FRONTIER_MS, SOON_MS, Simulation};
 use crate::check::evidence::{Claims, Dump, Evidence, RingHistory, Violation};
+use crate::check::exemption::Exemption;
 use crate::check::{self, convergence, no_loss, ring};
 use crate::workload::{LWW, active_active};
 use crate::world::timer::Sleep;
@@ -94,9 +95,13 @@ impl Simulation<'_> {
         self.history.borrow_mut().redis = redis;
         let (mut last, mut by_region): (Option<Evidence>, _) = (None, Vec::new());
         for (((region, dumps), unread), listed) in regions.iter().zip(dumps).zip(unread).zip(listed).rev() {
-            let history = last.take().map_or_else(|| self.history.take(), |evidence| evidence.history);
+            let (history, excuses) = match last.take() {
+                Some(evidence) => (evidence.history, evidence.excuses),
+                None => (self.history.take(), Default::default()),
+            };
             let claims = Claims { converged: must_converge, ..region.region_claims() };
             let evidence = Evidence {
+                excuses,
                 unread,
                 listed,
                 settings: settings.pop().unwrap_or_default(),
@@ -116,14 +121,17 @@ impl Simulation<'_> {
             by_region.push(check::all(&evidence));
             last = Some(evidence);
         }
+        let evidence = last.expect("the first region survives");
         // A damaged row whose key no node knows is repaired only once a client reads it.
         let is_damaged = |key: &Key| !must_converge && damaged.contains(key);
         let counts = |violation: &&Violation| {
-            !(violation.key.as_ref().is_some_and(is_damaged) && survives_somewhere(violation, &by_region))
+            let is_hidden =
+                violation.key.as_ref().is_some_and(is_damaged) && survives_somewhere(violation, &by_region);
+            !evidence.excuse(Exemption::UnknownDamagedKey, is_hidden)
         };
         violations.extend(by_region.iter().flatten().filter(counts).cloned());
         facts.region_violations = Some(violations);
-        (last.expect("the first region survives"), facts)
+        (evidence, facts)
     }
 
     /// Returns the same run, as far as it concerns one region.
