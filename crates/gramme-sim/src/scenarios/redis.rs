@@ -211,7 +211,13 @@ pub(super) const FAULTS: Scenario = Scenario {
         without_other_clients(options);
         (options.healer, options.clients) = (Healer::Exchange, 1);
         let redis = RedisOptions::draw(rng, BEGIN_MS, options.length_ms, 400);
-        options.redis = Some(RedisOptions { request_ms: options.request_ms, is_healthy: false, ..redis });
+        let has_long_elements = options.classes.iter().any(|class| class.loses_data());
+        options.redis = Some(RedisOptions {
+            request_ms: options.request_ms,
+            is_healthy: false,
+            has_long_elements,
+            ..redis
+        });
         options.draw_timeout_factor(rng.clone().draw());
     },
     must_cover: &["took over", "change fenced"],

@@ -11,6 +11,7 @@ pub(super) const AMONG_REDIS_CLIENTS: Scenario = Scenario {
         // Only one disk may lose data, and every write has a second copy.
         (options.n, options.r, options.w, options.loses_node) = (options.n.max(2), 0, 0, false);
         options.classes.retain(|class| !matches!(class, FaultClass::SilentLoss | FaultClass::Lies));
+        options.redis.iter_mut().for_each(|redis| redis.has_long_elements = true);
         options.scrub_ms = rng.pick(&[SCRUB_MS, 10 * SCRUB_MS]);
     },
     must_cover: &["rotted", "element rotted", "row mended"],
@@ -45,7 +46,7 @@ pub(super) const BEHIND: Scenario = Scenario {
         let (rotting, behind) = s.pair();
         let current = 3 - rotting - behind;
         s.down(BEGIN_MS..2_500, behind);
-        s.down(2_400..s.length_ms, current);
+        s.down(2_400..3_400, current);
         (0..8).for_each(|_| s.at(2_450, Fault::Rot { host: rotting }));
     })
 };

@@ -43,6 +43,9 @@ pub struct RedisOptions {
     /// How many keys of each kind the tracers share. With few they conflict, and with many a returning home takes long to catch up.
     #[serde(default)]
     pub traced_keys: usize,
+    /// Whether the tracers' elements are so long that their sets and lists soon become large collections.
+    #[serde(default)]
+    pub has_long_elements: bool,
     /// The hosts at which no client connects during the faults.
     #[serde(default)]
     pub avoided_hosts: Vec<usize>,
@@ -105,6 +108,7 @@ impl RedisOptions {
             promises: Vec::new(),
             tracers: 4,
             traced_keys: rng.pick(&[1, 1, 2]),
+            has_long_elements: false,
             avoided_hosts: Vec::new(),
             notifies: false,
             strict: None,

@@ -88,6 +88,8 @@ pub(super) struct Tracers {
     shared_keys: Vec<TracedKey>,
     /// The register of each tracer.
     registers: Vec<TracedKey>,
+    /// What follows the token in an element of a set or list.
+    padding: String,
     tokens: Cell<u32>,
     pub(super) commands: RefCell<Vec<TracedCommand>>,
 }
@@ -113,6 +115,7 @@ impl Tracers {
             ]
             .concat(),
             registers: keys(KeyKind::Register, options.tracers),
+            padding: ".".repeat(if options.has_long_elements { LONG_ELEMENT_BYTES } else { 0 }),
             tokens: Cell::new(0),
             commands: RefCell::default(),
         }
@@ -157,10 +160,13 @@ impl Tracers {
                     register += &token.to_string();
                     Request::Command(key.write(register.clone()))
                 }
-                Some(token) => Request::Multi {
-                    commands: vec![key.write(token.to_string()), key.read()],
-                    watched: false,
-                },
+                Some(token) => {
+                    let padding = if key.kind == KeyKind::Log { "" } else { &self.padding };
+                    Request::Multi {
+                        commands: vec![key.write(format!("{token}{padding}")), key.read()],
+                        watched: false,
+                    }
+                }
             };
             self.send(&mut client, key, written, request).await;
         }
@@ -247,6 +253,8 @@ pub(super) const REQUESTS_MAX: u64 = 300;
 /// The number of the first tracer among the clients.
 const FIRST_CLIENT: usize = 100;
 const CANDIDATES_PER_KEY: usize = 5;
+/// A collection is large from eight such elements on.
+const LONG_ELEMENT_BYTES: usize = 1024;
 const REGISTER_PERMILLE: u32 = 200;
 const WRITE_PERMILLE: u32 = 650;
 const AFTER_FAULTS_MS: u64 = 900;
