@@ -225,7 +225,8 @@ pub const ALL: [Scenario; 150] = [
         must_cover: &["lost in silence", "tree mismatch", "audit repaired"],
         ..scenario("D7", "one key of one home is gone without a trace", |s| {
             let host = s.host();
-            let at = s.rng.between(2_500, s.length_ms);
+            // A later write of the key would hide the loss.
+            let at = if s.rng.chance(700) { s.length_ms } else { s.rng.between(2_500, s.length_ms) };
             s.at(at, Fault::SilentLoss { host });
         })
     },
