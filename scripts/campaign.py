@@ -26,7 +26,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 SIM = str(ROOT / "target/planted/release/gramme-sim")
 PREVIOUS = "0.3.0"
 # The programs that a part needs. Without them, it is skipped by name.
-NEEDS = {"move-back": ["redis-server"], "statefulset": ["ip", "root"], "package": ["dpkg-deb"], "machines": ["dpkg-deb", "debootstrap", "systemd-nspawn", "ip", "root"]}
+NEEDS = {"ageing": ["ip", "unshare"], "move-back": ["redis-server"], "statefulset": ["ip", "root"], "package": ["dpkg-deb"], "machines": ["dpkg-deb", "debootstrap", "systemd-nspawn", "ip", "root"]}
 STRICT_CHAOS = "--workload strict --round-secs 3 --stop-secs 2 --copy-age-secs 1"
 REGION_CHAOS = "--faults ocean,kill,ocean,wipe,ocean,cut,ocean,old-copy --round-secs 4 --copy-age-secs 3 --cold-keys 30"
 
@@ -82,6 +82,7 @@ def parts(first, scale):
         + [["scripts/queues.py", "--jobs", runs(1000), "--fault", fault] for fault in ["kill", "ring"]],
         "backups": [build, ["scripts/backups.py", "--keys", str(max(4000, round(1_000_000 * scale)))]],
         "dashboard": [build, ["scripts/ui.py"]],
+        "ageing": [build, ["scripts/ageing-cluster.py", "--seed", str(first), "--sequences", runs(20), "--jobs", "3"]],
         "caches": [build, ["scripts/caches.py"]],
         "soak": [build, ["scripts/soak.py", "--minutes", str(max(10, 30 * scale))]],
         "region-seeds": [[SIM, "scenario", "regions", "--first", str(first), "--seeds", runs(1000)]],
