@@ -305,10 +305,12 @@ async fn ask_peer(
 
 /// Returns `None` if the node does not reply or its replica is not running, and `Some(None)` if it has none.
 async fn describe(node: &Node, peer: NodeId, id: GroupId) -> Option<Option<Description>> {
-    match ask(node, peer, id, StrictRequest::Describe, DESCRIBE_TIMEOUT).await? {
+    match ask(node, peer, id, StrictRequest::Describe, describe_timeout(node)).await? {
         StrictReply::Described(description) => Some(description),
         _ => None,
     }
 }
 
-const DESCRIBE_TIMEOUT: Duration = Duration::from_millis(300);
+fn describe_timeout(node: &Node) -> Duration {
+    node.timeouts().silence()
+}

@@ -77,7 +77,7 @@ pub(super) async fn hand_over(node: &Node, replica: &Replica) {
     let best = fit.map(|other| (Suitability::described(node, replica, &other), other.last, other.id)).max();
     if let Some((_, _, successor)) = best.filter(|(other, ..)| *other > Suitability::own(node, replica)) {
         consensus.transfer_leadership(successor).await;
-        let timeout = node.0.env.sleep_until(node.0.env.now() + ELECTION_TIMEOUT);
+        let timeout = node.0.env.sleep_until(node.0.env.now() + node.timeouts().scale(ELECTION_TIMEOUT));
         if consensus.leading_term().is_none() || consensus.while_leader_stays(timeout).await.is_none() {
             node.0.env.probe(Probe::StrictHandedOver);
         }

@@ -18,6 +18,7 @@ mod types;
 pub(super) use runtime::Scoped;
 
 use super::replica::Parts;
+use crate::Timeouts;
 use crate::shard::Node;
 use futures_util::future::{Either, select};
 use gramme_wire::strict::{Membership, RaftRequest, ReplicaId, Round, StrictReply};
@@ -28,6 +29,7 @@ use openraft::{ChangeMembers, Config, ReadPolicy, SnapshotPolicy};
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 use storage::{RaftLog, RaftRows};
 use types::{Id, Mirror, Proposal, Types};
 
@@ -51,7 +53,7 @@ impl Consensus {
         let (id, network) =
             (Id(parts.log.replica().id), Network { node: node.clone(), parts: parts.clone() });
         let (log, rows) = (RaftLog(parts.log.clone()), RaftRows(parts.state_machine.clone()));
-        Raft::new(id, Arc::new(config()), network, log, rows).await.ok().map(Consensus)
+        Raft::new(id, Arc::new(config(node.timeouts())), network, log, rows).await.ok().map(Consensus)
     }
 
     /// Founds the group, unless this replica has voted or has a log.
@@ -183,11 +185,13 @@ impl Consensus {
     }
 }
 
-fn config() -> Config {
+fn config(timeouts: Timeouts) -> Config {
+    let scaled = |ms| timeouts.scale(Duration::from_millis(ms)).as_millis() as u64;
     let config = Config {
-        heartbeat_interval: 50,
-        election_timeout_min: 120,
-        election_timeout_max: 220,
+        // This is also how long the library waits for the reply to a heartbeat.
+        heartbeat_interval: scaled(50),
+        election_timeout_min: scaled(120),
+        election_timeout_max: scaled(220),
         // A learner in another region gets one append per round trip.
         max_payload_entries: 4096,
         enable_pre_vote: Some(true),

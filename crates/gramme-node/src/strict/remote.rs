@@ -1,7 +1,7 @@
 //! Sends a strict bucket's requests to other regions, and serves theirs (`docs/strict-design.md#regions`). Each region numbers its strict
 //! buckets itself, so a request names only the group's incarnation, and its receiver moves the rows to its own partition.
 
-use super::{DESCRIBE_TIMEOUT, ask};
+use super::{ask, describe_timeout};
 use crate::env::Mono;
 use crate::shard::Node;
 use crate::shard::state::Remote;
@@ -52,7 +52,7 @@ pub(super) async fn describe_region(
         &home,
         bucket.group,
         StrictRequest::Describe,
-        DESCRIBE_TIMEOUT,
+        describe_timeout(node),
     )
     .await?
     {

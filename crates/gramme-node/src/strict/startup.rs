@@ -46,7 +46,7 @@ pub(super) async fn check(node: &Node, parts: &Parts) {
 
 async fn catch_up_with(node: &Node, parts: &Parts, peer: NodeId) {
     let (env, mut heard_at, mut target) = (&node.0.env, node.0.env.now(), None);
-    while env.now().since(heard_at) < SILENCE {
+    while env.now().since(heard_at) < node.timeouts().scale(SILENCE) {
         if let Some(description) = describe(node, peer, parts.disk.group).await {
             // A learner cannot win an election, so waiting for its log could block all others for good.
             let Some(last) = description.filter(|replica| replica.is_voter).and_then(|replica| replica.last)

@@ -3,7 +3,7 @@
 use super::calls::decode;
 use super::records::data_row;
 use super::remote::describe_region;
-use super::{DESCRIBE_TIMEOUT, Group, ask, describe, is_responsive};
+use super::{Group, ask, describe, describe_timeout, is_responsive};
 use crate::env::Mono;
 use crate::request::{Located, Role, StrictReplica, StrictStatus, Voters};
 use crate::shard::Node;
@@ -155,7 +155,7 @@ impl Replies {
     async fn ask(&mut self, node: &Node, bucket: &StrictBucket, nodes: impl Iterator<Item = NodeId>) {
         let new: BTreeSet<NodeId> = nodes.filter(|peer| !self.0.contains_key(peer)).collect();
         let ask = async |peer| {
-            (peer, ask(node, peer, bucket.group, StrictRequest::Describe, DESCRIBE_TIMEOUT).await)
+            (peer, ask(node, peer, bucket.group, StrictRequest::Describe, describe_timeout(node)).await)
         };
         self.0.extend(join_all(new.into_iter().map(ask)).await);
     }

@@ -51,7 +51,7 @@ impl Link {
         let (Network { node, parts }, to) = (&self.network, self.to);
         let request = StrictRequest::Raft { to, request };
         let storing = Duration::from_millis(request.row_bytes() as u64 / SLOW_BYTES_PER_MS);
-        parts.ask(node, to, request, timeout + storing).await
+        parts.ask(node, to, request, node.timeouts().scale(timeout) + storing).await
     }
 
     /// Whether a heartbeat has no news for another region. Its learners begin no election, so they need few.
