@@ -47,7 +47,7 @@ import uuid
 from collections import OrderedDict
 from typing import Any, AsyncIterator, Callable, Generic, Iterable, Iterator, Literal, NamedTuple, TypeVar, Union, overload
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 __all__ = [
     "AsyncBucket", "AsyncClient", "AsyncSession", "Bucket", "Client", "Conflict", "Error", "Session", "Version", "check",
     "connect", "connect_async",
