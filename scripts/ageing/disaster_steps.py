@@ -51,7 +51,6 @@ def force_out(region: Region, lost: list[Machine], dice: random.Random) -> None:
     replacements, share_replaced = [], dice.choice([0, 0.5, 1])
     for old in lost:
         if dice.random() < share_replaced:
-            shutil.rmtree(region.shop / old.name)
             replacements.append(region.add_machine(dice.choice([old.host, None])))
             region.run("cluster", "replace", old.name, replacements[-1].name)
         else:

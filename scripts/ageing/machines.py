@@ -232,9 +232,10 @@ class Region:
         machine.stop(signal.SIGTERM)
         self.start(machine)
 
-    def add_machine(self, host: str | None = None) -> Machine:
+    def add_machine(self, former_host: str | None = None) -> Machine:
         """Starts a new node, which asks to join."""
-        [node] = json.loads(self.run("cluster", "init", "--add", host or self.new_host(), "--out", self.shop, "--json"))["added"]
+        address = [former_host, "--reuse-address"] if former_host else [self.new_host()]
+        [node] = json.loads(self.run("cluster", "init", "--add", *address, "--out", self.shop, "--json"))["added"]
         machine = self.set_up(node["name"], node["address"].partition(":")[0])
         self.start(machine)
         asks = f"{machine.name} asks to join"
