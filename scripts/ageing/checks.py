@@ -15,8 +15,8 @@ from .machines import Finding, Region, wait_until
 from .model import BUCKETS, CARTS, Item, now_ms
 
 MAY_FAIL = re.compile(r"any \d+ (more )?may fail")
-#: How long the other regions and the feed consumers may take to catch up.
-CATCH_UP_S = 90
+#: How long the other regions and the feed consumers may take to catch up. After a loss of data, a feed waits a minute before it resets.
+CATCH_UP_S = 150
 Entries = dict[str, list[dict[str, Any]]]
 
 

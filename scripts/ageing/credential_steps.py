@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 from .cluster import Cluster
-from .machines import Finding, wait_until
+from .machines import Finding
 
 #: How long the manual gives the nodes to load new files.
 RELOAD_S = 5
@@ -35,12 +35,7 @@ def rotate_secret(cluster: Cluster, _dice: random.Random) -> None:
     home, shops = cluster.home, [region.shop for region in cluster.regions]
     home.run("cluster", "secret", "begin", *shops)
     distribute(cluster, "cluster.gramme")
-
-    def refusal() -> str | None:
-        done = home.attempt("cluster", "secret", "finish", *shops)
-        return done.stderr if done.returncode else None
-
-    wait_until("all nodes have loaded the new secret", refusal, 30)
+    home.retry("all nodes have loaded the new secret", "cluster", "secret", "finish", *shops)
     distribute(cluster, "cluster.gramme")
     home.run("cluster", "secret", "finish", *shops, "--wait")
 
@@ -50,6 +45,7 @@ def recover_from_node_theft(cluster: Cluster, dice: random.Random) -> None:
     theft = rekey(cluster, region.shop / machine.name)
     for name in ("node.key", "node.pem"):
         machine.install(region.shop / machine.name / name)
+    await_reload(cluster)
     distribute(cluster, "revoked.pem")
     await_reload(cluster)
     rotate_secret(cluster, dice)

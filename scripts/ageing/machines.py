@@ -10,6 +10,7 @@ import ssl
 import subprocess
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -134,10 +135,10 @@ class Region:
         return f"10.77.{self.subnet}.{self.hosts_used}"
 
     def environment(self) -> dict[str, str]:
-        try:
-            lines = (self.old_credentials or self.shop / "operator/client.env").read_text().splitlines()
-        except FileNotFoundError:
-            lines = []  # `gramme cluster init` has yet to write it.
+        lines = []
+        for profile in filter(None, [self.shop / "operator/client.env", self.old_credentials]):
+            with suppress(FileNotFoundError):  # `gramme cluster init` has yet to write it
+                lines += profile.read_text().splitlines()
         return os.environ | dict(shlex.split(line)[1].split("=", 1) for line in lines if line.startswith("export "))
 
     def spawn(self, *words: str | Path, stderr: int = subprocess.PIPE) -> subprocess.Popen[str]:
@@ -169,6 +170,15 @@ class Region:
         output = self.query(*words)
         self.site.log(output.rstrip())
         return output
+
+    def retry(self, goal: str, *words: str | Path) -> None:
+        """Repeats a command that refuses until the nodes have exchanged some news."""
+
+        def refusal() -> str | None:
+            done = self.attempt(*words)
+            return done.stderr if done.returncode else None
+
+        wait_until(goal, refusal, 30)
 
     def status(self, *flags: str) -> dict[str, Any] | None:
         for machine in self.members:

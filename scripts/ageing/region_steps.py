@@ -28,6 +28,7 @@ def add_region(cluster: Cluster, dice: random.Random) -> None:
     new.found(*flags)
     await_link(home, new, "asking")
     home.run("cluster", "region", "add", new.name)
+    home.retry(f"{new.name} knows the strict buckets", "cluster", "plan")
     home.commit()
     await_link(new, home, "up")
     await_link(home, new, "up")
@@ -62,7 +63,7 @@ def park_region(cluster: Cluster, dice: random.Random) -> None:
         time.sleep(dice.randint(2, 12))
         for machine in away.members:
             away.start(machine)
-        away.await_healthy()
+        await_link(away, staying, "not linked")
         staying.run("cluster", "region", "return", away.name)
         staying.commit()
         await_link(staying, away, "up")
