@@ -9,7 +9,8 @@
 //! In a large cluster, two idle nodes have one connection, which all their shards share ([`trunks`]). Others open under load, and close
 //! when idle.
 //!
-//! When the secret that has authenticated a connection is rotated out ([`keyring`]), a new connection replaces it ([`renewal`]).
+//! When the secret that has authenticated a connection is rotated out ([`keyring`]), or the node gets a new certificate, a new connection
+//! replaces it ([`renewal`]).
 //!
 //! Nodes of other regions use the same port, but are no peers ([`regions`]).
 //!
@@ -235,7 +236,8 @@ impl Peers {
         let (keyring, links) = (&self.cluster.keyring, self.links.clone());
         let _admission = keyring.admit(secret);
         let renewal = Renewal { links, connection: connection.clone(), redial };
-        let retirement = tokio::task::spawn_local(renewal.clone().close_after(keyring.retirement_of(secret)));
+        let retirement =
+            tokio::task::spawn_local(renewal.clone().close_after(self.cluster.retirement(secret)));
         let read_all = async {
             connection::read_to_end(self, &connection, registration.session, reader, read).await?;
             // The peer may have retired the secret before this node. If so, it still reads.

@@ -3,8 +3,8 @@
 //! it.
 //!
 //! The files are reloaded when they are replaced at runtime. New connections in both directions then use the new files, and those with
-//! peers that are no longer trusted are closed. While the new files are unusable, for example because one is still being written, the node
-//! keeps using the old ones.
+//! peers that are no longer trusted are closed. Those with the node's former certificate are replaced, so that no message is lost when the
+//! peers stop trusting it. While the new files are unusable, for example because one is still being written, the node keeps the old ones.
 
 mod clients;
 mod credentials;
@@ -27,6 +27,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 
 /// This node's TLS files, and the credentials loaded from them. Clones share both.
 #[derive(Clone)]
@@ -35,6 +36,8 @@ pub(crate) struct Tls {
     in_use: Arc<Mutex<Arc<Credentials>>>,
     /// How often the credentials have been replaced.
     reloads: Arc<AtomicU64>,
+    /// Notified when the node's certificate is replaced.
+    replacements: watch::Sender<()>,
     /// Why the files on disk are unusable. Set only once the reason has been logged.
     unusable: Arc<Mutex<Option<String>>>,
     /// Whether clients on other machines must use TLS.
@@ -94,6 +97,7 @@ impl Tls {
             files,
             in_use,
             reloads: Arc::default(),
+            replacements: watch::Sender::new(()),
             unusable: Arc::default(),
             is_required: Arc::default(),
             second,
@@ -111,6 +115,13 @@ impl Tls {
     /// Starts TLS on an inbound connection from another node.
     pub(crate) async fn accept(&self, socket: TcpStream) -> io::Result<Secured> {
         Secured::new(self, self.in_use().acceptor.accept(Socket(Some(socket))).await?.into())
+    }
+
+    /// Resolves once the certificate that is now in use has been replaced.
+    pub(crate) fn replacement(&self) -> impl Future<Output = ()> + use<> {
+        let mut replacements = self.replacements.subscribe();
+        // An error means that the node has stopped.
+        async move { _ = replacements.changed().await }
     }
 
     /// Polls the files every few seconds, forever, and reloads them when they change.
@@ -195,8 +206,10 @@ impl Tls {
             Ok(None) => (watch.unusable, watch.logged) = (None, None),
             Ok(Some(credentials)) => {
                 events.push(TlsEvent::Renewed(credentials.until));
+                let is_replaced = credentials.chain != self.in_use().chain;
                 *self.in_use.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(credentials);
                 self.reloads.fetch_add(1, Ordering::Release);
+                self.replacements.send_if_modified(|()| is_replaced);
                 *watch = Watch::default();
             }
             Err(reason) => {

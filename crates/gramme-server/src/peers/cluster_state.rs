@@ -10,6 +10,7 @@ use crate::config::identity::Identity;
 use crate::config::tls::Tls;
 use crate::os::clock::wall_ms;
 use crate::users::Users;
+use gramme_core::context::Secret;
 use gramme_core::limits::SMALL_CLUSTER_PEERS_MAX;
 use gramme_core::secrets::Secrets;
 use gramme_core::{Layout, Member, NodeId};
@@ -86,6 +87,21 @@ impl ClusterState {
             shard_counts: Default::default(),
             regions: Default::default(),
             clock_ahead_ms: AtomicI64::new(0),
+        }
+    }
+
+    /// Resolves once a connection that has just opened must be replaced: when its secret is retired, or this node has a new certificate.
+    pub(super) fn retirement(&self, secret: Secret) -> impl Future<Output = ()> + use<> {
+        let (secret, certificate) =
+            (self.keyring.retirement_of(secret), self.tls.as_ref().map(Tls::replacement));
+        async move {
+            match certificate {
+                None => secret.await,
+                Some(certificate) => tokio::select! {
+                    () = secret => {}
+                    () = certificate => {}
+                },
+            }
         }
     }
 

@@ -167,7 +167,7 @@ impl RegionSender {
         }
     }
 
-    /// Runs the handshake, and then sends until the connection is idle or dead, its secret is retired, or the other side closes it.
+    /// Runs the handshake, and then sends until the connection is idle, dead or retired, or the other side closes it.
     async fn send_all(
         &self,
         mut socket: impl AsyncRead + AsyncWrite + Unpin,
@@ -200,7 +200,7 @@ impl RegionSender {
             }
         };
         let finish_when_retired = async {
-            self.cluster.keyring.retirement_of(peer.secret).await;
+            self.cluster.retirement(peer.secret).await;
             finish();
             sleep(RETIRED_MAX).await;
         };

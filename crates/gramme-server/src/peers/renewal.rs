@@ -1,4 +1,4 @@
-//! Replaces a connection whose secret is being rotated out.
+//! Replaces a connection whose secret is being rotated out, or whose certificate has been replaced.
 //!
 //! Each side keeps sending on the old connection until it has another one itself, and only then shuts down its direction. So no message is
 //! lost and no peer counts as disconnected, whichever node retires the secret first and whichever is slower to take up the new connection.
@@ -20,7 +20,7 @@ pub(super) struct Renewal {
 }
 
 impl Renewal {
-    /// Ends the connection once its secret is `retired`, even if the peer does not cooperate.
+    /// Ends the connection once it is `retired`, even if the peer does not cooperate.
     pub(super) async fn close_after(self, retired: impl Future<Output = ()>) {
         retired.await;
         let deadline = sleep(RETIRED_MAX);

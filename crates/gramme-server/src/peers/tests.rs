@@ -1,11 +1,13 @@
 //! Tests which nodes connect as rings change. The shards of several nodes run in one thread, with sockets between them
 //! and no `Node` behind them.
 
+mod certificates;
 mod large;
 
 use super::*;
 use crate::config::identity::Identity;
 use crate::config::store::Store;
+use crate::config::tls::Tls;
 use crate::telemetry::metrics::Metrics;
 use gramme_core::{ClusterId, Layout, LayoutHash, Member, NodeId, StoreId};
 use gramme_node::{Event, Peer, Ring};
@@ -29,10 +31,16 @@ const FILE: [u64; 3] = [1, 2, 3];
 
 /// Starts a node with one shard.
 async fn host(id: u64, seeds: &[&str]) -> Host {
+    host_with(id, seeds, None).await
+}
+
+async fn host_with(id: u64, seeds: &[&str], tls: Option<Tls>) -> Host {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let seeds = seeds.iter().map(|seed| seed.replace("SELF", &address)).collect();
-    let host = start_shard(cluster_state(id, 1, FEATURES, seeds).await, 0, Shards::new(1, 4), address);
+    let mut cluster = cluster_state(id, 1, FEATURES, seeds).await;
+    Arc::get_mut(&mut cluster).unwrap().tls = tls;
+    let host = start_shard(cluster, 0, Shards::new(1, 4), address);
     tokio::task::spawn_local(listen(listener, host.peers.clone()));
     host
 }

@@ -97,7 +97,7 @@ pub(super) struct Credentials {
     pub(super) until: u64,
     /// Whether `until` is the expiry of the CA, which comes before that of the certificate.
     ends_with_ca: bool,
-    chain: Vec<CertificateDer<'static>>,
+    pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) revoked: RevokedKeys,
     peers: Arc<dyn ClientCertVerifier>,
     files: Files,

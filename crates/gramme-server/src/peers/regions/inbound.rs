@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
-/// Serves a connection from another region's node, until that node disconnects or goes silent, or the secret that has authenticated it is retired.
+/// Serves a connection from another region's node, until that node disconnects or goes silent, or the connection is retired.
 pub(in crate::peers) async fn receive(
     peers: &Peers,
     socket: impl AsyncRead + AsyncWrite,
@@ -26,7 +26,7 @@ pub(in crate::peers) async fn receive(
     let (_admission, silence) = (keyring.admit(peer.secret), Silence::default());
     let answer = async {
         tokio::select! {
-            () = keyring.retirement_of(peer.secret) => {}
+            () = peers.cluster.retirement(peer.secret) => {}
             () = silence.answer(&mut writer), if peer.has_heartbeats => return,
         }
         let ask = async { writer.write_u8(RECONNECT).await.and(writer.flush().await) };
