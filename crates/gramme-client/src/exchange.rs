@@ -168,10 +168,8 @@ impl Exchange {
     }
 
     async fn attempts(self: &Arc<Self>, request: &NodeRequest) -> CallResult {
-        if request.key.is_some() && self.ring().is_due(Instant::now()) {
-            // In the background, so that no call waits for the ring.
-            let exchange = self.clone();
-            tokio::spawn(async move { exchange.refresh_ring().await });
+        if request.key.is_some() {
+            self.refresh_ring_if_due();
         }
         let homes = self.homes(request);
         let (order, may_retry) = {

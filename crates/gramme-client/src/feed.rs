@@ -111,7 +111,11 @@ impl Feed {
                 self.failures.clear();
                 Event::Cursor { partition, cursor, caught_up }
             }
-            "status" => Event::Status { behind, lag: Duration::from_millis(lag_ms) },
+            "status" => {
+                // A consumer may outlive all the nodes that it began with, and make no other call.
+                self.exchange.refresh_ring_if_due();
+                Event::Status { behind, lag: Duration::from_millis(lag_ms) }
+            }
             "problem" => {
                 return self
                     .on_problem(node, Problem::from_json(StatusCode::SERVICE_UNAVAILABLE, &rest()?.problem))

@@ -13,6 +13,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 impl Exchange {
+    /// Works in the background, so that no call waits for the ring.
+    pub(crate) fn refresh_ring_if_due(self: &Arc<Self>) {
+        if self.ring().is_due(Instant::now()) {
+            let exchange = self.clone();
+            tokio::spawn(async move { exchange.refresh_ring().await });
+        }
+    }
+
     /// Fetches the ring from a random node. Then contacts each unverified member, to check that the node at its address really is that
     /// member.
     pub(crate) async fn refresh_ring(self: &Arc<Self>) {

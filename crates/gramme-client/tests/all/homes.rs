@@ -4,6 +4,7 @@ use crate::mock::{Node, RecordedRequest, Reply};
 use gramme_client::{Client, Expected, Got, Write};
 use serde_json::json;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 const IDS: [&str; 3] = ["a1", "a2", "a3"];
 
@@ -74,4 +75,21 @@ async fn a_home_that_hangs_up_costs_no_call_and_is_asked_last_for_a_while() {
         client.get("b", "k").await.unwrap();
     }
     assert_eq!(nodes[1].requests().len(), 1);
+}
+
+#[tokio::test]
+async fn a_feed_learns_of_the_members_that_it_can_go_on_at() {
+    let status = |_: &str| Reply::Respond(200, Vec::new(), "{\"type\":\"status\"}\n".repeat(2));
+    let nodes = three([status; 3]);
+    let client = Client::builder().direct(true).without_asking(&[&nodes[0].url]).unwrap();
+    let mut feed = client.feed("b", Default::default()).unwrap();
+    for _ in 0..2 {
+        feed.next().await.unwrap();
+    }
+    let learn = async {
+        while client.nodes().len() < nodes.len() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), learn).await.expect("the feed fetches the ring");
 }
