@@ -97,6 +97,7 @@ class Cluster:
         self.clients.admin_token = (self.home.shop / "operator/token").read_text().strip()
 
     def start_feeds(self) -> None:
+        """Starts consumers without cursors."""
         for feed in self.feeds:
             feed.stop()
         self.feeds = [FeedConsumer(self.home, bucket) for bucket in LASTING]

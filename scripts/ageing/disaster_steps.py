@@ -129,3 +129,4 @@ def start_empty(cluster: Cluster, dice: random.Random) -> None:
     shutil.rmtree(old_shop, ignore_errors=True)
     region.shop.rename(old_shop)
     region.found("--rebuild", old_shop, hosts=[dice.choice([member.host, region.new_host()]) for member in region.members[:MEMBERS_MIN]])
+    cluster.start_feeds()

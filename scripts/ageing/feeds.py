@@ -2,8 +2,10 @@
 
 import json
 import subprocess
+import tempfile
 import threading
 import time
+from pathlib import Path
 from typing import Any
 
 from .machines import Region
@@ -19,7 +21,7 @@ class FeedConsumer:
         threading.Thread(target=self.supervise, daemon=True).start()
 
     def supervise(self) -> None:
-        cursor = self.region.site.directory / f"{self.region.name}-{self.bucket}.cursor"
+        cursor = Path(tempfile.mkdtemp(prefix="feed-", dir=self.region.site.directory)) / f"{self.bucket}.cursor"
         while not self.is_stopped:
             with (self.region.site.directory / "feeds.log").open("a") as log:
                 self.process = self.region.spawn("feed", self.bucket, "--cursor", cursor, "--follow", stderr=log.fileno())

@@ -78,7 +78,7 @@ def remove_region(cluster: Cluster, dice: random.Random) -> None:
         cluster.clients.spread([staying])
         if strict_buckets_in(cluster, leaving):
             leaving.await_status("the strict buckets have no lag", has_no_strict_lag)
-            retire(cluster, staying, leaving)
+            retire(cluster, staying, leaving, "--lost")
             return
     retire(cluster, staying, leaving)
 
