@@ -72,9 +72,11 @@ fn state(described: &status::Member, result: &StatusResult) -> State {
 }
 
 /// Returns whether the only data that a node lacks is the partitions that it is receiving in a ring change. Until those are complete, their
-/// reads go to other nodes.
+/// reads go to other nodes. A node that has lost its disk also fills the partitions that it has got since the first layout, but reads need
+/// those now.
 fn is_filling(status: &Status) -> bool {
-    status.node.filling > 0 && status.refilling.is_empty() && status.node.trust != Trust::Proving
+    let is_trusted = !matches!(status.node.trust, Trust::Proving | Trust::Lost);
+    status.node.filling > 0 && status.refilling.is_empty() && is_trusted
 }
 
 /// Builds the response of `/v1/cluster/overview`. `local` is the status of the queried node. `statuses` has the status of each member, in

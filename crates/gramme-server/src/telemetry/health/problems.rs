@@ -141,13 +141,11 @@ fn no_answer(member: &Member<'_>) -> Problem {
 
 fn unproven(status: &Status) -> Problem {
     let lacking = refilling(status);
+    let lost = "it has lost data, so reads do not count its \"not found\" until it is refilled";
     if !lacking.is_empty() {
-        problem(
-            format!(
-                "it has lost data, so reads do not count its \"not found\" until it is refilled: {lacking}"
-            ),
-            "wait, and keep those nodes running",
-        )
+        problem(format!("{lost}: {lacking}"), "wait, and keep those nodes running")
+    } else if status.node.trust == Trust::Lost {
+        problem(lost, "wait, and keep the other nodes running")
     } else if status.node.trust != Trust::Proving {
         problem(
             "it has just started, and is checking with the other nodes that it has lost no data",

@@ -194,6 +194,7 @@ fn a_node_that_fills_for_a_new_layout_serves_as_it_should() {
     assert_eq!(with(0, json!([]), "continuous"), "unproven", "it has just started");
     assert_eq!(with(3, json!([{ "partition": 1 }]), "continuous"), "unproven", "it lost something besides");
     assert_eq!(with(3, json!([]), "proving"), "unproven", "it knows nobody yet");
+    assert_eq!(with(3, json!([]), "lost"), "unproven", "it has lost its disk after a ring change");
 }
 
 #[test]
