@@ -26,7 +26,7 @@ def make_strict(cluster: Cluster, dice: random.Random) -> None:
 def make_eventual(cluster: Cluster, dice: random.Random) -> None:
     if not cluster.model.configuration.is_strict(CONVERTED):
         make_strict(cluster, dice)
-    cluster.home.await_status("the conversion is complete", lambda status: all(bucket["state"] == "open" for bucket in status["strict"]))
+    cluster.home.await_conversions()
     convert_empty(cluster, "eventual")
 
 

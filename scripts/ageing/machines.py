@@ -202,6 +202,10 @@ class Region:
     def await_healthy(self, *flags: str) -> None:
         self.await_status("the verdict is HEALTHY", lambda status: status["verdict"]["level"] == "healthy", *flags)
 
+    def await_conversions(self) -> None:
+        """A conversion ends only after the holes of a restore are closed, which can take two minutes."""
+        self.await_status("all conversions are complete", lambda status: all(bucket["state"] == "open" for bucket in status["strict"]))
+
     def await_down(self, *machines: Machine) -> None:
         names = {machine.name for machine in machines}
         goal = f"status shows {', '.join(sorted(names))} as down"

@@ -27,6 +27,7 @@ def add_region(cluster: Cluster, dice: random.Random) -> None:
         flags += ["--of-address", ",".join(f"{member.host}:{PEER_PORT}" for member in home.members[:3])]
     new.found(*flags)
     await_link(home, new, "asking")
+    home.await_conversions()
     home.run("cluster", "region", "add", new.name)
     home.retry(f"{new.name} knows the strict buckets", "cluster", "plan")
     home.commit()
