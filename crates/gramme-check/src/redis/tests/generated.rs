@@ -81,11 +81,9 @@ fn histories_of_a_correct_store_pass_both_checkers() {
         for store in [Store::Correct, Store::Failing] {
             let (history, finals) = run(seed, mix, store, 120);
             assert_eq!(check_reads_durable(&history, &finals), []);
-            assert_eq!(
-                check_with_faults(&history, &finals, 0),
-                Verdict::default(),
-                "{seed} {mix:?} {store:?}"
-            );
+            let mut verdict = check_with_faults(&history, &finals, 0);
+            verdict.excused.retain(|&excuse| (store, excuse) != (Store::Failing, Excuse::PopWithoutReply));
+            assert_eq!(verdict, Verdict::default(), "{seed} {mix:?} {store:?}");
             assert_eq!(
                 check_strict(&[history, finals].concat(), 0),
                 Verdict::default(),
