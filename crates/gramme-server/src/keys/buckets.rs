@@ -6,7 +6,7 @@ use super::databases;
 use crate::service::{Service, failure_of, multi_write_failure};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use gramme_core::limits::{FLUSH_ONE_BY_ONE_KEYS_MAX, KEY_BYTES_MAX, REMOVED_KEYS_MAX, REQUEST_MS};
+use gramme_core::limits::{FLUSH_ONE_BY_ONE_KEYS_MAX, KEY_BYTES_MAX, REMOVED_KEYS_MAX, REQUEST_MS, ROUND_MS};
 use gramme_core::record::Content;
 use gramme_core::{Context, Incarnation, Key, Outcome, PartitionId, Record};
 use gramme_node::request::{Call, CopyPage, Flushed, Listed, Request, Response};
@@ -256,7 +256,9 @@ async fn delete(service: &Service, bucket: &str, key: &[u8], record: &Record) ->
         events: service.cluster.channels.notifications().flags.is_on().then(Box::default),
         ..Put::new(key, Content::Tombstone, crate::os::random::request_id())
     };
-    super::put(service, REQUEST_MS, put).await
+    // In a strict bucket, the deletes of all partitions queue at one leader.
+    let timeout_ms = if service.is_strict(bucket) { ROUND_MS } else { REQUEST_MS };
+    super::put(service, timeout_ms, put).await
 }
 
 /// Returns a position after all keys of a bucket: the bucket's name, and the greatest key that a bucket can have.
