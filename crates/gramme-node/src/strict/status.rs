@@ -112,7 +112,9 @@ pub(crate) async fn best_survivor(node: &Node, bucket: &StrictBucket) -> Result<
             node.region_name(region)
         ));
     }
-    let running = local.running().filter(|replica| replica.last.is_some()).max_by_key(|replica| replica.last);
+    // A leader without a majority may have passed its log to a learner, which has not applied all of it.
+    let with_log = local.running().filter(|replica| replica.last.is_some());
+    let running = with_log.max_by_key(|replica| (replica.last, replica.is_voter));
     // A replica whose log is damaged does not run, but has rows.
     let stopped =
         local.0.iter().find(|(_, reply)| **reply == Some(StrictReply::Stopped)).map(|(&node, _)| node);
