@@ -4,8 +4,8 @@
 use clap::{Args, Subcommand};
 use gramme_api::Verbatim;
 use gramme_api::repair::{self, Comparison, Partition, Verification};
-use gramme_api::status::Standing;
-use gramme_cli::api::{Responses, silent_json};
+use gramme_api::status::{Member, Standing, Status as NodeStatus};
+use gramme_cli::api::{Responses, parse, silent_json};
 use gramme_cli::failure::Failure;
 use gramme_cli::keys::key_name;
 use gramme_cli::natural;
@@ -126,6 +126,8 @@ impl Verify {
                 shown = done;
             }
         }
+        let status: NodeStatus = parse(&client.status().await?)?;
+        reports.ignore_former_members(&status.members);
         reports.finish_verify(self.json, if self.json { print_line } else { print_text })
     }
 }
@@ -149,6 +151,13 @@ impl RepairReports {
             nodes: nodes.into_iter().map(|status| (status.name.clone(), status)).collect(),
             silent,
         })
+    }
+
+    /// The operator's list of nodes may still have the addresses of replaced machines.
+    fn ignore_former_members(&mut self, members: &[Member]) {
+        if members.iter().all(|member| self.nodes.contains_key(&member.name)) {
+            self.silent.clear();
+        }
     }
 
     fn json(&self) -> Json {
@@ -332,6 +341,18 @@ mod tests {
             n1    n3    1           3       -            -             1            0\n\
             n1: 1 row cannot be read until repaired or rewritten: carts/ann";
         assert_eq!(screen, expected);
+    }
+
+    #[test]
+    fn a_silent_address_fails_a_verification_only_if_a_member_is_missing() {
+        let finish = |members: Json| {
+            let mut reports = reports(status("n1", None, [None, None]));
+            reports.silent.push(("http://h:2".to_owned(), "connection refused".to_owned()));
+            reports.ignore_former_members(&serde_json::from_value::<Vec<Member>>(members).unwrap());
+            reports.finish_verify(false, |_| Ok(()))
+        };
+        finish(json!([{ "name": "n1" }])).unwrap();
+        finish(json!([{ "name": "n1" }, { "name": "n2" }])).unwrap_err();
     }
 
     #[test]
