@@ -129,10 +129,8 @@ fn a_failed_audit_shows_its_error_until_a_retry_succeeds() {
     let cluster = start_with(0, |regions| regions.is_audit_daily = false);
     let world = cluster.world();
     write(&cluster, 200, 10);
-    // An audit needs the other region's frontier. It fails only if no other request has already found its remote home silent.
-    world.run_until(world.now() + 2 * SETTLE_S * SECOND_NS);
-    let errors_after = |is_awaited: fn(&[String]) -> bool| {
-        for _ in 0..600 {
+    let errors_within = |seconds: u64, is_awaited: fn(&[String]) -> bool| {
+        for _ in 0..2 * seconds {
             world.run_until(world.now() + SECOND_NS / 2);
             let client = cluster.clone();
             let status = world.run_for(SECOND_NS, async move { call(&client, 0, Request::Repair).await });
@@ -140,17 +138,24 @@ fn a_failed_audit_shows_its_error_until_a_retry_succeeds() {
             let errors: Vec<String> =
                 status.tasks.into_iter().flat_map(|task| task.errors).map(|(_, error)| error).collect();
             if is_awaited(&errors) {
-                return errors;
+                return Some(errors);
             }
         }
-        panic!("the audit's errors have not changed");
+        None
     };
     // Greetings go on with the other nodes, so the region stays connected.
     let silent_links = || [(1, 0), (3, 0)];
-    silent_links().into_iter().for_each(|(from, to)| cluster.inject(Fault::Cut { from, to }));
-    assert!(errors_after(|errors| !errors.is_empty())[0].ends_with("its home does not answer"));
-    silent_links().into_iter().for_each(|(from, to)| cluster.inject(Fault::Mend { from, to }));
-    errors_after(<[String]>::is_empty);
+    // An audit fails only if no other request has already found its remote home silent, so the links fail until one comes first.
+    let errors = (0..30).find_map(|_| {
+        // An audit needs the other region's frontier.
+        world.run_until(world.now() + 2 * SETTLE_S * SECOND_NS);
+        silent_links().into_iter().for_each(|(from, to)| cluster.inject(Fault::Cut { from, to }));
+        let errors = errors_within(15, |errors| !errors.is_empty());
+        silent_links().into_iter().for_each(|(from, to)| cluster.inject(Fault::Mend { from, to }));
+        errors
+    });
+    assert!(errors.expect("an audit fails")[0].ends_with("its home does not answer"));
+    errors_within(300, <[String]>::is_empty).expect("a retry succeeds");
     world.end();
 }
 
