@@ -52,7 +52,7 @@ def force_out(region: Region, lost: list[Machine], dice: random.Random) -> None:
     for old in lost:
         if dice.random() < share_replaced:
             replacements.append(region.add_machine(dice.choice([old.host, None])))
-            region.run("cluster", "replace", old.name, replacements[-1].name)
+            region.stage_replacement(old, replacements[-1])
         else:
             region.run("cluster", "leave", old.name, "--lost")
     region.run("cluster", "force-commit", region.plan(), "--yes-majority-is-lost")

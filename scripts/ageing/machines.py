@@ -256,6 +256,10 @@ class Region:
         wait_until(asks, lambda: None if asks in (status := self.attempt("status").stdout) else status or "no response")
         return machine
 
+    def stage_replacement(self, old: Machine, new: Machine) -> None:
+        self.run("cluster", "replace", old.name, new.name)
+        new.weight = old.weight
+
     def plan(self) -> str:
         return str(json.loads(self.query("cluster", "plan", "--json"))["hash"])
 

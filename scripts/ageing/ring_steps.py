@@ -37,7 +37,7 @@ def replace_machine(cluster: Cluster, dice: random.Random) -> None:
         region.commit()
         return
     new = region.add_machine()
-    region.run("cluster", "replace", old.name, new.name)
+    region.stage_replacement(old, new)
     region.commit()
     region.members.append(new)
 
