@@ -14,7 +14,7 @@
 use crate::address::{self, Scheme};
 use crate::error::{Error, Kind};
 use crate::nodes::Nodes;
-use crate::problem::{Problem, is_transient};
+use crate::problem::{Problem, is_transient, needs_member};
 use crate::request::{NODE, NodeRequest, RETRY};
 use crate::response::{NodeResponse, StreamingResponse, read_body, root_cause};
 use crate::ring::Ring;
@@ -256,12 +256,14 @@ impl Exchange {
                 }
                 AttemptResult::Answered(mut response) => {
                     response.retried = state.reached > 1;
-                    if !is_transient(&response) {
+                    let is_for_another =
+                        needs_member(&response) && (order.peek().is_some() || !running.is_empty());
+                    if !is_transient(&response) && !is_for_another {
                         return Ok(response);
                     }
                     let problem = Problem::from_response(&response);
                     state.doubt |= request.is_write() && problem.outcome != Outcome::NotApplied;
-                    if problem.serves_nobody() {
+                    if problem.serves_nobody() || is_for_another {
                         state.reached -= 1;
                     }
                     state.met.push(format!("{node}: {}", problem.detail));

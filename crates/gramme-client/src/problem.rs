@@ -59,6 +59,12 @@ pub(crate) fn refusal(response: &NodeResponse) -> Error {
     Error { problem: problem.kind, ..Error::new(kind, problem.detail, outcome, Some(response.status)) }
 }
 
+/// Returns whether a node has declined an administrator's request only because it is not a member.
+pub(crate) fn needs_member(response: &NodeResponse) -> bool {
+    response.status == StatusCode::CONFLICT
+        && Problem::from_response(response).detail.ends_with("ask a member")
+}
+
 /// Returns whether another node may serve what this one could not.
 pub(crate) fn is_transient(response: &NodeResponse) -> bool {
     let failing = response.status.is_server_error() || response.status == StatusCode::TOO_MANY_REQUESTS;

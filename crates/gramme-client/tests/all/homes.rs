@@ -93,3 +93,16 @@ async fn a_feed_learns_of_the_members_that_it_can_go_on_at() {
     };
     tokio::time::timeout(Duration::from_secs(60), learn).await.expect("the feed fetches the ring");
 }
+
+/// A replacement at a lost node's address is listed among the nodes before it is a member, and used to fail the commit that admits it.
+#[tokio::test]
+async fn a_ring_change_passes_over_a_node_that_is_not_a_member() {
+    let declined =
+        json!({ "detail": "this node is not a member yet, it has only asked to join: ask a member" });
+    let outsider = Node::start([Reply::Respond(409, Vec::new(), declined.to_string())]);
+    let member = Node::start([Reply::Respond(200, Vec::new(), "{}".into())]);
+    let client = |urls: &[&String]| Client::builder().without_asking(urls).unwrap();
+    assert_eq!(client(&[&outsider.url, &member.url]).commit("hash", true).await.unwrap(), json!({}));
+    let error = client(&[&outsider.url]).commit("hash", true).await.unwrap_err();
+    assert!(error.to_string().ends_with("ask a member"), "{error}");
+}
