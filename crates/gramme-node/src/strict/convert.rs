@@ -142,27 +142,30 @@ impl Conversion<'_> {
         self.take(Step { removed_prefix, rows: page.rows, size: page.size, ..self.step(from, to) }).await
     }
 
-    /// Removes the ordinary records of the next partition that has any.
+    /// Flushes the ordinary records of the remaining partitions. Returns `None` if values are left, such as those above a hole.
+    ///
+    /// It does not wait for the tombstones that a flush leaves. They hide nothing, and a feed may keep them for days.
     async fn clean(&self, first: PartitionId) -> Option<Stage> {
-        let from = Stage::Cleaning(first);
+        let mut stage = Stage::Cleaning(first);
         for partition in (first.0..self.node.layout().partitions() as u16).map(PartitionId) {
-            let is_used = async || {
-                self.at(partition, async move |node, bucket| has_records(&node, &bucket, partition).await)
-                    .await
+            if !self
+                .at(partition, async move |node, bucket| has_records(&node, &bucket, partition).await)
+                .await?
+            {
+                continue;
+            }
+            let bound = self.at(partition, async move |node, _| flush_bound(&node, partition).await).await?;
+            // This shows that the bucket is still strict, so the bound covers no write of a later, ordinary one.
+            stage = self.take(self.step(stage, Stage::Cleaning(partition))).await?;
+            let flush = async move |node: Node, bucket: StrictBucket| {
+                flush_below(&node, partition, &bucket.name, bound).await.ok()?;
+                empty::has_values(&node, &bucket.name, partition).await
             };
-            if is_used().await? {
-                let bound =
-                    self.at(partition, async move |node, _| flush_bound(&node, partition).await).await?;
-                // This shows that the bucket is still strict, so the bound covers no write of a later, ordinary one.
-                let stage = self.take(self.step(from, Stage::Cleaning(partition))).await?;
-                self.at(partition, async move |node, bucket| {
-                    flush_below(&node, partition, &bucket.name, bound).await.ok()
-                })
-                .await?;
-                return (!is_used().await?).then_some(stage);
+            if stage != Stage::Cleaning(partition) || self.at(partition, flush).await? {
+                return None;
             }
         }
-        self.take(self.step(from, Stage::Open)).await
+        self.take(self.step(stage, Stage::Open)).await
     }
 
     /// Runs work at the shard that owns a partition of the ring.

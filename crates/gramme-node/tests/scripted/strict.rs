@@ -1,10 +1,11 @@
 //! Tests a strict bucket that has one home. The simulator tests those with several.
 
-use crate::world::Harness;
+use crate::world::{Harness, foreign};
 use bytes::Bytes;
-use gramme_core::Content;
+use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::codec::decode_record;
-use gramme_node::request::{Request, Response};
+use gramme_core::{Content, Dot, Incarnation, Key};
+use gramme_node::request::{Request, Response, Restore};
 use gramme_node::rows::{KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_RAFT_LOG};
 use gramme_storage::memory::MemoryEngine;
 use gramme_wire::resp::Reply;
@@ -181,6 +182,27 @@ fn a_conversion_keeps_every_type_and_its_ttl_and_removes_the_ordinary_records() 
     };
     assert_eq!((state.stage, state.keys), (Stage::Open, 6));
     assert!((0..4).all(|partition| harness.world.disk.rows(&[0, partition, KIND_DATA]).is_empty()));
+}
+
+/// The clock of a restored value names writes that no home has seen, so a flush leaves a tombstone. The conversion used to wait for that
+/// until the feed had released it.
+#[test]
+fn a_conversion_does_not_wait_for_tombstones() {
+    let (harness, name) = (Harness::only_member(MemoryEngine::new()), || "redis-db-1".to_owned());
+    harness.pass_ms(1_000);
+    let settings = BucketSettings { mode: Mode::Lww, feed_s: 3600, ..BucketSettings::default() };
+    assert!(matches!(call(&harness, Request::SetBucket(name(), settings)), Response::Bucket(_)));
+    let record = foreign(77, 1, "saved").with_event(Dot::new(Incarnation(78), 5));
+    let restore = Restore { key: Key::new(&name(), b"k").unwrap(), record };
+    assert!(matches!(call(&harness, Request::Restore(Box::new(restore))), Response::Restored(_)));
+    assert!(matches!(call(&harness, Request::MakeStrict(name())), Response::Published));
+    harness.pass_ms(5_000);
+    let Response::Inspected(state) = call(&harness, Request::Inspect(name())) else { panic!() };
+    assert_eq!((state.stage, state.keys), (Stage::Open, 1));
+    let is_dead = |(_, encoded): &(Bytes, Bytes)| decode_record(encoded).unwrap().values(0).next().is_none();
+    let rows =
+        Vec::from_iter((0..4).flat_map(|partition| harness.world.disk.rows(&[0, partition, KIND_DATA])));
+    assert!(rows.len() == 1 && rows.iter().all(is_dead), "{rows:?}");
 }
 
 #[test]
