@@ -5,6 +5,7 @@
 //! a cluster has had, even after their keys were deleted.
 
 use gramme_core::closed::Closed;
+use gramme_core::reclaim::Reply;
 use gramme_core::record::tag_of;
 use gramme_core::{Dot, Incarnation, PartitionId, Record, Sibling, collection};
 
@@ -52,6 +53,17 @@ pub(crate) fn with_valid_dots(record: &Record, closed: &Closed) -> Record {
     siblings.iter().for_each(|sibling| clock.add_dot(sibling.dot));
     Record::from_parts(clock, siblings, record.spent().iter().collect())
         .expect("the siblings are sorted, and inside the clock")
+}
+
+/// Returns the dead siblings that one home has beside a saved value, although another home has reclaimed them. They would hide the value
+/// from some reads only.
+pub(crate) fn partly_reclaimed(saved: &Record, homes: &[Reply<'_>], now_ms: u64) -> Vec<Dot> {
+    let has_saved = |home: &&Reply<'_>| dots_of(saved).any(|dot| home.record.sibling(dot).is_some());
+    let is_reclaimed =
+        |&dot: &Dot| homes.iter().any(|home| home.frontier.covers(dot) && !home.record.clock.covers(dot));
+    let siblings = homes.iter().filter(has_saved).flat_map(|home| home.record.siblings());
+    let dead = siblings.filter(|sibling| sibling.is_dead(now_ms)).map(|sibling| sibling.dot);
+    dead.filter(|&dot| !saved.clock.covers(dot)).filter(is_reclaimed).collect()
 }
 
 pub(crate) fn dots_of(record: &Record) -> impl Iterator<Item = Dot> {

@@ -15,7 +15,7 @@ use crate::coordinate::{OVERDUE, get};
 use crate::env::Mono;
 use crate::replica::Sent;
 use crate::request::{Get, Health, Restore};
-use crate::saved::{dots_of, with_valid_dots};
+use crate::saved::{dots_of, partly_reclaimed, with_valid_dots};
 use crate::shard::{Node, local};
 use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
@@ -24,8 +24,9 @@ use futures_util::future::join_all;
 use gramme_core::bucket::Level;
 use gramme_core::codec::{decode_record, encode_record};
 use gramme_core::limits::FETCH_PAGE_BYTES_MAX;
-use gramme_core::{Dot, Frontier, Key, NodeId, Outcome, PartitionId, Verdict};
-use gramme_wire::{Acks, Failure, Pulled, Reason, Replicated};
+use gramme_core::reclaim::Reply;
+use gramme_core::{Dot, Frontier, Key, NodeId, Outcome, PartitionId, Record, Verdict};
+use gramme_wire::{Acks, Failure, PeerReply, PeerRequest, Pulled, Reason, Replicated};
 use std::collections::BTreeSet;
 
 /// Sends a record to all homes, with a fallback for each home that does not accept it, as in a put. Returns once `w` nodes have the record,
@@ -87,7 +88,36 @@ pub(crate) async fn restore_saved(node: &Node, mut saved: Restore, deadline: Mon
         }
         saved.record = with_valid_dots(&rest, &ended.closed());
     }
-    restore(node, saved, None, (&Frontier::none(), Bytes::new()), deadline).await
+    let send = async |saved| restore(node, saved, None, (&Frontier::none(), Bytes::new()), deadline).await;
+    let acks = send(saved.clone()).await?;
+    // No home reclaims a tombstone that stands beside a value, so the replies show for good which homes have kept one.
+    let homes = read_homes(node, partition, &saved.key, deadline).await;
+    let replies = Vec::from_iter(homes.iter().map(|(record, frontier)| Reply { record, frontier }));
+    let tombstones = partly_reclaimed(&saved.record, &replies, node.0.env.time_ms());
+    if tombstones.is_empty() {
+        return Ok(acks);
+    }
+    send(Restore { record: tombstones.into_iter().fold(saved.record, Record::with_event), ..saved }).await
+}
+
+/// Returns the record and the frontier of each complete home that replies.
+async fn read_homes(
+    node: &Node,
+    partition: PartitionId,
+    key: &Key,
+    deadline: Mono,
+) -> Vec<(Record, Frontier)> {
+    let timeout = deadline.since(node.0.env.now()).min(node.timeouts().request());
+    let read = async |home| {
+        let reply = match home == node.id() {
+            true => local::read(node, partition, key, None).await.ok()?,
+            false => node.0.routes.ask(home, partition, PeerRequest::read(key.clone()), timeout).await?,
+        };
+        let PeerReply::Read { complete: true, record, frontier } = reply else { return None };
+        Some((record.map_or(Ok(Record::new()), |encoded| decode_record(&encoded)).ok()?, frontier))
+    };
+    let homes = node.live().homes(partition).into_iter().filter(|&home| !node.is_silent(home));
+    join_all(homes.map(read)).await.into_iter().flatten().collect()
 }
 
 /// Restores records in batches. Returns those that the caller must still [`restore`] one by one; the others are durable at all their homes.

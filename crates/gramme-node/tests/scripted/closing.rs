@@ -108,6 +108,7 @@ fn holes_stay_open_while_a_restore_may_still_fill_them() {
         for sent in harness.take_sent().iter().filter(|sent| kind_of(&sent.body) == "merge") {
             harness.reply(sent, PeerReply::Merge);
         }
+        harness.take_sent().iter().for_each(|read| harness.reply(read, unproven_nothing()));
         assert!(matches!(pending.response(), Response::Restored(_)));
     };
     delete_above_hole(&harness);

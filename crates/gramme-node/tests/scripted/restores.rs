@@ -1,6 +1,8 @@
 //! Tests restoring a backup's record to its homes, or to the fallbacks of silent homes.
 
 use crate::world::*;
+use gramme_core::record::Content;
+use gramme_core::{Dot, Frontier, Incarnation, Record, Sibling};
 use gramme_node::request::{Request, Response, Restore};
 use gramme_wire::{Acks, Failure, PeerReply, Reason};
 
@@ -25,8 +27,39 @@ fn a_record_of_a_backup_goes_to_all_homes_at_once() {
     assert_eq!(to, [(harness.list[1], "merge"), (harness.list[2], "merge")]);
     assert!(pending.is_pending(), "this home alone is not enough");
     harness.reply(&sent[0], PeerReply::Merge);
+    harness.take_sent().iter().for_each(|read| harness.reply(read, read_reply(&foreign(77, 1, "old"))));
     assert_eq!(restored(&pending), Acks { homes: 2, fallbacks: 0 });
     assert_eq!(values_of(&harness.peer_read("k").1), ["old"]);
+}
+
+/// The key used to be absent or present, depending on which homes a read asked.
+#[test]
+fn a_tombstone_that_another_home_has_reclaimed_does_not_hide_a_restored_value() {
+    let kept_after_restore = |frontier: Frontier| {
+        let harness = Harness::at_home();
+        let value = foreign(88, 1, "").siblings()[0].clone();
+        let tombstone = Sibling::tombstone(value.dot, value.stamp, value.request, value.author);
+        let deleted = gramme_core::codec::encode_record(&Record::with_only(tombstone));
+        harness.receive(harness.list[1], 1, 500_000, merge("k", deleted));
+        let pending = harness.request(restore());
+        let record = Some(gramme_core::codec::encode_record(&foreign(77, 1, "old")));
+        while pending.is_pending() {
+            for sent in harness.take_sent() {
+                let (record, frontier) = (record.clone(), frontier.clone());
+                match kind_of(&sent.body) {
+                    "read" => harness.reply(&sent, PeerReply::Read { complete: true, record, frontier }),
+                    "merge" => harness.reply(&sent, PeerReply::Merge),
+                    _ => {}
+                }
+            }
+            harness.pass_ms(1);
+        }
+        let record = harness.peer_read("k").1;
+        assert!(record.sibling(Dot::new(Incarnation(77), 1)).is_some());
+        record.siblings().iter().any(|sibling| sibling.content == Content::Tombstone)
+    };
+    assert!(!kept_after_restore(Frontier::from_bases([(Incarnation(88), 1)])));
+    assert!(kept_after_restore(Frontier::none()), "the other homes have yet to receive this one");
 }
 
 #[test]
