@@ -141,9 +141,7 @@ impl Feed {
         self.stream = None;
         self.exchange.nodes().failed(node, Instant::now());
         self.failures.push(format!("{node}: {reason}"));
-        if self.failures.len()
-            <= self.exchange.nodes().order(Instant::now(), &[]).len().max(FAILED_ATTEMPTS_MAX)
-        {
+        if self.failures.len() <= self.exchange.nodes().all().len().max(FAILED_ATTEMPTS_MAX) {
             return Ok(());
         }
         let detail = format!("the feed cannot continue ({})", std::mem::take(&mut self.failures).join("; "));
