@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"math"
+	"math/rand"
 	"net"
 	"os"
 	"sync"
@@ -18,6 +19,7 @@ const (
 	idleMax       = 20 * time.Second       // how long the client keeps an idle connection; nodes keep it longer
 	avoidFirst    = 500 * time.Millisecond // how long a node is asked last after its first failure
 	avoidMax      = 8 * time.Second        // and after many
+	avoidJitter   = 250 * time.Millisecond // added at random, so that clients which failed together do not return together
 	slowForgotten = time.Second            // after this time, a node that was not asked counts as twice as fast
 	forever       = 10000 * time.Hour
 )
@@ -42,7 +44,7 @@ type node struct {
 func (n *node) avoid() {
 	if n.failures > 0 {
 		wait := time.Duration(float64(avoidFirst) * math.Pow(2, float64(n.failures-1)))
-		n.avoidUntil = time.Now().Add(atMost(wait, avoidMax))
+		n.avoidUntil = time.Now().Add(atMost(wait, avoidMax) + time.Duration(rand.Int63n(int64(avoidJitter))))
 	}
 }
 

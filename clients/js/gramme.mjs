@@ -50,6 +50,7 @@ const LINE_MAX = 496 << 20; // a line of a list: a key with all its values
 const IDLE_MAX = 20_000; // how long the client keeps an idle connection; nodes keep it longer
 const AVOID_FIRST = 500; // how long a node is asked last after its first failure
 const AVOID_MAX = 8000; // and after many
+const AVOID_JITTER = 250; // added at random, so that clients which failed together do not return together
 const SLOW_FORGOTTEN = 1000; // after this time, a node that was not asked counts as twice as fast
 const CALLS_MAX = 64; // requests of a client at the same time; others wait for their turn
 const RETRIES_MAX = 512; // second attempts that a client may make at once; each call earns a tenth of one
@@ -815,7 +816,7 @@ class Node {
 
   /** Has other calls ask this node last, for longer after each failure. */
   avoid() {
-    if (this.failures) this.avoidUntil = now() + Math.min(AVOID_FIRST * 2 ** (this.failures - 1), AVOID_MAX);
+    if (this.failures) this.avoidUntil = now() + Math.min(AVOID_FIRST * 2 ** (this.failures - 1), AVOID_MAX) + Math.random() * AVOID_JITTER;
   }
 
   failed() {

@@ -77,6 +77,7 @@ _LINE_MAX = 496 << 20  # a line of a list: a key with all its values
 _IDLE_MAX = 20.0  # how long the client keeps an idle connection; nodes keep it longer
 _AVOID_FIRST, _AVOID_MAX = 0.5, 8.0  # how long a node is asked last after its first failure, and after many
 _SLOW_FORGOTTEN = 1.0  # after this time, a node that was not asked counts as twice as fast
+_AVOID_JITTER = 0.25  # added at random, so that clients which failed together do not return together
 _RETRIES_MAX = 512.0  # second attempts that a client may make at once; each call earns a tenth of one
 _GLANCE = 0.02  # how long the client listens to one node while it waits for two
 _RING_AGE = 10.0  # how long the client goes by a ring, and by the settings of a bucket
@@ -990,7 +991,8 @@ class _Node:
     def avoid(self) -> None:
         """Has other calls ask this node last, for longer after each failure."""
         if self.failures:
-            self.avoid_until = time.monotonic() + min(_AVOID_FIRST * 2.0 ** min(self.failures - 1, 10), _AVOID_MAX)
+            backoff = min(_AVOID_FIRST * 2.0 ** min(self.failures - 1, 10), _AVOID_MAX)
+            self.avoid_until = time.monotonic() + backoff + random.random() * _AVOID_JITTER
 
     def failed(self) -> None:
         if time.monotonic() >= self.avoid_until or not self.failures:  # of many calls that fail together, one counts

@@ -141,6 +141,7 @@ impl Exchange {
             .pool_idle_timeout(IDLE_CONNECTION)
             .build(HttpsConnector::from((connector, tls)));
         let authorization = authorization.transpose()?;
+        let nodes = nodes.with_jitter(getrandom::u64().unwrap_or_default());
         let (nodes, ring, settings) = (Mutex::new(nodes), Mutex::new(ring), Settings::default());
         Ok(Exchange { http, authorization, nodes, ring, settings, scheme, timeout_factor: 1, limit })
     }

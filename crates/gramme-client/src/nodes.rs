@@ -16,6 +16,8 @@ pub(crate) struct Nodes {
     turn: usize,
     spread: bool,
     retry_tenths: u32,
+    /// Added to every backoff, so that clients which failed together do not return together.
+    jitter: Duration,
 }
 
 #[derive(Debug)]
@@ -70,10 +72,15 @@ impl Nodes {
             turn: 0,
             spread,
             retry_tenths: RETRY_BURST * RETRY_COST_TENTHS,
+            jitter: Duration::ZERO,
         };
         named.into_iter().for_each(|base| nodes.add(base));
         nodes.named = nodes.nodes.len();
         nodes
+    }
+
+    pub(crate) fn with_jitter(self, random: u64) -> Nodes {
+        Nodes { jitter: Duration::from_millis(random % JITTER_MS_MAX), ..self }
     }
 
     /// Adds a node, unless it is known.
@@ -182,7 +189,7 @@ impl Nodes {
             if node.avoid_until.is_none_or(|until| now >= until) || node.failures == 0 {
                 node.failures = node.failures.saturating_add(1);
             }
-            node.avoid_until = Some(now + backoff(node.failures));
+            node.avoid_until = Some(now + backoff(node.failures) + self.jitter);
         }
     }
 
@@ -222,6 +229,7 @@ const RETRY_COST_TENTHS: u32 = 10;
 const BACKOFF_INITIAL: Duration = Duration::from_millis(500);
 /// How many times [`BACKOFF_INITIAL`] can double. Four doublings of 500 ms give 8 s, so a recovered node is tried again within 8 s.
 const BACKOFF_DOUBLINGS_MAX: u32 = 4;
+const JITTER_MS_MAX: u64 = 250;
 
 #[cfg(test)]
 mod tests {
