@@ -62,6 +62,7 @@ mod watched;
 pub(crate) use absent::PurgeGuard;
 pub(crate) use announcements::events_of;
 pub(crate) use ended::{EndedByPartition, EndedIncarnations, beyond};
+pub(crate) use flush::Flush;
 pub(crate) use hint_store::{HintGuard, HintStore};
 pub(crate) use hints::HintStores;
 pub(crate) use horizons::Retentions;

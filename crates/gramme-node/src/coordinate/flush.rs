@@ -4,6 +4,7 @@
 
 use crate::coordinate::within;
 use crate::peers::Arrival;
+use crate::replica::Flush;
 use crate::request::{Flushed, Health};
 use crate::shard::Node;
 use crate::store::disk;
@@ -63,6 +64,17 @@ pub(crate) async fn flush_below(
         return Err(Failure { acks, needed, ..Failure::maybe_applied(reason) });
     }
     Ok(flushed)
+}
+
+/// Has the primary replace a strict bucket's former values `below` a frontier with tombstones. Unlike a flush, this works across holes.
+pub(crate) async fn delete_below(
+    node: &Node,
+    partition: PartitionId,
+    bucket: &str,
+    below: &Frontier,
+) -> Option<()> {
+    let primary = *homes_in_order(node, partition)?.first()?;
+    flush_at(node, primary, partition, bucket, below).await.ok().map(drop)
 }
 
 /// Returns the homes of a partition, if they hold its only copies and all are up. The primary comes first: every Redis command reads its
@@ -151,7 +163,10 @@ pub(crate) async fn flush_here(
     };
     check_bucket(&bucket).map_err(|error| Reason::Invalid(error.to_string()))?;
     let rows_max = FLUSH_PAGE_KEYS_MAX.min(node.0.options.upkeep.page_records_max);
-    let page = home.flush_page(&bucket, &below, after.as_ref(), rows_max).await?;
+    let is_converted = node.strict_buckets().get(&bucket).is_some();
+    let page = home
+        .flush_page(Flush { bucket: &bucket, below: &below, is_converted }, after.as_ref(), rows_max)
+        .await?;
     Ok(PeerReply::Flushed { keys: page.keys, next: page.next })
 }
 

@@ -8,7 +8,7 @@ use crate::replica::Replica;
 use crate::store::rows;
 use crate::store::{StoredRecord, disk};
 use bytes::Bytes;
-use gramme_core::cache::{self, CacheFrontier, Outline};
+use gramme_core::cache::{self, CacheFrontier, Outline, Stale};
 use gramme_core::codec::decode_record;
 use gramme_core::gossip::level::BULK_WRITES_FROM;
 use gramme_core::limits::LIST_PAGE_BYTES_MAX;
@@ -24,12 +24,20 @@ pub(crate) struct FlushedPage {
     pub(crate) next: Option<Key>,
 }
 
+/// Which values to remove.
+#[derive(Clone, Copy)]
+pub(crate) struct Flush<'f> {
+    pub(crate) bucket: &'f str,
+    pub(crate) below: &'f Frontier,
+    /// Whether the bucket has become strict. If this home has holes below the frontier, it then leaves tombstones instead of refusing.
+    pub(crate) is_converted: bool,
+}
+
 impl Replica {
-    /// Durably removes the values of one page whose dots lie `below` this frontier.
+    /// Durably removes the values of one page.
     pub(crate) async fn flush_page(
         &self,
-        bucket: &str,
-        below: &Frontier,
+        flush @ Flush { bucket, below, .. }: Flush<'_>,
         after: Option<&Key>,
         rows_max: usize,
     ) -> Result<FlushedPage, Reason> {
@@ -57,13 +65,12 @@ impl Replica {
                 false => current.push((row, StoredRecord::decoded(record, encoded, Vec::new()))),
             }
         }
-        let mut keys =
-            self.remove_flushed(bucket, below, current.iter().map(|(row, stored)| (row, stored)))?;
+        let mut keys = self.remove_flushed(flush, current.iter().map(|(row, stored)| (row, stored)))?;
         let mut element_bytes = 0;
         for row in to_reread {
             let _lock = self.store.lock(&row).await;
             let local = self.store.latest(&row).await.map_err(disk)?;
-            keys += self.remove_flushed(bucket, below, [(&row, &*local)].into_iter())?;
+            keys += self.remove_flushed(flush, [(&row, &*local)].into_iter())?;
             element_bytes += local.element_bytes();
             if element_bytes >= LIST_PAGE_BYTES_MAX {
                 last = Some(row);
@@ -83,16 +90,28 @@ impl Replica {
     /// hide its old sibling from every listing, so no tombstone would replace it.
     fn remove_flushed<'r>(
         &self,
-        bucket: &str,
-        below: &Frontier,
+        Flush { bucket, below, is_converted }: Flush<'_>,
         records: impl ExactSizeIterator<Item = (&'r Bytes, &'r StoredRecord)>,
     ) -> Result<u32, Reason> {
         if records.len() == 0 {
             return Ok(0);
         }
+        let has_seen = self.bases_of(&self.seen()).reaches(below);
+        if is_converted && !has_seen && !self.is_incomplete() {
+            for (row, stored) in records {
+                let values = stored.record().values(0).map(|value| value.dot);
+                let dots = Vec::from_iter(values.filter(|&dot| below.covers(dot)));
+                self.remove_stale(
+                    row.clone(),
+                    stored,
+                    if dots.is_empty() { Stale::Nothing } else { Stale::CutOff(dots) },
+                )?;
+            }
+            return Ok(0);
+        }
         // A full frontier would have no room for this home's dot.
         let has_room = !self.frontier_in(bucket).join(below).is_crowded();
-        if self.is_incomplete() || !self.bases_of(&self.seen()).reaches(below) || !has_room {
+        if self.is_incomplete() || !has_seen || !has_room {
             return Err(Reason::Unsuitable);
         }
         self.record_flush(bucket, below).map_err(disk)?;

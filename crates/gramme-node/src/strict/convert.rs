@@ -3,6 +3,7 @@
 //!
 //! Invariant: an entry holds both the rows of a step and the stage after it, so any later leader can resume.
 
+mod clean;
 mod empty;
 
 pub(crate) use empty::has_ordinary_values;
@@ -12,7 +13,7 @@ use super::pages::KeyRange;
 use super::queue::Task;
 use super::records::{Changes, data_row, due_row};
 use super::replica::Replica;
-use crate::coordinate::{self, flush_below, flush_bound};
+use crate::coordinate;
 use crate::probe::Probe;
 use crate::replica::overwrite_alone;
 use crate::request::{Copied, CopyPage};
@@ -140,32 +141,6 @@ impl Conversion<'_> {
         }
         let to = Stage::Copying { partition, after, unfinished: None };
         self.take(Step { removed_prefix, rows: page.rows, size: page.size, ..self.step(from, to) }).await
-    }
-
-    /// Flushes the ordinary records of the remaining partitions. Returns `None` if values are left, such as those above a hole.
-    ///
-    /// It does not wait for the tombstones that a flush leaves. They hide nothing, and a feed may keep them for days.
-    async fn clean(&self, first: PartitionId) -> Option<Stage> {
-        let mut stage = Stage::Cleaning(first);
-        for partition in (first.0..self.node.layout().partitions() as u16).map(PartitionId) {
-            if !self
-                .at(partition, async move |node, bucket| has_records(&node, &bucket, partition).await)
-                .await?
-            {
-                continue;
-            }
-            let bound = self.at(partition, async move |node, _| flush_bound(&node, partition).await).await?;
-            // This shows that the bucket is still strict, so the bound covers no write of a later, ordinary one.
-            stage = self.take(self.step(stage, Stage::Cleaning(partition))).await?;
-            let flush = async move |node: Node, bucket: StrictBucket| {
-                flush_below(&node, partition, &bucket.name, bound).await.ok()?;
-                empty::has_values(&node, &bucket.name, partition).await
-            };
-            if stage != Stage::Cleaning(partition) || self.at(partition, flush).await? {
-                return None;
-            }
-        }
-        self.take(self.step(stage, Stage::Open)).await
     }
 
     /// Runs work at the shard that owns a partition of the ring.

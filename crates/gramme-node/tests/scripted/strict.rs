@@ -4,7 +4,7 @@ use crate::world::{Harness, foreign};
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::codec::decode_record;
-use gramme_core::{Content, Dot, Incarnation, Key};
+use gramme_core::{Content, Dot, Incarnation, Key, Record};
 use gramme_node::request::{Request, Response, Restore};
 use gramme_node::rows::{KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_RAFT_LOG};
 use gramme_storage::memory::MemoryEngine;
@@ -184,15 +184,12 @@ fn a_conversion_keeps_every_type_and_its_ttl_and_removes_the_ordinary_records() 
     assert!((0..4).all(|partition| harness.world.disk.rows(&[0, partition, KIND_DATA]).is_empty()));
 }
 
-/// The clock of a restored value names writes that no home has seen, so a flush leaves a tombstone. The conversion used to wait for that
-/// until the feed had released it.
-#[test]
-fn a_conversion_does_not_wait_for_tombstones() {
+/// Converts a bucket with a feed right after it has had this record restored, and checks that only a tombstone is left of that.
+fn convert_restored(record: Record) {
     let (harness, name) = (Harness::only_member(MemoryEngine::new()), || "redis-db-1".to_owned());
     harness.pass_ms(1_000);
-    let settings = BucketSettings { mode: Mode::Lww, feed_s: 3600, ..BucketSettings::default() };
+    let settings = BucketSettings { mode: Mode::Lww, feed_s: 3600, ..BucketSettings::default_for(&name()) };
     assert!(matches!(call(&harness, Request::SetBucket(name(), settings)), Response::Bucket(_)));
-    let record = foreign(77, 1, "saved").with_event(Dot::new(Incarnation(78), 5));
     let restore = Restore { key: Key::new(&name(), b"k").unwrap(), record };
     assert!(matches!(call(&harness, Request::Restore(Box::new(restore))), Response::Restored(_)));
     assert!(matches!(call(&harness, Request::MakeStrict(name())), Response::Published));
@@ -203,6 +200,19 @@ fn a_conversion_does_not_wait_for_tombstones() {
     let rows =
         Vec::from_iter((0..4).flat_map(|partition| harness.world.disk.rows(&[0, partition, KIND_DATA])));
     assert!(rows.len() == 1 && rows.iter().all(is_dead), "{rows:?}");
+}
+
+/// The clock of a restored value names writes that no home has seen, so a flush leaves a tombstone. The conversion used to wait for that
+/// until the feed had released it.
+#[test]
+fn a_conversion_does_not_wait_for_tombstones() {
+    convert_restored(foreign(77, 1, "saved").with_event(Dot::new(Incarnation(78), 5)));
+}
+
+/// A region that asks to be linked keeps holes open, and cannot be linked during a conversion. So each used to wait for the other.
+#[test]
+fn a_conversion_does_not_wait_for_holes() {
+    convert_restored(foreign(77, 5, "saved"));
 }
 
 #[test]

@@ -63,7 +63,7 @@ pub(crate) async fn has_ordinary_values(node: &Node, bucket: &str) -> Option<boo
     Some(false)
 }
 
-pub(super) async fn has_values(node: &Node, bucket: &str, partition: PartitionId) -> Option<bool> {
+async fn has_values(node: &Node, bucket: &str, partition: PartitionId) -> Option<bool> {
     let start = KeyRange::new(bucket).start;
     // The first page is small, since it usually belongs to the next bucket.
     let (mut after, mut keys_max) = (Some(start.clone()), 1);

@@ -1,0 +1,73 @@
+//! The last stage of a conversion, which removes the bucket's ordinary values.
+//!
+//! Invariant: each removal has a bound, and a step between finding that bound and using it shows that the bucket is still strict. So no
+//! bound covers a write of a later, ordinary bucket.
+
+use super::{Conversion, has_records, read_ordinary};
+use crate::coordinate::{delete_below, flush_below, flush_bound};
+use crate::shard::Node;
+use crate::strict::pages::KeyRange;
+use gramme_core::limits::LIST_PAGE_KEYS_MAX;
+use gramme_core::strict::StrictBucket;
+use gramme_core::{Frontier, PartitionId};
+use gramme_wire::strict::Stage;
+
+impl Conversion<'_> {
+    /// Cleans the remaining partitions. It does not wait for tombstones: they hide nothing, and a feed may keep them for days.
+    pub(super) async fn clean(&self, first: PartitionId) -> Option<Stage> {
+        let mut stage = Stage::Cleaning(first);
+        for partition in (first.0..self.node.layout().partitions() as u16).map(PartitionId) {
+            if self
+                .at(partition, async move |node, bucket| has_records(&node, &bucket, partition).await)
+                .await?
+            {
+                self.clean_partition(stage, partition).await?;
+                stage = Stage::Cleaning(partition);
+            }
+        }
+        self.take(self.step(stage, Stage::Open)).await
+    }
+
+    async fn clean_partition(&self, from: Stage, partition: PartitionId) -> Option<()> {
+        let here = Stage::Cleaning(partition);
+        let confirm = async |from| (self.take(self.step(from, here.clone())).await? == here).then_some(());
+        let bound =
+            self.at(partition, async move |node, _| Some(flush_bound(&node, partition).await)).await?;
+        confirm(from).await?;
+        if let Some(bound) = bound {
+            self.at(partition, async move |node, bucket| {
+                flush_below(&node, partition, &bucket.name, bound).await.ok()
+            })
+            .await?;
+        }
+        // A flush misses the values above a hole. After a restore that may be all of them, and the hole may stay open for long.
+        let find_values = async || {
+            self.at(partition, async move |node, bucket| newest_values(&node, &bucket, partition).await).await
+        };
+        let remaining = find_values().await?;
+        if remaining.is_none() {
+            return Some(());
+        }
+        confirm(here.clone()).await?;
+        self.at(partition, async move |node, bucket| {
+            delete_below(&node, partition, &bucket.name, &remaining).await
+        })
+        .await?;
+        find_values().await?.is_none().then_some(())
+    }
+}
+
+/// Returns the least frontier that covers the bucket's ordinary values in a partition.
+async fn newest_values(node: &Node, bucket: &StrictBucket, partition: PartitionId) -> Option<Frontier> {
+    let start = KeyRange::new(&bucket.name).start;
+    // The first page is small, since it usually belongs to the next bucket.
+    let (mut after, mut keys_max, mut newest) = (Some(start.clone()), 1, Frontier::none());
+    while let Some(position) = after {
+        let (page, now_ms) = (read_ordinary(node, partition, position, keys_max).await?, node.reading_ms());
+        let records = page.entries.iter().filter(|(key, _)| key.bucket() == bucket.name);
+        let values = records.flat_map(|(_, record)| record.values(now_ms));
+        newest = newest.join(&Frontier::from_bases(values.map(|value| (value.dot.incarnation, value.dot.n))));
+        (after, keys_max) = (page.next_after.filter(|next| next.starts_with(&start)), LIST_PAGE_KEYS_MAX);
+    }
+    Some(newest)
+}
