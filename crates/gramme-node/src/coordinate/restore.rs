@@ -116,7 +116,11 @@ async fn read_homes(
         let PeerReply::Read { complete: true, record, frontier } = reply else { return None };
         Some((record.map_or(Ok(Record::new()), |encoded| decode_record(&encoded)).ok()?, frontier))
     };
-    let homes = node.live().homes(partition).into_iter().filter(|&home| !node.is_silent(home));
+    let homes = node
+        .live()
+        .homes(partition)
+        .into_iter()
+        .filter(|&home| node.health(home) == Health::Up && !node.is_silent(home));
     join_all(homes.map(read)).await.into_iter().flatten().collect()
 }
 

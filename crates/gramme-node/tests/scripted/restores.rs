@@ -73,6 +73,7 @@ fn a_silent_home_is_replaced_as_in_a_put() {
     assert!(hints.len() >= 2, "both homes are silent: {hints:?}");
     assert!(pending.is_pending());
     harness.reply(&hints[0], PeerReply::Merge);
+    harness.pass_ms(500);
     assert_eq!(restored(&pending), Acks { homes: 1, fallbacks: 1 });
 }
 
