@@ -11,7 +11,7 @@ mod siblings;
 mod strings;
 mod values;
 
-pub use limits::{StoreLimits, collection_memory, collection_too_large};
+pub use limits::{OMITTED_LENGTH, StoreLimits, collection_memory, collection_too_large};
 pub use program::{Program, Route, route};
 pub use put_back::{is_put_back, put_back_run};
 pub use values::{Locked, Locks, Outside};

@@ -45,6 +45,14 @@ impl StoreLimits {
     }
 }
 
+/// The name of the metadata in which a grant gives the length of a string that it omits.
+pub const OMITTED_LENGTH: &[u8] = b"\0length";
+
+fn omitted_length(granted: &Sibling) -> Option<i64> {
+    let (_, length) = granted.meta.iter().find(|(name, _)| name == OMITTED_LENGTH)?;
+    Some(u32::from_le_bytes(length[..].try_into().ok()?).into())
+}
+
 /// What an atomic group of commands does to one key.
 pub(super) struct Transition<'t> {
     pub(super) before: Option<&'t Sibling>,
@@ -57,7 +65,7 @@ impl Transition<'_> {
     pub(super) fn growth(&self) -> i64 {
         let bytes = |sibling: &Sibling| match &sibling.content {
             Content::Tombstone => 0,
-            Content::Value(value) => 1 + value.len() as i64,
+            Content::Value(value) => 1 + omitted_length(sibling).unwrap_or(value.len() as i64),
             Content::Elements(elements) => elements.bytes().max(1) as i64,
         };
         bytes(&self.change.sibling) - self.before.map_or(0, bytes)

@@ -18,12 +18,13 @@ use crate::timeouts::REDIAL;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_commands::Current;
+use gramme_commands::round::OMITTED_LENGTH;
 use gramme_core::codec::{RecordPeek, Writer, check_record};
 use gramme_core::collection::{Changes, elements_of};
 use gramme_core::limits::{CLOCK_INTERVALS_KEPT, READ_CHANGES_MAX};
 use gramme_core::record::tag_of;
-use gramme_core::{Clock, Content, Context, Dot, Key, NodeId, PartitionId, Record, Sibling};
-use gramme_wire::transact::{Grant, Latest, Lock, Read, Wanted};
+use gramme_core::{Clock, Content, Context, Dot, Key, NodeId, PartitionId, Record};
+use gramme_wire::transact::{Grant, Latest, Lock, Read, Refused, Wanted};
 use gramme_wire::{Failure, Reason};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -152,6 +153,7 @@ fn finisher<'a>(
         if let Some(refusals) = &refusals {
             grant.refusal = refusals.for_key(*partition, &wanted.key, &grant).map(Box::new);
         }
+        omit_unread_value(&mut grant);
         if lock.owner.executor.node != node.id() && wanted.read == Read::Value {
             grant.changes = share_elements(node, *partition, wanted, &grant);
         }
@@ -332,7 +334,20 @@ fn share_elements(node: &Node, partition: PartitionId, wanted: &Wanted, grant: &
 
 /// Builds a grant from the value that is visible in a record at `now_ms`.
 pub(crate) fn grant_from_record(node: &Node, key: &Key, record: &Record, read: Read, now_ms: u64) -> Grant {
-    without_metadata(grant_with_metadata(node, key, record, read, now_ms))
+    let mut grant = without_metadata(grant_with_metadata(node, key, record, read, now_ms));
+    omit_unread_value(&mut grant);
+    grant
+}
+
+/// Empties a string that the commands do not read. If the key must not grow, the executor still needs its length.
+fn omit_unread_value(grant: &mut Grant) {
+    let Some(value) = grant.value.as_mut().filter(|_| grant.read != Read::Value) else { return };
+    let Content::Value(bytes) = &mut value.content else { return };
+    let length = std::mem::take(bytes).len() as u32;
+    if matches!(grant.refusal.as_deref(), Some((Refused::Growth, _))) {
+        value.meta.push((Bytes::from_static(OMITTED_LENGTH), Bytes::copy_from_slice(&length.to_le_bytes())));
+        value.meta.sort();
+    }
 }
 
 /// Hides the internal metadata of counters and collections. WATCH needs its own.
@@ -345,18 +360,13 @@ fn without_metadata(mut grant: Grant) -> Grant {
 fn grant_with_metadata(node: &Node, key: &Key, record: &Record, read: Read, now_ms: u64) -> Grant {
     let settings = node.database_settings(key.bucket());
     let visible = |record: &Record| Current::from_record(record, settings.mode, now_ms).sibling().cloned();
-    let mut value = if record.siblings().len() > 1 {
+    let value = if record.siblings().len() > 1 {
         let mut merged = record.clone();
         merged.resolve(now_ms);
         visible(&merged)
     } else {
         visible(record)
     };
-    if let Some(Sibling { content: Content::Value(bytes), .. }) =
-        value.as_mut().filter(|_| read != Read::Value)
-    {
-        *bytes = Bytes::new();
-    }
     let tag = (!record.siblings().is_empty()).then(|| record.tag());
     Grant {
         read,
@@ -374,8 +384,7 @@ fn grant_from_string(encoded: &Bytes, read: Read, now_ms: u64) -> Option<Grant> 
     let is_simple = |peek: &RecordPeek<'_>| peek.is_bare_string() && peek.intervals() <= CLOCK_INTERVALS_KEPT;
     let peek = RecordPeek::parse(encoded).filter(is_simple).filter(RecordPeek::has_intact_value)?;
     check_record(encoded).ok()?;
-    let bytes =
-        peek.value.filter(|_| read == Read::Value).map_or_else(Bytes::new, |value| encoded.slice_ref(value));
+    let bytes = peek.value.map_or_else(Bytes::new, |value| encoded.slice_ref(value));
     let value = Some(peek.sibling_with(bytes)).filter(|sibling| sibling.is_live(now_ms));
     Some(Grant {
         read,

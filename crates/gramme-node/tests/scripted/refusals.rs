@@ -170,6 +170,32 @@ fn every_limit_refuses_a_whole_transaction_before_its_commit() {
     }
 }
 
+/// A command that does not read the old value used to be measured against an empty one.
+#[test]
+fn every_shortage_allows_an_overwrite_that_is_no_larger() {
+    let overwrites = [
+        "SET k VALUE",
+        "SET k VALUE XX",
+        "SET k VALUE GET",
+        "SET k VALUE KEEPTTL",
+        "SETEX k 900 VALUE",
+        "PSETEX k 900000 VALUE",
+        "MSET k VALUE",
+        "GETSET k VALUE",
+    ];
+    for (case, impose) in SHORTAGES {
+        let harness = Harness::at_home();
+        transact(&harness, &["SET k 1234"]).unwrap();
+        impose(&harness);
+        for overwrite in overwrites {
+            assert_refused_whole(&harness, &[&overwrite.replace("VALUE", "larger")], case);
+            let result = transact(&harness, &[&overwrite.replace("VALUE", "same")]);
+            assert!(result.is_ok(), "{case}, {overwrite}: {result:?}");
+        }
+        assert_eq!(transact(&harness, &["SET k s", "GET k"]), Ok(Reply::Value("s".into())), "{case}");
+    }
+}
+
 #[test]
 fn the_fixed_limit_of_a_collection_refuses_a_whole_transaction() {
     let harness = Harness::at_home();

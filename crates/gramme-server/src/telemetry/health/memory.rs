@@ -20,6 +20,11 @@ pub(super) fn find(status: &Status) -> Option<Problem> {
         "storage.memory_mb" => "delete keys, raise storage.memory_mb, or add nodes".to_owned(),
         source => format!("delete keys, give it more memory ({source} sets its limit), or add nodes"),
     };
+    // This engine keeps every key in memory.
+    let remedy = match status.store.engine.as_str() {
+        "log" => format!("{remedy}; if it has many small keys, the engine fjall needs less (gramme convert)"),
+        _ => remedy,
+    };
     Some(match memory.pressure {
         Pressure::High => problem(
             format!("its memory is low ({usage}); at {} it refuses writes that need more", bytes(full)),
