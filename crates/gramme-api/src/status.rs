@@ -139,6 +139,9 @@ pub struct Node {
     /// Whether the space for hints is nearly full.
     pub hint_alarm: bool,
     pub in_flight: u64,
+    /// Present while the node has more requests than it can serve, for longer than a burst.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overload: Option<Overload>,
     pub disk_stalls: bool,
     /// The duration of the current stall, or of a recent one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -146,6 +149,20 @@ pub struct Node {
     pub clock: Clock,
     pub background: Background,
     pub clients: Clients,
+}
+
+/// The state of a node's most overloaded shard.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Overload {
+    /// How long the oldest request has waited for its turn.
+    pub delay_ms: u64,
+    /// What the requests wait for: `processor` or `disk`.
+    pub resource: String,
+    /// The bucket with the most requests in the queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<String>,
 }
 
 string_enum! {

@@ -273,11 +273,7 @@ pub const CLIENT_KEEPALIVE_S: u64 = 300;
 /// Client operations in flight in one shard. Beyond this limit, the shard refuses new ones before it does any work for
 /// them.
 pub const IN_FLIGHT_MAX: usize = 4096;
-/// Client operations in flight in one shard, from which new ones queue for their turn.
-pub const IN_FLIGHT_BUSY: usize = 256;
-/// Queued client operations that a shard starts between two looks at its sockets.
-pub const INTAKE_PER_TURN: usize = 64;
-/// Client operations in that queue. Beyond this limit, the shard refuses new ones.
+/// Client operations that wait for their turn in one shard. Beyond this limit, the shard refuses new ones.
 pub const INTAKE_WAITING_MAX: usize = 65_536;
 /// Bytes of the values of all client operations in flight in one shard.
 pub const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;

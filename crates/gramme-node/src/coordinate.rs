@@ -28,6 +28,7 @@ mod seats;
 mod spread;
 mod watch;
 
+pub(crate) use crate::shard::within;
 pub(crate) use condition::is_met;
 pub(crate) use confirm::{confirm, confirm_here};
 pub(crate) use copy::copy;
@@ -51,30 +52,11 @@ use crate::shard::Node;
 use gramme_core::limits::FALLBACK_AFTER_MS_MAX;
 use gramme_core::{PartitionId, Quorum};
 use gramme_wire::{Acks, Done, Failure, Put, Reason};
-use std::future::{Future, poll_fn};
-use std::pin::pin;
-use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// If a replica has not replied after this time, the coordinator also asks the next one.
 const OVERDUE: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MAX);
-
-/// Returns the result of `work`, or `None` if `work` is not finished at the deadline. The unfinished work is then
-/// dropped.
-pub(crate) async fn within<T>(node: &Node, deadline: Mono, work: impl Future<Output = T>) -> Option<T> {
-    let mut work = pin!(work);
-    // Poll once without a timer, since most work finishes immediately.
-    if let Poll::Ready(done) = poll_fn(|cx| Poll::Ready(work.as_mut().poll(cx))).await {
-        return Some(done);
-    }
-    let mut timer = pin!(node.0.env.sleep_until(deadline));
-    poll_fn(|cx| match work.as_mut().poll(cx) {
-        Poll::Ready(done) => Poll::Ready(Some(done)),
-        Poll::Pending => timer.as_mut().poll(cx).map(|()| None),
-    })
-    .await
-}
 
 /// Converts a quorum's counts into those reported to clients.
 fn acks(quorum: &Quorum) -> Acks {

@@ -2,6 +2,7 @@
 //! calls.
 //!
 //! ```text
+//! admit   makes the requests of clients wait for their turn
 //! events  handles incoming events, and runs the shard's heartbeat
 //! regions serves requests from other regions
 //! relay   forwards messages around a broken link, and switches between paths
@@ -13,6 +14,7 @@
 //! ```
 
 mod admin;
+mod admit;
 mod events;
 mod regions;
 mod relay;
@@ -28,8 +30,8 @@ use crate::heal::regions::requests;
 use crate::heal::trees;
 use crate::heal::{closing, exchange, handoff, hint_holders, merge_siblings, reclaim, repair_row};
 use crate::peers::Arrival;
-use crate::request::{Call, Request, Response};
-use crate::ring::{cluster_gossip, install, leave, lost_votes, startup, steps, strict_buckets};
+use crate::request::{Call, ClientState, Request, Response};
+use crate::ring::{cluster_gossip, install, leave, lost_votes, steps, strict_buckets};
 use crate::ring::{notifications, upgrade, users, votes};
 use crate::shard::{Node, Options};
 use crate::transact::{self, Delivery, Popped};
@@ -39,7 +41,6 @@ use gramme_storage::EngineError;
 use gramme_wire::transact::{Ran, Run};
 use gramme_wire::{Failure, PeerReply, Put};
 use std::pin::Pin;
-use std::time::Duration;
 use strict::Route;
 
 /// A boxed future. Boxing ensures that the code behind it is compiled once with this crate, not again in every crate that awaits it.
@@ -114,18 +115,7 @@ impl Node {
     }
 
     async fn dispatch_call(&self, call: Call) -> Result<Response, Failure> {
-        if call.request.accesses_data() {
-            self.wait_for_startup().await;
-        }
-        let arrival = Arrival::from_client(self.0.env.now(), call.emptied);
-        let timeout = self.timeouts().scale_request(call.timeout_ms);
-        let mut deadline = arrival.at + timeout;
-        if self.is_busy() {
-            deadline = Box::pin(self.queue_call(&call.request, deadline, timeout)).await?;
-        }
-        if call.request.accesses_data() {
-            self.admit().map_err(Failure::not_applied)?;
-        }
+        let (_permit, arrival, deadline) = self.admit_call(&call).await.map_err(Failure::not_applied)?;
         if strict::is_concerned(self, &call.request) {
             return Box::pin(strict::dispatch(self, call, arrival, deadline)).await;
         }
@@ -185,7 +175,7 @@ impl Node {
                 }
                 Response::Stored(receipt)
             }
-            Request::Run(run) => Response::Ran(Box::new(self.submit(*run, call.emptied).await?)),
+            Request::Run(run) => Response::Ran(Box::new(self.submit(*run, call.client).await?)),
             Request::Confirm(receipt, wanted) => {
                 Response::Confirmed(Box::pin(coordinate::confirm(self, receipt, wanted, deadline)).await)
             }
@@ -243,49 +233,15 @@ impl Node {
         })
     }
 
-    async fn wait_for_startup(&self) {
-        if !self.0.startup.is_over.get() {
-            Box::pin(startup::wait(self)).await;
-        }
-    }
-
     fn note_restore(&self, key: &Key) {
         self.0.holes.note_restore(self.partition_of(key), self.0.env.now());
     }
 
-    /// Makes a request for one key wait for its turn, and returns its deadline.
-    async fn queue_call(
-        &self,
-        request: &Request,
-        deadline: Mono,
-        timeout: Duration,
-    ) -> Result<Mono, Failure> {
-        match request {
-            Request::Get(_) | Request::Put(_) => {
-                self.wait_for_intake().await.map_err(Failure::not_applied)?;
-                // A request that will probably time out is refused while that is still cheap, and its outcome certain.
-                let is_late = self.0.env.now() + timeout / 2 > deadline;
-                if is_late { Err(Failure::not_applied(self.shed())) } else { Ok(deadline) }
-            }
-            // Redis clients set no deadline. They expect a busy server to be slow, not to fail.
-            Request::GetString(_) | Request::SetString(_) => {
-                self.wait_for_intake().await.map_err(Failure::not_applied)?;
-                Ok(self.0.env.now() + timeout)
-            }
-            _ => Ok(deadline),
-        }
-    }
-
-    /// Submits a run of Redis commands for a client of this shard. For `emptied` see [`Call::emptied`].
-    pub fn submit(&self, run: Run, emptied: Option<Mono>) -> Pending<Result<Ran, Failure>> {
+    /// Submits a run of Redis commands for a client of this shard.
+    pub fn submit(&self, run: Run, client: ClientState) -> Pending<Result<Ran, Failure>> {
         let node = self.clone();
         Box::pin(async move {
-            node.wait_for_startup().await;
-            let arrival = Arrival::from_client(node.0.env.now(), emptied);
-            if node.is_busy() {
-                node.wait_for_intake().await.map_err(Failure::not_applied)?;
-            }
-            node.admit().map_err(Failure::not_applied)?;
+            let (_permit, arrival) = node.admit_run(&run, &client).await.map_err(Failure::not_applied)?;
             match strict::route(&node, &run) {
                 Route::Strict(bucket) => {
                     Ok(Box::pin(crate::strict::run(&node, bucket, run, arrival)).await?.0)
@@ -296,12 +252,10 @@ impl Node {
     }
 
     /// Submits one attempt of a blocking command. What it pops is put back, unless the caller ends the delivery.
-    pub fn submit_blocking(&self, run: Run, emptied: Option<Mono>) -> Pending<Popped> {
+    pub fn submit_blocking(&self, run: Run, client: ClientState) -> Pending<Popped> {
         let (node, run) = (self.clone(), Run { is_blocking: true, ..run });
         Box::pin(async move {
-            node.wait_for_startup().await;
-            node.admit().map_err(Failure::not_applied)?;
-            let arrival = Arrival::from_client(node.0.env.now(), emptied);
+            let (_permit, arrival) = node.admit_run(&run, &client).await.map_err(Failure::not_applied)?;
             node.task("blocking command", async move |node| match strict::route(node, &run) {
                 Route::Strict(bucket) => {
                     let (ran, taken) = Box::pin(crate::strict::run(node, bucket, run, arrival)).await?;

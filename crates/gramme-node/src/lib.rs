@@ -55,7 +55,7 @@ pub use memory::{Memory, MemoryLimits, Pressure};
 pub use observations::Observations;
 pub use probe::{Operation, Probe};
 pub use request::{Call, Request, Response};
-pub use shard::{Node, Options, Upkeep};
+pub use shard::{LIMIT_AT_REST, Node, Options, Upkeep};
 pub use store::rows;
 pub use timeouts::Timeouts;
 pub use transact::{Delivery, Popped};

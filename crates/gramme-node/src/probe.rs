@@ -64,6 +64,10 @@ pub enum Probe {
     Thawed,
     /// This node has shed a request before starting it, because too many are already waiting.
     Shed,
+    /// An overloaded shard has dropped a request whose client had left.
+    Abandoned,
+    /// The client of a request has left while an overloaded shard worked on it.
+    ServedTooLate,
     /// The disk refused a batch: this store takes no further writes.
     StoreBroken,
     /// A get with a `min` context had to ask further replicas.

@@ -1,6 +1,7 @@
 //! The requests that doors (HTTP, Redis) send to a node, and the node's responses. All of them are plain data, so
 //! that a request can move from the shard whose socket received it to the shard that owns its partition.
 
+mod client;
 mod feed;
 mod pages;
 mod regions;
@@ -11,6 +12,7 @@ mod sizes;
 mod status;
 mod strict;
 
+pub use client::{ClientState, Departure};
 pub use feed::{Changes, Fed, FeedCall};
 pub use pages::{Copied, CopyPage, ListPage, Listed};
 pub use regions::{Contact, Contacts, RegionStatus};
@@ -24,12 +26,11 @@ pub use ring::{
 pub use sizes::{BucketSize, PartitionSizes};
 pub use status::{
     AdmissionStatus, AuditsStatus, BucketConflicts, BusyCollection, ClockStatus, Health, HintsStatus, Lag,
-    PeerStatus, Refilling, Status,
+    OverloadStatus, PeerStatus, Refilling, Status,
 };
 
 pub use strict::{Role, StrictReplica, StrictStatus, Voters};
 
-use crate::env::Mono;
 use gramme_core::bucket::{BucketSettings, Level, Mode};
 use gramme_core::gossip::level::LIFETIMES_FROM;
 use gramme_core::gossip::user::User;
@@ -48,8 +49,7 @@ pub struct Call {
     pub request: Request,
     /// The partition of the request, if the caller has computed it already.
     pub partition: Option<PartitionId>,
-    /// When the client's socket was last drained, if known. The call arrived after that.
-    pub emptied: Option<Mono>,
+    pub client: ClientState,
     /// How many other regions must confirm a put; `None` uses the bucket's setting.
     pub regions: Option<u8>,
 }
@@ -57,7 +57,7 @@ pub struct Call {
 impl Call {
     /// Makes a call whose partition the node computes.
     pub fn new(timeout_ms: u64, request: Request) -> Call {
-        Call { timeout_ms, request, partition: None, emptied: None, regions: None }
+        Call { timeout_ms, request, partition: None, client: ClientState::default(), regions: None }
     }
 }
 

@@ -13,7 +13,7 @@
 //! remote     sends requests to other regions
 //! strict_buckets  says which buckets are strict
 //! tasks      spawns the shard's tasks, and counts the work in flight
-//! intake     queues new client requests while the shard is overloaded
+//! intake     admits client requests, and queues those that the shard cannot serve yet
 //! monitor    detects silent peers, and stalls of the disk or the event loop
 //! time       asks the peers for their clocks
 //! sharing    lets shard 0 do both for the whole node, in a large cluster
@@ -43,8 +43,10 @@ mod strict_buckets;
 mod tasks;
 mod time;
 
+pub use intake::LIMIT_AT_REST;
+pub(crate) use intake::{Applicant, Permit};
 pub use options::{Options, Upkeep};
-pub(crate) use tasks::now_or_later;
+pub(crate) use tasks::{now_or_later, within};
 
 use crate::admission::Admission;
 use crate::by_partition::ByPartition;

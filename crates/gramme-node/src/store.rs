@@ -76,7 +76,11 @@ pub(crate) struct Store {
     watched: RefCell<Watched>,
     /// Held while the elements of a large collection are read from the engine.
     loading: tokio::sync::Mutex<()>,
+    /// Each read that waits for the engine holds a clone.
+    reading: Rc<()>,
 }
+
+const READS_AT_ONCE: usize = 4;
 
 /// A function that is called once a batch is durable, or with the error that keeps the batch from becoming durable.
 type CommitCallback = Box<dyn FnOnce(Result<(), EngineError>)>;
@@ -152,6 +156,7 @@ impl Store {
             conflicts: RefCell::default(),
             watched: RefCell::default(),
             loading: tokio::sync::Mutex::default(),
+            reading: Rc::default(),
         })
     }
 
@@ -195,6 +200,11 @@ impl Store {
     /// See [`DiskPulse::latency`].
     pub(crate) fn sync_latency(&self) -> Duration {
         self.disk.borrow().latency(self.env.now())
+    }
+
+    /// Whether more reads wait for the engine than it serves at once.
+    pub(crate) fn has_read_backlog(&self) -> bool {
+        Rc::strong_count(&self.reading) - 1 > READS_AT_ONCE
     }
 
     pub(crate) fn is_stalled(&self) -> bool {
@@ -455,6 +465,7 @@ impl Store {
     }
 
     async fn read(&self, row: &Bytes) -> Result<Option<Bytes>, EngineError> {
+        let _reading = self.reading.clone();
         let value = match self.env.engine().get(row).await {
             Ok(value) => value,
             Err(EngineError::Corrupt(place)) => return Err(self.damaged(row, place)),

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// The time within which a node redials a peer, and so learns whether its process has exited.
 pub(crate) const REDIAL: Duration = Duration::from_millis(80);
+/// An overloaded shard lets a peer be silent for so many times longer.
+pub(crate) const OVERLOAD_LENIENCY: u32 = 3;
 /// The reclaim queue rounds its times down to this.
 const RECLAIM_STEP: Duration = Duration::from_secs(1);
 
@@ -91,7 +93,7 @@ impl Timeouts {
         );
         assert!(self.unavailable_retry() <= self.round());
         assert!(
-            silence + self.settle() < self.kept_commit(),
+            OVERLOAD_LENIENCY * silence + self.settle() < self.kept_commit(),
             "a commit is kept until its executor is known to be lost"
         );
         assert!(

@@ -1,8 +1,8 @@
 //! Limits on connections and their memory, and other socket state.
 
 pub(crate) mod caller;
+pub(crate) mod client_state;
 pub(crate) mod connection_limit;
-pub(crate) mod emptied;
 pub(crate) mod memory_limit;
 pub(crate) mod roster;
 pub(crate) mod sending;

@@ -2,6 +2,7 @@
 //! thread touches this state.
 
 pub(crate) mod env;
+mod newcomers;
 
 use crate::doors::Doors;
 use crate::doors::{http, resp};
@@ -10,7 +11,7 @@ use crate::net::ConnectionPermit;
 use crate::net::Door;
 use crate::net::Phase;
 use crate::net::caller;
-use crate::net::emptied;
+use crate::net::client_state;
 use crate::os::random::Random;
 use crate::peers::{Links, Peers, Relay};
 use crate::runtime::inbox::Inbox;
@@ -27,10 +28,9 @@ use axum::extract::State;
 use axum::http::{HeaderValue, Response, header};
 use axum::middleware::map_response_with_state;
 use gramme_core::NodeId;
-use gramme_core::limits::CLIENT_KEEPALIVE_S;
 use gramme_node::request::Health;
 use gramme_node::{DataState, Env, Fact, Node, Options, Upkeep};
-use socket2::{SockRef, TcpKeepalive};
+use newcomers::Newcomers;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -155,13 +155,24 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
     }
     let router = http::router(service.clone(), doors.overview)
         .layer(map_response_with_state(service.clone(), close_if_stopping));
-    let receiver = Receiver { start, serve, router, shard, redis: doors.redis, inbox, peers, links };
+    let receiver = Receiver {
+        start,
+        serve,
+        router,
+        shard,
+        redis: doors.redis,
+        inbox,
+        peers,
+        links,
+        newcomers: Newcomers::default(),
+    };
     let mut phase = service.phase.clone();
     if opened.send(Ok(())).is_err() {
         return;
     }
     tokio::select! {
         () = receiver.run_loop() => {}
+        () = receiver.newcomers.run_loop(&receiver.shard.node, |permit, socket| receiver.accept_client(permit, socket)) => {}
         _ = phase.wait_for(|phase| *phase == Phase::Stopped) => {}
     }
 }
@@ -188,6 +199,7 @@ struct Receiver {
     inbox: Rc<Inbox>,
     peers: Rc<Peers>,
     links: Rc<Links>,
+    newcomers: Newcomers,
 }
 
 impl Receiver {
@@ -206,7 +218,7 @@ impl Receiver {
         match envelope {
             Envelope::Event(event) => self.inbox.push(event),
             Envelope::Call(call, reply) => (self.serve)(call, reply),
-            Envelope::Client(permit, socket) => self.accept_client(permit, socket),
+            Envelope::Client(permit, socket) => self.newcomers.push(permit, socket),
             Envelope::NewPeer(socket) => self.peers.accept(socket),
             Envelope::Peer(connection) => self.peers.adopt(*connection),
             Envelope::Trunk { peer, features } => self.links.set_trunk(peer, features),
@@ -224,7 +236,7 @@ impl Receiver {
 
     fn accept_client(&self, permit: ConnectionPermit, socket: std::net::TcpStream) {
         let service = &self.shard.service;
-        let socket = match configure_socket(socket) {
+        let socket = match TcpStream::from_std(socket) {
             Ok(socket) => socket,
             Err(e) => {
                 tracing::debug!("a client's socket cannot be used: {e}");
@@ -236,28 +248,16 @@ impl Receiver {
                 let metrics = self.shard.metrics.clone();
                 let Ok(address) = socket.peer_addr() else { return };
                 let serve = http::serve(service.clone(), self.router.clone(), metrics, socket, permit);
-                spawn_local(emptied::serve(self.start, caller::serve(address, serve)));
+                spawn_local(client_state::serve(self.start, caller::serve(address, serve)));
             }
             Door::Resp => {
-                spawn_local(emptied::serve(
+                spawn_local(client_state::serve(
                     self.start,
                     resp::serve(self.shard.clone(), self.redis.clone(), socket, permit),
                 ));
             }
         }
     }
-}
-
-/// Sets `TCP_NODELAY` and keepalive on a client's socket. Without keepalive, a client that vanished without closing its connection would
-/// count against the connection limit forever.
-fn configure_socket(socket: std::net::TcpStream) -> std::io::Result<TcpStream> {
-    let keepalive = TcpKeepalive::new()
-        .with_time(Duration::from_secs(CLIENT_KEEPALIVE_S))
-        .with_interval(Duration::from_secs(CLIENT_KEEPALIVE_S / 3))
-        .with_retries(3);
-    SockRef::from(&socket).set_tcp_keepalive(&keepalive)?;
-    socket.set_nodelay(true)?;
-    TcpStream::from_std(socket)
 }
 
 /// Records that this shard has refilled all of its partitions. Once all shards have refilled theirs, the node's data is
@@ -290,6 +290,7 @@ async fn measure(
             mark_refilled(&service, index).await;
         }
         metrics.in_flight.set(from_usize(status.in_flight));
+        metrics.queueing_delay.set(status.queueing_delay.as_secs_f64());
         let from_u64 = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         metrics.hints.set(from_u64(status.hints.hints));
         metrics.hint_bytes.set(from_u64(status.hints.bytes));

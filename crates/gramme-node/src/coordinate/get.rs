@@ -382,7 +382,7 @@ impl Reading {
     }
 
     /// Asks one more replica if the hedging budget allows, so that clients do not notice a slow one. If a reply is overdue, its replica
-    /// counts as lost, and another is asked regardless of the budget.
+    /// counts as lost, and another is asked regardless of that budget. Under overload, [`Node::may_resend`] limits both.
     fn hedge(&mut self) {
         let now = self.node.0.env.now();
         let overdue = now >= self.overdue_at;
@@ -390,7 +390,11 @@ impl Reading {
             self.overdue_at = now + OVERDUE;
         }
         let spent = self.node.0.hedges.get();
-        if !overdue && spent >= HEDGE_BURST {
+        let is_unanswered = |peer: &NodeId| {
+            self.replies.iter().all(|reply| reply.node != *peer) && !self.not_asked.contains(peer)
+        };
+        let awaited = self.live.reads().homes(self.partition).iter().copied().filter(is_unanswered);
+        if !overdue && spent >= HEDGE_BURST || !self.not_asked.is_empty() && !self.node.may_resend(awaited) {
             self.hedge_at = self.overdue_at;
             return;
         }

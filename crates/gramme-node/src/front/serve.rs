@@ -3,7 +3,7 @@
 //!
 //! A read, listing or forwarded put is refused after its deadline, but a merge is accepted however late it arrives.
 
-use crate::coordinate::{confirm_here, create_here, flush_here, latest, watch_here};
+use crate::coordinate::{confirm_here, create_here, flush_here, latest, watch_here, within};
 use crate::env::{Fact, Mono};
 use crate::heal::regions::{fill, overwritten};
 use crate::heal::trees::roots;
@@ -96,10 +96,10 @@ pub(crate) fn serve(
             let (node, key) = (node.clone(), key.clone());
             node.clone().0.store.when_durable(batch, move |fate| match fate {
                 Ok(()) => respond(PeerReply::Same),
-                Err(_) => serve_read(&node, partition, key, base, respond),
+                Err(_) => serve_read(&node, partition, key, base, deadline, respond),
             });
         }
-        PeerRequest::Read { key, base, .. } => serve_read(node, partition, key, base, respond),
+        PeerRequest::Read { key, base, .. } => serve_read(node, partition, key, base, deadline, respond),
         PeerRequest::Fetch { key, state, wanted } => {
             serve_async(node, "give elements", respond, async move |node| {
                 fetch::serve_fetch(node, partition, &key, state, &wanted).await
@@ -263,7 +263,7 @@ pub(crate) fn serve(
 }
 
 fn arrival_from(node: &Node, from: NodeId) -> Arrival {
-    Arrival { at: node.0.env.now(), sent_after: node.0.transit.borrow().sent_after(from) }
+    Arrival { at: node.0.env.now(), sent_after: node.0.transit.borrow().sent_after(from), ticket: 0 }
 }
 
 /// Whether a client waits for this request, and this shard does not coordinate it.
@@ -308,9 +308,17 @@ fn serve_read(
     partition: PartitionId,
     key: Key,
     base: Option<u64>,
+    deadline: Mono,
     respond: impl FnOnce(PeerReply) + 'static,
 ) {
-    serve_async(node, "read", respond, async move |node| read(node, partition, &key, base).await)
+    serve_async(node, "read", respond, async move |node| {
+        let reading = read(node, partition, &key, base);
+        // The disk skips a read that is dropped. Without a backlog it goes on, since a large collection may take longer than any one request.
+        match node.0.store.has_read_backlog() {
+            true => within(node, deadline, reading).await.unwrap_or(Err(Reason::TooLate)),
+            false => reading.await,
+        }
+    })
 }
 
 /// Serves a request that may have to wait for the disk. Refuses it if too many are already waiting.

@@ -41,6 +41,8 @@ impl Node {
             clock: self.clock(),
             hints: inner.hints.status(),
             in_flight: inner.in_flight.get(),
+            queueing_delay: self.queueing_delay().unwrap_or_default(),
+            overload: self.overload(),
             broken: inner.store.broken().map(|cause| cause.to_string()),
             disk_stalls: inner.disk_stalls.get(),
             disk_stall: inner.store.stalls_for(),

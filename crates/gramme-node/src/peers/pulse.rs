@@ -23,18 +23,20 @@ pub(crate) struct Arrival {
     pub(crate) at: Mono,
     /// A lower bound on when the write was sent; zero if none is known.
     pub(crate) sent_after: Mono,
+    /// The number under which the intake knows the request; 0 if it has not come from a client of this shard.
+    pub(crate) ticket: u64,
 }
 
 impl Arrival {
     /// A client's write that was picked up at `at`, from a socket that was last drained at `emptied`. Allows for a short network delay,
     /// since the write may have been sent a little earlier.
     pub(crate) fn from_client(at: Mono, emptied: Option<Mono>) -> Arrival {
-        Arrival { at, sent_after: emptied.unwrap_or_default() - Duration::from_millis(THAW_MS) }
+        Arrival { at, sent_after: emptied.unwrap_or_default() - Duration::from_millis(THAW_MS), ticket: 0 }
     }
 
     /// A write that this node itself began at `at`.
     pub(crate) fn from_here(at: Mono) -> Arrival {
-        Arrival { at, sent_after: Mono(0) }
+        Arrival { at, sent_after: Mono(0), ticket: 0 }
     }
 }
 

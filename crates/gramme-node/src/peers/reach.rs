@@ -83,6 +83,10 @@ impl Reach {
         self.lossy_until = now + self.timeouts.lossy_for();
     }
 
+    pub(crate) fn is_lossy(&self, now: Mono) -> bool {
+        now < self.lossy_until
+    }
+
     /// Records any reply from a peer. Returns whether the peer had been lost.
     pub(crate) fn replied(&mut self, peer: NodeId) -> bool {
         self.probed.remove(&peer);
@@ -98,8 +102,7 @@ impl Reach {
         for silence in self.probed.values_mut() {
             *silence = Silence { own: silence.own + running, total: silence.total + running };
         }
-        let limit =
-            if now < self.lossy_until { self.timeouts.lossy_silence() } else { self.timeouts.silence() };
+        let limit = if self.is_lossy(now) { self.timeouts.lossy_silence() } else { self.timeouts.silence() };
         self.probed.iter().filter(|(_, silence)| silence.total >= limit).map(|(peer, _)| *peer).collect()
     }
 

@@ -36,6 +36,9 @@ pub struct Status {
     pub hints: HintsStatus,
     /// The number of client operations in flight in this shard.
     pub in_flight: usize,
+    /// How long the oldest client request has waited for its turn.
+    pub queueing_delay: Duration,
+    pub overload: Option<OverloadStatus>,
     /// The error that broke the store; `None` if the store works.
     pub broken: Option<String>,
     /// Whether this node's disk syncs take over ten times as long as they usually do.
@@ -71,6 +74,15 @@ pub struct Status {
     pub busy: Vec<BusyCollection>,
     /// The regions that are linked or parked, and those that ask to be linked.
     pub regions: Vec<super::RegionStatus>,
+}
+
+/// Why a shard has had more requests than it can serve, for longer than a burst.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OverloadStatus {
+    /// Whether the requests wait for the disk, rather than for the processor.
+    pub is_disk_bound: bool,
+    /// The bucket with the most requests in the queue.
+    pub bucket: Option<String>,
 }
 
 /// A large collection that changes often.

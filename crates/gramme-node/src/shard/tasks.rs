@@ -8,7 +8,9 @@ use crate::signal::Signal;
 use gramme_core::limits::IN_FLIGHT_MAX;
 use gramme_core::{Content, Record};
 use gramme_wire::{Failure, Reason};
-use std::task::{Context, Waker};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -108,10 +110,11 @@ impl Node {
         receiver.await.ok()
     }
 
-    /// Whether a write may have been queued while the event loop was frozen.
+    /// Whether the client of a write may have given up and written elsewhere: it has left an overloaded node, or the write may have been queued
+    /// while the event loop was frozen.
     pub(crate) fn may_have_waited(&self, arrival: Arrival) -> bool {
         self.beat();
-        self.0.pulse.borrow().refuses(arrival, self.0.env.now())
+        self.0.pulse.borrow().refuses(arrival, self.0.env.now()) || self.is_abandoned(arrival)
     }
 
     /// Admits a task that continues after the client has its response; `None` if there are too many already.
@@ -135,7 +138,6 @@ impl Node {
 
     pub(crate) fn leave(&self) {
         self.0.in_flight.set(self.0.in_flight.get() - 1);
-        self.0.intake.completed(self.0.in_flight.get());
         if self.0.in_flight.get() == 0 {
             self.0.idle.notify();
         }
@@ -158,6 +160,22 @@ impl Drop for LingerGuard {
     fn drop(&mut self) {
         self.0.0.late.set(self.0.0.late.get() - 1);
     }
+}
+
+/// Returns the result of `work`, or `None` if `work` is not finished at the deadline. The unfinished work is then
+/// dropped.
+pub(crate) async fn within<T>(node: &Node, deadline: Mono, work: impl Future<Output = T>) -> Option<T> {
+    let mut work = pin!(work);
+    // Poll once without a timer, since most work finishes immediately.
+    if let Poll::Ready(done) = poll_fn(|cx| Poll::Ready(work.as_mut().poll(cx))).await {
+        return Some(done);
+    }
+    let mut timer = pin!(node.0.env.sleep_until(deadline));
+    poll_fn(|cx| match work.as_mut().poll(cx) {
+        Poll::Ready(done) => Poll::Ready(Some(done)),
+        Poll::Pending => timer.as_mut().poll(cx).map(|()| None),
+    })
+    .await
 }
 
 /// Starts work inline, and moves it to its own task only if it has to wait.

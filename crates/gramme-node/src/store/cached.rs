@@ -47,6 +47,7 @@ impl Store {
     async fn read_into_cache(self: &Rc<Self>, rows: &[Bytes], bytes_max: usize) -> Option<usize> {
         rows.first()?;
         let watchers: Vec<Watcher> = rows.iter().map(|row| self.watch(row)).collect();
+        let _reading = self.reading.clone();
         // A broken store may have rows that a crash would undo.
         let values =
             self.env.engine().get_many(rows, bytes_max).await.ok().filter(|_| self.broken().is_none())?;

@@ -233,7 +233,8 @@ impl Sender<'_> {
                         asked.contains(leader) && now.since(*at) < RESEND_AFTER / 2
                     });
                 resend_at = now + if is_served { RESEND_AFTER / 2 } else { RESEND_AFTER + work };
-                if let Some(target) = self.target(attempts, &asked).filter(|_| !is_served) {
+                let may_send = |_: &Source| !is_served && (pending.is_empty() || self.may_resend());
+                if let Some(target) = self.target(attempts, &asked).filter(may_send) {
                     pending.push(self.send_to(target.clone(), submission()));
                     asked.push(target);
                     attempts += 1;
@@ -277,6 +278,15 @@ impl Sender<'_> {
             }
         };
         (target, reply)
+    }
+
+    /// Without a leader, resends are what finds the next one.
+    fn may_resend(&self) -> bool {
+        let leader = self.group.door.leader.borrow().as_ref().map(|(leader, _)| leader.clone());
+        match leader.filter(|_| self.has_heard_leader_lately()) {
+            Some(Source::Member(leader)) => self.node.may_resend([leader]),
+            _ => true,
+        }
     }
 
     fn has_heard_leader_lately(&self) -> bool {

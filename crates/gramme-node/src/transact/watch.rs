@@ -7,6 +7,7 @@ use crate::env::Mono;
 use crate::request::Health;
 use crate::shard::Node;
 use crate::shard::state::{Mail, RunUpdate, Submitted};
+use crate::timeouts::OVERLOAD_LENIENCY;
 use gramme_core::NodeId;
 use gramme_core::locks::{Address, Owner};
 use gramme_wire::transact::Transact;
@@ -21,7 +22,14 @@ pub(crate) async fn tick_loop(node: Node) {
         env.sleep_until(before + TICK).await;
         let now = env.now();
         // Count at most two ticks: if this shard itself stalled, the replies may be waiting in its sockets.
-        let silent = node.0.reach.borrow_mut().add_silence(now.since(before).min(2 * TICK), now);
+        let running = now.since(before).min(2 * TICK);
+        // An overloaded shard's peers are probably busy too, and mistaking one for lost would add to the load.
+        let is_lenient = node.is_overloaded() && !node.0.reach.borrow().is_lossy(now);
+        let silent = node
+            .0
+            .reach
+            .borrow_mut()
+            .add_silence(running / if is_lenient { OVERLOAD_LENIENCY } else { 1 }, now);
         silent.into_iter().for_each(|peer| give_up_on(&node, peer));
         if ticks.is_multiple_of(TICKS_PER_PING) {
             let probed: Vec<NodeId> = node.0.reach.borrow().probed().collect();
@@ -83,6 +91,7 @@ fn watch_runs(node: &Node, now: Mono) {
             && is_remote
             && submitted.is_small
             && submitted.claim.is_none()
+            && node.may_resend([submitted.executor])
         {
             submitted.notify(RunUpdate::Overdue);
         }

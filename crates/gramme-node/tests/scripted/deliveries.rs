@@ -55,8 +55,10 @@ fn after_a_restart_of_the_door_a_keeper_puts_back_what_was_still_needed() {
 fn pop(harness: &Harness, to_merge: &PeerReply) -> Popped {
     transact(harness, &["RPUSH jobs a b"]).unwrap();
     let popped = Rc::new(RefCell::new(None));
-    let (pop, result) =
-        (harness.node.submit_blocking(Run::pipeline(vec![command("BLPOP jobs 0")]), None), popped.clone());
+    let (pop, result) = (
+        harness.node.submit_blocking(Run::pipeline(vec![command("BLPOP jobs 0")]), Default::default()),
+        popped.clone(),
+    );
     harness.world.spawn_task(async move { _ = result.replace(Some(pop.await)) });
     let mut sent = play_peers(harness, Vec::new(), to_merge);
     assert!(popped.borrow().is_none(), "no keeper has replied");

@@ -1,76 +1,135 @@
-//! Tests that an overloaded shard starts new requests a few at a time, and does not begin what it cannot finish.
+//! Tests that an overloaded shard limits its requests in progress, and works for no client that has left.
 
+use crate::refusals::command;
 use crate::world::*;
 use gramme_core::Outcome;
-use gramme_core::limits::{IN_FLIGHT_BUSY, INTAKE_PER_TURN};
+use gramme_core::limits::IN_FLIGHT_MAX;
+use gramme_node::request::{Call, ClientState, Departure, Request};
+use gramme_node::{LIMIT_AT_REST as SLOTS, Probe};
+use gramme_storage::memory::MemoryEngine;
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::Run;
 use gramme_wire::{Body, PeerReply, PeerRequest, Reason};
+use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::ops::Range;
+use std::rc::Rc;
 
 fn write_keys(harness: &Harness, numbers: Range<usize>) -> Vec<Pending> {
     numbers.map(|n| harness.request(write(put(&format!("k{n}"), "v", n as u128)))).collect()
 }
 
-/// Returns the keys that were sent to the second home since the last call, in order.
-fn replicated(harness: &Harness) -> Vec<gramme_core::Key> {
+/// Writes a key for a client that may leave, with a timeout that does not matter.
+fn write_for(harness: &Harness, departure: &Departure, name: &str) -> Pending {
+    let client = ClientState { emptied: None, departure: Some(departure.clone()) };
+    harness.call(Call { client, ..Call::new(20_000, write(put(name, "v", 1 << 20))) })
+}
+
+/// Returns the keys that were sent to other nodes since the last call.
+fn replicated(harness: &Harness) -> BTreeSet<gramme_core::Key> {
     let merged_key = |sent: Sent| match sent.body {
-        Body::Request(PeerRequest::Merge { key, .. }) if sent.to == harness.list[1] => Some(key),
+        Body::Request(PeerRequest::Merge { key, .. }) => Some(key),
         _ => None,
     };
     harness.take_sent().into_iter().filter_map(merged_key).collect()
 }
 
-fn keys(numbers: Range<usize>) -> Vec<gramme_core::Key> {
+fn keys(numbers: Range<usize>) -> BTreeSet<gramme_core::Key> {
     numbers.map(|n| key(&format!("k{n}"))).collect()
 }
 
-#[test]
-fn a_busy_shard_starts_requests_in_order_and_a_few_at_a_time() {
+/// Returns a shard whose queue has stood for longer than a healthy one's.
+fn overloaded() -> (Harness, Vec<Pending>) {
     let harness = Harness::at_home();
-    let (first_turn, end) = (IN_FLIGHT_BUSY + INTAKE_PER_TURN, IN_FLIGHT_BUSY + INTAKE_PER_TURN + 10);
-    let _puts = write_keys(&harness, 0..end);
-    assert_eq!(replicated(&harness), keys(0..IN_FLIGHT_BUSY));
-    harness.pass_us(1);
-    assert_eq!(replicated(&harness), keys(IN_FLIGHT_BUSY..first_turn));
-    harness.pass_us(1);
-    assert_eq!(replicated(&harness), keys(first_turn..end));
+    let puts = write_keys(&harness, 0..8 * SLOTS);
+    harness.pass_ms(130);
+    harness.take_sent();
+    (harness, puts)
 }
 
 #[test]
-fn a_saturated_shard_waits_for_room_but_not_for_long() {
+fn a_request_waits_for_a_slot_and_no_later_one_overtakes_it() {
     let harness = Harness::at_home();
-    let saturated = 2 * IN_FLIGHT_BUSY;
-    let _puts = write_keys(&harness, 0..saturated + 3 * INTAKE_PER_TURN);
+    let _puts = write_keys(&harness, 0..SLOTS + 1);
     harness.pass_ms(1);
     let sent = harness.take_sent();
-    harness.pass_ms(40);
-    assert_eq!(replicated(&harness), []);
+    assert_eq!(sent.iter().filter(|sent| sent.to == harness.list[1]).count(), SLOTS);
     harness.reply(&sent[0], PeerReply::Merge);
-    assert_eq!(replicated(&harness), keys(saturated..saturated + INTAKE_PER_TURN));
-    harness.pass_ms(51);
-    let next = keys(saturated + INTAKE_PER_TURN..saturated + 2 * INTAKE_PER_TURN);
-    assert_eq!(replicated(&harness), next, "although the peers are silent");
+    let _late = write_keys(&harness, SLOTS + 1..SLOTS + 2);
+    harness.pass_ms(1);
+    assert_eq!(replicated(&harness), keys(SLOTS..SLOTS + 1));
 }
 
 #[test]
-fn a_new_request_does_not_overtake_the_queue_when_the_shard_becomes_idle() {
+fn requests_that_wait_for_silent_peers_give_up_their_slots() {
     let harness = Harness::at_home();
-    let puts = write_keys(&harness, 0..IN_FLIGHT_BUSY + 1);
-    harness.take_sent().iter().for_each(|sent| harness.reply(sent, PeerReply::Merge));
-    assert_eq!(puts.iter().filter(|put| put.is_pending()).count(), 1);
-    let _late = write_keys(&harness, IN_FLIGHT_BUSY + 1..IN_FLIGHT_BUSY + 2);
-    harness.pass_us(1);
-    assert_eq!(replicated(&harness), keys(IN_FLIGHT_BUSY..IN_FLIGHT_BUSY + 2));
+    let _puts = write_keys(&harness, 0..SLOTS + 10);
+    harness.pass_ms(105);
+    assert_eq!(replicated(&harness), keys(0..SLOTS + 10));
 }
 
 #[test]
 fn a_request_that_has_queued_for_half_of_its_timeout_is_refused_and_not_applied() {
     let harness = Harness::at_home();
-    let _puts = write_keys(&harness, 0..IN_FLIGHT_BUSY);
-    harness.take_sent();
-    let late = harness.call(gramme_node::request::Call::new(20, write(put("late", "v", 1 << 20))));
-    harness.freeze_ms(11);
-    harness.pass_us(1);
+    let _puts = write_keys(&harness, 0..SLOTS);
+    let late = harness.call(Call::new(20, write(put("late", "v", 1 << 20))));
+    harness.pass_ms(11);
     let failure = late.failure();
     assert_eq!((failure.reason, failure.outcome), (Reason::Overloaded, Outcome::NotApplied));
-    assert_eq!(replicated(&harness), []);
+    assert!(!replicated(&harness).contains(&key("late")));
+}
+
+/// Such a write used to run seconds later, and overwrite what its client had written through another node.
+#[test]
+fn an_overloaded_shard_drops_the_write_of_a_client_that_has_left_and_the_rest_of_its_pipeline() {
+    let ((harness, _puts), departure) = (overloaded(), Departure::default());
+    let abandoned = write_for(&harness, &departure, "old");
+    departure.report();
+    harness.pass_ms(1);
+    assert_eq!(abandoned.failure().outcome, Outcome::NotApplied);
+    harness.pass_ms(5_000);
+    assert_eq!(write_for(&harness, &departure, "next").failure().outcome, Outcome::NotApplied);
+    assert!(replicated(&harness).is_disjoint(&[key("old"), key("next")].into()));
+    assert_eq!(harness.world.probed(Probe::Abandoned), 2);
+}
+
+#[test]
+fn a_client_that_has_closed_its_sending_half_is_served_after_a_short_wait() {
+    let (harness, departure) = (Harness::at_home(), Departure::default());
+    let _puts = write_keys(&harness, 0..SLOTS);
+    departure.report();
+    let _piped = write_for(&harness, &departure, "piped");
+    harness.take_sent().iter().for_each(|sent| harness.reply(sent, PeerReply::Merge));
+    harness.pass_ms(1);
+    assert_eq!(replicated(&harness), [key("piped")].into());
+}
+
+/// They used to skip the intake, so all beyond the limit of operations in flight were refused.
+#[test]
+fn thousands_of_blocking_commands_wait_for_their_turn() {
+    let (harness, served) = (Harness::only_member(MemoryEngine::new()), Rc::new(Cell::new(0)));
+    harness.pass_ms(1_000);
+    for number in 0..2 * IN_FLIGHT_MAX {
+        let run = Run::pipeline(vec![command(&format!("BLPOP queue:{number} 0"))]);
+        let (popped, served) = (harness.node.submit_blocking(run, ClientState::default()), served.clone());
+        harness.world.spawn_task(async move {
+            assert_eq!(popped.await.map(|(ran, _)| ran.replies), Ok(vec![Reply::NoArray]));
+            served.update(|served| served + 1);
+        });
+    }
+    harness.pass_ms(1_000);
+    assert_eq!(served.get(), 2 * IN_FLIGHT_MAX);
+}
+
+#[test]
+fn a_listing_waits_for_its_turn_too() {
+    let harness = Harness::at_home();
+    let _puts = write_keys(&harness, 0..SLOTS);
+    let sent = harness.take_sent();
+    let _listing = harness.request(Request::List(page()));
+    let has_begun = || harness.take_kinds().iter().any(|(_, kind)| *kind == "list");
+    assert!(!has_begun());
+    harness.reply(&sent[0], PeerReply::Merge);
+    harness.pass_ms(1);
+    assert!(has_begun());
 }

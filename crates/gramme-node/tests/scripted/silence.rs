@@ -40,12 +40,14 @@ fn a_frozen_home_costs_the_first_readers_one_bounded_wait_and_those_after_them_n
     let frozen = harness.list[1];
     freeze(&harness, frozen);
     let first: Vec<Pending> = (0..300).map(|_| harness.request(read_all("k"))).collect();
-    // The shard is busy, so the last of them start in its next turn.
-    harness.pass_us(1);
     reply_except(&harness, frozen);
     assert!(first.iter().all(Pending::is_pending), "all three homes were asked for, and one says nothing");
     harness.pass_ms(FALLBACK_AFTER_MS_MIN + 1);
-    reply_except(&harness, frozen);
+    // The shard is busy, so the last of them start in its next turns.
+    for _ in 0..5 {
+        reply_except(&harness, frozen);
+        harness.pass_us(1);
+    }
     assert!(!first.iter().any(Pending::is_pending), "nobody in flight waits any longer");
     assert_eq!(health(&harness, frozen), Health::Suspect);
     for _ in 0..100 {

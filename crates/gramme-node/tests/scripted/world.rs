@@ -254,7 +254,9 @@ impl Harness {
 
     /// Sends a client request on a connection that was just found empty.
     pub fn request_fresh(&self, request: Request) -> Pending {
-        self.call(Call { emptied: Some(Mono(self.world.now.get())), ..Call::new(1000, request) })
+        let client =
+            gramme_node::request::ClientState { emptied: Some(Mono(self.world.now.get())), departure: None };
+        self.call(Call { client, ..Call::new(1000, request) })
     }
 
     pub fn call(&self, call: Call) -> Pending {

@@ -14,9 +14,10 @@ use crate::config::tls::{HANDSHAKE, Negotiated};
 use crate::keys::ShardHandle;
 use crate::net::ConnectionPermit;
 use crate::net::Phase;
+use crate::net::client_state;
 use crate::net::memory_limit::{ClientStalled, MemoryPermit};
 use bytes::BytesMut;
-use conn::connection::{Connection, Progress};
+use conn::connection::{Connection, Progress, READ_BYTES};
 use conn::pipeline::{Batch, FLUSH_AFTER_BYTES, Taken, take_commands};
 use conn::unread;
 use futures_util::FutureExt;
@@ -40,12 +41,12 @@ pub(crate) async fn serve(
 ) {
     let shard = RespShard { shard: shard.for_connection(), redis };
     let mut phase = shard.service.phase.clone();
-    let socket = match permit.negotiate(socket, &phase).await {
+    let socket = match Box::pin(permit.negotiate(socket, &phase)).await {
         Some(Negotiated::Stream(socket)) => socket,
-        Some(Negotiated::Forbidden(socket)) => return permit.dismiss(socket, TLS_REQUIRED).await,
+        Some(Negotiated::Forbidden(socket)) => return Box::pin(permit.dismiss(socket, TLS_REQUIRED)).await,
         None => return,
     };
-    shard.service.await_first_level().await;
+    Box::pin(shard.service.await_first_level()).await;
     let mut draining = std::pin::pin!(phase.wait_for(|phase| *phase != Phase::Serving));
     let mut evicted = std::pin::pin!(permit.evicted());
     let (Ok(address), Ok(door)) = (socket.peer_addr(), socket.local_addr()) else { return };
@@ -79,10 +80,20 @@ pub(crate) async fn serve(
             if parser.missing(&buf) == 0 {
                 memory.begin(buf.len()).await;
             }
-            let out = &mut connection.replies;
-            taken = take_commands(&shard, &mut session, &mut parser, &mut buf, &mut batch, out).await;
+            taken = connection
+                .run(async |out| {
+                    take_commands(&shard, &mut session, &mut parser, &mut buf, &mut batch, out).await
+                })
+                .await;
+            if buf.is_empty() {
+                buf = BytesMut::new();
+            }
             session.invalidate_written(&shard);
-            session.take_pushes(&shard, out);
+            // Sending to a closed socket costs more than all else that a dropped command takes.
+            if client_state::is_cancelled() {
+                return;
+            }
+            session.take_pushes(&shard, &mut connection.replies);
             connection.deliver(&mut session.deliveries);
             memory.end();
             if memory.is_taken() && bytes_needed(&session, &parser, &buf) <= ARRIVING_SMALL_BYTES {
@@ -118,8 +129,8 @@ pub(crate) async fn serve(
                 () = &mut killed => return connection.end().await,
             }
         }
-        if may_read && buf.capacity() - buf.len() < READ_BYTES_MIN.max(missing) {
-            buf.reserve(READ_BYTES.max(missing));
+        if may_read && missing >= READ_BYTES {
+            buf.reserve(missing);
         }
         let waits = session.waiting.is_some();
         let is_idle = buf.is_empty() && !memory.is_taken() && !connection.is_sending() && !waits;
@@ -131,7 +142,7 @@ pub(crate) async fn serve(
             () = subscriber.notified(), if session.has_subscriptions() => continue,
             () = client.inbox.notified(), if session.takes_pushes() => continue,
             () = session.is_due(), if waits => {
-                session.try_again(&shard, &mut connection.replies).await;
+                connection.run(async |out| session.try_again(&shard, out).await).await;
                 connection.deliver(&mut session.deliveries);
                 taken = Taken::Some;
                 continue;
@@ -187,8 +198,6 @@ const TLS_REQUIRED: &[u8] =
     b"-ERR this node requires TLS for remote clients: use rediss:// instead of redis://, or redis-cli --tls\r\n";
 const SILENT: &[u8] = b"-ERR timed out waiting for the rest of the command, so the connection is closed\r\n";
 const UNREAD: &[u8] = b"-ERR the client read no replies while its commands waited, so the rest was not run and the connection is closed: read replies while you write, or send at most 64 MiB of commands at once\r\n";
-const READ_BYTES: usize = 16 << 10;
-const READ_BYTES_MIN: usize = 4 << 10;
 
 #[cfg(test)]
 mod tests;

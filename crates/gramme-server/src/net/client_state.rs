@@ -1,37 +1,61 @@
-//! Records when a client's connection was last found empty, with nothing to read and no partial request. A node that resumes after a stall
-//! refuses the writes that were waiting in its sockets. If the connection was found empty after the stall, its later requests are fresh and
-//! need not be refused.
+//! Records when a client's connection was last found empty, and whether the client has left.
 //!
-//! The time is task-local, since a connection and all its requests run in one task.
+//! A node that resumes after a stall refuses the writes that were waiting in its sockets. If the connection was found empty after the stall,
+//! with nothing to read and no partial request, its later requests are fresh. An overloaded node drops the requests of clients that have left.
+//!
+//! The state is task-local, since a connection and all its requests run in one task.
 
 use crate::os::clock::mono;
 use gramme_node::Mono;
+use gramme_node::request::{ClientState, Departure};
 use std::cell::Cell;
 use std::future::Future;
 use std::time::Duration;
 
-struct Emptied {
+struct State {
     /// The time when this process started.
     start: Duration,
-    at: Cell<Option<Mono>>,
+    emptied: Cell<Option<Mono>>,
+    departure: Departure,
+}
+
+/// The requests that a connection has sent to other tasks outlive it.
+impl Drop for State {
+    fn drop(&mut self) {
+        self.departure.report();
+    }
 }
 
 tokio::task_local! {
-    static EMPTIED: Emptied;
+    static STATE: State;
 }
 
 /// Serves a connection of a process that started at `start`.
 pub(crate) fn serve<F: Future>(start: Duration, connection: F) -> impl Future<Output = F::Output> {
-    EMPTIED.scope(Emptied { start, at: Cell::new(None) }, connection)
+    STATE.scope(State { start, emptied: Cell::new(None), departure: Departure::default() }, connection)
 }
 
 /// Records that this task's connection is empty now.
-pub(crate) fn note() {
+pub(crate) fn note_empty() {
     // Ignore the error: tests read connections in tasks that do not have this task-local.
-    let _ = EMPTIED.try_with(|emptied| emptied.at.set(Some(mono(emptied.start))));
+    let _ = STATE.try_with(|state| state.emptied.set(Some(mono(state.start))));
 }
 
-/// Returns when the connection of this task was last found empty.
-pub(crate) fn last() -> Option<Mono> {
-    EMPTIED.try_with(|emptied| emptied.at.get()).ok().flatten()
+/// Records that this task's client has closed its connection, or at least its sending half.
+pub(crate) fn note_departure() {
+    let _ = STATE.try_with(|state| state.departure.report());
+}
+
+/// Whether a request of this task's client was dropped, because the client had left.
+pub(crate) fn is_cancelled() -> bool {
+    STATE.try_with(|state| state.departure.is_cancelled()).unwrap_or(false)
+}
+
+/// Returns the state of this task's connection.
+pub(crate) fn current() -> ClientState {
+    let read = |state: &State| ClientState {
+        emptied: state.emptied.get(),
+        departure: Some(state.departure.clone()),
+    };
+    STATE.try_with(read).unwrap_or_default()
 }

@@ -7,11 +7,11 @@ use crate::net::Phase;
 use crate::os::files;
 use gramme_core::limits::{CLIENTS_MAX, REFUSED_MAX};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 
 /// The connection limits and counts of this process.
 #[derive(Debug)]
@@ -29,6 +29,8 @@ pub(crate) struct ConnectionLimit {
     refused_total: AtomicUsize,
     /// How many refused clients are still being sent the error.
     dismissing: AtomicUsize,
+    /// For each door, whether clients were timing out when a shard last took one of its connections.
+    is_throttled: [AtomicBool; 2],
 }
 
 impl ConnectionLimit {
@@ -42,6 +44,7 @@ impl ConnectionLimit {
             refused: AtomicUsize::new(0),
             refused_total: AtomicUsize::new(0),
             dismissing: AtomicUsize::new(0),
+            is_throttled: Default::default(),
         };
         limit.measure();
         Arc::new(limit)
@@ -67,6 +70,11 @@ impl ConnectionLimit {
         self.clients[door as usize].load(Relaxed)
     }
 
+    /// Whether the shards may hold back this door's new connections, because their clients time out.
+    pub(crate) fn is_throttled(&self, door: Door) -> bool {
+        self.is_throttled[door as usize].load(Relaxed)
+    }
+
     /// Returns how many clients were refused since the start.
     pub(crate) fn refused(&self) -> usize {
         self.refused_total.load(Relaxed)
@@ -84,7 +92,7 @@ impl ConnectionLimit {
             return None;
         }
         self.clients[door as usize].fetch_add(1, Relaxed);
-        Some(ConnectionPermit { limit: self.clone(), door, tls: tls.cloned() })
+        Some(ConnectionPermit { limit: self.clone(), door, tls: tls.cloned(), unstarted: None })
     }
 
     /// Refuses a client because the limit is reached.
@@ -195,9 +203,21 @@ pub(crate) struct ConnectionPermit {
     door: Door,
     /// How the client may use TLS; `None` if it cannot.
     tls: Option<Arc<Tls>>,
+    /// Counts the connection among those that its door has accepted, and no shard serves yet.
+    unstarted: Option<OwnedSemaphorePermit>,
 }
 
 impl ConnectionPermit {
+    pub(crate) fn until_started(mut self, place: OwnedSemaphorePermit) -> ConnectionPermit {
+        self.unstarted = Some(place);
+        self
+    }
+
+    pub(crate) fn note_started(&mut self, are_clients_timing_out: bool) {
+        self.limit.is_throttled[self.door as usize].store(are_clients_timing_out, Relaxed);
+        self.unstarted = None;
+    }
+
     /// Returns the door through which the client came.
     pub(crate) fn door(&self) -> Door {
         self.door

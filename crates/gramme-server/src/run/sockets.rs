@@ -8,13 +8,16 @@ use crate::net::Addresses;
 use crate::net::Door;
 use crate::runtime::mailbox::Envelope;
 use crate::service::Service;
-use gramme_core::limits::CLIENTS_MAX;
+use gramme_core::limits::{CLIENT_KEEPALIVE_S, CLIENTS_MAX};
 use gramme_storage::Engine;
 use rustix::io::Errno;
+use socket2::{SockRef, TcpKeepalive};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
 
 /// The listening sockets of a server.
 #[derive(Debug)]
@@ -32,6 +35,9 @@ impl Sockets {
         let http = listen("listen.http", &settings.http)?;
         let resp = listen("listen.resp", &settings.resp)?;
         let peer = listen("listen.peer", &settings.peer)?;
+        set_client_options(&http)
+            .and(set_client_options(&resp))
+            .map_err(|e| RunError::Start(e.to_string()))?;
         let address = |socket: &TcpListener| socket.local_addr().map_err(|e| RunError::Start(e.to_string()));
         let addresses = Addresses { http: address(&http)?, resp: address(&resp)?, peer: address(&peer)? };
         Ok(Sockets { http, resp, peer, addresses, client_tls: settings.client_tls })
@@ -99,14 +105,28 @@ async fn accept_at_door(
         Ok(listener) => listener,
         Err(e) => return tracing::error!("a client listener cannot be opened: {e}"),
     };
-    let mut next = 0;
+    let (mut next, mut was_throttled) = (0, false);
     let mut last_logged: Option<Instant> = None;
-    loop {
+    let unstarted = Arc::new(Semaphore::new(UNSTARTED_PER_SHARD * service.shards.count()));
+    while let Ok(place) = unstarted.clone().acquire_owned().await {
+        // In a long backlog, clients would use up their timeouts before their first request is read.
+        let is_throttled = door.is_some_and(|door| service.connection_limit.is_throttled(door));
+        if std::mem::replace(&mut was_throttled, is_throttled) != is_throttled {
+            // Ignores an error: some systems cannot change the backlog.
+            let _ = SockRef::from(&listener).listen(if is_throttled { THROTTLED_BACKLOG } else { BACKLOG });
+        }
         let accepted = listener.accept().await.and_then(|(socket, _)| {
             let envelope = match door {
                 None => Envelope::NewPeer(socket.into_std()?),
-                Some(door) => match service.connection_limit.admit(door, tls) {
-                    Some(permit) => Envelope::Client(permit, socket.into_std()?),
+                Some(door) => match service
+                    .connection_limit
+                    .admit(door, tls)
+                    .map(|permit| permit.until_started(place))
+                {
+                    Some(permit) if cfg!(target_os = "linux") => Envelope::Client(permit, socket.into_std()?),
+                    Some(permit) => {
+                        Envelope::Client(permit, set_client_options(&socket).and(socket.into_std())?)
+                    }
                     None => {
                         service.connection_limit.refuse(door, tls, socket, doors::too_many_clients(door));
                         return Ok(());
@@ -126,6 +146,17 @@ async fn accept_at_door(
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
+}
+
+/// Sets `TCP_NODELAY` and keepalive. Without keepalive, a client that vanished without closing its connection would count against the
+/// connection limit forever. On Linux, connections inherit both from their listener.
+fn set_client_options(socket: &impl AsFd) -> io::Result<()> {
+    let keepalive = TcpKeepalive::new()
+        .with_time(Duration::from_secs(CLIENT_KEEPALIVE_S))
+        .with_interval(Duration::from_secs(CLIENT_KEEPALIVE_S / 3))
+        .with_retries(3);
+    SockRef::from(socket).set_tcp_keepalive(&keepalive)?;
+    SockRef::from(socket).set_tcp_nodelay(true)
 }
 
 /// Warns at startup if the open file limit lowers the maximum number of clients.
@@ -169,14 +200,28 @@ fn listen(key: &'static str, address: &str) -> Result<TcpListener, RunError> {
     attempt().map_err(|cause| RunError::Listen { key, address: address.to_owned(), cause })
 }
 
+/// How many connections a door accepts before the shards have started the first of them.
+const UNSTARTED_PER_SHARD: usize = 64;
 const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// How many connections may wait until the server accepts them.
 const BACKLOG: i32 = 4096;
+const THROTTLED_BACKLOG: i32 = 64;
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::net::TcpStream;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_connection_inherits_the_options_of_its_listener() -> io::Result<()> {
+        let door = TcpListener::bind("127.0.0.1:0")?;
+        set_client_options(&door)?;
+        let _client = TcpStream::connect(door.local_addr()?)?;
+        let (socket, _) = door.accept()?;
+        assert!(socket.nodelay()? && SockRef::from(&socket).keepalive()?);
+        Ok(())
+    }
 
     #[test]
     fn a_door_at_all_addresses_takes_clients_of_both_families() {

@@ -7,7 +7,7 @@
 
 use crate::config::tls::Secured;
 use crate::net::ConnectionPermit;
-use crate::net::emptied;
+use crate::net::client_state;
 use bytes::BytesMut;
 use gramme_core::NodeId;
 use gramme_node::request::{Call, Response};
@@ -120,9 +120,9 @@ impl Shards {
     }
 
     /// Returns the shard that owns a call's partition, or shard 0 if the call has no partition. Also fills in the call's partition, and the
-    /// time when its client's connection was last found empty.
+    /// state of its client's connection.
     pub(crate) fn owner(&self, call: &mut Call) -> usize {
-        call.emptied = emptied::last();
+        call.client = client_state::current();
         call.partition = call.request.partition(self.partitions);
         call.partition.map_or(0, |partition| usize::from(partition.0) % self.count())
     }

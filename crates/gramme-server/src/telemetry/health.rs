@@ -11,6 +11,7 @@ mod links;
 mod margin;
 mod memory;
 mod outages;
+mod overload;
 mod problems;
 mod regions;
 mod revoked;

@@ -55,6 +55,8 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::StampAhead => "stamp ahead",
         Probe::Thawed => "thawed",
         Probe::Shed => "shed",
+        Probe::Abandoned => "abandoned",
+        Probe::ServedTooLate => "served too late",
         Probe::StoreBroken => "store broken",
         Probe::SessionWaited => "session waited",
         Probe::PeerSilent => "peer silent",

@@ -81,6 +81,25 @@ fn nodes_under_a_memory_ulimit_refuse_writes_keep_their_data_and_recover() {
     flush_and_write_again(&mut nodes[0], &value);
 }
 
+/// Each used to keep a buffer of 16 KiB, so that idle clients could fill an empty node.
+#[test]
+fn an_idle_connection_takes_little_memory() {
+    let cluster = Local::start_under_ulimit(1, "memory", 400);
+    let mut observer = cluster.redis(0);
+    let mut used_bytes = || {
+        let info = observer.call("INFO memory");
+        info.lines().find_map(|line| line.strip_prefix("used_memory:")?.trim().parse::<usize>().ok()).unwrap()
+    };
+    until(|| cluster.redis(0).call("SET k v") == "+OK").unwrap();
+    let before = used_bytes();
+    let mut idle = Vec::from_iter((0..IDLE_CLIENTS).map(|_| cluster.redis(0)));
+    idle.iter_mut().for_each(|client| assert_eq!(client.call("GET k"), "v"));
+    let each = used_bytes().saturating_sub(before) / IDLE_CLIENTS;
+    assert!(each <= 6 << 10, "{each} bytes");
+}
+
+const IDLE_CLIENTS: usize = 400;
+
 #[test]
 fn concurrent_scripts_that_each_take_much_memory_do_not_end_a_node() {
     let cluster = Local::start_under_ulimit(1, "log", 160);

@@ -36,10 +36,13 @@ impl Round {
         }
     }
 
-    /// Whether some keys of a coalesced round have held up the others for too long.
+    /// Whether some keys of a coalesced round have held up the others for too long. Under overload all locks take long, and separate rounds
+    /// would add to the load.
     pub(super) fn is_held_up(&self) -> bool {
         let waited = self.node.0.env.now().since(self.began);
-        self.is_coalesced && !self.attempt.requests.is_empty() && waited >= LOCK_WAIT_MAX
+        self.is_coalesced
+            && !self.attempt.requests.is_empty()
+            && waited >= LOCK_WAIT_MAX + 2 * self.node.latency_under_overload()
     }
 
     /// Gives each job a round of its own, with the same age.

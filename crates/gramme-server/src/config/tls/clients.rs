@@ -102,6 +102,19 @@ impl ClientStream {
         ready.is_some_and(|ready| ready.map_or(true, |ready| ready.is_read_closed()))
     }
 
+    /// Resolves when the client has closed the connection, or at least its sending half, even if some of its input is unread. Outside
+    /// Linux it never resolves if there is such input.
+    pub(crate) async fn hung_up(&self) {
+        // No client sends urgent data, so this waits only for the end of the input.
+        #[cfg(target_os = "linux")]
+        let interest = Interest::PRIORITY;
+        #[cfg(not(target_os = "linux"))]
+        let interest = Interest::READABLE;
+        if self.socket().ready(interest).await.is_ok_and(|ready| !ready.is_read_closed()) {
+            std::future::pending().await
+        }
+    }
+
     /// Resolves when the connection fails, for example when data is sent to a socket that the client has closed.
     pub(crate) async fn reset(&self) {
         // An error here also means that the connection has failed.

@@ -2,7 +2,7 @@
 //! request. Clients may keep idle connections open indefinitely, so here it starts at the head's first byte. Between requests, this module
 //! also records when the socket was last drained.
 
-use crate::net::emptied;
+use crate::net::client_state;
 use crate::net::memory_limit::STALL_TIMEOUT;
 use hyper::rt::{Sleep, Timer};
 use std::io::{self, IoSlice};
@@ -83,7 +83,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CountingSocket<S> {
         if buf.filled().len() > before {
             self.reads.count.fetch_add(1, Relaxed);
         } else if read.is_pending() && self.reads.count.load(Relaxed) == self.reads.before.load(Relaxed) {
-            emptied::note();
+            client_state::note_empty();
         }
         read
     }

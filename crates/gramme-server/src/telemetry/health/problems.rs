@@ -1,6 +1,6 @@
 //! Finds a node's problems, each with a remedy for the administrator. If a problem resolves itself, the text says so.
 
-use super::{Member, State, catch_up, memory};
+use super::{Member, State, catch_up, memory, overload};
 use gramme_api::overview::Problem;
 use gramme_api::status::{Status, Trust};
 use gramme_core::gossip::level::COUNTERS_FROM;
@@ -33,6 +33,7 @@ pub(super) fn find(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
     // Skip the other problems if the member is not serving, because they would only be consequences of that.
     if let (true, Ok(status)) = (member.state.serves(), member.status) {
         found.extend(memory::find(status));
+        found.extend(overload::find(status));
         found.extend(damaged_rows(status, copies));
         found.extend(damaged_partitions(status, copies));
         found.extend(clock(status));

@@ -11,6 +11,8 @@ pub(super) enum Weakness {
     Damaged,
     /// Requests that had to wait for it would time out.
     TooSlow,
+    /// It cannot serve its own clients in time, let alone those of another node.
+    Overloaded,
 }
 
 impl Weakness {
@@ -24,6 +26,8 @@ impl Weakness {
             Some(Weakness::CatchingUp)
         } else if status.store.damaged_rows > 0 || status.store.damaged_partitions > 0 {
             Some(Weakness::Damaged)
+        } else if status.node.overload.is_some() {
+            Some(Weakness::Overloaded)
         } else if is_too_slow {
             Some(Weakness::TooSlow)
         } else {
@@ -43,6 +47,7 @@ impl Weakness {
             Weakness::CatchingUp => format!("{subject} {is} catching up"),
             Weakness::Damaged => format!("{subject} {has} damaged rows"),
             Weakness::TooSlow => format!("{subject} {is} too slow to rely on"),
+            Weakness::Overloaded => format!("{subject} {is} overloaded"),
         }
     }
 }

@@ -21,6 +21,8 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::StampAhead => "stamp_ahead",
         Probe::Thawed => "thawed",
         Probe::Shed => "shed",
+        Probe::Abandoned => "abandoned",
+        Probe::ServedTooLate => "served_too_late",
         Probe::StoreBroken => "store_broken",
         Probe::SessionWaited => "session_waited",
         Probe::DigestsSent => "digests_sent",

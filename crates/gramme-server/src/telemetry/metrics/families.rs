@@ -22,6 +22,7 @@ pub(super) struct Families {
     pub(super) dropped: Family<ShardLabel, Counter>,
     pub(super) relayed: Family<ShardLabel, Counter>,
     pub(super) in_flight: Family<ShardLabel, Gauge>,
+    pub(super) queueing_delay: Family<ShardLabel, Gauge<f64, AtomicU64>>,
     pub(super) hints: Family<ShardLabel, Gauge>,
     pub(super) hint_bytes: Family<ShardLabel, Gauge>,
     pub(super) handed_off: Family<ShardLabel, Counter>,
@@ -57,6 +58,7 @@ impl Families {
             dropped: Family::default(),
             relayed: Family::default(),
             in_flight: Family::default(),
+            queueing_delay: Family::default(),
             hints: Family::default(),
             hint_bytes: Family::default(),
             handed_off: Family::default(),
@@ -104,6 +106,11 @@ impl Families {
             f.relayed.clone(),
         );
         registry.register("in_flight", "Client operations in flight", f.in_flight.clone());
+        registry.register(
+            "queueing_delay_seconds",
+            "How long the oldest request has waited for its turn",
+            f.queueing_delay.clone(),
+        );
         registry.register("hints", "Records kept for homes that missed them", f.hints.clone());
         registry.register("hints_handed_off", "Hints that all their homes have", f.handed_off.clone());
         registry.register("hint_bytes", "Size of the stored hints", f.hint_bytes.clone());

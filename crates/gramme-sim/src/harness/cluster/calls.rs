@@ -35,7 +35,6 @@ impl Cluster {
         }
         let (sender, receiver) = oneshot::channel();
         let arrived = world.now();
-        // The request, and its response.
         (0..2).for_each(|_| world.charge_message(host, 0));
         let lost = world.hosts.borrow()[host].clock.lost;
         let clock = world.clone();
@@ -47,7 +46,8 @@ impl Cluster {
             if waited.ns > FREEZE_MS * 1_000_000 {
                 clock.log.borrow_mut().count("waited through a freeze");
             }
-            let response = node.call(Call { emptied, ..call }).await;
+            let client = gramme_node::request::ClientState { emptied, ..call.client.clone() };
+            let response = node.call(Call { client, ..call }).await;
             on_response(waited, &response);
             // Sending fails if the client has stopped waiting, which is not an error.
             let _ = sender.send(response);

@@ -127,7 +127,7 @@ async fn pop(clients: &JobClients, host: usize, line: &str) -> Result<Popped, Ou
     let (run, (sender, receiver)) = (Run::pipeline(vec![command(0, line)]), oneshot::channel());
     let (has_disconnected, sending_ns) = (clients.below(16) == 0, clients.below(2_000_000) as u64);
     clients.cluster.world().spawn(Owner::Host { host, boot }, "connection", async move {
-        let popped = node.submit_blocking(run, None).await;
+        let popped = node.submit_blocking(run, Default::default()).await;
         Sleep::span(world, sending_ns).await;
         _ = sender.send(match popped {
             Ok((ran, delivery)) => {

@@ -141,6 +141,7 @@ async fn node_status(service: &Service, shards: &[Status]) -> api::Node {
         hint_oldest_ms: max(shards, |shard| shard.hints.oldest_ms),
         hint_alarm: shards.iter().any(|shard| shard.hints.alarm),
         in_flight: sum(shards, |shard| shard.in_flight as u64),
+        overload: overload(shards),
         disk_stalls: shards.iter().any(|shard| shard.disk_stalls),
         disk_stall_ms: Some(max(shards, |shard| shard.disk_stall.as_millis() as u64)).filter(|ms| *ms > 0),
         clock: api::Clock {
@@ -157,6 +158,15 @@ async fn node_status(service: &Service, shards: &[Status]) -> api::Node {
         },
         clients: api::Clients { http: service.clients(Door::Http), resp: service.clients(Door::Resp) },
     }
+}
+
+fn overload(shards: &[Status]) -> Option<api::Overload> {
+    let overloaded = shards.iter().filter_map(|shard| Some((shard.queueing_delay, shard.overload.as_ref()?)));
+    overloaded.max_by_key(|(delay, _)| *delay).map(|(delay, overload)| api::Overload {
+        delay_ms: delay.as_millis() as u64,
+        resource: if overload.is_disk_bound { "disk" } else { "processor" }.to_owned(),
+        bucket: overload.bucket.clone(),
+    })
 }
 
 fn store_status(service: &Service, shards: &[Status]) -> api::Store {

@@ -2,20 +2,22 @@
 //! first reply.
 
 use crate::config::tls::ClientStream;
-use crate::net::emptied;
+use crate::net::client_state;
 use crate::net::sending::write_all;
 use crate::telemetry::redis::Count;
 use crate::telemetry::tally::Tally;
 use bytes::{Buf, BufMut, BytesMut};
 use futures_util::FutureExt;
+use futures_util::future::select;
 use gramme_core::limits::{DELIVERY_MS, DROPPED_BYTES_MAX, SILENT_CONTENDED_MS};
 use gramme_node::Delivery;
 use gramme_wire::Outgoing;
-use std::future::poll_fn;
+use std::cell::RefCell;
+use std::future::{pending, poll_fn};
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -59,6 +61,18 @@ impl Connection {
             reader: Reader::Connected,
             tally,
         }
+    }
+
+    /// Runs commands, which write their replies. If the client leaves meanwhile, their requests learn of that.
+    pub(crate) async fn run<T>(&mut self, commands: impl AsyncFnOnce(&mut Outgoing) -> T) -> T {
+        let watch = async {
+            self.socket.hung_up().await;
+            client_state::note_departure();
+            pending().await
+        };
+        // On the heap, an idle connection needs no room for the commands.
+        let commands = Box::pin(commands(&mut self.replies));
+        select(pin!(watch), commands).await.factor_first().0
     }
 
     /// Takes over the deliveries for the replies that are about to be sent.
@@ -127,17 +141,35 @@ impl Connection {
             if max_bytes == 0 {
                 return Poll::Pending;
             }
-            let mut space = (&mut *buf).limit(max_bytes);
-            let read = pin!(self.socket.read_buf(&mut space)).poll(cx).map_ok(Progress::Read);
+            let read = self.poll_read(cx, buf, max_bytes).map_ok(Progress::Read);
             if let Poll::Ready(Ok(Progress::Read(bytes))) = read {
                 self.tally.redis.add(Count::BytesIn, bytes);
             }
             if read.is_pending() && buf.is_empty() {
-                emptied::note();
+                client_state::note_empty();
             }
             read
         })
         .await
+    }
+
+    /// Unless `buf` has the capacity, reads through the thread's buffer. So a connection keeps only as much memory as it has input.
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        buf: &mut BytesMut,
+        max_bytes: usize,
+    ) -> Poll<io::Result<usize>> {
+        if buf.capacity() - buf.len() >= max_bytes.min(READ_BYTES) {
+            return pin!(self.socket.read_buf(&mut buf.limit(max_bytes))).poll(cx);
+        }
+        READ_BUFFER.with_borrow_mut(|shared| {
+            let read = pin!(self.socket.read(&mut shared[..max_bytes.min(READ_BYTES)])).poll(cx);
+            read.map_ok(|bytes| {
+                buf.extend_from_slice(&shared[..bytes]);
+                bytes
+            })
+        })
     }
 
     /// Reads what has already arrived, until `buf` has `bytes` bytes. Leaves the end of the input and errors to the next exchange.
@@ -151,13 +183,17 @@ impl Connection {
     }
 
     /// Closes the connection immediately.
-    pub(crate) async fn end(self) {
-        self.socket.end().await;
+    pub(crate) fn end(self) -> Pin<Box<impl Future<Output = ()>>> {
+        Box::pin(self.socket.end())
     }
 
     /// Closes the connection once the client has its last replies. Meanwhile discards what the client still sends: closing a socket with
     /// unread input causes a reset, and the client might never see the replies.
-    pub(crate) async fn close_gracefully(mut self) {
+    pub(crate) fn close_gracefully(self) -> Pin<Box<impl Future<Output = ()>>> {
+        Box::pin(self.discard_until_closed())
+    }
+
+    async fn discard_until_closed(mut self) {
         let mut discarded = BytesMut::with_capacity(DISCARD_CHUNK_BYTES);
         let (mut dropped, mut has_ended, mut is_shut_down) = (0, false, false);
         while dropped < DROPPED_BYTES_MAX && self.confirm_deliveries().await.is_ok() {
@@ -187,6 +223,12 @@ async fn send(socket: &mut ClientStream, replies: &mut Outgoing) -> io::Result<(
     socket.flush().await
 }
 
+thread_local! {
+    static READ_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
+}
+
+/// How much one read takes from the socket, unless a large command is arriving.
+pub(crate) const READ_BYTES: usize = 16 << 10;
 /// How long a graceful close waits for a client that neither reads nor writes.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(SILENT_CONTENDED_MS);
 /// How long to wait for the reset from a client that is gone. It must leave enough time to complete the delivery.

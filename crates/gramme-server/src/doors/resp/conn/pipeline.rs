@@ -53,6 +53,7 @@ pub(crate) async fn take_commands(
             Ok(Some(args)) => args,
             Ok(None) => {
                 batch.finish(shard, session, out).await;
+                batch.commands = Vec::new();
                 return Taken::All;
             }
             Err(e) => {

@@ -3,7 +3,7 @@
 use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::script;
 use crate::doors::resp::conn::scope::Scope;
-use crate::net::emptied;
+use crate::net::client_state;
 use bytes::Bytes;
 use gramme_commands::errors::NEEDS_FORMAT_2;
 use gramme_commands::script::Text;
@@ -62,14 +62,14 @@ pub(crate) async fn run(shard: &RespShard, scope: Scope, mut run: Run) -> Result
 async fn submit(shard: &RespShard, run: Run) -> Result<Ran, Box<Failure>> {
     let result = match run.level < COUNTERS_FROM {
         true => Box::pin(submit_before_format_2(shard, run)).await,
-        false => shard.node.submit(run, emptied::last()).await,
+        false => shard.node.submit(run, client_state::current()).await,
     };
     confirm(shard, result?).await
 }
 
 /// Submits a run again if only the format level refused it, and this node was about to learn of an upgrade.
 async fn submit_before_format_2(shard: &RespShard, run: Run) -> Result<Ran, Failure> {
-    let result = shard.node.submit(run.clone(), emptied::last()).await;
+    let result = shard.node.submit(run.clone(), client_state::current()).await;
     let needs_upgrade =
         |failure: &Failure| matches!(&failure.reason, Reason::Invalid(why) if why == NEEDS_FORMAT_2);
     let is_refused = match &result {
@@ -79,7 +79,10 @@ async fn submit_before_format_2(shard: &RespShard, run: Run) -> Result<Ran, Fail
     if !(is_refused && shard.service.reaches_level(COUNTERS_FROM).await) {
         return result;
     }
-    shard.node.submit(Run { level: shard.service.cluster.users.level(), ..run }, emptied::last()).await
+    shard
+        .node
+        .submit(Run { level: shard.service.cluster.users.level(), ..run }, client_state::current())
+        .await
 }
 
 /// Records a run's writes for WAIT, and waits for the regions that must have them.
@@ -110,7 +113,7 @@ pub(super) async fn run_blocking(
 ) -> (Reply, Vec<Delivery>) {
     let attempt = async {
         let blocking = pipeline(shard, scope, vec![command]);
-        let (ran, delivery) = shard.node.submit_blocking(blocking, emptied::last()).await?;
+        let (ran, delivery) = shard.node.submit_blocking(blocking, client_state::current()).await?;
         let reply = only_reply(confirm(shard, ran).await?.replies)?;
         Ok((reply, delivery.into_iter().collect()))
     };

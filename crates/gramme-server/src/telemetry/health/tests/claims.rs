@@ -189,6 +189,17 @@ fn a_node_that_has_missed_writes_is_catching_up() {
 }
 
 #[test]
+fn an_overloaded_node_names_its_resource_and_its_busiest_bucket() {
+    let mut scene = Scene::new(3, 3);
+    scene.statuses[1]["node"]["overload"] =
+        json!({ "delay_ms": 1200, "resource": "disk", "bucket": "carts" });
+    assert_eq!(scene.verdict(), "0 degraded 3 of 3 nodes up; n1 is overloaded; no node may fail");
+    let cause =
+        "n1: it is overloaded: requests wait up to 1,200 ms for its disk, and most are for the bucket carts";
+    assert!(scene.problems()[0].starts_with(cause), "{:?}", scene.problems());
+}
+
+#[test]
 fn writes_in_flight_and_those_of_a_new_home_change_nothing() {
     let mut filling = lagging(30_000, 60_000, false);
     filling.statuses[2]["node"]["filling"] = 3.into();

@@ -1,0 +1,198 @@
+//! Decides how many client requests a shard works on at once. Callers pass in the current time.
+//!
+//! By Little's law, the requests in progress are the throughput times the latency. So the limit is the measured throughput times a target
+//! latency. The target lies a little above the lowest latency that the shard can reach, which makes it right for any disk and network.
+//!
+//! A request that takes far longer than the others loses its slot. It probably waits for a silent peer or a lock, and uses nothing.
+
+use crate::env::Mono;
+use std::time::Duration;
+
+#[derive(Debug, Default)]
+pub(super) struct Slots {
+    /// `None` until the first window has ended.
+    limit: Option<usize>,
+    /// The slots in use that were taken in this period, and in the one before. Older ones do not count.
+    used: [usize; 2],
+    period: u64,
+    period_began: Mono,
+    window: Window,
+    /// The mean latency in the last window.
+    latency: Duration,
+    /// The lowest such latency since the limit was last at its floor.
+    base_latency: Duration,
+    /// The moving average of the completions per second.
+    throughput: u64,
+}
+
+/// The requests that have completed since the limit was last set.
+#[derive(Debug, Default)]
+struct Window {
+    began: Mono,
+    completed: u32,
+    total_latency: Duration,
+}
+
+#[derive(Debug)]
+pub(super) struct Slot {
+    period: u64,
+    pub(super) taken_at: Mono,
+}
+
+/// What else the limit depends on.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Conditions {
+    pub(super) has_queue: bool,
+    pub(super) has_read_backlog: bool,
+    /// A slow sync delays a thousand writes no more than one, so it is no sign of load.
+    pub(super) sync_latency: Duration,
+    /// The timeout of the clients, while they run into it.
+    pub(super) client_timeout: Option<Duration>,
+}
+
+impl Slots {
+    pub(super) fn free(&mut self, now: Mono) -> usize {
+        if now >= self.period_end() {
+            (self.used, self.period, self.period_began) = ([0, self.used[0]], self.period + 1, now);
+        }
+        self.limit.unwrap_or(LIMIT_AT_REST).saturating_sub(self.used[0] + self.used[1])
+    }
+
+    /// When the oldest requests lose their slots.
+    pub(super) fn period_end(&self) -> Mono {
+        self.period_began + PERIOD_MIN.max(PERIOD_LATENCIES * self.latency)
+    }
+
+    /// About how many requests complete in this time.
+    pub(super) fn completions_in(&self, time: Duration) -> usize {
+        (u128::from(self.throughput) * time.as_millis() / 1000) as usize
+    }
+
+    pub(super) fn latency(&self) -> Duration {
+        self.latency
+    }
+
+    pub(super) fn take(&mut self, now: Mono) -> Slot {
+        if self.used == [0, 0] && self.window.completed == 0 {
+            self.window.began = now;
+        }
+        self.used[0] += 1;
+        Slot { period: self.period, taken_at: now }
+    }
+
+    pub(super) fn release(&mut self, slot: &Slot) {
+        if let Some(used) = self.used.get_mut((self.period - slot.period) as usize) {
+            *used -= 1;
+        }
+    }
+
+    /// Records the latency of a request that has completed. Returns whether it is time to [`adapt`](Slots::adapt).
+    pub(super) fn measure(&mut self, slot: &Slot, now: Mono) -> bool {
+        self.window.completed += 1;
+        self.window.total_latency += now.since(slot.taken_at);
+        self.window.completed >= WINDOW_REQUESTS_MIN
+            && now.since(self.window.began) >= WINDOW_MIN.max(self.latency)
+    }
+
+    /// Ends the window, and sets the limit.
+    pub(super) fn adapt(&mut self, now: Mono, conditions: Conditions) {
+        let window = std::mem::replace(&mut self.window, Window { began: now, ..Window::default() });
+        let (elapsed, limit) =
+            (now.since(window.began).as_micros().max(1), self.limit.unwrap_or(LIMIT_AT_REST));
+        let throughput = u128::from(window.completed) * 1_000_000 / elapsed;
+        self.throughput = (3 * self.throughput + throughput as u64) / 4;
+        self.latency = window.total_latency / window.completed;
+        self.base_latency = self.base_latency.min(self.latency);
+
+        let target = self.target_latency(conditions);
+        let fitting = (throughput * target.as_micros() / 1_000_000) as usize;
+        let is_too_slow = conditions.client_timeout.is_some_and(|timeout| self.latency > timeout / 3);
+        let floor = if conditions.has_read_backlog || is_too_slow { LIMIT_MIN } else { FLOOR };
+        self.limit = Some(if self.latency <= target {
+            let wanted = if conditions.has_queue { fitting } else { LIMIT_AT_REST };
+            wanted.clamp(limit, 2 * limit).min(LIMIT_MAX)
+        } else if limit > floor {
+            usize::midpoint(limit, fitting).clamp(floor, limit)
+        } else {
+            // Fewer requests would not be faster, so this is how long one takes.
+            self.base_latency = if conditions.has_queue { self.latency } else { self.base_latency };
+            limit
+        });
+    }
+
+    fn target_latency(&self, conditions: Conditions) -> Duration {
+        let target = self.base_latency.max(2 * conditions.sync_latency) * 5 / 4 + QUEUEING;
+        conditions.client_timeout.map_or(target, |timeout| target.min(QUEUEING.max(timeout / 4)))
+    }
+}
+
+/// The limit at startup, and the least to which it returns when no request has to wait.
+pub const LIMIT_AT_REST: usize = 128;
+const LIMIT_MAX: usize = 2048;
+/// With fewer requests, batches and coalesced rounds get small, and each request costs more.
+const FLOOR: usize = 96;
+/// Reads of the disk gain nothing from that, and clients that time out need a short latency more.
+const LIMIT_MIN: usize = 8;
+/// How long requests in progress may wait for each other. With more, peers look slow.
+const QUEUEING: Duration = Duration::from_millis(50);
+const WINDOW_MIN: Duration = Duration::from_millis(25);
+const WINDOW_REQUESTS_MIN: u32 = 4;
+/// A request keeps its slot for one to two periods.
+const PERIOD_MIN: Duration = Duration::from_millis(50);
+const PERIOD_LATENCIES: u32 = 3;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::VecDeque;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// Keeps all slots full for ten seconds. Each request queues for a resource that it uses for `work`, and then waits for `delay`.
+    /// Returns the completions in the last second, and their latency.
+    fn saturate(work: Duration, delay: Duration, has_read_backlog: bool) -> (u32, Duration) {
+        let (mut slots, mut running, mut completed) = (Slots::default(), VecDeque::new(), 0);
+        let (mut now, mut free_at, end) = (Mono(0), Mono(0), Mono(0) + 10_000 * MS);
+        while now < end {
+            for _ in 0..slots.free(now) {
+                free_at = free_at.max(now) + work;
+                running.push_back((free_at + delay, slots.take(now)));
+            }
+            now = now + MS / 10;
+            while let Some((_, slot)) = running.pop_front_if(|(done_at, _)| *done_at <= now) {
+                slots.release(&slot);
+                completed += u32::from(end.since(now) < 1000 * MS);
+                if slots.measure(&slot, now) {
+                    slots.adapt(
+                        now,
+                        Conditions { has_queue: true, has_read_backlog, ..Conditions::default() },
+                    );
+                }
+            }
+        }
+        (completed, slots.latency())
+    }
+
+    #[test]
+    fn the_limit_keeps_any_resource_busy_and_its_queue_short() {
+        let (processor, disk, distant_peers) =
+            ((MS / 20, MS, false), (4 * MS, MS, true), (MS / 10, 100 * MS, false));
+        for ((work, delay, has_read_backlog), latency_max_ms) in
+            [(processor, 60), (disk, 60), (distant_peers, 200)]
+        {
+            let (completed, latency) = saturate(work, delay, has_read_backlog);
+            assert!(work * completed >= 950 * MS, "{completed} requests of {work:?}");
+            assert!(latency <= latency_max_ms * MS, "{latency:?} with requests of {work:?}");
+        }
+    }
+
+    #[test]
+    fn requests_that_do_not_complete_lose_their_slots() {
+        let mut slots = Slots::default();
+        let stuck = Vec::from_iter((0..LIMIT_AT_REST).map(|_| slots.take(Mono(0))));
+        assert_eq!(slots.free(Mono(0) + PERIOD_MIN), 0);
+        assert_eq!(slots.free(Mono(0) + 2 * PERIOD_MIN), LIMIT_AT_REST);
+        stuck.iter().for_each(|slot| slots.release(slot));
+        assert_eq!(slots.free(Mono(0) + 2 * PERIOD_MIN), LIMIT_AT_REST, "and do not free them twice");
+    }
+}
