@@ -15,6 +15,16 @@ groups:
             Run `gramme status`. Its first line says whether enough nodes are up for a quorum. Start the nodes that it
             reports as down, or check the network between them.
 
+      - alert: GrammeOverloaded
+        expr: max by (job, instance) (quantile_over_time(0.5, gramme_queueing_delay_seconds[5m])) > 0.1
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} is overloaded: requests queue for {{ $value | humanizeDuration }}"
+          description: >-
+            Run `gramme status`. It names the resource that the node lacks, and the bucket with the most requests. Send
+            fewer requests, or add a node with `gramme cluster init --add`.
+
       - alert: GrammeNodeNotReady
         expr: gramme_ready == 0
         for: 5m

@@ -8,6 +8,7 @@ tests:
       - { series: 'gramme_ready{job="g", instance="n1"}', values: "1x120" }
       - { series: 'gramme_members{job="g", instance="n1"}', values: "3x120" }
       - { series: 'gramme_members_up{job="g", instance="n1"}', values: "3x120" }
+      - { series: 'gramme_queueing_delay_seconds{job="g", instance="n1", shard="0"}', values: "0x115 2 0x4" }
       - { series: 'gramme_requests_total{job="g", instance="n1", outcome="ok"}', values: "0+6000x120" }
       - { series: 'gramme_requests_total{job="g", instance="n1", outcome="not_applied"}', values: "0+6x120" }
       - { series: 'gramme_disk_bytes{job="g", instance="n1"}', values: "100e9x120" }
@@ -27,6 +28,7 @@ tests:
       - { series: 'gramme_region_lag_seconds{job="g", instance="n1", region="eu"}', values: "0.2x120" }
     alert_rule_test:
       - { eval_time: 2h, alertname: GrammeRequestsFail }
+      - { eval_time: 2h, alertname: GrammeOverloaded }
       - { eval_time: 2h, alertname: GrammeNodeNotReady }
       - { eval_time: 2h, alertname: GrammeMemberDown }
       - { eval_time: 2h, alertname: GrammeNotSeen }
@@ -45,6 +47,7 @@ tests:
       - { series: 'gramme_ready{job="g", instance="n1"}', values: "0x120" }
       - { series: 'gramme_members{job="g", instance="n1"}', values: "3x120" }
       - { series: 'gramme_members_up{job="g", instance="n1"}', values: "1x120" }
+      - { series: 'gramme_queueing_delay_seconds{job="g", instance="n1", shard="0"}', values: "0.4x120" }
       - { series: 'gramme_requests_total{job="g", instance="n1", outcome="ok"}', values: "0+60x120" }
       - { series: 'gramme_requests_total{job="g", instance="n1", outcome="not_applied"}', values: "0+60x120" }
       - { series: 'gramme_disk_bytes{job="g", instance="n1"}', values: "100e9x120" }
@@ -72,6 +75,7 @@ tests:
         eval_time: 2h
         exp_samples:
           - { labels: '{alertname="GrammeRequestsFail"}', value: 1 }
+          - { labels: '{alertname="GrammeOverloaded"}', value: 1 }
           - { labels: '{alertname="GrammeNodeNotReady"}', value: 1 }
           - { labels: '{alertname="GrammeMemberDown"}', value: 1 }
           - { labels: '{alertname="GrammeDiskFills"}', value: 1 }
