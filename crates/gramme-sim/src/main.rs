@@ -161,6 +161,7 @@ enum Command {
     },
     /// Serve one kind of request repeatedly, for a profiler.
     Cost(gramme_sim::studies::cost::CostArguments),
+    Overload(gramme_sim::studies::overload::OverloadArguments),
     /// Count the messages, socket writes, wake-ups and syncs of Redis commands.
     Counts(gramme_sim::studies::counts::CountsArguments),
     /// Plant each deliberate fault in turn; the simulator must find each within its budget.
@@ -237,6 +238,7 @@ fn main() -> ExitCode {
         Command::Walk(arguments) => return gramme_sim::model::run_cli(&arguments),
         Command::Regions(arguments) => return gramme_sim::studies::regions::run_cli(&arguments),
         Command::Cost(arguments) => return gramme_sim::studies::cost::run_cli(&arguments),
+        Command::Overload(arguments) => return gramme_sim::studies::overload::run_cli(&arguments),
         Command::Counts(arguments) => return gramme_sim::studies::counts::run_cli(&arguments),
         Command::Placement { runs, figure: Figure { first, json, out } } => {
             show_placement(&placement::figure(first, runs), json, out.as_deref())

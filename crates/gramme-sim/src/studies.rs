@@ -3,6 +3,7 @@
 pub mod balance;
 pub mod cost;
 pub mod counts;
+pub mod overload;
 pub mod placement;
 pub mod plans;
 pub mod regions;

@@ -1,12 +1,14 @@
-//! The core of a host, for studies of latency. Ordinary runs have none, and their tasks take no time.
+//! The core of a host, and the read rate of its disk, for studies of latency and overload. Ordinary runs have neither, and their tasks take no time.
 //!
 //! Each poll is charged the CPU time that it really takes, and each message a fixed time for the kernel. Until that time has passed, the
-//! host's other tasks wait. So a run with cores is not deterministic.
+//! host's other tasks wait. So a run with cores is not deterministic, unless they are *steady*: those are charged only for messages.
 
 use super::World;
 use crate::world::agenda::ScheduledEvent;
 use crate::world::executor::{Owner, Ready};
 use rustix::time::{ClockId, clock_gettime};
+use std::rc::Rc;
+use tokio::sync::Mutex;
 
 #[derive(Default)]
 pub(crate) struct Core {
@@ -14,9 +16,29 @@ pub(crate) struct Core {
     /// How long the core has been busy in all, in nanoseconds.
     busy_ns: u64,
     waiting: Vec<Ready>,
+    /// If the core is steady, what a message to or from a peer costs, in nanoseconds.
+    peer_message_ns: Option<u64>,
+}
+
+/// A disk that serves one read at a time, in order. A read that is dropped while it waits costs nothing.
+pub(crate) struct ReadQueue {
+    pub(super) turn: Mutex<()>,
+    pub(super) read_ns: u64,
 }
 
 impl World {
+    /// Gives each host a steady core.
+    pub fn add_steady_cores(&self, peer_message_ns: u64) {
+        self.add_cores();
+        self.cores.borrow_mut().iter_mut().for_each(|core| core.peer_message_ns = Some(peer_message_ns));
+    }
+
+    /// Lets each disk serve only so many reads.
+    pub fn limit_reads(&self, per_second: u64) {
+        let queue = |_| Rc::new(ReadQueue { turn: Mutex::new(()), read_ns: 1_000_000_000 / per_second });
+        *self.read_queues.borrow_mut() = (0..self.host_count()).map(queue).collect();
+    }
+
     /// Gives each host one core.
     pub fn add_cores(&self) {
         *self.cores.borrow_mut() = (0..self.host_count()).map(|_| Core::default()).collect();
@@ -48,7 +70,8 @@ impl World {
 
     /// Does some work of an owner, and charges its core.
     pub(super) fn on_core<T>(&self, owner: Owner, work: impl FnOnce() -> T) -> T {
-        let (Owner::Host { host, .. }, false) = (owner, self.cores.borrow().is_empty()) else {
+        let is_measured = self.cores.borrow().first().is_some_and(|core| core.peer_message_ns.is_none());
+        let (Owner::Host { host, .. }, true) = (owner, is_measured) else {
             return work();
         };
         let (began, result) = (thread_cpu_ns(), work());
@@ -56,9 +79,15 @@ impl World {
         result
     }
 
-    /// Charges a host for sending or receiving a message of this size.
+    /// Charges a host for a client's request and its response.
+    pub(crate) fn charge_call(&self, host: usize) {
+        self.charge(host, 2 * MESSAGE_NS);
+    }
+
+    /// Charges a host for sending or receiving a peer's message of this size.
     pub(crate) fn charge_message(&self, host: usize, bytes: usize) {
-        self.charge(host, MESSAGE_NS + bytes as u64 / MESSAGE_BYTES_PER_NS);
+        let steady_ns = self.cores.borrow().get(host).and_then(|core| core.peer_message_ns);
+        self.charge(host, steady_ns.unwrap_or(MESSAGE_NS) + bytes as u64 / MESSAGE_BYTES_PER_NS);
     }
 
     fn charge(&self, host: usize, ns: u64) {

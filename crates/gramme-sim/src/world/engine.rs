@@ -47,6 +47,11 @@ impl SimEngine {
         if self.is_closed() {
             return Err(EngineError::Closed);
         }
+        let queue = self.world.read_queues.borrow().get(self.host).cloned();
+        if let Some(queue) = queue {
+            let _turn = queue.turn.lock().await;
+            Sleep::span(self.world.clone(), queue.read_ns).await;
+        }
         let (wait, is_early) = self.world.with_disk(self.host, |disk| disk.read_wait());
         let Some(wait) = wait else { return self.world.with_disk(self.host, &read) };
         let early = is_early.then(|| self.world.with_disk(self.host, &read));

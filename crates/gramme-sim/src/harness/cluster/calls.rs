@@ -35,7 +35,7 @@ impl Cluster {
         }
         let (sender, receiver) = oneshot::channel();
         let arrived = world.now();
-        (0..2).for_each(|_| world.charge_message(host, 0));
+        world.charge_call(host);
         let lost = world.hosts.borrow()[host].clock.lost;
         let clock = world.clone();
         // If the node is running, it sees the client's connection as empty right up to the arrival of this call.
