@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Compares three nodes with a Redis that has two replicas, all of which sync every write.
 
-It prints a table for YCSB A, B and F and an application's mix, and one for twice the load that the cluster can take. With --svg it also
-draws p99.9 against throughput. The two stores take turns. It needs redis-server 7.2 or later, for WAITAOF.
+It prints a table for YCSB A, B and F and an application's mix. With --svg it also draws p99.9 against throughput. The two stores take
+turns. It needs redis-server 7.2 or later, for WAITAOF.
 """
 
 import argparse
@@ -25,7 +25,6 @@ from local import Local, Redis  # type: ignore[import-not-found, unused-ignore]
 
 WORKLOADS = {**{f"YCSB {letter}": f"--no-fill --ycsb {letter}" for letter in "ABF"}, "application": "--commands app"}
 LOADS = (0.2, 0.4, 0.6, 0.8, 0.9)
-OVERLOAD_CLIENTS = (2000, 4500, 9000)
 COLOURS = ("#0072b2", "#d55e00")
 Report = dict[str, Any]
 
@@ -126,16 +125,6 @@ def draw(curves: dict[str, list[list[float]]]) -> str:
     return "\n".join([head, *parts, "</svg>\n"])
 
 
-def print_overload(store: Store) -> None:
-    peak = store.bench(WORKLOADS["YCSB A"], clients=256)["done_per_second"]
-    print(f"\nYCSB A at twice the peak of {peak:.0f} per second:")
-    print(f"{'clients':>7}{'successes per second':>22}{'of the peak':>13}{'failed':>8}")
-    for clients in OVERLOAD_CLIENTS:
-        report = store.bench(f"{WORKLOADS['YCSB A']} --rate {2 * peak:.0f}", clients, seconds=10)
-        done = report["done_per_second"]
-        print(f"{clients:>7}{done:>22.0f}{done / peak:>13.0%}{report['failed']:>8}", flush=True)
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     for name, default in {"rounds": 5, "seconds": 2, "keys": 20_000}.items():
@@ -160,7 +149,6 @@ def main() -> None:
                 for name, reports in take_turns(stores, rates, options.rounds).items():
                     curves[name].append(medians(reports, "done_per_second", "p999_ms"))
             options.svg.write_text(draw(curves))
-        print_overload(stores["Gramme"])
 
 
 if __name__ == "__main__":
