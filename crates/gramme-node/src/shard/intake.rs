@@ -129,7 +129,9 @@ impl Node {
         };
         self.admit()?;
         permit.is_measured = !applicant.is_bulk;
-        if let Some(departure) = departure.filter(|_| self.drops_departed_at(permit.started_at())) {
+        // Slow requests can outlast their clients although none has to queue.
+        let is_watched = self.drops_departed_at(permit.started_at()) || intake.slots.borrow().is_congested();
+        if let Some(departure) = departure.filter(|_| is_watched) {
             intake.watched.borrow_mut().insert(arrival.ticket, departure.clone());
             permit.watched = Some(place);
         }
@@ -286,10 +288,11 @@ impl Node {
         self.0.env.probe(Probe::Abandoned);
     }
 
-    /// Whether a request has started during an overload, and its client has left since.
+    /// Whether the shard is overloaded, and the client of a running request has left.
     pub(crate) fn is_abandoned(&self, arrival: Arrival) -> bool {
         let watched = self.0.intake.watched.borrow();
-        watched.get(&arrival.ticket).filter(|departure| departure.has_left()).map(Departure::cancel).is_some()
+        let departure = watched.get(&arrival.ticket).filter(|departure| departure.has_left());
+        departure.filter(|_| self.drops_departed()).map(Departure::cancel).is_some()
     }
 
     /// Whether a request may be sent again, or to another node, because these peers have not replied. Under overload they are probably just

@@ -72,6 +72,11 @@ impl Slots {
         self.latency
     }
 
+    /// Whether many requests are in progress, and each takes long.
+    pub(super) fn is_congested(&self) -> bool {
+        self.latency >= 4 * QUEUEING && self.used[0] + self.used[1] >= 2 * LIMIT_MIN
+    }
+
     pub(super) fn take(&mut self, now: Mono) -> Slot {
         if self.used == [0, 0] && self.window.completed == 0 {
             self.window.began = now;
@@ -111,6 +116,9 @@ impl Slots {
         self.limit = Some(if self.latency <= target {
             let wanted = if conditions.has_queue { fitting } else { LIMIT_AT_REST };
             wanted.clamp(limit, 2 * limit).min(LIMIT_MAX)
+        } else if is_too_slow && limit > floor {
+            // A window is as long as a request takes, so halving would need many seconds.
+            fitting.clamp(floor, limit)
         } else if limit > floor {
             usize::midpoint(limit, fitting).clamp(floor, limit)
         } else {
@@ -184,6 +192,18 @@ mod tests {
             assert!(work * completed >= 950 * MS, "{completed} requests of {work:?}");
             assert!(latency <= latency_max_ms * MS, "{latency:?} with requests of {work:?}");
         }
+    }
+
+    /// A slow bucket used to run all its requests at once, since they were fewer than the floor, and each outlasted its client.
+    #[test]
+    fn requests_that_outlast_their_clients_lower_the_limit_within_one_window() {
+        let (mut slots, now) = (Slots::default(), Mono(0) + 1500 * MS);
+        let running = Vec::from_iter((0..FLOOR).map(|_| slots.take(Mono(0))));
+        assert!(!slots.is_congested());
+        running.iter().for_each(|slot| _ = slots.measure(slot, now));
+        slots.adapt(now, Conditions { client_timeout: Some(1000 * MS), ..Conditions::default() });
+        assert!(slots.is_congested());
+        assert_eq!(slots.limit, Some(LIMIT_MIN));
     }
 
     #[test]
