@@ -286,13 +286,19 @@ async fn read_with_quorum(
         let result = coordinate::read_into_own_copy(node, *partition, key, need, timeout).await;
         (result, node.0.env.now() >= timeout)
     };
-    let began = node.0.env.now();
+    let (began, mut rereads) = (node.0.env.now(), 0);
     loop {
         let (mut result, mut has_timed_out) = read(need).await;
         if result.is_err() && r < need {
             (result, has_timed_out) = read(r).await;
         }
         match result {
+            // A read that has waited for a silent home may be older than this node's own copy by now.
+            Ok((record, _))
+                if rereads < REREADS_MAX && has_new_write(node, *partition, key, &own, &record) =>
+            {
+                rereads += 1;
+            }
             // This node has started on an empty or old directory, and has learned of the conversion only since the round began.
             Err(_) if node.live().is_strict_everywhere(key.bucket()) => {
                 return Err(Box::new(Failure::not_applied(Reason::StaleLayout)));
@@ -316,6 +322,23 @@ async fn read_with_quorum(
         }
     }
 }
+
+/// Whether this home has stored a write since `before` that a read's `record` lacks.
+fn has_new_write(
+    node: &Node,
+    partition: PartitionId,
+    key: &Key,
+    before: &Option<(Record, BatchId)>,
+    record: &Record,
+) -> bool {
+    let is_new =
+        |dot| !record.clock.covers(dot) && before.as_ref().is_none_or(|(old, _)| !old.clock.covers(dot));
+    let own = node.home(partition).and_then(|home| node.0.store.cached(&home.row(key)));
+    own.is_some_and(|own| own.record().siblings().iter().any(|sibling| is_new(sibling.dot)))
+}
+
+/// A key that others keep writing must not starve a round.
+const REREADS_MAX: usize = 2;
 
 /// Makes a large collection's elements available to a remote executor. Returns their delta from the executor's cached state.
 fn share_elements(node: &Node, partition: PartitionId, wanted: &Wanted, grant: &Grant) -> Bytes {
