@@ -87,8 +87,8 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
     node.0.rounds.keep_ticking();
     match message {
         _ if names_unknown_partition(node, &message) => {}
-        Transact::Run { id, queue, run, door_copy } => {
-            queue::enqueue(node, from, id, queue, run, door_copy, deadline)
+        Transact::Run { id, queue, run, door_copy, first_attempt } => {
+            queue::enqueue(node, from, id, queue, run, (door_copy, first_attempt), deadline)
         }
         Transact::Claim { round, claims } => door::claim(node, from, round, claims),
         Transact::Propose { proposal, runs } => door::propose(node, from, proposal, runs),

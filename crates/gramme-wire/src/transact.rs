@@ -27,7 +27,7 @@ use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::locks::{Address, Owner};
 use gramme_core::terms::Term;
-use gramme_core::{Clock, Key, NodeId, PartitionId, Seen, Sibling, Stamp};
+use gramme_core::{Clock, Key, NodeId, PartitionId, RequestId, Seen, Sibling, Stamp};
 use std::sync::Arc;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -40,6 +40,7 @@ pub enum Transact {
         queue: Option<Key>,
         run: Arc<Run>,
         door_copy: DoorCopy,
+        first_attempt: FirstAttempt,
     },
     /// An executor asks a door for permission to commit some of its runs.
     Claim { round: u64, claims: Vec<Claim> },
@@ -139,6 +140,14 @@ pub struct DoorCopy(pub Latest);
 
 impl DoorCopy {
     pub const UNKNOWN: DoorCopy = DoorCopy(Latest::Unknown);
+}
+
+/// The request id and checksum of the write that a lost primary may have stored, if a run repeats a SET. The run's write replaces it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FirstAttempt(pub Option<(RequestId, u64)>);
+
+impl FirstAttempt {
+    pub const NONE: FirstAttempt = FirstAttempt(None);
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -15,7 +15,7 @@ use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::limits::{ROUND_MS, RUN_RESENT_BYTES_MAX, SCRIPT_MS, SCRIPT_SENT_BYTES_MAX, elements_ms};
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, Outcome, PartitionId};
-use gramme_wire::transact::{Claim, DoorCopy, End, Proposal, Ran, Run, Transact, Vote};
+use gramme_wire::transact::{Claim, DoorCopy, End, FirstAttempt, Proposal, Ran, Run, Transact, Vote};
 use gramme_wire::{Failure, Reason};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -36,8 +36,19 @@ pub(crate) async fn submit(
 }
 
 /// Submits a run to an executor in this region.
-pub(crate) async fn submit_here(
+pub(crate) fn submit_here(
     node: &Node,
+    run: Run,
+    arrival: Arrival,
+    guard: Option<Guard>,
+) -> impl Future<Output = Result<Ran, Failure>> {
+    submit_after(node, FirstAttempt::NONE, run, arrival, guard)
+}
+
+/// Like [`submit_here`], for a run that may repeat a SET.
+pub(super) async fn submit_after(
+    node: &Node,
+    first_attempt: FirstAttempt,
     mut run: Run,
     arrival: Arrival,
     guard: Option<Guard>,
@@ -81,7 +92,7 @@ pub(crate) async fn submit_here(
     };
     node.0.rounds.submitted.borrow_mut().insert(id, submitted);
     node.0.rounds.keep_ticking();
-    Submission { node, id, route, run: Arc::new(run), deadline }.finish().await
+    Submission { node, id, route, run: Arc::new(run), first_attempt, deadline }.finish().await
 }
 
 /// How long a run may take until its commit begins. A script may run three times.
@@ -96,6 +107,7 @@ struct Submission<'n> {
     id: u64,
     route: Route,
     run: Arc<Run>,
+    first_attempt: FirstAttempt,
     /// No executor starts to commit the run after this time.
     deadline: Mono,
 }
@@ -149,13 +161,9 @@ impl Submission<'_> {
             self.with_state(|submitted| {
                 (submitted.executor, submitted.sent_at) = (executor, node.0.env.now())
             });
-            if send_to_partition(
-                node,
-                executor,
-                partition,
-                Transact::Run { id: self.id, queue: queue.clone(), run, door_copy },
-                self.deadline,
-            ) {
+            let (id, first_attempt) = (self.id, self.first_attempt);
+            let message = Transact::Run { id, queue: queue.clone(), run, door_copy, first_attempt };
+            if send_to_partition(node, executor, partition, message, self.deadline) {
                 return executor;
             }
             avoided.push(executor);

@@ -96,8 +96,8 @@ pub(super) async fn fence<'n>(
     let clock = if replaces_value { seen } else { Context::clock_of(&record) };
     // A HyperLogLog write replaces only the registers that it contains, and readers merge it with the other changes. A new sibling
     // has no context, and replaces nothing.
-    if !matches!(put.op, Op::AddRegisters(_)) && put.context.is_some() {
-        put.context = Some(Context { clock, ..Context::blind() });
+    if let Some(context) = put.context.as_mut().filter(|_| !matches!(put.op, Op::AddRegisters(_))) {
+        context.clock = clock;
     }
     let begun = begin(node, partition, &put, decided, 0).await?;
     if is_outdated {

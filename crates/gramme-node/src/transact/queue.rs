@@ -10,7 +10,7 @@ use gramme_core::bucket::Level;
 use gramme_core::limits::{ROUND_INPUT_BYTES, ROUND_RUNS_MAX};
 use gramme_core::locks::Address;
 use gramme_core::{Key, Outcome};
-use gramme_wire::transact::{DoorCopy, End, Ran, Run, Transact};
+use gramme_wire::transact::{DoorCopy, End, FirstAttempt, Ran, Run, Transact};
 use gramme_wire::{Failure, Reason};
 use std::collections::VecDeque;
 use std::collections::btree_map::Entry;
@@ -22,7 +22,7 @@ pub(super) fn enqueue(
     id: u64,
     queue: Option<Key>,
     run: Arc<Run>,
-    door_copy: DoorCopy,
+    (door_copy, first_attempt): (DoorCopy, FirstAttempt),
     deadline: Mono,
 ) {
     let ticket = node.0.rounds.next_number();
@@ -39,7 +39,17 @@ pub(super) fn enqueue(
         return;
     }
     node.enter();
-    let job = Job { door, id, ticket, program, door_copy, deadline, claim: ClaimState::None, taken: None };
+    let job = Job {
+        door,
+        id,
+        ticket,
+        program,
+        door_copy,
+        first_attempt,
+        deadline,
+        claim: ClaimState::None,
+        taken: None,
+    };
     let mut queues = node.0.rounds.queues.borrow_mut();
     match queues.entry(name) {
         Entry::Occupied(mut waiting) => waiting.get_mut().push_back(job),

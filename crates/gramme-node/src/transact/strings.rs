@@ -4,7 +4,7 @@
 //! unchanged. A SET is coordinated by the primary. At another home, it could land between a script's read and its write, and be lost.
 
 use super::deposed;
-use super::door::submit;
+use super::door::{submit, submit_after};
 use super::forward::forward;
 use crate::coordinate::{self, Origin, PendingWrite};
 use crate::env::Mono;
@@ -13,9 +13,10 @@ use crate::request::Get;
 use crate::shard::Node;
 use bytes::Bytes;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
-use gramme_core::{Key, Outcome, PartitionId, RequestId};
+use gramme_core::record::checksum;
+use gramme_core::{Content, Key, Outcome, PartitionId, RequestId};
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{Command, Ran, Receipt, Run};
+use gramme_wire::transact::{Command, FirstAttempt, Ran, Receipt, Run};
 use gramme_wire::{Failure, Op, Put, Reason};
 
 pub(crate) async fn get(
@@ -86,7 +87,18 @@ pub(crate) async fn set(
         }
         Err(failure) => return Err(failure),
     };
-    let result = Box::pin(set_in_run(put, async |run| submit(node, run, arrival, None).await)).await;
+    // A first attempt that has not been replaced could return after a later SET, and win by its timestamp.
+    let first_attempt = match (&put.op, outcome) {
+        (Op::Set(value), Outcome::MaybeApplied) => {
+            Some((put.request, checksum(&Content::Value(value.clone()))))
+        }
+        _ => None,
+    };
+    let submit = async |run| match first_attempt {
+        Some(_) => submit_after(node, FirstAttempt(first_attempt), run, arrival, None).await,
+        None => submit(node, run, arrival, None).await,
+    };
+    let result = Box::pin(set_in_run(put, submit)).await;
     result.map_err(|failure| Failure { outcome: failure.outcome.max(outcome), ..failure })
 }
 

@@ -8,7 +8,7 @@ use gramme_core::locks::Owner;
 use gramme_core::{Dot, Incarnation, NodeId, Outcome, Stamp};
 use gramme_node::request::{Request, Response};
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{Command, DoorCopy, Latest, Read, Run, Transact, Wanted};
+use gramme_wire::transact::{Command, DoorCopy, FirstAttempt, Latest, Read, Run, Transact, Wanted};
 use gramme_wire::{Body, PeerReply, PeerRequest, Reason};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,7 +40,13 @@ fn append(name: &str) -> Run {
 /// An APPEND from another door.
 fn append_from(door: NodeId, id: u64, name: &str, door_copy: Latest) -> (NodeId, u64, PeerRequest) {
     let (queue, run) = (Some(redis_key(name)), Arc::new(append(name)));
-    let message = Box::new(Transact::Run { id, queue, run, door_copy: DoorCopy(door_copy) });
+    let message = Box::new(Transact::Run {
+        id,
+        queue,
+        run,
+        door_copy: DoorCopy(door_copy),
+        first_attempt: FirstAttempt::NONE,
+    });
     (door, 1000 + id, PeerRequest::Transact { shard: 0, message })
 }
 

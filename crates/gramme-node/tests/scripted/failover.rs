@@ -10,7 +10,7 @@ use gramme_node::request::Request;
 use gramme_wire::hello::FEATURES;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{
-    Claim, DoorCopy, End, Latest, Proposal, Ran, Read, Recover, Transact, Vote, Voter,
+    Claim, DoorCopy, End, FirstAttempt, Latest, Proposal, Ran, Read, Recover, Transact, Vote, Voter,
 };
 use gramme_wire::{Body, Failure, Op, PeerReply, PeerRequest, Reason, Relay, Relayed};
 use std::sync::Arc;
@@ -203,6 +203,7 @@ fn an_executor_gives_a_run_back_only_once_a_voter_has_refused_its_proposal() {
         queue: None,
         run: Arc::new(run(&["SET", "k", "v"])),
         door_copy: DoorCopy::UNKNOWN,
+        first_attempt: FirstAttempt::NONE,
     };
     harness.receive(door, 1, 5_000_000, PeerRequest::Transact { shard: 0, message: Box::new(request) });
     harness.pass_ms(1);
@@ -288,6 +289,7 @@ fn a_run_that_is_resent_while_it_waits_runs_once() {
             queue: None,
             run: Arc::new(run(&["SET", "k", "v"])),
             door_copy: DoorCopy::UNKNOWN,
+            first_attempt: FirstAttempt::NONE,
         },
     );
     for correlation in [1, 2] {
@@ -317,7 +319,13 @@ fn a_run_that_is_resent_while_it_waits_runs_once() {
 fn an_executor_proposes_nothing_to_a_door_that_it_has_lost() {
     let harness = with_failover(Harness::at_home());
     let (door, run) = (harness.list[3], Arc::new(run(&["SET", "k", "v"])));
-    let request = Transact::Run { id: 1, queue: None, run, door_copy: DoorCopy::UNKNOWN };
+    let request = Transact::Run {
+        id: 1,
+        queue: None,
+        run,
+        door_copy: DoorCopy::UNKNOWN,
+        first_attempt: FirstAttempt::NONE,
+    };
     harness.receive(door, 1, 5_000_000, PeerRequest::Transact { shard: 0, message: Box::new(request) });
     harness.pass_ms(1);
     harness.world.frozen.borrow_mut().insert(door);

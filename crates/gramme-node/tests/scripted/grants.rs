@@ -8,7 +8,7 @@ use gramme_core::{Frontier, Key, NodeId, Record, Stamp};
 use gramme_node::env::Event;
 use gramme_node::request::Request;
 use gramme_wire::hello::FEATURES;
-use gramme_wire::transact::{DoorCopy, Latest, Lock, Read, Transact, Wanted};
+use gramme_wire::transact::{DoorCopy, FirstAttempt, Latest, Lock, Read, Transact, Wanted};
 use gramme_wire::{Body, PeerReply, PeerRequest};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,7 +51,13 @@ fn shared_lock(owner: Owner, read: Read) -> Lock {
 fn first_messages(door: usize, copy: Latest) -> Vec<&'static str> {
     let harness = primary();
     let run = Arc::new(run(&["STRLEN", "k"]));
-    let message = Transact::Run { id: 1, queue: Some(redis_key()), run, door_copy: DoorCopy(copy) };
+    let message = Transact::Run {
+        id: 1,
+        queue: Some(redis_key()),
+        run,
+        door_copy: DoorCopy(copy),
+        first_attempt: FirstAttempt::NONE,
+    };
     deliver(&harness, harness.list[door], message);
     harness.pass_ms(1);
     accept_term(&harness, Stamp(0)).iter().map(|sent| kind_of(&sent.body)).collect()
@@ -76,6 +82,30 @@ fn only_the_copy_of_a_door_that_is_a_home_saves_the_check() {
 fn a_primary_reads_from_a_quorum_if_it_lacks_the_latest_write_of_the_door() {
     let unknown = foreign(7, 1, "v").siblings()[0].dot;
     assert_eq!(first_messages(1, Latest::Write(unknown)), ["read"]);
+}
+
+/// Regression test: an APPEND overwrote a write that had come across a one-way cut while the primary waited for a silent home.
+#[test]
+fn a_grant_has_the_writes_that_have_arrived_during_its_read() {
+    let harness = primary();
+    let (old, new) = (foreign(7, 1, "old"), foreign(8, 2, "new"));
+    let owner = Owner { round: 2, ..round(&harness) };
+    deliver(
+        &harness,
+        owner.executor.node,
+        Transact::Lock(exclusive_lock(owner, wanted(Read::Value, Latest::Unknown))),
+    );
+    let mut arriving = Some(PeerRequest::merge(key("k"), encode_record(&new), None, Frontier::none()));
+    let granted = (0..1000).find_map(|_| {
+        harness.pass_ms(1);
+        let sent = harness.take_sent();
+        for read in sent.iter().filter(|one| kind_of(&one.body) == "read") {
+            arriving.take().into_iter().for_each(|merge| harness.receive(harness.list[2], 1, 500_000, merge));
+            harness.reply(read, read_reply(&old));
+        }
+        granted_in(&sent)
+    });
+    assert!(granted.unwrap().grants[0].1.as_ref().unwrap().clock.covers(new.siblings()[0].dot));
 }
 
 #[test]

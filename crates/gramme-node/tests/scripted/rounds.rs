@@ -9,8 +9,8 @@ use gramme_node::Event;
 use gramme_node::request::Request;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{
-    Change, Command, Commit, DoorCopy, Grant, Granted, Insist, Latest, Lock, Read, Recover, Run, Transact,
-    Wanted,
+    Change, Command, Commit, DoorCopy, FirstAttempt, Grant, Granted, Insist, Latest, Lock, Read, Recover,
+    Run, Transact, Wanted,
 };
 use gramme_wire::{Body, PeerRequest};
 use std::sync::Arc;
@@ -219,7 +219,13 @@ fn a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock() {
     let lease_lock = lock_in(&exchange(
         &harness,
         door,
-        Transact::Run { id: 1, queue: None, run, door_copy: DoorCopy::UNKNOWN },
+        Transact::Run {
+            id: 1,
+            queue: None,
+            run,
+            door_copy: DoorCopy::UNKNOWN,
+            first_attempt: FirstAttempt::NONE,
+        },
     ));
     let lease = Sibling {
         stamp: Stamp::from_ms(wall_ms(&harness)),

@@ -1,11 +1,12 @@
 //! Tests a single Redis SET: its round trips between the door and the primary, and the bytes that it writes.
 
 use crate::batches::redis_key;
-use crate::rounds::{exchange, request_lock, round, wanted};
+use crate::rounds::{accept_term, exchange, request_lock, round, wall_ms, wanted};
 use crate::world::*;
-use gramme_core::codec::encode_record;
-use gramme_core::{Context, Frontier, Outcome, Record, Sibling, Stamp};
+use gramme_core::codec::{decode_record, encode_record};
+use gramme_core::{Content, Context, Frontier, Outcome, Record, Sibling, Stamp};
 use gramme_node::request::{Request, Response};
+use gramme_wire::hello::FEATURES;
 use gramme_wire::transact::{Latest, Read, Transact};
 use gramme_wire::{Body, PeerReply, PeerRequest, Put};
 
@@ -121,6 +122,44 @@ fn an_unanswered_set_runs_again_only_if_it_has_not_taken_effect() {
     assert!(!runs_again(|record| record.put(&Context::from_record(&record, None), later_write())));
     assert!(runs_again(|record| record.put(&Context::blind(), later_write())), "a concurrent write hides it");
     assert!(runs_again(|_| Record::new()));
+}
+
+/// Regression test: the first attempt returned with its paused primary, whose clock was ahead, and hid a later SET.
+#[test]
+fn a_set_that_runs_again_replaces_its_first_attempt_for_good() {
+    let harness = Harness::at_second_home();
+    harness.world.peer_features.set(FEATURES);
+    let mut stored = Record::new();
+    let mut complete = |pending: Pending| {
+        while pending.is_pending() {
+            harness.pass_ms(1);
+            for one in accept_term(&harness, Stamp(0)).iter().filter(|one| one.to != harness.list[0]) {
+                match &one.body {
+                    Body::Request(PeerRequest::Read { .. }) => harness.reply(one, read_reply(&stored)),
+                    Body::Request(PeerRequest::Merge { record, .. }) => {
+                        stored = decode_record(record).unwrap();
+                        harness.reply(one, PeerReply::Merge);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        assert!(matches!(pending.response(), Response::Stored(_)));
+    };
+    let pending = harness.request(Request::SetString(Box::new(set("k"))));
+    let Body::Request(PeerRequest::Set { put: first }) = harness.take_sent().remove(0).body else { panic!() };
+    harness.lose(&harness.list[..1]);
+    complete(pending);
+    complete(
+        harness.request(Request::SetString(Box::new(Put { key: redis_key("k"), ..put("k", "later", 2) }))),
+    );
+
+    let ahead = Stamp::from_ms(wall_ms(&harness) + 5_000);
+    let first =
+        Sibling { request: first.request, stamp: ahead, ..foreign(7, 1, VALUE).siblings()[0].clone() };
+    let mut merged = stored.join(&Record::with_only(first));
+    merged.collapse_retries();
+    assert_eq!(merged.last_written().unwrap().content, Content::Value("later".into()));
 }
 
 #[test]

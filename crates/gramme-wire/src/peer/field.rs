@@ -17,8 +17,8 @@ use gramme_core::collection::{Kind, elements_of};
 use gramme_core::gossip::Entry;
 use gramme_core::seen::{SeenRow, read_row, write_row, write_seen};
 use gramme_core::{
-    Clock, Content, Dot, Frontier, Incarnation, Key, NodeId, Outcome, PartitionId, RegionId, Seen, Sibling,
-    Stamp,
+    Clock, Content, Dot, Frontier, Incarnation, Key, NodeId, Outcome, PartitionId, RegionId, RequestId, Seen,
+    Sibling, Stamp,
 };
 use std::sync::Arc;
 
@@ -103,6 +103,7 @@ fields! { value, w, r;
     SeenRow: w.core(|w| write_row(w, value)), read_row(&mut r.r)?;
     Closed: w.core(|w| write_closed(w, value)), read_closed(&mut r.r)?;
     Incarnation: w.u64(value.0), Incarnation(r.r.u64()?);
+    RequestId: w.u128(value.0), RequestId(r.r.u128()?);
     Stamp: w.u64(value.0), Stamp(r.r.u64()?);
     PartitionId: w.u16(value.0), PartitionId(r.u16()?);
     Level: w.u8(value.to_byte()), Level::from_byte(r.r.u8()?)?;

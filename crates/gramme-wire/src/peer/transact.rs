@@ -8,8 +8,8 @@ use crate::frame::WireError;
 use crate::outgoing::FrameWriter;
 use crate::transact::{CacheRoom, Capacity, ClaimReply, DeliveryMessage, Shortage};
 use crate::transact::{
-    Change, ChangeId, Claim, Command, Commit, DoorCopy, End, Grant, Granted, Insist, Latest, Lock, Proposal,
-    Ran, Read, Recover, Refused, Run, Taken, Transact, Vote, Voter, Wanted, Watched,
+    Change, ChangeId, Claim, Command, Commit, DoorCopy, End, FirstAttempt, Grant, Granted, Insist, Latest,
+    Lock, Proposal, Ran, Read, Recover, Refused, Run, Taken, Transact, Vote, Voter, Wanted, Watched,
 };
 use gramme_core::limits::DATABASES;
 use gramme_core::locks::{Address, Owner};
@@ -35,7 +35,7 @@ structs! {
 
 enums! {
     Transact {
-        1 => Run { id, queue, run, door_copy },
+        1 => Run { id, queue, run, door_copy, first_attempt },
         2 => Claim { round, claims },
         3 => Claimed { round, tickets },
         4 => Ran { id, ticket, result },
@@ -111,7 +111,7 @@ impl Field for Ran {
 /// The byte that stands for [`Ran::is_shared`].
 const SHARED: u8 = 129;
 
-/// The byte that introduces a [`DoorCopy`], which ends its message and is omitted if it is unknown.
+/// The byte that introduces a [`DoorCopy`], which is omitted if it is unknown.
 const DOOR_COPY: u8 = 128;
 
 impl Field for DoorCopy {
@@ -123,6 +123,21 @@ impl Field for DoorCopy {
 
     fn read(r: &mut Source<'_>) -> Result<DoorCopy, WireError> {
         if r.r.skip_if(DOOR_COPY) { Field::read(r).map(DoorCopy) } else { Ok(DoorCopy::UNKNOWN) }
+    }
+}
+
+/// The byte that introduces a [`FirstAttempt`], which ends its message. Nodes of release 0.3.0 skip it.
+const FIRST_ATTEMPT: u8 = 129;
+
+impl Field for FirstAttempt {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        if let Some(attempt) = self.0 {
+            (FIRST_ATTEMPT, attempt).write(w);
+        }
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<FirstAttempt, WireError> {
+        r.r.skip_if(FIRST_ATTEMPT).then(|| Field::read(r)).transpose().map(FirstAttempt)
     }
 }
 

@@ -2,12 +2,12 @@
 
 use crate::common::{commit, framed, golden, one_of_each_for_failover, one_of_each_for_rounds, ran};
 use bytes::{Buf, Bytes};
-use gramme_core::NodeId;
 use gramme_core::limits::DATABASES;
+use gramme_core::{NodeId, RequestId};
 use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::hello::FAILOVER;
 use gramme_wire::resp::{Reply, RequestResult};
-use gramme_wire::transact::{Command, DoorCopy, Run, Transact};
+use gramme_wire::transact::{Command, DoorCopy, FirstAttempt, Run, Transact};
 use gramme_wire::{Body, Message, Op, Outgoing, PeerReply, PeerRequest, Relay, Relayed, WireError, peer};
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -88,6 +88,7 @@ fn a_command_needs_a_name_and_a_database_that_exists() {
             queue: None,
             run: Arc::new(Run::pipeline(vec![command])),
             door_copy: DoorCopy::UNKNOWN,
+            first_attempt: FirstAttempt::NONE,
         };
         let request = PeerRequest::Transact { shard: 0, message: Box::new(run) };
         let message = Message { body: request.into(), ..ran(Vec::new()) };
@@ -103,6 +104,19 @@ fn every_message_of_failover_keeps_its_bytes_and_needs_the_feature() {
         assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)).as_ref(), Ok(message), "{name}");
         assert_eq!(message.body.required_features(), FAILOVER, "{name}");
     }
+}
+
+#[test]
+fn the_first_attempt_of_a_set_follows_the_fields_that_older_releases_read() {
+    let message = |first_attempt| {
+        let run = Arc::new(Run::pipeline(vec![Command::new(0, vec!["SET".into(), "k".into(), "v".into()])]));
+        let run = Transact::Run { id: 5, queue: None, run, door_copy: DoorCopy::UNKNOWN, first_attempt };
+        Message { body: PeerRequest::Transact { shard: 0, message: Box::new(run) }.into(), ..ran(Vec::new()) }
+    };
+    let repeated = message(FirstAttempt(Some((RequestId::for_blind_set(7), 99))));
+    let bytes = golden("first_attempt.txt", &[("run".to_owned(), framed(&repeated).to_vec())]).remove(0).1;
+    assert!(bytes[HEADER_BYTES..].starts_with(&body(&message(FirstAttempt::NONE))));
+    assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)), Ok(repeated));
 }
 
 #[test]

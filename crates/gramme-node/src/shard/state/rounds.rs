@@ -13,7 +13,7 @@ use gramme_core::locks::{Address, Owner};
 use gramme_core::terms::Term;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::Failure;
-use gramme_wire::transact::{Commit, DoorCopy, Proposal, Ran, Taken, Transact};
+use gramme_wire::transact::{Commit, DoorCopy, FirstAttempt, Proposal, Ran, Taken, Transact};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -143,6 +143,7 @@ pub(crate) struct Job {
     pub(crate) ticket: u64,
     pub(crate) program: Program,
     pub(crate) door_copy: DoorCopy,
+    pub(crate) first_attempt: FirstAttempt,
     pub(crate) deadline: Mono,
     pub(crate) claim: ClaimState,
     /// The popped elements that the door was last asked to guard.

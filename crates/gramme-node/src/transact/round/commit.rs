@@ -3,16 +3,18 @@
 use super::reply::job_result;
 use super::{Attempt, Round};
 use crate::transact::apply::bulk_ms;
+use crate::transact::coalesce::key_of;
 use crate::transact::committer::{Committer, Receipts, ResultsByKey};
 use crate::transact::{announce_work, is_long_work, queue};
 use gramme_commands::Replaces;
 use gramme_commands::round::{Executed, Outcome as Ending};
 use gramme_core::collection::elements_of;
-use gramme_core::limits::{COMMIT_BYTES_MAX, KEPT_COMMIT_BYTES_MAX, LOCK_KEYS_MAX, elements_ms};
+use gramme_core::limits::{COMMIT_BYTES_MAX, KEPT_COMMIT_BYTES_MAX, LOCK_KEYS_MAX, SPENT_MAX, elements_ms};
 use gramme_core::locks::Address;
-use gramme_core::{Clock, Key, Outcome, RequestId};
+use gramme_core::record::Spent;
+use gramme_core::{Clock, Key, Outcome, RequestId, Stamp};
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{Change, Commit};
+use gramme_wire::transact::{Change, Commit, FirstAttempt};
 use gramme_wire::{Failure, Op};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,9 +37,10 @@ impl Round {
         let unsynced_reads = only_read
             .filter_map(|(key, locked)| Some((key.clone(), locked.grant.as_ref().ok()?.clock.clone())))
             .collect();
-        let (changes, work_ms) = self.changes(executed);
-        let ended_below = self.node.0.rounds.mailboxes.borrow().keys().next().copied().unwrap_or_default();
         let (owner, stamp) = (self.owner, self.node.next_stamp());
+        let (mut changes, work_ms) = self.changes(executed);
+        self.replace_first_attempts(&mut changes, stamp);
+        let ended_below = self.node.0.rounds.mailboxes.borrow().keys().next().copied().unwrap_or_default();
         let commit =
             Commit { owner, stamp, now_ms, changes, again: None, is_last: false, batch: 0, ended_below };
         Plan { commit, unsynced_reads, work_ms }
@@ -135,6 +138,19 @@ impl Round {
             changes.iter_mut().for_each(|change| Arc::make_mut(change).is_kept = false);
         }
         (changes, work_ms)
+    }
+
+    /// Has the change of each repeated SET replace its first attempt, whichever dot and timestamp that has got.
+    fn replace_first_attempts(&self, changes: &mut [Arc<Change>], stamp: Stamp) {
+        for job in &self.jobs {
+            if let FirstAttempt(Some((request, checksum))) = job.first_attempt
+                && let Some(change) = changes.iter_mut().find(|change| Some(&change.put.key) == key_of(job))
+                && let Some(context) = &mut Arc::make_mut(change).put.context
+                && context.requests.len() < SPENT_MAX
+            {
+                context.requests.push(Spent { request, checksum, stamp, sequence: 0, was_read: true });
+            }
+        }
     }
 
     /// Returns a receiver that resolves once the previous round has published, and a sender that this round drops once it has.

@@ -21,8 +21,8 @@ use gramme_core::{
 use gramme_wire::Replicated;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{
-    Change, Claim, Command, Commit, DoorCopy, End, Grant, Granted, Insist, Latest, Lock, Ran, Read, Receipt,
-    Recover, Refused, Run, Taken, Transact, Wanted, Watched,
+    Change, Claim, Command, Commit, DoorCopy, End, FirstAttempt, Grant, Granted, Insist, Latest, Lock, Ran,
+    Read, Receipt, Recover, Refused, Run, Taken, Transact, Wanted, Watched,
 };
 use gramme_wire::{Body, Failure, Message, Op, PeerReply, PeerRequest, Put, Reason};
 use std::sync::Arc;
@@ -135,11 +135,18 @@ fn about_runs() -> Vec<(&'static str, Transact)> {
                 queue: Some(key("jobs:")),
                 run: Arc::new(multi),
                 door_copy: DoorCopy::UNKNOWN,
+                first_attempt: FirstAttempt::NONE,
             },
         ),
         (
             "run_blocking",
-            Transact::Run { id: 5, queue: None, run: Arc::new(blocking), door_copy: DoorCopy::UNKNOWN },
+            Transact::Run {
+                id: 5,
+                queue: None,
+                run: Arc::new(blocking),
+                door_copy: DoorCopy::UNKNOWN,
+                first_attempt: FirstAttempt::NONE,
+            },
         ),
         ("claim", Transact::Claim { round: 300, claims }),
         ("claimed", Transact::Claimed { round: 300, tickets: vec![(6, true), (8, false)] }),

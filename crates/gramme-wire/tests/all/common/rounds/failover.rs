@@ -67,7 +67,16 @@ pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
         ("granted_with_id", message(Transact::Granted(granted))),
         ("commit_with_id", message(Transact::Commit(commit))),
         ("lock_with_doors", message(Transact::Lock(Lock { returned_doors: vec![NodeId(4)], ..lock }))),
-        ("run_with_door_copy", message(Transact::Run { id: 5, queue: Some(key("a")), run, door_copy })),
+        (
+            "run_with_door_copy",
+            message(Transact::Run {
+                id: 5,
+                queue: Some(key("a")),
+                run,
+                door_copy,
+                first_attempt: FirstAttempt::NONE,
+            }),
+        ),
     ];
     all.map(|(name, message)| (name.to_owned(), message)).into()
 }
