@@ -108,7 +108,7 @@ impl Node {
     }
 
     /// Every other member of any live layout that is not lost, and removed nodes that still hand over their data.
-    pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> + use<> {
+    pub fn peers(&self) -> impl Iterator<Item = NodeId> + use<> {
         let others =
             self.0.live.borrow().participants().iter().copied().filter(|&id| id != self.id()).collect();
         Vec::into_iter(others)

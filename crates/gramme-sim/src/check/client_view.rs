@@ -1,7 +1,7 @@
 //! Applies the checkers of `gramme-check` to simulated nodes. Those checkers were written for real processes, and see only the responses
 //! that clients got. They know nothing about dots, so this module first replaces each dot with the id of its write.
 //!
-//! Keys with a TTL and `lww` buckets are skipped, because system clocks decide their contents. Keys that have lost a buffered write are excused.
+//! Keys with a TTL and `lww` buckets are skipped, because system clocks decide their contents. Keys with a write that may be lost are excused.
 //! A late retry is allowed to reappear if its key was overwritten more often than a record remembers request ids
 //! (`docs/protocol.md#retries`).
 
@@ -28,9 +28,6 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         .filter(|op| op.supersedes && !op.is_delete())
         .map(|op| &op.key)
         .collect();
-    // If a key has lost a buffered write, the writes that it had replaced are lost with it.
-    let is_lost = |op: &&PutOp| evidence.lost_in_memory.contains(&op.request);
-    let forgotten: BTreeSet<&Key> = evidence.history.puts.iter().filter(is_lost).map(|op| &op.key).collect();
     let is_checkable = |key: &&&Key| !evidence.keys_with_ttl.contains(**key) && !overwritten.contains(**key);
     let keys: Vec<&Key> = writes.by_key.keys().filter(is_checkable).copied().collect();
     let mut history = History::default();
@@ -46,7 +43,8 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     forgetful.extend(keys.iter().copied().filter(|key| may_forget_retry(writes.for_key(key), &writes)));
     let is_excused = |violation: &gramme_check::Violation| {
         let (key, promise) = (keys[violation.key as usize], violation.promise);
-        evidence.excuse(Exemption::BufferedLost, forgotten.contains(key))
+        // If a key has lost a write, the writes that it had replaced are lost with it.
+        writes.for_key(key).iter().any(|op| evidence.excuse_loss_of(op.request))
             || evidence.excuse(Exemption::LateRetry, promise == Promise::LateGhost && forgetful.contains(key))
             || evidence.excuse(
                 evidence.claims.reason_to_differ(),

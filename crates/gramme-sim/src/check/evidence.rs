@@ -47,9 +47,9 @@ pub struct Evidence {
     pub keys_with_ttl: BTreeSet<Key>,
     /// The buckets in which the last write wins.
     pub last_writer_wins: BTreeSet<String>,
-    /// The acknowledged buffered writes that may be lost: each home that acknowledged one stopped before syncing it, or its disk lost the
-    /// write later. Gramme guarantees nothing for them.
-    pub lost_in_memory: BTreeSet<RequestId>,
+    /// The acknowledged writes that never reached a reliable disk, and may be lost: a buffered write whose homes stopped or lost their disks,
+    /// and a write with W=1 whose row rotted.
+    pub lost_writes: BTreeMap<RequestId, Exemption>,
     /// For each buffered write, how many hosts may have acknowledged it and still not return it to a read. These are the hosts that stopped
     /// while the write may have been only in memory, and the hosts whose disk was slow or full for a while.
     pub forgotten_by: BTreeMap<RequestId, usize>,
@@ -191,7 +191,7 @@ impl Evidence {
             listed: BTreeMap::new(),
             keys_with_ttl: BTreeSet::new(),
             last_writer_wins: BTreeSet::new(),
-            lost_in_memory: BTreeSet::new(),
+            lost_writes: BTreeMap::new(),
             forgotten_by: BTreeMap::new(),
             vanished: BTreeSet::new(),
             remote_nodes: BTreeSet::new(),
@@ -203,6 +203,11 @@ impl Evidence {
     /// Returns `applies`, and counts the exemption if it does. Call it only for what would otherwise be a violation.
     pub fn excuse(&self, exemption: Exemption, applies: bool) -> bool {
         self.excuses.grant(exemption, applies)
+    }
+
+    /// Whether an acknowledged write may be lost.
+    pub fn excuse_loss_of(&self, request: RequestId) -> bool {
+        self.lost_writes.get(&request).is_some_and(|&reason| self.excuse(reason, true))
     }
 
     /// Whether a record may show this sibling although it has been replaced.

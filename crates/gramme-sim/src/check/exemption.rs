@@ -40,6 +40,8 @@ exemptions! {
     DamagedRow => "replaced value in a damaged row",
     /// Only the disk or the node that was lost had the write.
     LostOnlyCopy => "only copy lost",
+    /// A write with W=1 has rotted before any other disk had it.
+    OnlyCopyRotted => "only copy rotted",
     /// A node that was declared lost still runs, and uses its old ring.
     LostCoordinator => "lost coordinator",
     /// A write that a home with a lost disk has acknowledged is left only in a hint store.

@@ -29,9 +29,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         let record = evidence.final_record(key);
         let mut lost = lost(&record, ops, &writes);
         evidence.excuse(Exemption::OnlyInHints, lost.len() < in_homes.len());
-        lost.retain(|op| {
-            !evidence.excuse(Exemption::BufferedLost, evidence.lost_in_memory.contains(&op.request))
-        });
+        lost.retain(|op| !evidence.excuse_loss_of(op.request));
         let text = |op: &PutOp| {
             format!(
                 "{} is lost (neither present nor overwritten): the final record is {}",

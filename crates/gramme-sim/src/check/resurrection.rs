@@ -56,7 +56,7 @@ fn judge(
             op.request != sibling.request
                 && replaced_by(op, sibling.dot)
                 && !evidence.excuse_return_of(sibling)
-                && !evidence.excuse(Exemption::BufferedLost, evidence.lost_in_memory.contains(&op.request))
+                && !evidence.excuse_loss_of(op.request)
                 && !evidence.excuse(Exemption::LostOnlyCopy, evidence.claims.node_lost && at_one_home)
                 && !evidence.excuse(Exemption::ReturnedTombstone, !has_value && !knew_all())
         };

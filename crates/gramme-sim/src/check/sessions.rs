@@ -41,7 +41,7 @@ fn judge(
     for request in &get.last_seen {
         let op = writes.for_key(&get.key).iter().find(|op| op.request == *request);
         if let Some(op) = op.filter(|op| !writes.may_know(&found.record, op))
-            && !evidence.excuse(Exemption::BufferedLost, evidence.lost_in_memory.contains(request))
+            && !evidence.excuse_loss_of(*request)
         {
             return Some(format!("did not see the last write it had observed, {}", op.name()));
         }
@@ -52,14 +52,14 @@ fn judge(
     let ops = writes.for_key(&get.key);
     let has_hidden = |s: &Sibling| ops.iter().any(|op| op.request == s.request && op.may_have_hidden_dots());
     let is_twin = |s: &Sibling| writes.dots(s.request).len() > 1 || has_hidden(s);
-    // If a write that was only in memory is lost, the writes that it replaced reappear.
-    let lost: Vec<_> = ops.iter().filter(|op| evidence.lost_in_memory.contains(&op.request)).collect();
-    let is_back = |s: &Sibling| lost.iter().any(|op| replaced_by(op, s.dot));
+    // If a write is lost, the writes that it replaced reappear.
+    let is_back =
+        |s: &Sibling| ops.iter().any(|op| replaced_by(op, s.dot) && evidence.excuse_loss_of(op.request));
     let again = |s: &&Sibling| {
         min.covers(s.dot)
             && !get.last_seen.contains(&s.request)
             && !evidence.excuse(Exemption::TwoCoordinators, is_twin(s))
-            && !evidence.excuse(Exemption::BufferedLost, is_back(s))
+            && !is_back(s)
     };
     let again = found.record.siblings().iter().find(again)?;
     Some(format!("was shown {} (request {}) again, which it had seen overwritten", again.dot, again.request))

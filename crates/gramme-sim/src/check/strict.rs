@@ -97,7 +97,7 @@ impl<'a> Acknowledged<'a> {
         // If only one home had the write, that home may have lost its disk and refilled its data from the others.
         // Or it was declared lost, and its successor got its data from the others.
         let had_lone_copy = (evidence.claims.disk_lost || evidence.claims.node_lost) && self.homes < 2;
-        evidence.excuse(Exemption::BufferedLost, evidence.lost_in_memory.contains(&self.op.request))
+        evidence.excuse_loss_of(self.op.request)
             || evidence.excuse(Exemption::BufferedForgotten, !self.overlaps(evidence, found, self.forgotten))
             || evidence.excuse(Exemption::LostOnlyCopy, had_lone_copy)
             || evidence.excuse(Exemption::LostCoordinator, coordinators.any(|node| is_lost(evidence, node)))

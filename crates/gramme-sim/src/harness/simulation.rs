@@ -98,8 +98,8 @@ impl<'a> Simulation<'a> {
 
     /// Runs all phases; returns `None` if an error ended the run.
     pub fn run(&self) -> Option<(Evidence, Facts)> {
-        if self.plan.knobs.buffered {
-            let hosts = 0..self.plan.knobs.machines();
+        let hosts = 0..self.plan.knobs.machines();
+        if self.plan.knobs.buffered || hosts.clone().any(|host| self.has_unreliable_disk(host)) {
             hosts.for_each(|host| {
                 self.world.with_disk(host, |disk| disk.witness = Some(Default::default()));
             });
@@ -171,7 +171,7 @@ impl<'a> Simulation<'a> {
             settings,
             listed,
             keys_with_ttl: self.keys_with_ttl(&history, &dumps),
-            lost_in_memory: self.lost_in_memory(&history),
+            lost_writes: self.lost_writes(&history),
             vanished: self.vanished_keys(),
             forgotten_by: self.forgotten_by(&history),
             last_writer_wins: BTreeSet::from([LWW.to_string()]),

@@ -8,7 +8,7 @@ use crate::world::rng::Rng;
 pub(super) const AMONG_REDIS_CLIENTS: Scenario = Scenario {
     set: |options, rng| {
         (redis::FAULTS.set)(options, rng);
-        // Only one disk may lose data, and every write has a second copy.
+        // Only one disk may lose data, and the default W gives a write a second copy.
         (options.n, options.r, options.w, options.loses_node) = (options.n.max(2), 0, 0, false);
         options.classes.retain(|class| !matches!(class, FaultClass::SilentLoss | FaultClass::Lies));
         options.redis.iter_mut().for_each(|redis| redis.has_long_elements = true);

@@ -105,6 +105,8 @@ pub struct Disk {
     garbled: BTreeSet<Bytes>,
     /// Rows that were ever made to disappear silently.
     pub vanished: BTreeSet<Bytes>,
+    /// The rows that have ever rotted.
+    pub rotted: BTreeSet<Bytes>,
     /// The undo log of a lying disk: each row that changed while the disk lied, with its previous value, oldest first.
     lied: Vec<(Bytes, Option<Bytes>)>,
     stats: Stats,
@@ -149,6 +151,7 @@ impl Disk {
             rot_order: Vec::new(),
             garbled: BTreeSet::new(),
             vanished: BTreeSet::new(),
+            rotted: BTreeSet::new(),
             lied: Vec::new(),
             stats: Stats::default(),
             fault_counts: FaultCounts::new(),

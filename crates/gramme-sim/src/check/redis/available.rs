@@ -2,7 +2,7 @@
 //! the key's homes. And one slow disk does not slow down the clients of other nodes.
 
 use super::missed::summary;
-use super::reach::{DISCOVERY_US, Reach};
+use super::reach::{DISCOVERY_US, Reach, relays};
 use crate::workload::redis::RedisHistory;
 use crate::workload::redis::tracer::TracedCommand;
 use crate::world::{name, node_id};
@@ -21,7 +21,8 @@ pub(super) fn refused_write(history: &RedisHistory, layout: &Layout) -> Option<S
         let mut changes =
             history.truth.outages.iter().flat_map(|outage| [outage.span.start, outage.span.end]);
         let is_steady = !changes.any(|at| span.contains(&at));
-        let reach = Reach::new(&history.truth, history.hosts, write.door, operation.invoked)?;
+        let relays = relays(history, write);
+        let reach = Reach::new(&history.truth, &relays, write.door, operation.invoked)?;
         let side: Vec<usize> = (0..history.hosts).filter(|&host| reach.includes(host)).collect();
         let home = side.iter().find(|&&host| write.key.homes(layout).contains(&node_id(host)))?;
         (is_steady && side.len() > layout.n() / 2).then(|| {

@@ -3,7 +3,7 @@
 //!
 //! Strings do not merge. If one of two writes had an excuse for missing the other, either may win, and later reads lack the loser.
 
-use super::reach::{Reach, copies_at, was_out_of_reach};
+use super::reach::{Reach, copies_at, relays, was_out_of_reach};
 use crate::check::exemption::{Excuses, Exemption};
 use crate::workload::redis::RedisHistory;
 use crate::workload::redis::tracer::{KeyKind, TracedCommand, TracedKey};
@@ -66,9 +66,9 @@ impl KeyHistory<'_> {
     /// Whether a write was first stored after the command began, at a running node that the command's door could not reach. A one-way cut
     /// lets its copies arrive, but the command may have read before that, at another primary.
     fn came_later_across_a_cut(&self, command: &TracedCommand, token: Token) -> bool {
-        let RedisHistory { truth, hosts, .. } = self.history;
+        let (truth, relays) = (&self.history.truth, relays(self.history, command));
         let is_cut_off = |copy: &StoredCopy| {
-            Reach::new(truth, *hosts, command.door, copy.span.start)
+            Reach::new(truth, &relays, command.door, copy.span.start)
                 .is_some_and(|reach| reach.is_cut_from(copy.host))
         };
         !self.history.is_strict()
@@ -99,7 +99,7 @@ impl KeyHistory<'_> {
         token: Token,
         counts: fn(&StoredCopy) -> bool,
     ) -> bool {
-        let RedisHistory { truth, hosts, .. } = self.history;
+        let (truth, relays) = (&self.history.truth, relays(self.history, command));
         let write = &self.writes[&token].operation;
         let copies: Vec<_> =
             truth.copies.get(&token).into_iter().flatten().filter(|copy| counts(copy)).collect();
@@ -124,7 +124,7 @@ impl KeyHistory<'_> {
         };
         !self.history.is_strict()
             && write.invoked <= ended
-            && was_out_of_reach(truth, *hosts, node, command.operation.invoked..ended, &copies, completed)
+            && was_out_of_reach(truth, &relays, node, command.operation.invoked..ended, &copies, completed)
     }
 
     fn first_copy(&self, token: Token) -> Option<&StoredCopy> {
@@ -229,6 +229,7 @@ mod tests {
             history.traced.push(TracedCommand {
                 key: TracedKey { kind, number: 0 },
                 door: 0,
+                outsiders: Vec::new(),
                 written: written.map(Token),
                 seen: Some(seen.iter().copied().map(Token).collect()),
                 operation: Operation {
@@ -258,6 +259,14 @@ mod tests {
             1,
             "a returning node waits for its links"
         );
+    }
+
+    #[test]
+    fn a_host_that_is_no_member_is_no_relay() {
+        let mut history = history(KeyKind::Log, &ISOLATED[..2], &[(3 * SECOND, None, &[])]);
+        assert_eq!(check(&history).len(), 1);
+        history.traced[1].outsiders = vec![3];
+        assert_eq!(check(&history).len(), 0);
     }
 
     #[test]

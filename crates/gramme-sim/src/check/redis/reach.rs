@@ -1,5 +1,7 @@
 //! Decides from the ground truth which nodes and writes a node could reach. Times are in microseconds.
 
+use crate::workload::redis::RedisHistory;
+use crate::workload::redis::tracer::TracedCommand;
 use crate::world::truth::{Component, GroundTruth, Outage, StoredCopy, Token};
 use gramme_core::limits::PING_MS;
 use std::ops::Range;
@@ -8,17 +10,17 @@ use std::ops::Range;
 pub(super) const DISCOVERY_US: u64 = 2 * PING_MS * 1000;
 
 /// The cluster as one node can use it at one instant.
-pub(super) struct Reach {
+pub(super) struct Reach<'r> {
     node: usize,
-    hosts: usize,
+    relays: &'r [usize],
     out: Vec<Component>,
     /// When those components came back that the node may not have discovered yet.
     undiscovered_returns: Vec<u64>,
 }
 
-impl Reach {
+impl<'r> Reach<'r> {
     /// Returns `None` if the node itself is not running, and so decides nothing.
-    pub(super) fn new(truth: &GroundTruth, hosts: usize, node: usize, at: u64) -> Option<Reach> {
+    pub(super) fn new(truth: &GroundTruth, relays: &'r [usize], node: usize, at: u64) -> Option<Reach<'r>> {
         let begun = || truth.outages.iter().filter(|outage| outage.span.start <= at);
         let own = begun().filter(|outage| outage.component == Component::Process(node));
         let returned = own.map(|outage| outage.span.end).max().unwrap_or(0);
@@ -29,7 +31,7 @@ impl Reach {
         let out = begun().filter(counts).map(|outage| outage.component).collect();
         let undiscovered_returns =
             begun().filter(counts).map(|outage| outage.span.end).filter(|&end| end <= at).collect();
-        (returned <= at).then_some(Reach { node, hosts, out, undiscovered_returns })
+        (returned <= at).then_some(Reach { node, relays, out, undiscovered_returns })
     }
 
     /// Whether the node can read from a host, directly or through a third node.
@@ -43,13 +45,21 @@ impl Reach {
     }
 
     fn has_path(&self, host: usize) -> bool {
-        (0..self.hosts).any(|via| self.is_linked(self.node, via) && self.is_linked(via, host))
+        [self.node]
+            .iter()
+            .chain(self.relays)
+            .any(|&via| self.is_linked(self.node, via) && self.is_linked(via, host))
     }
 
     fn is_linked(&self, from: usize, to: usize) -> bool {
         let needed = [Component::Process(to), Component::Link(from, to), Component::Link(to, from)];
         needed.iter().all(|component| !self.out.contains(component))
     }
+}
+
+/// Returns the hosts through which a command's messages may go: the members of the cluster.
+pub(super) fn relays(history: &RedisHistory, command: &TracedCommand) -> Vec<usize> {
+    (0..history.hosts).filter(|host| !command.outsiders.contains(host)).collect()
 }
 
 /// Returns the copies that a write had at an instant.
@@ -61,7 +71,7 @@ pub(super) fn copies_at(truth: &GroundTruth, token: Token, at: u64) -> Vec<&Stor
 /// wherever it was at that time.
 pub(super) fn was_out_of_reach(
     truth: &GroundTruth,
-    hosts: usize,
+    relays: &[usize],
     node: usize,
     span: Range<u64>,
     copies: &[&StoredCopy],
@@ -71,7 +81,7 @@ pub(super) fn was_out_of_reach(
     let removals = copies.iter().map(|copy| copy.span.end);
     let changes = outages.chain(removals).filter(|at| span.contains(at));
     std::iter::once(span.start).chain(changes).any(|at| {
-        let Some(reach) = Reach::new(truth, hosts, node, at) else { return false };
+        let Some(reach) = Reach::new(truth, relays, node, at) else { return false };
         let is_destroyed = |copy: &StoredCopy| {
             copy.rotted.is_some_and(|rotted| rotted <= at)
                 || truth

@@ -3,16 +3,18 @@
 use super::dumps::key_of_data;
 use super::{CONVERGE_MS, RIGHT_CLOCK_MS, Simulation};
 use crate::check::evidence::{Claims, Dump};
+use crate::check::exemption::Exemption;
 use crate::check::history::{History, PutOp};
 use crate::workload::nemesis::Fault;
 use crate::workload::options::{HOUR_MS, Healer, SHORT_SCRUB_MS};
 use crate::workload::redis::is_redis_key;
 use crate::workload::{self};
+use crate::world::truth::record_of;
 use bytes::Bytes;
 use gramme_core::limits::{CLOCK_AHEAD_MS_MAX, FREEZE_MS};
 use gramme_core::record::Content;
 use gramme_core::{Key, RequestId};
-use gramme_node::rows::KIND_DATA;
+use gramme_node::rows::{self, KIND_DATA};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Simulation<'_> {
@@ -126,12 +128,12 @@ impl Simulation<'_> {
         self.plan.knobs.wall_offset_ms.iter().all(is_right) && !self.plan.faults.iter().any(is_jump)
     }
 
-    /// Returns the acknowledged buffered writes that may be lost. Such a write never reached a reliable disk: each home that acknowledged
-    /// it either stopped before syncing it, or has a disk that lost it later.
-    pub(super) fn lost_in_memory(&self, history: &History) -> BTreeSet<RequestId> {
-        let lost: BTreeSet<RequestId> =
-            history.puts.iter().filter(|op| self.is_lost_in_memory(op)).map(|op| op.request).collect();
-        self.world.log.borrow_mut().count_many("lost in memory", lost.len() as u64);
+    /// See [`Evidence::lost_writes`].
+    pub(super) fn lost_writes(&self, history: &History) -> BTreeMap<RequestId, Exemption> {
+        let with_reason = |op: &PutOp| Some((op.request, self.reason_for_loss(op)?));
+        let lost: BTreeMap<_, _> = history.puts.iter().filter_map(with_reason).collect();
+        let buffered = lost.values().filter(|&&reason| reason == Exemption::BufferedLost);
+        self.world.log.borrow_mut().count_many("lost in memory", buffered.count() as u64);
         lost
     }
 
@@ -151,10 +153,8 @@ impl Simulation<'_> {
         self.cluster.ended_between(op.invoked, until)
     }
 
-    fn is_lost_in_memory(&self, op: &PutOp) -> bool {
-        let (Some(done), Some(dot)) = (&op.done, op.reported_dot()) else {
-            return false;
-        };
+    fn reason_for_loss(&self, op: &PutOp) -> Option<Exemption> {
+        let (done, dot) = (op.done.as_ref()?, op.reported_dot()?);
         let key = &op.key.joined();
         let keeps = |host: &usize| !self.cluster.was_lost(*host) && !self.has_unreliable_disk(*host);
         let has_had = |host: usize| {
@@ -165,8 +165,16 @@ impl Simulation<'_> {
         };
         let (kept, lost): (Vec<usize>, Vec<usize>) =
             (0..self.plan.knobs.machines()).filter(|host| has_had(*host)).partition(keeps);
+        let is_own_row = |row: &Bytes| rows::rest(&record_of(row)) == key;
+        let has_rotted =
+            |&host: &usize| self.world.with_disk(host, |disk| disk.rotted.iter().any(is_own_row));
+        let only_copy_rotted = done.acks.total() == 1 && lost.iter().any(has_rotted);
         let gone: BTreeSet<usize> = self.ended_meanwhile(op).into_iter().chain(lost).collect();
-        done.buffered && kept.is_empty() && gone.len() >= usize::from(done.acks.homes)
+        let reason = match done.buffered && gone.len() >= usize::from(done.acks.homes) {
+            true => Some(Exemption::BufferedLost),
+            false => only_copy_rotted.then_some(Exemption::OnlyCopyRotted),
+        };
+        reason.filter(|_| kept.is_empty())
     }
 
     /// Whether a host's disk may lose rows after it reported them as durable.

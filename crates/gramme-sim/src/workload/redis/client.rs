@@ -2,9 +2,9 @@
 
 use super::Phase;
 use crate::harness::cluster::{CallResult, Cluster, STRICT_DATABASE};
-use crate::world::name;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
+use crate::world::{name, node_id};
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use gramme_check::redis::{Operation, Reply, Request as RedisRequest, Words};
@@ -52,6 +52,16 @@ impl RedisClient {
     /// Returns the host that gets the next request.
     pub(super) fn host(&self) -> usize {
         self.door.0
+    }
+
+    /// Returns the hosts that the door does not count among its peers.
+    pub(super) fn outsiders(&self) -> Vec<usize> {
+        let cluster = &self.shared.cluster;
+        let Some(door) = cluster.nodes(self.host()).pop() else { return Vec::new() };
+        let is_peer = |host| door.peers().any(|peer| peer == node_id(host));
+        (0..cluster.world().hosts.borrow().len())
+            .filter(|&host| host != self.host() && !is_peer(host))
+            .collect()
     }
 
     fn reconnect(&mut self) {

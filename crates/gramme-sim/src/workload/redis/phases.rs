@@ -12,6 +12,7 @@ use crate::workload::nemesis::{Fault, TimedFault};
 use crate::world::name;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
+use crate::world::truth::FOREVER;
 use futures_util::future::{LocalBoxFuture, join_all};
 use gramme_check::redis::{Mix, Reply, Workload, final_reads};
 use gramme_core::Layout;
@@ -137,6 +138,7 @@ impl<'a> Phases<'a> {
             };
             cluster.world().run_for(PHASE_NS, join_all(self.clients_of(&options, "afterwards", &shared)));
         }
+        self.await_late_frames();
         self.pause(RELEASE_MS);
         self.record_leaked_locks();
         RedisHistory {
@@ -173,6 +175,16 @@ impl<'a> Phases<'a> {
             }
         });
         shared.phase.take()
+    }
+
+    /// A slow node on a slow network can delay a `Lock` past the last phase. It then gets its lock for a round trip.
+    fn await_late_frames(&self) {
+        let (world, mut last_us) = (self.work.cluster.world(), 0);
+        world.record_truth(|truth, now| {
+            let ends = truth.outages.iter().map(|outage| outage.span.end).filter(|&end| end != FOREVER);
+            last_us = ends.fold(now, u64::max);
+        });
+        world.run_until(world.now().max(last_us * 1000));
     }
 
     fn record_leaked_locks(&self) {

@@ -69,6 +69,8 @@ pub struct TracedCommand {
     pub key: TracedKey,
     /// The host that the client was connected to.
     pub door: usize,
+    /// The hosts that were no members in any layout of the door. They cannot relay.
+    pub outsiders: Vec<usize>,
     pub written: Option<Token>,
     /// The tokens in the key's value, if the request has read it. They include `written`.
     pub seen: Option<BTreeSet<Token>>,
@@ -181,6 +183,7 @@ impl Tracers {
 
     async fn send(&self, client: &mut RedisClient, key: TracedKey, written: Option<Token>, request: Request) {
         let (door, reads) = (client.host(), request.commands().contains(&key.read()));
+        let outsiders = client.outsiders();
         let (operation, failure) = client.send(request).await;
         let seen = (reads && !operation.has_failed()).then(|| {
             operation
@@ -190,7 +193,15 @@ impl Tracers {
                 .flat_map(|text| Token::find_all(text.as_bytes()))
                 .collect()
         });
-        self.commands.borrow_mut().push(TracedCommand { key, door, written, seen, operation, failure });
+        self.commands.borrow_mut().push(TracedCommand {
+            key,
+            door,
+            outsiders,
+            written,
+            seen,
+            operation,
+            failure,
+        });
     }
 }
 

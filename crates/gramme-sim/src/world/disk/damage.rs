@@ -57,6 +57,7 @@ impl Disk {
             if let Some(log) = self.log.as_mut().filter(|_| may_flip) {
                 log.flip(&key, self.log_rng.chance(500));
             }
+            self.rotted.insert(key.clone());
             if self.rotten.insert(key.clone()) {
                 self.rot_order.retain(|earlier| *earlier != key);
                 self.rot_order.push(key.clone());
