@@ -137,8 +137,9 @@ pub(crate) fn report(node: &Node) {
         }
     };
     let filled = node.homes().into_iter().all(holds_all) && strict::has_joined_all(node);
-    let empty =
-        node.0.former_homes.borrow().is_empty() && node.0.hints.is_empty() && strict::has_left_all(node);
+    // A damaged hint outlives its store, and needs the other members for its repair.
+    let has_hints = !node.0.hints.is_empty() || node.0.store.has_damaged_hints();
+    let empty = node.0.former_homes.borrow().is_empty() && !has_hints && strict::has_left_all(node);
     let Some(report) = switch.report(node.0.options.shard, filled, empty) else { return };
     if node.0.options.shard == 0 {
         super::steps::on_report(node, report);

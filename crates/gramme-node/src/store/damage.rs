@@ -81,6 +81,10 @@ impl Store {
         self.state.borrow().damaged.len()
     }
 
+    pub(crate) fn has_damaged_hints(&self) -> bool {
+        self.state.borrow().damaged.iter().any(super::is_hint)
+    }
+
     /// Returns up to `max` of the rows that wait to be repaired.
     pub(crate) fn damaged_rows(&self, max: usize) -> Vec<Bytes> {
         self.state.borrow().damaged.iter().take(max).cloned().collect()
