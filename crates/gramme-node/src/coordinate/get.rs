@@ -114,6 +114,8 @@ struct Reading {
     listen_at: Mono,
     /// When a replica that has not replied counts as lost, and another is asked in its place.
     overdue_at: Mono,
+    /// From this time on, fallbacks alone can complete the read although a home has yet to reply.
+    hints_suffice_at: Mono,
     explain: Explain,
 }
 
@@ -147,7 +149,7 @@ impl Reading {
             return Err(Failure::invalid(format!("pr is {}, but this cluster keeps N={n} copies", get.pr)));
         }
         gather.watch_silence(true);
-        let deadline = gather.deadline();
+        let (now, deadline) = (node.0.env.now(), gather.deadline());
         let row = rows::key_row(partition, KIND_DATA, &get.key);
         Ok(Reading {
             not_asked: readers(node, partition),
@@ -175,7 +177,8 @@ impl Reading {
             asked_peers: 0,
             hedge_at: deadline,
             listen_at: deadline,
-            overdue_at: node.0.env.now() + OVERDUE,
+            overdue_at: now + OVERDUE,
+            hints_suffice_at: now + OVERDUE.min(deadline.since(now) / 2),
         })
     }
 
@@ -272,7 +275,12 @@ impl Reading {
             }
             // Ask more replicas until the expected replies can suffice, or none is left.
             while self.needs_more() && self.ask_next() {}
-            match self.gather.next(self.hedge_at.min(self.listen_at)).await {
+            let due = self.hedge_at.min(self.listen_at);
+            match self
+                .gather
+                .next(if self.awaits_home() { due.min(self.hints_suffice_at) } else { due })
+                .await
+            {
                 Step::Outcome(peer, reply) => self.take(peer, reply),
                 Step::Timeout if self.node.0.env.now() < self.gather.deadline() => self.on_timeout(),
                 Step::Timeout | Step::Exhausted => return Err(self.failure()),
@@ -284,10 +292,18 @@ impl Reading {
         let found = !self.merged.is_empty();
         let has_primary = matches!(self.primary, None | Some(Primary::Replied(_)));
         self.quorum.verdict() == Verdict::Reached
-            && (found || self.complete_home)
+            && (self.complete_home || found && !self.awaits_home())
             && self.session_holds()
             && has_primary
             && self.ahead.is_empty()
+    }
+
+    /// Whether a home may still reply soon. Fallbacks have only some writes, so they must not overtake all homes.
+    fn awaits_home(&self) -> bool {
+        let is_awaited = |&home: &NodeId| self.quorum.is_pending(home) && !self.node.is_silent(home);
+        !self.complete_home
+            && self.live.reads().homes(self.partition).iter().any(is_awaited)
+            && self.node.0.env.now() < self.hints_suffice_at
     }
 
     /// Whether the primary has refused, or has gone silent.

@@ -2,7 +2,8 @@
 
 use crate::world::*;
 use gramme_core::bucket::Level;
-use gramme_core::{Context, Dot, Incarnation};
+use gramme_core::codec::encode_record;
+use gramme_core::{Context, Dot, Frontier, Incarnation};
 use gramme_node::request::{Get, Request};
 use gramme_node::{DataState, Probe};
 use gramme_storage::memory::MemoryEngine;
@@ -124,6 +125,36 @@ fn a_read_error_here_is_no_empty_key() {
     assert_eq!(asked.len(), 1, "another replica is asked instead");
     harness.reply(&asked[0], read_reply(&foreign(77, 5, "v")));
     assert_eq!(values_of(&get.got().record), ["v"]);
+}
+
+/// Regression test: a hedged read ended with two old hints, a millisecond before the only intact home replied.
+#[test]
+fn fallbacks_complete_a_read_only_once_no_home_is_likely_to_reply() {
+    let values_if_home_takes = |ms| {
+        let harness = Harness::at_home();
+        harness.world.disk.corrupt("k");
+        harness.lose(&harness.list[2..3]);
+        let (get, mut to_home) = (harness.request(read("k")), Vec::new());
+        let hint = PeerReply::Read {
+            complete: false,
+            record: Some(encode_record(&foreign(77, 4, "old"))),
+            frontier: Frontier::none(),
+        };
+        for _ in 0..ms {
+            harness.pass_ms(1);
+            for sent in harness.take_sent().into_iter().filter(|sent| kind_of(&sent.body) == "read") {
+                if sent.to == harness.list[1] {
+                    to_home.push(sent)
+                } else {
+                    harness.reply(&sent, hint.clone())
+                }
+            }
+        }
+        to_home.iter().for_each(|sent| harness.reply(sent, read_reply(&foreign(78, 5, "new"))));
+        values_of(&get.got().record)
+    };
+    assert_eq!(values_if_home_takes(15), ["old", "new"]);
+    assert_eq!(values_if_home_takes(200), ["old"]);
 }
 
 #[test]
