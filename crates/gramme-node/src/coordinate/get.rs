@@ -316,11 +316,14 @@ impl Reading {
     }
 
     /// Records whether the primary has returned its record. If this node is the primary and cannot read its own record, the read continues
-    /// without it.
+    /// without it, and waits for all others.
     fn note_primary(&mut self, from: NodeId, has_replied: bool) {
         if self.primary == Some(Primary::Awaited(from)) {
             let is_done = has_replied || from == self.node.id();
             self.primary = Some(if is_done { Primary::Replied(from) } else { Primary::Failed(from) });
+            if is_done && !has_replied {
+                self.ask_all();
+            }
         }
     }
 

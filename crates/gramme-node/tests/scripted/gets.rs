@@ -153,7 +153,7 @@ fn fallbacks_complete_a_read_only_once_no_home_is_likely_to_reply() {
         to_home.iter().for_each(|sent| harness.reply(sent, read_reply(&foreign(78, 5, "new"))));
         values_of(&get.got().record)
     };
-    assert_eq!(values_if_home_takes(15), ["old", "new"]);
+    assert_eq!(values_if_home_takes(15), ["new", "old"]);
     assert_eq!(values_if_home_takes(200), ["old"]);
 }
 

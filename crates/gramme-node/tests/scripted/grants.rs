@@ -108,6 +108,27 @@ fn a_grant_has_the_writes_that_have_arrived_during_its_read() {
     assert!(granted.unwrap().grants[0].1.as_ref().unwrap().clock.covers(new.siblings()[0].dot));
 }
 
+/// Regression test: after a read error, two homes that had been away made the quorum, and an APPEND undid a dozen writes.
+#[test]
+fn a_primary_that_cannot_read_its_own_copy_asks_the_fallbacks_too() {
+    let harness = primary();
+    harness.world.disk.corrupt("uncached");
+    let (old, new) = (foreign(7, 1, "old"), foreign(8, 2, "new"));
+    let owner = Owner { round: 2, ..round(&harness) };
+    let mut keys = wanted(Read::Value, Latest::Unknown);
+    keys[0].key = key("uncached");
+    deliver(&harness, owner.executor.node, Transact::Lock(exclusive_lock(owner, keys)));
+    let granted = (0..1000).find_map(|_| {
+        harness.pass_ms(1);
+        let sent = harness.take_sent();
+        for read in sent.iter().filter(|one| kind_of(&one.body) == "read") {
+            harness.reply(read, read_reply(if read.to == harness.list[4] { &new } else { &old }));
+        }
+        granted_in(&sent)
+    });
+    assert!(granted.unwrap().grants[0].1.as_ref().unwrap().clock.covers(new.siblings()[0].dot));
+}
+
 #[test]
 fn a_primary_whose_disk_stalls_during_a_read_sends_the_round_to_the_next_home() {
     let harness = primary();

@@ -25,6 +25,20 @@ pub(in crate::coordinate) async fn get_as_primary(
 impl Reading {
     pub(super) fn ask_members_ahead(&mut self) {
         self.ahead = self.node.members_ahead(self.partition);
+        self.ask_awaited();
+    }
+
+    /// A primary that cannot read its own copy may be the only home with the latest write. Any other copy of that is a hint.
+    pub(super) fn ask_all(&mut self) {
+        let others = self.gather.awaited().into_iter().chain(self.not_asked.iter().copied());
+        let is_new = |member: &NodeId| {
+            *member != self.node.id() && self.node.reaches(*member) && !self.ahead.contains(member)
+        };
+        self.ahead.extend(Vec::from_iter(others.filter(is_new)));
+        self.ask_awaited();
+    }
+
+    fn ask_awaited(&mut self) {
         for member in self.ahead.clone() {
             if !self.gather.has_asked(member) {
                 self.not_asked.retain(|&other| other != member);
