@@ -18,6 +18,8 @@ use std::sync::{Arc, OnceLock};
 pub(crate) struct LiveLayouts {
     /// In order of decree; never empty.
     layouts: Vec<(Decree, Arc<Layout>)>,
+    /// The known ancestors of the oldest live layout, oldest first.
+    ancestors: Vec<(Decree, Arc<Layout>)>,
     /// The index of the layout that reads use.
     reads: usize,
     lost: BTreeSet<NodeId>,
@@ -47,6 +49,7 @@ impl LiveLayouts {
         let (layouts, fenced_out, fallbacks) = (vec![(decree, layout)], BTreeSet::new(), OnceLock::new());
         LiveLayouts {
             layouts,
+            ancestors: Vec::new(),
             reads: 0,
             lost,
             adopted: decree,
@@ -75,7 +78,9 @@ impl LiveLayouts {
         let participants = leaving.into_iter().collect();
         let (lost, fenced_out, fallbacks) = (chain.lost_nodes(), BTreeSet::new(), OnceLock::new());
         let strict = chain.head().1.strict_buckets().clone();
+        let ancestors = chain.line().filter(|(decree, _)| *decree < layouts[0].0);
         let mut live = LiveLayouts {
+            ancestors: ancestors.map(|(decree, layout)| (decree, layout.clone())).collect(),
             layouts,
             reads,
             lost,
@@ -224,10 +229,24 @@ impl LiveLayouts {
     }
 
     /// Whether a node has continuously been a home of a partition since the live layouts were `before`. That is true if it is a home in a
-    /// layout that is live in both `before` and `self`.
+    /// layout that is live in both `before` and `self`, or if the node has skipped only layouts that did not move the partition.
     pub(crate) fn is_home_since(&self, before: &LiveLayouts, partition: PartitionId, node: NodeId) -> bool {
         let is_in_both = |decree: Decree| before.layouts().any(|(other, _)| other == decree);
         self.layouts().any(|(decree, layout)| is_in_both(decree) && layout.is_home(partition, node))
+            || before.newest().is_home(partition, node)
+                && self.is_unmoved_since(before.newest_decree(), partition)
+    }
+
+    /// Whether a partition has had the same homes in every layout from an ancestor to the oldest live one.
+    fn is_unmoved_since(&self, ancestor: Decree, partition: PartitionId) -> bool {
+        let (oldest, layout) = &self.layouts[0];
+        let since: Vec<_> = self.ancestors.iter().skip_while(|(decree, _)| *decree != ancestor).collect();
+        // After a forced commit, the others may have followed layouts that this node does not know.
+        let is_whole =
+            ancestor.lineage == oldest.lineage && ancestor.version + since.len() as u64 == oldest.version;
+        is_whole
+            && !since.is_empty()
+            && since.iter().all(|(_, older)| older.homes(partition) == layout.homes(partition))
     }
 
     /// The nodes that are homes of a partition in any live layout, but were declared lost.
