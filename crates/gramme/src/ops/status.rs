@@ -187,6 +187,7 @@ fn render(overview: &Overview, ring: &[String]) -> String {
     if let Some(line) = buffered(nodes) {
         text.push_str(&format!("\n{line}"));
     }
+    text.extend(nodes.iter().filter_map(connections).map(|line| format!("\n{line}")));
     if let Some(line) = versions(nodes) {
         text.push_str(&format!("\n{line}"));
     }
@@ -211,6 +212,21 @@ pub(crate) fn conflicts(nodes: &[NodeOverview]) -> BTreeMap<String, u64> {
     }
     counts
 }
+
+/// Describes a node's connections, if they are enough to matter for its memory.
+fn connections(node: &NodeOverview) -> Option<String> {
+    let clients = &node.status.as_ref()?.node.clients;
+    let count = (clients.http + clients.resp) as u64;
+    (count >= CONNECTIONS_SHOWN_FROM).then(|| {
+        let (connections, memory) =
+            (counted(count, "connection", "connections"), bytes(count * IDLE_CONNECTION_BYTES));
+        format!("{} has {connections} of clients, which take at least {memory}", node.name)
+    })
+}
+
+const CONNECTIONS_SHOWN_FROM: u64 = 1000;
+/// HTTP and TLS take more, and so does a connection with a request in progress.
+const IDLE_CONNECTION_BYTES: u64 = 3 << 10;
 
 /// Describes the window in which a crash could lose a buffered write, if there were any such writes.
 fn buffered(nodes: &[NodeOverview]) -> Option<String> {
@@ -261,6 +277,14 @@ mod tests {
             n2    z2    up     33.3%  1.5 MiB  42%     0      2          3.0 ms  0.8 ms  1 min\n\
             * the queried node. P99: 99th percentile latency of its recent requests to each";
         assert_eq!(render(&fixture(&overview), &[]), expected);
+
+        let mut busy = overview.clone();
+        busy["nodes"][1]["says"]["node"]["clients"] = json!({ "http": 192, "resp": 8000 });
+        let output = render(&fixture(&busy), &[]);
+        assert!(
+            output.contains("\nn1 has 8,192 connections of clients, which take at least 24 MiB\n"),
+            "{output}"
+        );
 
         overview["change"] =
             json!({ "problems": [{ "what": "it waits for n3", "remedy": "start it again" }] });
