@@ -236,8 +236,9 @@ impl Detector {
     }
 
     /// Compares the peers with each other every few seconds. Returns each peer that has become degraded, with `true`,
-    /// and each that is no longer degraded, with `false`.
-    pub(crate) fn judge(&mut self, now: Mono) -> Vec<(NodeId, bool)> {
+    /// and each that is no longer degraded, with `false`. Under overload, a peer is compared only with
+    /// others, and not with its own past.
+    pub(crate) fn judge(&mut self, now: Mono, is_overloaded: bool) -> Vec<(NodeId, bool)> {
         if now.since(self.judged_at) < INTERVAL {
             return Vec::new();
         }
@@ -256,7 +257,8 @@ impl Detector {
                 .filter(|(other, other_zone, _)| other != id && other_zone == zone)
                 .map(|(.., other_stats)| *other_stats)
                 .collect();
-            let verdict = is_bad(stats, &neighbours);
+            let is_comparable = !is_overloaded || neighbours.iter().any(IntervalStats::has_samples);
+            let verdict = is_bad(stats, &neighbours).filter(|_| is_comparable);
             if let Some(state) = self.peers.get_mut(id)
                 && state.slowness.judge(verdict)
             {

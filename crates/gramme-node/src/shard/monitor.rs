@@ -42,7 +42,7 @@ impl Node {
         self.0.disk_stalls.set(stall > Duration::ZERO);
         self.0.detector.borrow_mut().own_delay(late.max(stall).max(2 * self.latency_under_overload()));
         self.detect_silence();
-        let changed = self.0.detector.borrow_mut().judge(now);
+        let changed = self.0.detector.borrow_mut().judge(now, self.is_overloaded());
         for (_, degraded) in changed {
             self.0.env.probe(if degraded { Probe::PeerDegraded } else { Probe::PeerRestored });
         }

@@ -128,7 +128,7 @@ fn run_intervals(detector: &mut Detector, from_s: u64, count: u64, slow_ms: u64)
                 detector.replied(neighbour, RequestKind::Read, now, Duration::from_millis(1));
             }
         }
-        changed.extend(detector.judge(now));
+        changed.extend(detector.judge(now, false));
     }
     changed
 }
@@ -144,6 +144,22 @@ fn a_peer_much_slower_than_its_neighbours_is_demoted_and_comes_back_when_it_is_w
     assert_eq!(detector.health(NEIGHBOURS[0], at(30_001)), Health::Up);
     assert_eq!(run_intervals(&mut detector, 32, 4, 1), []);
     assert_eq!(run_intervals(&mut detector, 40, 1, 1), [(PEER, false)]);
+}
+
+/// Regression test: an idle cluster showed slow nodes for half a minute after an overload.
+#[test]
+fn overload_degrades_no_peer_that_has_only_its_own_past_for_comparison() {
+    let is_degraded = |is_overloaded| {
+        let mut detector = connected_at(0);
+        for interval in 1..10 {
+            let (now, took) =
+                (at(2_000 * interval), Duration::from_millis(if interval == 1 { 1 } else { 80 }));
+            (0..10).for_each(|_| detector.replied(PEER, RequestKind::Merge, now, took));
+            detector.judge(now, is_overloaded && interval > 1);
+        }
+        detector.is_degraded(PEER)
+    };
+    assert_eq!((is_degraded(false), is_degraded(true)), (true, false));
 }
 
 #[test]
