@@ -109,6 +109,24 @@ pub struct Retention<'f> {
     pub runs: Option<usize>,
     /// `None` before format level 4.
     pub timed: Option<Horizon<'f>>,
+    pub rehearsal: Option<&'f Rehearsal>,
+}
+
+/// The slow parts of a large write, from a run of the same write on the same record. They do not depend on the dot under which the write
+/// is stored, provided that it has no increments, and that its edits have a change dot.
+#[derive(Clone, Debug)]
+pub struct Rehearsal {
+    elements: Option<Arc<Elements>>,
+    has_removed_totals: bool,
+}
+
+impl Rehearsal {
+    pub fn from_result(written: &Sibling) -> Rehearsal {
+        Rehearsal {
+            elements: elements_of(written).cloned(),
+            has_removed_totals: written.meta(removed::NAME).is_some(),
+        }
+    }
 }
 
 /// Decides when metadata of format level 4 is dropped: once the frontier covers the write that stored it.
@@ -168,7 +186,8 @@ pub fn write(
         }
         Change::Extend(_) | Change::Replace => Default::default(),
     };
-    if let Some(horizon) = retention.timed {
+    let may_have_totals = retention.rehearsal.is_none_or(|rehearsal| rehearsal.has_removed_totals);
+    if let Some(horizon) = retention.timed.filter(|_| may_have_totals) {
         let edits = match change {
             _ if merged.has_expired() || !has_fields_left => None,
             _ if edited.is_some() => Some(&list[..]),
@@ -191,17 +210,18 @@ pub fn write(
             if let Some(expiry) = expiry {
                 (merged.expiry, merged.history.ttl_version) = (expiry, merged.history.ttl_version + 1);
             }
-            let mut elements = current.map_or_else(|| Elements::new(kind), Arc::unwrap_or_clone);
-            let mut guard = (kind == Kind::Stream && !clears).then(RaceGuard::default);
-            let apply = |elements: &mut Elements, edit: Edit| {
-                elements.apply(&edit, sibling.dot, sibling.stamp, retention).map_err(EditError::NoSum)
-            };
-            for edit in list.iter() {
-                let replacement = guard.as_mut().and_then(|guard| guard.check(&elements, edit));
-                apply(&mut elements, replacement.unwrap_or_else(|| edit.detached()))?;
-            }
-            guard.into_iter().flat_map(RaceGuard::finish).try_for_each(|mark| apply(&mut elements, mark))?;
-            Some(Arc::new(elements))
+            Some(match retention.rehearsal {
+                Some(rehearsal) => {
+                    rehearsal.elements.clone().unwrap_or_else(|| Arc::new(Elements::new(kind)))
+                }
+                None => {
+                    let elements = current.map_or_else(|| Elements::new(kind), Arc::unwrap_or_clone);
+                    let guard = (kind == Kind::Stream && !clears).then(RaceGuard::default);
+                    Arc::new(
+                        apply_edits(elements, &list, guard, sibling, retention).map_err(EditError::NoSum)?,
+                    )
+                }
+            })
         }
         Change::Extend(expiry) if !merged.is_string => {
             (merged.expiry, merged.history.ttl_version) = (expiry, merged.history.ttl_version + 1);
@@ -217,6 +237,23 @@ pub fn write(
     };
     merged.store_in(sibling, elements);
     Ok(true)
+}
+
+fn apply_edits(
+    mut elements: Elements,
+    edits: &[Edit],
+    mut guard: Option<RaceGuard>,
+    &Sibling { dot, stamp, .. }: &Sibling,
+    retention: Retention<'_>,
+) -> Result<Elements, IncrementError> {
+    for edit in edits {
+        let replacement = guard.as_mut().and_then(|guard| guard.check(&elements, edit));
+        elements.apply(&replacement.unwrap_or_else(|| edit.detached()), dot, stamp, retention)?;
+    }
+    for mark in guard.into_iter().flat_map(RaceGuard::finish) {
+        elements.apply(&mark, dot, stamp, retention)?;
+    }
+    Ok(elements)
 }
 
 /// Fills in the history of the tombstone that replaces an expired value. Another home may have extended the TTL, so it removes a

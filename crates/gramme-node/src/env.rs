@@ -39,7 +39,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 /// A monotonic instant, in nanoseconds since the process or simulated node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -332,6 +332,22 @@ impl Env {
         self.runtime.spawn_thread(work);
     }
 
+    /// Runs a long computation on another thread, so that the shard serves its other clients meanwhile.
+    pub(crate) async fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let (sender, receiver) = oneshot::channel();
+        self.runtime.run_in_pool(Box::new(move || _ = sender.send(work()))).await;
+        match receiver.await {
+            Ok(result) => result,
+            // The process is ending.
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Frees a large structure on another thread.
+    pub(crate) fn discard(&self, garbage: impl Send + 'static) {
+        drop(self.runtime.run_in_pool(Box::new(move || drop(garbage))));
+    }
+
     /// See [`Runtime::thread_slots`].
     pub fn thread_slots(&self) -> Option<Arc<Semaphore>> {
         self.runtime.thread_slots()
@@ -489,7 +505,13 @@ pub trait Runtime: 'static {
     /// Runs slow work, such as a script, on a thread of its own. Drops the work if no thread can be started.
     fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>);
 
-    /// One permit for each such thread that the node has memory for. All shards share them.
+    /// Starts a computation on a pooled thread. A simulation runs it at once, and returns the time that it is supposed to take.
+    fn run_in_pool(&self, work: Box<dyn FnOnce() + Send>) -> Task {
+        work();
+        Box::pin(std::future::ready(()))
+    }
+
+    /// One permit for each thread of [`Runtime::spawn_thread`] that the node has memory for. All shards share them.
     fn thread_slots(&self) -> Option<Arc<Semaphore>> {
         None
     }

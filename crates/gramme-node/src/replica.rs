@@ -6,6 +6,7 @@
 //! announcements  publishes the keyspace notifications of such a write
 //! merge          joins a record from another node
 //! overwrite      replaces a record without decoding it, for a blind SET or a record that is based on the local one
+//! rehearse       computes a write of a large collection in advance, on another thread
 //! repair         overwrites damaged rows
 //! seen           the seen clock: all writes that were merged here
 //! refill         the replica's data state, and refills after data loss
@@ -51,6 +52,7 @@ mod overwrite;
 mod put;
 mod reclaim;
 mod refill;
+mod rehearse;
 mod repair;
 mod seen;
 mod sent;
@@ -281,7 +283,7 @@ impl Replica {
         dots.filter(|&dot| before.record().sibling(dot).is_none()).for_each(|dot| self.assert_seen(dot));
         if self.role == Role::Home {
             let others = self.companion_rows(&row, before, after, &stored.encoded, changed)?;
-            return self.store.append(row, stored, others);
+            return self.store.append_with_elements(row, (before, after), stored, others);
         }
         let is_new = before.encoded.is_empty();
         let replaced = if is_new { 0 } else { before.row_bytes(&row) as u64 };
@@ -304,12 +306,13 @@ impl Replica {
         before: &StoredRecord,
         changed: impl IntoIterator<Item = Incarnation>,
     ) -> Result<BatchId, EngineError> {
-        let others = self.companion_rows(&row, before, &Record::new(), &[], changed)?;
+        let mut others = self.companion_rows(&row, before, &Record::new(), &[], changed)?;
+        others.extend(changed_elements(&row, before, &Record::new()));
         self.store.remove(row, others)
     }
 
     /// Updates the Merkle tree, the bucket sizes and the reclaim queue for a changed record. `encoded` is `after` as it will be stored.
-    /// Returns the rows that belong in the same batch.
+    /// Returns the rows that belong in the same batch, apart from elements.
     fn companion_rows(
         &self,
         row: &Bytes,
@@ -339,7 +342,7 @@ impl Replica {
             ));
         }
         let others = others.into_iter().map(|(row, value)| (row, Some(value)));
-        Ok(others.chain(moved).chain(changed_elements(row, before, after)).collect())
+        Ok(others.chain(moved).collect())
     }
 
     /// Returns the reason for refusing a request because a record of this replica cannot be read or written.

@@ -35,7 +35,7 @@ use cache::{ByRow, Cache};
 pub(crate) use capacity::{Standing, shortage_reason};
 pub(crate) use conflicts::Conflicts;
 use disk_pulse::DiskPulse;
-use large::Large;
+use large::{BulkRows, Large};
 pub(crate) use pages::{Pages, page_cost};
 pub(crate) use recent::Recent;
 pub(crate) use stored_record::{RowLock, StoredRecord, element_bytes, is_hint};
@@ -105,6 +105,8 @@ struct State {
     pending_bytes: usize,
     /// Full batches that wait for the previous commit. The last one has the number `filling - 1`.
     sealed: VecDeque<Batch>,
+    /// The element rows that belong to some sealed batches.
+    bulk: BTreeMap<BatchId, BulkRows>,
     unsynced_bytes: usize,
     overlay: ByRow<Unsynced>,
     /// The latest batch that a caller waits for.
@@ -316,6 +318,8 @@ impl Store {
         state.cache.remove(&row);
         let may_show = state.overlay.get(&row).is_none_or(|before| before.is_visible);
         state.overlay.insert(row, Unsynced { batch, stored, may_show, is_visible: false });
+        drop(state);
+        self.limit_garbage();
         Ok(batch)
     }
 

@@ -60,7 +60,10 @@ type Opened = oneshot::Sender<Result<(), String>>;
 
 /// Runs a shard on the current thread until the process stops.
 pub(crate) fn main(index: usize, config: ShardConfig, opened: Opened) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build_local(Default::default());
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .thread_name("bulk")
+        .enable_all()
+        .build_local(Default::default());
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(e) => {

@@ -58,6 +58,17 @@ impl Change {
         }
     }
 
+    /// Returns about how many edits the change's write has.
+    pub fn edited_elements(&self) -> usize {
+        match (&self.edits, &self.sibling.content) {
+            (Some((edits, _)), _) => edits.list.len(),
+            (None, Content::Elements(elements)) if !matches!(self.replaces, Replaces::TtlOnly(_)) => {
+                elements.len()
+            }
+            (None, _) => 0,
+        }
+    }
+
     /// Returns the write that stores this change under the key's lock. `clock` covers what the commands have seen of the key.
     pub fn into_put(self, key: Key, request: RequestId, clock: Clock) -> Put {
         let Change { sibling, replaces, sum, edits, is_no_op } = self;

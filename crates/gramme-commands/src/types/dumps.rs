@@ -69,6 +69,7 @@ pub(crate) fn restore(args: &[Bytes]) -> Result<Action, Reply> {
 
 fn parse(draft: &Draft<'_>, payload: &Bytes) -> Result<Content, Reply> {
     let bytes_max = draft.budget.reply_bytes_max().min(COLLECTION_BYTES_MAX as usize);
+    draft.budget.visit(payload.len() / PAYLOAD_BYTES_PER_VISIT)?;
     let parsed = gramme_rdb::restore(payload, bytes_max, draft.now_ms());
     // A refusal may have cost as much as the largest value, and a transaction may repeat it.
     _ = draft.budget.visit(if parsed.is_ok() {
@@ -86,3 +87,6 @@ fn parse(draft: &Draft<'_>, payload: &Bytes) -> Result<Content, Reply> {
     }
     Ok(content)
 }
+
+/// An element can take as few as two bytes, and costs more to parse than to visit.
+const PAYLOAD_BYTES_PER_VISIT: usize = 4;

@@ -319,7 +319,7 @@ impl Elements {
         stamp: Stamp,
         kept: Option<usize>,
     ) -> Result<(), IncrementError> {
-        self.apply(edit, dot, stamp, Retention { runs: kept, timed: None })
+        self.apply(edit, dot, stamp, Retention { runs: kept, ..Retention::default() })
     }
 
     pub(super) fn apply(

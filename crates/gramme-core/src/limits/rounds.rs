@@ -40,7 +40,11 @@ pub const SHARD_SCRIPT_MS: u64 = 5;
 /// A script also moves there once it needs more memory than this. Only script threads count against the node's budget.
 pub const SHARD_SCRIPT_BYTES_MAX: usize = 2 << 20;
 /// A command moves from its shard's thread to a script thread once it has visited this many elements.
-pub const SHARD_VISITS_MAX: usize = 1 << 17;
+pub const SHARD_VISITS_MAX: usize = 1 << 14;
+/// A shard handles fewer keys or elements than this in one step. It leaves more to another thread, or splits them.
+pub const BULK_FROM: usize = 4096;
+/// The keys that a round of that size locks, or commits, in one step.
+pub const BULK_STEP_KEYS: usize = 256;
 /// Keyspace notifications of one round. Further ones are dropped; a subscriber could not buffer them anyway.
 pub const ROUND_EVENTS_MAX: usize = 1 << 20;
 /// Keys for which a node keeps an expiry timer in memory. Keys that expire later than these are tracked only on disk.

@@ -3,6 +3,7 @@
 //! A batch handles only the case where every home acknowledges everything in time. Otherwise it dissolves, and its owner
 //! [spreads](super::spread) each record alone. That is safe because merging a record twice changes nothing.
 
+use super::OVERDUE;
 use crate::env::Mono;
 use crate::peers::{Gather, PeerOutcome, Step};
 use crate::probe::Probe;
@@ -39,6 +40,8 @@ pub(super) fn split_for_peers<T>(
 pub(super) struct Batch {
     node: Node,
     pub(super) gather: Gather,
+    /// The most records that one home has got.
+    records_max: usize,
 }
 
 impl Batch {
@@ -52,6 +55,7 @@ impl Batch {
     ) -> Batch {
         let mut messages: BTreeMap<NodeId, Vec<Replicated>> = BTreeMap::new();
         records.for_each(|(home, record)| messages.entry(home).or_default().push(record));
+        let records_max = messages.values().map(Vec::len).max().unwrap_or(0);
         let (gather, own) = (node.0.routes.open(partition, deadline), messages.remove(&node.id()));
         for (peer, records) in messages {
             gather.ask(peer, PeerRequest::MergeBatch { fence, records });
@@ -60,15 +64,25 @@ impl Batch {
             merge_batch(node, node.id(), fence, own, gather.ask_here(node.id()));
         }
         node.0.env.probe(Probe::BatchSent);
-        Batch { node: node.clone(), gather }
+        Batch { node: node.clone(), gather, records_max }
     }
 
     /// Waits for the next home that has stored all its records. Returns `None` if the batch must dissolve.
-    pub(super) async fn next_ack(&mut self, until: Mono) -> Option<NodeId> {
-        if let Step::Outcome(home, PeerOutcome::Replied(PeerReply::Merge)) = self.gather.next(until).await {
-            return Some(home);
+    pub(super) async fn next_ack(&mut self, mut until: Mono) -> Option<NodeId> {
+        loop {
+            let (step, now) = (self.gather.next(until).await, self.node.0.env.now());
+            match step {
+                Step::Outcome(home, PeerOutcome::Replied(PeerReply::Merge)) => return Some(home),
+                // Busy homes would get every record twice.
+                Step::Timeout if now < self.gather.deadline() && !self.may_resend() => until = now + OVERDUE,
+                _ => break,
+            }
         }
         self.node.0.env.probe(Probe::BatchDissolved);
         None
+    }
+
+    fn may_resend(&self) -> bool {
+        self.node.may_resend_many(self.records_max, self.gather.awaited())
     }
 }

@@ -28,7 +28,8 @@ impl Node {
         let has_deadline = matches!(request, Request::Get(_) | Request::Put(_));
         applicant.timeout = has_deadline.then_some(timeout);
         let (permit, arrival) = self.enter_intake(applicant).await?;
-        let deadline = if has_deadline { arrival.at } else { permit.started_at() } + timeout;
+        let deadline =
+            if has_deadline { arrival.at } else { permit.started_at() + self.extra_time() } + timeout;
         Ok((Some(permit), arrival, deadline))
     }
 
@@ -39,7 +40,7 @@ impl Node {
     ) -> Result<(Permit, Arrival), Reason> {
         self.wait_for_startup().await;
         let bucket = run.commands.first().map(|command| command.bucket());
-        self.enter_intake(Applicant { client, bucket, timeout: None, is_bulk: false }).await
+        self.enter_intake(Applicant { client, bucket, timeout: None, is_bulk: false, is_run: true }).await
     }
 
     async fn wait_for_startup(&self) {
@@ -61,5 +62,5 @@ fn applicant(call: &Call) -> Option<Applicant<'_>> {
         Request::Copy(_) | Request::RestoreNew(_) | Request::RestoreStrict(_) => (None, true),
         _ => return None,
     };
-    Some(Applicant { client: &call.client, bucket, timeout: None, is_bulk })
+    Some(Applicant { client: &call.client, bucket, timeout: None, is_bulk, is_run: false })
 }

@@ -172,6 +172,10 @@ impl Reach {
     pub(crate) fn is_busy(&self, now: Mono) -> bool {
         now < self.busy_until
     }
+
+    pub(crate) fn busy_for(&self, now: Mono) -> Duration {
+        self.busy_until.since(now)
+    }
 }
 
 const DISCOVERY: Duration = Duration::from_secs(3);

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a replica takes each dot from its in-memory counter, and never derives it from a stored clock.
 
-mod apply;
+pub(super) mod apply;
 
 pub(crate) use apply::overwrite_alone;
 
@@ -142,12 +142,13 @@ impl Replica {
         };
         let snapshot = decided.and_then(|_| self.snapshot_for(put, local.record()));
         let base = snapshot.as_ref().unwrap_or(&local).record();
+        let rehearsal = self.store.rehearsal(&row, put.request, base).filter(|_| !is_fenced);
         let write = PendingWrite {
             put,
             stored: base,
             standing,
             settings,
-            retention: Retention { runs, timed },
+            retention: Retention { runs, timed, rehearsal: rehearsal.as_ref() },
             change_dot: id.map(|id| id.dot),
             stamp,
             now_ms,

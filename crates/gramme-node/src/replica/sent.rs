@@ -4,7 +4,7 @@ use crate::store::StoredRecord;
 use bytes::Bytes;
 use gramme_core::codec::{Mark, Writer, mark_of};
 use gramme_core::collection::{Changes, Elements};
-use gramme_core::limits::COLLECTION_SENT_BYTES_MAX;
+use gramme_core::limits::{BULK_FROM, COLLECTION_SENT_BYTES_MAX};
 use std::sync::Arc;
 
 /// A write in the form in which it is replicated.
@@ -15,7 +15,7 @@ pub(crate) struct Sent {
     pub(crate) record: Bytes,
     /// The mark of the previous record, if that record had exactly one sibling.
     pub(crate) after: Option<Mark>,
-    /// What the write has changed in a large collection.
+    /// What the write has changed in a large collection, unless that is so much that the other homes should fetch it page by page.
     pub(crate) changes: Bytes,
 }
 
@@ -30,11 +30,12 @@ impl Sent {
         let mut changes = Writer::new();
         for new in stored.large_collections().filter(|new| !olds.contains(new)) {
             let nearest = match olds[..] {
+                [] if new.len() >= BULK_FROM => None,
                 [] => return Sent::without_delta(stored.encode_with_elements(COLLECTION_SENT_BYTES_MAX)),
                 [only] => Some(only),
                 _ => olds.iter().copied().min_by_key(|old| new.differences(old).count()),
             };
-            nearest.into_iter().for_each(|old| Changes::write(&mut changes, old, new, usize::MAX));
+            nearest.into_iter().for_each(|old| Changes::write(&mut changes, old, new, BULK_FROM));
         }
         let changes =
             if changes.len() > COLLECTION_SENT_BYTES_MAX { Bytes::new() } else { changes.into_bytes() };

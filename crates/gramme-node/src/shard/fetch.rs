@@ -15,7 +15,7 @@ use crate::store::{Standing, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::collection::Elements;
 use gramme_core::collection::fetch::{self, Fetch, Wanted};
-use gramme_core::limits::FETCH_PAGE_MS;
+use gramme_core::limits::{BULK_FROM, FETCH_PAGE_MS};
 use gramme_core::{Dot, Key, NodeId, PartitionId, Record};
 use gramme_wire::{PeerReply, PeerRequest, Reason, RegionRequest};
 use std::sync::Arc;
@@ -121,6 +121,7 @@ async fn fetch(
     summary: &Elements,
 ) -> Option<Arc<Elements>> {
     let base = node.0.store.base(&rows::key_row(partition, KIND_DATA, key));
+    let is_bulk = summary.len().max(base.as_ref().map_or(0, |base| base.len())) >= BULK_FROM;
     let pages = async {
         let mut fetch = Fetch::begin(summary, base.as_deref());
         while let wanted = fetch.wanted()
@@ -138,10 +139,9 @@ async fn fetch(
                         .ok()
                 }
             };
-            match page? {
-                PeerReply::Fetch { page } => fetch.apply_reply(&page).ok()?,
-                _ => return None,
-            }
+            let PeerReply::Fetch { page } = page? else { return None };
+            let apply = move || fetch.apply_reply(&page).ok().map(|()| fetch);
+            fetch = if is_bulk { node.0.env.offload(apply).await? } else { apply()? };
         }
         fetch.end().ok()
     };

@@ -41,7 +41,7 @@ pub(super) struct Intake {
     has_room: Signal,
     client_timeouts: RefCell<ClientTimeouts>,
     overload: RefCell<Overload>,
-    /// The clients of the requests that have started during an overload, by ticket.
+    /// The clients of all runs, and of the other requests that have started during an overload, by ticket.
     watched: RefCell<BTreeMap<u64, Departure>>,
     last_ticket: Cell<u64>,
 }
@@ -55,6 +55,8 @@ pub(crate) struct Applicant<'a> {
     pub(crate) timeout: Option<Duration>,
     /// Whether it handles a whole page of keys. Its latency then says nothing about the load.
     pub(crate) is_bulk: bool,
+    /// Whether it is a run. That may wait at its executor for seconds, so an overload can begin before it is committed.
+    pub(crate) is_run: bool,
 }
 
 /// Allows a request to run, until it is dropped.
@@ -64,6 +66,7 @@ pub(crate) struct Permit {
     is_measured: bool,
     /// The request's place, if its client is watched.
     watched: Option<Place>,
+    has_started_under_load: bool,
 }
 
 impl Permit {
@@ -90,6 +93,7 @@ impl Drop for Permit {
         }
         if let Some((arrived, ticket)) = self.watched
             && intake.watched.borrow_mut().remove(&ticket).is_some_and(|departure| departure.has_left())
+            && (self.has_started_under_load || node.drops_departed_at(now))
         {
             intake.client_timeouts.borrow_mut().record_departure(now, now.since(arrived));
             node.0.env.probe(Probe::ServedTooLate);
@@ -130,8 +134,9 @@ impl Node {
         self.admit()?;
         permit.is_measured = !applicant.is_bulk;
         // Slow requests can outlast their clients although none has to queue.
-        let is_watched = self.drops_departed_at(permit.started_at()) || intake.slots.borrow().is_congested();
-        if let Some(departure) = departure.filter(|_| is_watched) {
+        permit.has_started_under_load =
+            self.drops_departed_at(permit.started_at()) || intake.slots.borrow().is_congested();
+        if let Some(departure) = departure.filter(|_| applicant.is_run || permit.has_started_under_load) {
             intake.watched.borrow_mut().insert(arrival.ticket, departure.clone());
             permit.watched = Some(place);
         }
@@ -226,7 +231,7 @@ impl Node {
     fn issue_permit(&self, now: Mono) -> Permit {
         self.0.intake.overload.borrow_mut().count_start();
         let slot = self.0.intake.slots.borrow_mut().take(now);
-        Permit { node: self.clone(), slot, is_measured: false, watched: None }
+        Permit { node: self.clone(), slot, is_measured: false, watched: None, has_started_under_load: false }
     }
 
     fn cancel(&self, departure: &Departure) -> Reason {
@@ -298,9 +303,14 @@ impl Node {
     /// Whether a request may be sent again, or to another node, because these peers have not replied. Under overload they are probably just
     /// busy, and all such messages share one budget. It does not apply if one of them is silent.
     pub(crate) fn may_resend(&self, awaited: impl IntoIterator<Item = NodeId>) -> bool {
+        self.may_resend_many(1, awaited)
+    }
+
+    /// Like [`Node::may_resend`], for this many requests at once.
+    pub(crate) fn may_resend_many(&self, count: usize, awaited: impl IntoIterator<Item = NodeId>) -> bool {
         !self.is_overloaded()
             || awaited.into_iter().any(|peer| self.is_silent(peer) || !self.reaches(peer))
-            || self.0.intake.overload.borrow_mut().try_resend()
+            || self.0.intake.overload.borrow_mut().try_resend(count)
     }
 
     /// Returns `None` unless the shard has been overloaded for some time.

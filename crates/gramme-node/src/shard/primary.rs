@@ -85,7 +85,14 @@ impl Node {
 
     /// Whether this node can store writes. Otherwise it leaves its partitions to their next homes.
     pub(crate) fn is_fit(&self) -> bool {
-        self.takes_writes() && self.0.store.stalls_for() < self.timeouts().silence()
+        // An announced large commit delays the disks of all its homes alike.
+        self.takes_writes()
+            && (self.0.store.stalls_for() < self.timeouts().silence() || !self.extra_time().is_zero())
+    }
+
+    /// How much longer than usual a Redis command may take, because it may queue for the disks behind a large commit.
+    pub(crate) fn extra_time(&self) -> Duration {
+        self.0.reach.borrow().busy_for(self.0.env.now())
     }
 
     /// Whether this node keeps serving a partition despite a recent disk stall. It does if it is the last reachable home, since the next

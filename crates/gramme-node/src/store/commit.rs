@@ -1,5 +1,6 @@
 //! Group commit: commits one batch at a time, and notifies the requests that wait for it.
 
+use super::large::BulkRows;
 use super::{BatchId, State, Store};
 use crate::env::Mono;
 use crate::probe::Probe;
@@ -27,7 +28,12 @@ impl Store {
             let (id, batch) = self.work.wait_for(|| self.state.borrow_mut().take_batch()).await;
             let began = self.env.now();
             self.disk.borrow_mut().begin(began);
-            let result = self.commit(&batch).await;
+            let bulk = self.state.borrow_mut().bulk.remove(&id);
+            let result = self.commit(&batch, bulk.as_ref()).await;
+            if let Some(bulk) = bulk {
+                self.state.borrow_mut().unsynced_bytes -= bulk.bytes;
+                self.env.discard(bulk);
+            }
             let ended = self.env.now();
             self.disk.borrow_mut().end(ended);
             self.admission.record_sync(ended.since(began));
@@ -51,9 +57,14 @@ impl Store {
     }
 
     /// Commits a batch. While the engine is busy or the disk is full, tries again after a pause.
-    pub(super) async fn commit(&self, batch: &Batch) -> Result<(), EngineError> {
+    async fn commit(&self, batch: &Batch, bulk: Option<&BulkRows>) -> Result<(), EngineError> {
         loop {
-            let pause_ms = match self.env.engine().commit(batch.clone()).await {
+            let mut whole = batch.clone();
+            if let Some(bulk) = bulk.cloned() {
+                let join = move || Batch { changes: [&bulk.batch.changes[..], &whole.changes].concat() };
+                whole = self.env.offload(join).await;
+            }
+            let pause_ms = match self.env.engine().commit(whole).await {
                 Err(EngineError::Busy) => BATCH_RETRY_MS,
                 Err(EngineError::Full) => {
                     self.mark_full();
@@ -88,6 +99,7 @@ impl Store {
                 state.in_doubt.extend(in_doubt);
                 state.pending.clear();
                 state.sealed.clear();
+                state.bulk.clear();
                 state.broken = Some(cause);
             }
         }
@@ -129,9 +141,23 @@ impl State {
 
     pub(super) fn seal_if_full(&mut self) {
         if self.pending_bytes >= BATCH_BYTES_MAX {
+            self.seal_pending();
+        }
+    }
+
+    pub(super) fn seal_pending(&mut self) {
+        if !self.pending.is_empty() {
             let batch = self.seal();
             self.sealed.push_back(batch);
         }
+    }
+
+    /// Adds rows to the newest batch, and seals it.
+    pub(super) fn add_bulk(&mut self, batch: BatchId, rows: BulkRows) {
+        self.seal_pending();
+        assert_eq!(batch, self.filling - 1);
+        self.unsynced_bytes += rows.bytes;
+        self.bulk.insert(batch, rows);
     }
 
     pub(super) fn seal(&mut self) -> Batch {

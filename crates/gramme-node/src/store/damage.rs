@@ -62,6 +62,7 @@ impl Store {
         let state = &mut *self.state.borrow_mut();
         state.cache.remove(row);
         state.large.forget(row);
+        state.large.discard_garbage(&self.env);
     }
 
     /// Removes all rows that begin with these bytes from the cache, like [`Store::forget_cached`].
@@ -69,6 +70,7 @@ impl Store {
         let state = &mut *self.state.borrow_mut();
         state.cache.remove_all(prefix);
         state.large.forget_all(prefix);
+        state.large.discard_garbage(&self.env);
     }
 
     /// Notes that a damaged row can be read again, or has been overwritten.

@@ -9,21 +9,24 @@ mod busy;
 mod damage;
 mod element_rows;
 mod latest;
+mod prepared;
 mod push_bases;
 mod transient;
 
-pub(crate) use element_rows::{changed_elements, may_have_elements};
+pub(crate) use element_rows::{changed_elements, differ_in, may_have_elements};
+pub(super) use prepared::BulkRows;
+pub(crate) use prepared::Prepared;
 
 use super::rows::{self, KIND_DATA, KIND_HINT};
 use super::{Store, StoredRecord};
-use crate::env::Mono;
+use crate::env::{Env, Mono};
 use crate::memory::Pressure;
 use bytes::Bytes;
 use gramme_commands::round::collection_memory;
 use gramme_core::Record;
 use gramme_core::codec::{RecordPeek, decode_record};
 use gramme_core::collection::{Changes, Elements};
-use gramme_core::limits::REQUEST_MS;
+use gramme_core::limits::{BULK_FROM, REQUEST_MS};
 use latest::Latest;
 use push_bases::PushBases;
 use std::cell::Cell;
@@ -47,6 +50,7 @@ pub(super) struct Large {
     bytes_max: u64,
     /// The rows that are being read from the engine, each with whether it has changed meanwhile.
     loads: BTreeMap<Bytes, Weak<Cell<bool>>>,
+    prepared: Vec<Weak<Prepared>>,
 }
 
 impl Default for Large {
@@ -66,6 +70,7 @@ impl Large {
             arrivals: (0, 0),
             bytes_max,
             loads: BTreeMap::new(),
+            prepared: Vec::new(),
         }
     }
 
@@ -123,7 +128,8 @@ impl Large {
     }
 
     pub(super) fn forget(&mut self, row: &Bytes) {
-        self.own.take(row);
+        let forgotten = self.own.take(row);
+        self.own.garbage.extend(forgotten.map(|entry| entry.state));
     }
 
     pub(super) fn forget_all(&mut self, prefix: &[u8]) {
@@ -136,6 +142,24 @@ impl Large {
         self.own.evict(kept);
         self.borrowed.evict(kept);
         self.transient.expire_after(Duration::from_millis(REQUEST_MS / 4), now);
+    }
+
+    /// Frees the states that have left the caches on another thread. Freeing a million elements takes half a second.
+    pub(super) fn discard_garbage(&mut self, env: &Env) {
+        let mut garbage = std::mem::take(&mut self.transient.garbage);
+        garbage.append(&mut self.borrowed.garbage);
+        self.own.garbage.drain(..).for_each(|stored| garbage.extend(stored.large_collections().cloned()));
+        garbage.retain(|elements| elements.len() >= BULK_FROM);
+        if !garbage.is_empty() {
+            env.discard(garbage);
+        }
+    }
+
+    /// Whether it is time for [`Large::discard_garbage`]. The replaced states of a busy collection are many, and small.
+    fn has_much_garbage(&self) -> bool {
+        !self.own.garbage.is_empty()
+            || !self.borrowed.garbage.is_empty()
+            || self.transient.garbage.len() >= GARBAGE_STATES_MAX
     }
 
     /// Finds a matching state of a key's collection. Tries the borrowed state, then the home row `row`, then the key's hint.
@@ -160,6 +184,11 @@ impl Store {
         transient.or_else(|| large.find(row, |elements| elements.checksum() == checksum))
     }
 
+    pub(crate) fn has_large(&self, row: impl FnOnce() -> Bytes) -> bool {
+        let own = &self.state.borrow().large.own;
+        !own.is_empty() && own.peek(&row()).is_some()
+    }
+
     /// Returns the latest state of a large collection that this node knows.
     pub(crate) fn base(&self, row: &Bytes) -> Option<Arc<Elements>> {
         let large = &mut self.state.borrow_mut().large;
@@ -181,6 +210,7 @@ impl Store {
     /// Keeps a state for a moment, since the next changes may build on it, or another node may fetch it.
     pub(crate) fn keep_state(&self, row: &Bytes, elements: &Arc<Elements>) {
         self.state.borrow_mut().large.transient.keep(row, elements, self.env.now());
+        self.limit_garbage();
     }
 
     /// Caches a state received from another node, for the next read.
@@ -199,6 +229,15 @@ impl Store {
             large.transient.keep(row, &before, now);
         } else {
             large.count_arrival(bytes);
+            large.discard_garbage(&self.env);
+        }
+    }
+
+    /// Call this after the caches have grown.
+    pub(super) fn limit_garbage(&self) {
+        let large = &mut self.state.borrow_mut().large;
+        if large.has_much_garbage() {
+            large.discard_garbage(&self.env);
         }
     }
 
@@ -219,6 +258,7 @@ impl Store {
         if self.env.memory().pressure >= Pressure::Full {
             large.evict(usize::from(is_in_use), now);
         }
+        large.discard_garbage(&self.env);
     }
 
     /// Sets whether more memory for large collections would cost evicting buckets their keys.
@@ -232,6 +272,7 @@ impl Store {
         let large = &mut self.state.borrow_mut().large;
         large.own.age();
         large.borrowed.age();
+        large.discard_garbage(&self.env);
     }
 }
 
@@ -245,3 +286,4 @@ pub(crate) fn has_summary(encoded: &Bytes) -> bool {
 
 /// This many fetches of several pages each can run at once without sweeping each other's states.
 const SWEEP_ARRIVALS_MIN: usize = 8;
+const GARBAGE_STATES_MAX: usize = 64;

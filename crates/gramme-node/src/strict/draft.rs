@@ -88,7 +88,7 @@ impl Base<'_> {
         }
         let by_commands: Vec<bool> =
             jobs.iter().map(|job| job.task.key().is_some_and(|key| changes.contains_key(key))).collect();
-        records.stage_changes(changes, events, self.index + 1)?;
+        records.stage_changes(changes, events, self.index + 1).await?;
         for ((job, reply), is_changed) in jobs.iter_mut().zip(&mut draft.replies).zip(by_commands) {
             match &job.task {
                 // A round writes a key once, so that each put has its own ETag.
@@ -101,7 +101,7 @@ impl Base<'_> {
                 _ => {}
             }
         }
-        draft.changes = records.into_changes(self.index + 1);
+        draft.changes = records.into_changes(self.index + 1).await;
         draft.changes.messages.extend(messages);
         check_size(jobs, &draft).map(|()| draft)
     }

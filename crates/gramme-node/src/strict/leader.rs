@@ -271,7 +271,7 @@ impl<'l> Leader<'l> {
             }
         }
         let damaged = std::mem::take(&mut records.damaged);
-        let mut changes = records.into_changes(base + 1);
+        let mut changes = records.into_changes(base + 1).await;
         let idle = Duration::from_millis(self.node.0.options.upkeep.strict_session_ms);
         changes.other_rows.extend(self.sessions.end_idle(self.node.0.env.now(), idle));
         let has_succeeded = changes.bytes() == 0 || self.commit(base, changes, &[]).await;

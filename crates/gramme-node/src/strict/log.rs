@@ -6,12 +6,14 @@ use super::disk::{Damaged, Disk, page_of};
 use crate::store::BatchId;
 use crate::store::rows::{KIND_RAFT_LOG, KIND_RAFT_REPLICA};
 use bytes::Bytes;
+use gramme_core::limits::BULK_FROM;
 use gramme_storage::Scan;
-use gramme_wire::strict::{LogEntry, LogId, ReplicaRow, RowValue, Vote};
+use gramme_wire::strict::{LogEntry, LogId, Payload, ReplicaRow, RowValue, Vote};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 pub(super) struct Log {
     disk: Rc<Disk>,
@@ -72,8 +74,11 @@ impl Log {
 
     /// Resolves once the entries can be read, and calls `on_durable` later.
     pub(super) async fn append(self: &Rc<Self>, new: Vec<LogEntry>, on_durable: impl FnOnce() + 'static) {
+        let is_bulk = |entry: &LogEntry| matches!(&entry.payload, Payload::Round(round) if round.rows.len() >= BULK_FROM);
+        let is_bulk = new.iter().any(is_bulk);
+        let encode = move || (Vec::from_iter(new.iter().map(RowValue::encode)), new);
+        let (values, new) = if is_bulk { self.disk.env.offload(encode).await } else { encode() };
         let writer = self.disk.writable().await;
-        let values: Vec<Bytes> = new.iter().map(RowValue::encode).collect();
         let batch = writer.write(
             new.iter().zip(&values).map(|(entry, value)| (self.row(entry.id.index), Some(value.clone()))),
         );
@@ -87,7 +92,16 @@ impl Log {
         drop(entries);
         let log = self.clone();
         self.disk.when_durable(batch, move || {
-            log.entries.borrow_mut().trim_tail(batch, log.tail_bytes_max);
+            let env = log.disk.env.clone();
+            if is_bulk {
+                // The entry has yet to be sent and applied, and decoding it again would stall the shard.
+                env.clone().spawn("trim a log's tail", async move {
+                    env.sleep_until(env.now() + BULK_KEPT_FOR).await;
+                    log.entries.borrow_mut().trim_tail(batch, log.tail_bytes_max);
+                });
+            } else {
+                log.entries.borrow_mut().trim_tail(batch, log.tail_bytes_max);
+            }
             on_durable();
         });
     }
@@ -174,6 +188,8 @@ impl Log {
         (self.disk.row(KIND_RAFT_REPLICA, &[]), Some(replica.encode()))
     }
 }
+
+const BULK_KEPT_FOR: Duration = Duration::from_secs(10);
 
 fn decode(disk: &Disk, value: &Bytes) -> Result<LogEntry, Damaged> {
     LogEntry::decode(value).map_err(|_| disk.damaged(KIND_RAFT_LOG))

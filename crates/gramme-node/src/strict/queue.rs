@@ -5,7 +5,7 @@ use crate::env::Mono;
 use crate::signal::Signal;
 use gramme_commands::round::Program;
 use gramme_core::Key;
-use gramme_core::limits::{IN_FLIGHT_MAX, ROUND_INPUT_BYTES, ROUND_RUNS_MAX};
+use gramme_core::limits::{BULK_FROM, IN_FLIGHT_MAX, ROUND_INPUT_BYTES, ROUND_RUNS_MAX};
 use gramme_wire::strict::{ReplicaId, Served, Submission, Ticket, Vote, Work};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -99,6 +99,8 @@ impl Queue {
     ) -> Option<oneshot::Receiver<Served>> {
         let placement = if matches!(task, Task::Convert(_) | Task::Direct(Work::Close)) {
             Placement::Alone
+        } else if matches!(&task, Task::Run(program) if program.keys().nth(BULK_FROM).is_some()) {
+            Placement::Thread
         } else {
             Placement::Shared
         };

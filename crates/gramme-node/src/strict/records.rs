@@ -1,11 +1,12 @@
 //! The records that a round reads, and the rows by which it changes them. A record has one sibling, whose dot is the group's incarnation
 //! and the index of the round's entry. It has a row in the expiry queue while it is a tombstone or has a TTL.
 
+mod bulk;
+
 use super::restore::marker::is_marker;
 use crate::probe::Probe;
 use crate::replica::{events_of, overwrite_alone};
 use crate::shard::Node;
-use crate::store::large::changed_elements;
 use crate::store::rows::{self, KIND_DATA};
 use crate::store::{Standing, StoredRecord, disk, shortage_reason};
 use crate::transact::grant_from_record;
@@ -80,16 +81,23 @@ impl Changes {
             .sum()
     }
 
-    fn replace(&mut self, group: GroupId, key: &Key, Loaded { row, before, .. }: &Loaded, after: &Record) {
+    async fn replace(
+        &mut self,
+        records: &Records<'_>,
+        key: &Key,
+        Loaded { row, before, .. }: &Loaded,
+        after: &Record,
+    ) {
+        let group = records.bucket.group;
         let elements =
             |record: &Record| record.large_collections().map(|elements| elements.len()).sum::<usize>();
         // Naming each removed element could exceed the limit of an entry.
         if elements(before.record()) > 2 * elements(after) + NAMED_REMOVALS_MAX {
             self.removed_prefixes.push(rows::element_row(row, &[]));
             self.removed_elements += elements(before.record());
-            self.other_rows.extend(changed_elements(row, &StoredRecord::default(), after));
+            self.other_rows.extend(records.element_rows(row, &StoredRecord::default(), after).await);
         } else {
-            self.other_rows.extend(changed_elements(row, before, after));
+            self.other_rows.extend(records.element_rows(row, before, after).await);
         }
         let (old_due, new_due) = (due_row(group, key, before.record()), due_row(group, key, after));
         if old_due != new_due {
@@ -137,7 +145,8 @@ impl<'r> Records<'r> {
         let new = keys.iter().filter(|&&key| !self.locks.contains_key(key));
         let new: Vec<(&Key, Key)> = new.map(|&key| (key, stored_key(self.node, key))).collect();
         store.preload(new.iter().map(|(_, stored_key)| (partition, stored_key))).await;
-        for (key, stored_key) in new {
+        for (nth, (key, stored_key)) in new.into_iter().enumerate() {
+            self.pause_before(nth).await;
             if self.locks.contains_key(key) {
                 continue;
             }
@@ -208,17 +217,27 @@ impl<'r> Records<'r> {
     }
 
     /// Makes the commands' changes part of the round. The commands have checked the limits.
-    pub(super) fn stage_changes(
+    pub(super) async fn stage_changes(
         &mut self,
         changes: BTreeMap<Key, Change>,
         mut events: Option<BTreeMap<Key, Vec<Event>>>,
         index: u64,
     ) -> Result<(), Reason> {
-        changes.into_iter().try_for_each(|(key, change)| {
+        for (nth, (key, change)) in changes.into_iter().enumerate() {
+            self.pause_before(nth).await;
             let events = events.as_mut().map(|events| events.remove(&key).unwrap_or_default().into());
-            let put = Put { events, ..change.into_put(key, NO_REQUEST, Clock::new()) };
-            self.write(&put, index, Standing::Committed).map(drop)
-        })
+            let edited = change.edited_elements();
+            if edited > 0 && edited >= self.node.rehearses_from() {
+                Box::pin(self.write_on_thread(key, change, events, index)).await?;
+            } else {
+                self.write(
+                    &Put { events, ..change.into_put(key, NO_REQUEST, Clock::new()) },
+                    index,
+                    Standing::Committed,
+                )?;
+            }
+        }
+        Ok(())
     }
 
     fn write(&mut self, put: &Put, index: u64, standing: Standing) -> Result<(Dot, &Record), Reason> {
@@ -240,9 +259,10 @@ impl<'r> Records<'r> {
 
     /// Turns the staged writes into rows. Also deletes the expired values that the round has read, so that a leader with a slower clock
     /// cannot show them again, and removes the old tombstones among them.
-    pub(super) fn into_changes(mut self, index: u64) -> Changes {
+    pub(super) async fn into_changes(mut self, index: u64) -> Changes {
         let (mut changes, flags) = (Changes::default(), self.node.0.env.notifications().flags);
-        for (key, mut loaded) in std::mem::take(&mut self.loaded) {
+        for (nth, (key, mut loaded)) in std::mem::take(&mut self.loaded).into_iter().enumerate() {
+            self.pause_before(nth).await;
             let written = loaded.after.take();
             let (current, mut events) = match &written {
                 Some((record, events)) => (record, events.clone()),
@@ -257,7 +277,7 @@ impl<'r> Records<'r> {
                 None => written.or_else(|| self.expire(loaded.before.record(), index)),
             };
             let Some((after, events)) = after else { continue };
-            changes.replace(self.bucket.group, &key, &loaded, &retained(after, self.retention_ms));
+            changes.replace(&self, &key, &loaded, &retained(after, self.retention_ms)).await;
             let messages = events.into_iter().flat_map(|event| flags.messages(&key, event));
             changes.messages.extend(messages.map(|(channel, message)| (Subject::Channel, channel, message)));
         }

@@ -8,6 +8,7 @@ use super::disk::{Damaged, Disk, Writer};
 use crate::store::StoredRecord;
 use crate::store::rows::KIND_RAFT_APPLIED;
 use bytes::Bytes;
+use gramme_core::limits::BULK_FROM;
 use gramme_wire::strict::{Applied, AppliedRow, LogEntry, Payload, Round, RowValue};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -73,9 +74,11 @@ impl StateMachine {
                 self.disk.remove_all(prefix.clone()).await;
             }
         }
-        let writer = self.disk.writable().await;
+        let writer = match &payload {
+            Payload::Round(round) if has_effect && is_above_copy => self.write_round(round).await,
+            _ => self.disk.writable().await,
+        };
         match payload {
-            Payload::Round(round) if has_effect && is_above_copy => self.write_round(&writer, &round),
             Payload::Round(_) | Payload::Blank => {}
             Payload::Membership(membership) => {
                 let applied = &mut self.state.borrow_mut().applied;
@@ -86,18 +89,26 @@ impl StateMachine {
         has_effect
     }
 
-    fn write_round(&self, writer: &Writer<'_>, round: &Arc<Round>) {
-        let Some(Proposed { records, .. }) =
-            self.proposed.take().filter(|own| Arc::ptr_eq(&own.round, round))
-        else {
-            return self.write_past_cache(writer, round.rows.iter().cloned());
-        };
-        let (others, of_records) = round.rows.split_at(round.rows.len() - records.len());
-        writer.write(others.iter().cloned());
-        of_records
-            .iter()
-            .zip(records)
-            .for_each(|((row, _), stored)| writer.write_record(row.clone(), stored));
+    /// Writes a large round in steps, so that the writes of other buckets fit between them. Returns the writer of the last step.
+    async fn write_round(&self, round: &Arc<Round>) -> Writer<'_> {
+        let own = self.proposed.take().filter(|own| Arc::ptr_eq(&own.round, round));
+        self.is_cache_current.update(|is_current| is_current && own.is_some());
+        let mut records = own.map(|own| own.records).unwrap_or_default().into_iter();
+        let (mut writer, first_record) = (self.disk.writable().await, round.rows.len() - records.len());
+        for start in (0..round.rows.len()).step_by(BULK_FROM) {
+            if start > 0 {
+                self.disk.sync().await;
+                writer = self.disk.writable().await;
+            }
+            let step = &round.rows[start..round.rows.len().min(start + BULK_FROM)];
+            let (others, of_records) = step.split_at(first_record.saturating_sub(start).min(step.len()));
+            writer.write(others.iter().cloned());
+            of_records
+                .iter()
+                .zip(records.by_ref())
+                .for_each(|((row, _), stored)| writer.write_record(row.clone(), stored));
+        }
+        writer
     }
 
     /// Writes rows without decoding them.

@@ -8,12 +8,14 @@ use crate::coordinate::{self, BatchBuilder, Origin, PendingWrite, WriteBatch};
 use crate::env::Mono;
 use crate::replica::Decided;
 use crate::shard::Node;
+use crate::store::large::Prepared;
 use futures_util::future::{join, join_all};
 use gramme_core::PartitionId;
-use gramme_core::limits::{REQUEST_MS, REQUEST_MS_MAX};
+use gramme_core::limits::{BULK_FROM, REQUEST_MS, REQUEST_MS_MAX};
 use gramme_core::locks::Address;
 use gramme_wire::transact::{Change, Commit, Receipt, Transact};
 use gramme_wire::{Failure, Put};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +28,10 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
     node.observe(commit.stamp);
     let changes = own_changes(node, from, &mut commit, deadline);
     let (locks, owner) = (&node.0.locks, commit.owner);
+    let mut prepared = Vec::new();
+    for change in changes.iter().filter(|change| commit.again.is_none() && may_be_bulk(node, change)) {
+        prepared.extend(Box::pin(rehearse(node, change, &commit)).await);
+    }
     // A resent change can overtake the original, which must then pass the fence too. Otherwise an increment would count twice.
     if let Some(tenure) = locks.tenures.borrow_mut().get_mut(&owner) {
         tenure.is_doubtful |= commit.again.is_some();
@@ -46,6 +52,7 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
         }
         started.push((partition, holds_lock, begun));
     }
+    drop(prepared);
     let is_fenced_under_lock = started.iter().any(|(_, holds_lock, begun)| *holds_lock && begun.is_none());
     if commit.is_last && !is_fenced_under_lock {
         locks.release(owner);
@@ -79,6 +86,17 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
     if !results.is_empty() {
         send(node, from, Transact::Committed { owner, results });
     }
+}
+
+fn may_be_bulk(node: &Node, Change { partition, put, .. }: &Change) -> bool {
+    put.op.edits().is_some_and(|edits| edits.list.len() >= BULK_FROM)
+        || node.home(*partition).is_some_and(|home| home.involves_large(&put.key, None))
+}
+
+async fn rehearse(node: &Node, change: &Arc<Change>, commit: &Commit) -> Option<Rc<Prepared>> {
+    let (home, settings) = (node.home(change.partition)?, node.settings(change.put.key.bucket()));
+    let settings = Decided::settings(settings, &change.put.op);
+    home.rehearse_change(change.clone(), settings, decided(commit, change), node.rehearses_from()).await
 }
 
 /// Stores and sends the changes that can be replicated in batches. Returns the batches, and the other changes.
@@ -156,5 +174,5 @@ pub(super) fn bulk_ms(changes: &[Arc<Change>]) -> u64 {
 
 /// Returns how long a primary waits for W nodes, if each may be busy for `work_ms`.
 pub(super) fn quorum_timeout(node: &Node, work_ms: u64) -> Duration {
-    node.timeouts().scale_request((REQUEST_MS + 2 * work_ms).min(REQUEST_MS_MAX))
+    node.timeouts().scale_request((REQUEST_MS + 2 * work_ms).min(REQUEST_MS_MAX)).max(node.extra_time())
 }

@@ -81,7 +81,7 @@ pub(super) async fn submit_after(
         executor: node.id(),
         sent_at: now,
         is_small: bytes <= RUN_RESENT_BYTES_MAX,
-        deadline: deadline + node.timeouts().commit_wait(),
+        deadline: deadline + node.timeouts().commit_wait() + node.extra_time(),
         arrival,
         claim: None,
         accepted: None,
@@ -268,13 +268,14 @@ fn grant_claim(node: &Node, executor: Address, Claim { id, ticket, taken }: Clai
     };
     // While this node was frozen, the client may have given up and written elsewhere.
     let is_stale = node.may_have_waited(arrival) && !node.0.reach.borrow().is_busy(node.0.env.now());
+    let is_abandoned = node.is_abandoned(arrival);
     let mut runs = node.0.rounds.submitted.borrow_mut();
     let Some(submitted) = runs.get_mut(&id) else { return false };
     let has_ended =
         matches!(submitted.update, Some(RunUpdate::Ran(_) | RunUpdate::Lost | RunUpdate::TimedOut));
     if has_ended
         || submitted.failed_tickets.contains(&(executor, ticket))
-        || submitted.claim.is_some_and(|claim| claim != (executor, ticket))
+        || submitted.claim.is_some_and(|claim| claim != (executor, ticket) || is_abandoned)
     {
         return false;
     }

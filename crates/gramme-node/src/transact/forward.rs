@@ -144,7 +144,7 @@ pub(crate) async fn set_for_peer(
     respond: impl FnOnce(PeerReply) + 'static,
 ) {
     let _in_flight = node.track_in_flight();
-    let deadline = arrival.at + node.timeouts().request();
+    let deadline = arrival.at + node.timeouts().request() + node.extra_time();
     let write = match begin_as_primary(node, partition, &put, arrival, deadline).await {
         Ok(write) => write,
         Err(failure) => return respond(PeerReply::Forward { result: Err(Box::new(failure)) }),

@@ -22,6 +22,7 @@ use crate::request::Health;
 use crate::shard::Node;
 use crate::shard::state::{Conflict, Job, Mail, Mailbox, QueueName, Turn};
 use gramme_commands::round::{Executed, Finished, Locks, Outcome};
+use gramme_core::limits::{BULK_FROM, BULK_STEP_KEYS, LOCK_KEYS_MAX};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{Key, Stamp};
 use gramme_wire::resp::Reply;
@@ -120,6 +121,12 @@ impl Round {
 
     pub(super) async fn run(mut self) {
         let node = self.node.clone();
+        if self.placement == Placement::Shard {
+            let has_many_keys = |job: &mut Job| job.program.keys().nth(BULK_FROM).is_some();
+            for job in Vec::from_iter(self.jobs.extract_if(.., has_many_keys)) {
+                self.split_off(vec![job], Placement::Thread);
+            }
+        }
         // Get the thread before any lock. Otherwise this round could deadlock with a thread that waits for one of its locks.
         let _thread = if self.placement == Placement::Shard {
             None
@@ -372,6 +379,9 @@ impl Round {
         self.leave_queue();
         self.turn.take().into_iter().for_each(|turn| coalesce::end_turn(&self.node, turn));
         self.node.0.rounds.mailboxes.borrow_mut().remove(&self.owner.round);
+        if self.attempt.locks.len() >= BULK_FROM {
+            self.node.0.env.discard(std::mem::take(&mut self.attempt.locks));
+        }
     }
 
     /// Discards this attempt's unread messages, except claims. Remembers which shards granted locks in them, so that those locks are
@@ -393,6 +403,11 @@ impl Round {
     fn now_ms(&self) -> u64 {
         self.node.reading_ms().max(self.attempt.now_ms)
     }
+}
+
+/// Returns how many of a round's keys go into one step. The steps of a large round are short, so that other requests fit between them.
+fn keys_per_step(keys: usize) -> usize {
+    if keys >= BULK_FROM { BULK_STEP_KEYS } else { LOCK_KEYS_MAX }
 }
 
 /// The pause between retries while a command is briefly unavailable.

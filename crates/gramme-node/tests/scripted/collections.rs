@@ -1,6 +1,7 @@
 //! Tests large collections: what homes store, and what they send each other for a change.
 
 mod apart;
+mod bulk;
 mod damage;
 mod lagging;
 

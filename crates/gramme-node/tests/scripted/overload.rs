@@ -1,6 +1,7 @@
 //! Tests that an overloaded shard limits its requests in progress, and works for no client that has left.
 
 use crate::refusals::command;
+use crate::rounds::{exchange, find};
 use crate::world::*;
 use gramme_core::Outcome;
 use gramme_core::limits::IN_FLIGHT_MAX;
@@ -8,7 +9,7 @@ use gramme_node::request::{Call, ClientState, Departure, Request};
 use gramme_node::{LIMIT_AT_REST as SLOTS, Probe};
 use gramme_storage::memory::MemoryEngine;
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::Run;
+use gramme_wire::transact::{Claim, Run, Transact};
 use gramme_wire::{Body, PeerReply, PeerRequest, Reason};
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -91,6 +92,29 @@ fn an_overloaded_shard_drops_the_write_of_a_client_that_has_left_and_the_rest_of
     assert_eq!(write_for(&harness, &departure, "next").failure().outcome, Outcome::NotApplied);
     assert!(replicated(&harness).is_disjoint(&[key("old"), key("next")].into()));
     assert_eq!(harness.world.probed(Probe::Abandoned), 2);
+}
+
+/// Regression test: such an HSET overwrote the one that its client had sent through another node.
+#[test]
+fn a_run_that_has_started_before_an_overload_gets_no_claim_once_its_client_has_left() {
+    let is_granted = |has_left| {
+        let (harness, departure) = (Harness::at_second_home(), Departure::default());
+        let client = ClientState { emptied: None, departure: Some(departure.clone()) };
+        let run = Request::Run(Box::new(Run::pipeline(vec![command("APPEND k v")])));
+        let _reply = harness.call(Call { client, ..Call::new(1_000, run) });
+        let run_id = |message| if let Transact::Run { id, .. } = message { Some(id) } else { None };
+        let (executor, id) = find(&harness.take_sent(), run_id).unwrap();
+        let _puts = write_keys(&harness, 0..8 * SLOTS);
+        (0..130).for_each(|_| harness.pass_ms(1));
+        if has_left {
+            departure.report();
+        }
+        let claim = Transact::Claim { round: 1, claims: vec![Claim { id, ticket: 1, taken: None }] };
+        let answer =
+            |message| if let Transact::Claimed { tickets, .. } = message { Some(tickets[0].1) } else { None };
+        find(&exchange(&harness, executor, claim), answer).unwrap().1
+    };
+    assert_eq!((is_granted(false), is_granted(true)), (true, false));
 }
 
 #[test]

@@ -140,6 +140,11 @@ impl Runtime for TokioEnv {
         }
     }
 
+    fn run_in_pool(&self, work: Box<dyn FnOnce() + Send>) -> Task {
+        tokio::task::spawn_blocking(work);
+        Box::pin(std::future::ready(()))
+    }
+
     fn thread_slots(&self) -> Option<Arc<tokio::sync::Semaphore>> {
         Some(self.memory.script_threads.clone())
     }

@@ -212,8 +212,10 @@ impl Cluster {
                         .or(strict.map(|strict| strict.page_rows_max))
                         .or(self.0.options.feed.as_ref().map(|feed| feed.page_records_max))
                         .unwrap_or(usize::MAX),
-                    strict_log_bytes: strict.unwrap_or_default().log_bytes,
-                    strict_session_ms: strict.unwrap_or_default().session_ms,
+                    strict_log_bytes: strict
+                        .map_or(gramme_node::Upkeep::default().strict_log_bytes, |strict| strict.log_bytes),
+                    strict_session_ms: strict
+                        .map_or(gramme_node::Upkeep::default().strict_session_ms, |strict| strict.session_ms),
                 },
                 exchange: self.0.options.healer == Healer::Exchange,
                 mixes_paths: !self.0.options.usual_paths,

@@ -134,6 +134,11 @@ impl Runtime for SimEnv {
         armed::exempt(|| std::thread::Builder::new().spawn(work)).expect("the system has a thread to spare");
     }
 
+    fn run_in_pool(&self, work: Box<dyn FnOnce() + Send>) -> Task {
+        work();
+        self.sleep_until(self.now() + std::time::Duration::from_micros(self.random() % 5_000))
+    }
+
     fn publish(&self, _: Subject, channel: &Bytes, message: &Bytes) {
         let (channel, message) = (String::from_utf8_lossy(channel), String::from_utf8_lossy(message));
         // The first region runs the commands, and the others only repeat its messages.

@@ -3,11 +3,13 @@
 use crate::common::{dot, with_content};
 use gramme_core::bucket::Mode;
 use gramme_core::codec::{decode_record, encode_record};
-use gramme_core::collection::{self, Edit, EditOp, Edits, Elements, Horizon, Kind, Retention, elements_of};
+use gramme_core::collection::{
+    self, Edit, EditOp, Edits, Elements, Horizon, Kind, Rehearsal, Retention, elements_of,
+};
 use gramme_core::counter::{RUNS_KEPT, parse_integer};
 use gramme_core::hyperloglog::{HyperLogLog, Union};
 use gramme_core::lww::{self, Operation, Write};
-use gramme_core::{Content, Context, Frontier, Record, Sibling, Stamp, View};
+use gramme_core::{Content, Context, Dot, Frontier, Record, Sibling, Stamp, View};
 use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -194,12 +196,39 @@ impl Site {
         let is_settled = matches!((self.record.siblings(), timed), ([only], Some(horizon)) if horizon.frontier.covers(only.dot));
         // Elements fold their runs as early as possible.
         let runs = is_settled.then_some(if self.kind == Type::Counter { RUNS_KEPT } else { 1 });
-        let (retention, saw) = (Retention { runs, timed }, Context::from_record(&self.record, None));
+        let (retention, saw) =
+            (Retention { runs, timed, rehearsal: None }, Context::from_record(&self.record, None));
         let write =
             Write { stored: &self.record, retention, now_ms, stamp: Stamp::from_ms(now_ms), sibling, saw };
+        assert_rehearsal_changes_nothing(&write, operation);
         let (sibling, saw) = write.apply(operation).expect("the key has one type");
         self.record = self.record.put(&saw, sibling);
     }
+}
+
+/// A rehearsal runs under another dot, and without knowing which runs may be folded.
+fn assert_rehearsal_changes_nothing(write: &Write<'_>, operation: Operation<'_>) {
+    let change_dot = match operation {
+        Operation::Edit { edits, .. } if edits.list.iter().all(|edit| !matches!(edit.to, EditOp::Sum(_))) => {
+            Some(dot(99, 1))
+        }
+        Operation::Replace | Operation::DeleteCollection => None,
+        _ => return,
+    };
+    let run = |dot, retention| {
+        let (sibling, saw) = (Sibling { dot, ..write.sibling.clone() }, write.saw.clone());
+        Write { retention, sibling, saw, ..*write }
+            .apply_as(operation, change_dot)
+            .expect("the key has one type")
+    };
+    let (own, frontier) = (write.sibling.dot, Frontier::none());
+    let other = Dot::new(own.incarnation, own.n + 7);
+    let timed = Some(Horizon { frontier: &frontier, dot: other });
+    let rehearsal = Rehearsal::from_result(&run(other, Retention { timed, ..Retention::default() }).0);
+    assert_eq!(
+        run(own, Retention { rehearsal: Some(&rehearsal), ..write.retention }),
+        run(own, write.retention)
+    );
 }
 
 /// Returns the first site after it has received the records of all.

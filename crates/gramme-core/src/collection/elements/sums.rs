@@ -44,7 +44,7 @@ pub(super) fn increment(
     versions: &[Version],
     by: i64,
     dot: Dot,
-    Retention { runs: kept, timed }: Retention<'_>,
+    Retention { runs: kept, timed, .. }: Retention<'_>,
 ) -> Result<Vec<Version>, IncrementError> {
     let (set, sum) = latest(versions);
     let before =

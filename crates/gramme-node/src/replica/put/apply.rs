@@ -10,26 +10,26 @@ use gramme_core::{Content, Context, Dot, NodeId, Record, Sibling, Stamp};
 use gramme_wire::{Op, Put, Reason};
 
 /// A write that has passed its checks, but is not stored yet.
-pub(super) struct PendingWrite<'w> {
-    pub(super) put: &'w Put,
-    pub(super) stored: &'w Record,
-    pub(super) standing: Standing,
-    pub(super) settings: &'w BucketSettings,
-    pub(super) retention: Retention<'w>,
+pub(in crate::replica) struct PendingWrite<'w> {
+    pub(in crate::replica) put: &'w Put,
+    pub(in crate::replica) stored: &'w Record,
+    pub(in crate::replica) standing: Standing,
+    pub(in crate::replica) settings: &'w BucketSettings,
+    pub(in crate::replica) retention: Retention<'w>,
     /// A new stamp, even if the sibling keeps an older one.
-    pub(super) stamp: Stamp,
+    pub(in crate::replica) stamp: Stamp,
     /// See [`lww::Write::apply_as`].
-    pub(super) change_dot: Option<Dot>,
-    pub(super) now_ms: u64,
+    pub(in crate::replica) change_dot: Option<Dot>,
+    pub(in crate::replica) now_ms: u64,
     /// The new sibling. It starts with the put's own content and time to live.
-    pub(super) sibling: Sibling,
+    pub(in crate::replica) sibling: Sibling,
     /// What the write replaces.
-    pub(super) saw: Context,
+    pub(in crate::replica) saw: Context,
 }
 
 impl<'w> PendingWrite<'w> {
     /// Returns the completed sibling, and the context of what it replaces.
-    pub(super) fn apply(self) -> Result<(Sibling, Context), Reason> {
+    pub(in crate::replica) fn apply(self) -> Result<(Sibling, Context), Reason> {
         if self.settings.mode != Mode::Lww {
             return self.check_without_merging().map(|()| (self.sibling, self.saw));
         }
@@ -105,7 +105,7 @@ pub(crate) fn overwrite_alone(
 }
 
 /// Returns a sibling with the put's own content and time to live.
-pub(super) fn new_sibling(
+pub(in crate::replica) fn new_sibling(
     put: &Put,
     settings: &BucketSettings,
     (dot, stamp, author): (Dot, Stamp, NodeId),

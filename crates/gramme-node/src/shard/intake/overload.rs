@@ -12,7 +12,7 @@ pub(super) struct Overload {
     queued: BTreeMap<String, u64>,
     queued_total: u64,
     /// Each resend adds [`RESEND_COST`], and each request that starts subtracts 1.
-    resend_debt: u32,
+    resend_debt: usize,
 }
 
 impl Overload {
@@ -51,10 +51,10 @@ impl Overload {
         self.resend_debt = self.resend_debt.saturating_sub(1);
     }
 
-    /// Returns whether the budget allows another resend, and charges for it if so.
-    pub(super) fn try_resend(&mut self) -> bool {
-        let is_allowed = self.resend_debt < RESEND_BURST * RESEND_COST;
-        self.resend_debt += if is_allowed { RESEND_COST } else { 0 };
+    /// Returns whether the budget allows so many more resends, and charges for them if so.
+    pub(super) fn try_resend(&mut self, count: usize) -> bool {
+        let is_allowed = self.resend_debt + (count.max(1) - 1) * RESEND_COST < RESEND_BURST * RESEND_COST;
+        self.resend_debt += if is_allowed { count * RESEND_COST } else { 0 };
         is_allowed
     }
 }
@@ -64,8 +64,8 @@ const AFTERMATH: Duration = Duration::from_secs(1);
 const BURST_MAX: Duration = Duration::from_secs(2);
 const HALVED_AFTER: u64 = 1024;
 /// One request in this many may be sent again.
-const RESEND_COST: u32 = 10;
-const RESEND_BURST: u32 = 10;
+const RESEND_COST: usize = 10;
+const RESEND_BURST: usize = 10;
 
 #[cfg(test)]
 mod tests {
@@ -76,7 +76,7 @@ mod tests {
         let mut overload = Overload::default();
         let resend = |_: &u32| {
             overload.count_start();
-            overload.try_resend()
+            overload.try_resend(1)
         };
         assert_eq!((0..1000).filter(resend).count(), 110);
     }

@@ -76,6 +76,6 @@ impl Store {
         }
         elements
             .extend(spare.into_iter().filter_map(|(element, value)| decode_element(&element, &value?).ok()));
-        self.fill(record, elements).await.ok()?.ok()
+        self.fill(record, elements).await.ok()
     }
 }

@@ -7,9 +7,9 @@ use gramme_core::Record;
 use gramme_core::codec::{BadBytes, decode_record};
 use gramme_core::collection::rows::Row;
 use gramme_core::collection::{self, Elements};
+use gramme_core::limits::BULK_FROM;
 use gramme_storage::EngineError;
 use std::rc::Rc;
-use tokio::sync::oneshot;
 
 impl Store {
     /// Reads a large collection of about `len` elements into memory. Returns `None` if its row has changed meanwhile.
@@ -45,7 +45,7 @@ impl Store {
         if has_changed.get() {
             return Ok(None);
         }
-        let filled = self.fill(stored.record(), all).await?;
+        let filled = self.fill(stored.record(), all).await;
         if has_changed.get() {
             return Ok(None);
         }
@@ -57,23 +57,19 @@ impl Store {
         let loaded = Rc::new(StoredRecord::large(record, stored.encoded, stored.hint_for));
         if !was_changing {
             self.state.borrow_mut().large.note(row, &loaded);
+            self.limit_garbage();
         }
         Ok(Some(loaded))
     }
 
     /// Builds a record's collections from their rows. For many rows it does so on a thread: a shard that is silent for so long would lose
     /// the lead of its strict buckets, and each successor would load the same collection.
-    pub(super) async fn fill(
-        &self,
-        record: &Record,
-        rows: Vec<(Bytes, Row)>,
-    ) -> Result<Result<Record, BadBytes>, EngineError> {
-        if rows.len() < THREAD_FROM_ROWS || self.env.waits_for_threads() {
-            return Ok(collection::rows::filled(record, rows));
+    pub(super) async fn fill(&self, record: &Record, rows: Vec<(Bytes, Row)>) -> Result<Record, BadBytes> {
+        if rows.len() < BULK_FROM {
+            return collection::rows::filled(record, rows);
         }
-        let (record, (sender, receiver)) = (record.clone(), oneshot::channel());
-        self.env.spawn_thread(Box::new(move || _ = sender.send(collection::rows::filled(&record, rows))));
-        receiver.await.map_err(|_| EngineError::Busy)
+        let record = record.clone();
+        self.env.offload(move || collection::rows::filled(&record, rows)).await
     }
 
     /// Returns the changes that remove all element rows of a record, for use when its own row cannot be read.
@@ -119,6 +115,15 @@ pub(crate) fn changed_elements(
     changed
 }
 
+/// Whether two records may differ in at least `count` elements. Takes no longer than visiting that many.
+pub(crate) fn differ_in(count: usize, before: &StoredRecord, after: &Record) -> bool {
+    let is_similar = |old: &Elements, new: &Elements| {
+        new.len().abs_diff(old.len()) < count && new.differences(old).nth(count - 1).is_none()
+    };
+    let mut all = before.large_collections().chain(after.large_collections());
+    all.any(|elements| elements.len() >= count)
+        && !before.large_collections().any(|old| after.large_collections().any(|new| is_similar(old, new)))
+}
+
 /// How many elements the engine reads at a time.
 const PAGE_ROWS: usize = 4096;
-const THREAD_FROM_ROWS: usize = 50_000;

@@ -29,6 +29,8 @@ pub(super) struct Latest<T> {
     evicted: VecDeque<(Bytes, u64)>,
     /// Whether extra memory would cost the node's evicting buckets their keys.
     pub(super) displaces_keys: bool,
+    /// The evicted states, which the owner must take and free.
+    pub(super) garbage: Vec<T>,
 }
 
 pub(super) struct CacheEntry<T> {
@@ -57,6 +59,7 @@ impl<T> Latest<T> {
             reloaded_bytes: 0,
             evicted: VecDeque::new(),
             displaces_keys: false,
+            garbage: Vec::new(),
         }
     }
 
@@ -133,7 +136,8 @@ impl<T> Latest<T> {
     /// Drops all collections except the `kept` most recently used.
     pub(super) fn evict(&mut self, kept: usize) {
         while let Some((_, oldest)) = self.used.first_key_value().filter(|_| self.rows.len() > kept) {
-            self.take(&oldest.clone());
+            let evicted = self.take(&oldest.clone());
+            self.garbage.extend(evicted.map(|entry| entry.state));
         }
     }
 
@@ -156,7 +160,8 @@ impl<T> Latest<T> {
                 return;
             }
             let oldest = oldest.clone();
-            let bytes = self.take(&oldest).expect("each last use has its row").bytes;
+            let CacheEntry { bytes, state, .. } = self.take(&oldest).expect("each last use has its row");
+            self.garbage.push(state);
             self.evicted.push_front((oldest, bytes));
             self.evicted.truncate(2 * RELOADED_COLLECTIONS_MAX);
         }

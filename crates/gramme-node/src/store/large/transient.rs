@@ -7,7 +7,7 @@ use crate::store::rows;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use gramme_core::collection::Elements;
-use gramme_core::limits::{COLLECTION_STATE_MS, COLLECTION_STATES_MAX};
+use gramme_core::limits::{BULK_FROM, COLLECTION_STATE_MS, COLLECTION_STATES_MAX};
 use hashbrown::HashMap;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,6 +21,8 @@ pub(super) struct Transient {
     order: VecDeque<(Mono, StateId)>,
     /// How many entries `order` has got since the last sweep.
     unswept: usize,
+    /// The released states that may take long to free.
+    pub(super) garbage: Vec<Arc<Elements>>,
 }
 
 /// The key and the checksum of a state. The key is the same in the row of a home and in that of a hint.
@@ -68,7 +70,8 @@ impl Transient {
         let (_, count) = self.states.get_mut(name).expect("a state stays while it stands in the order");
         *count -= 1;
         if *count == 0 {
-            self.states.remove(name);
+            let released = self.states.remove(name).map(|(elements, _)| elements);
+            self.garbage.extend(released.filter(|elements| elements.len() >= BULK_FROM));
         }
     }
 }

@@ -29,11 +29,16 @@ impl Round {
         // If this node was frozen, a door may have given up since it granted its claim.
         self.node.beat();
         let valid = ClaimState::Granted(self.node.0.locks.thaws.get());
+        // Under overload, its client may have left while the round waited for its locks.
+        let may_have_left = self.node.drops_departed();
         for (job, outcome) in self.jobs.iter_mut().zip(&executed.outcomes) {
             let Outcome::Finished(finished) = outcome else { continue };
             let is_needed = !finished.writers.is_empty() || job.taken.is_some();
             let is_deferred = !self.attempt.skips_proposal && takes_proposal(&self.node, job);
-            if is_needed && !is_deferred && (job.claim != valid || job.taken != finished.taken) {
+            if is_needed
+                && !is_deferred
+                && (job.claim != valid || may_have_left || job.taken != finished.taken)
+            {
                 (job.claim, job.taken) = (ClaimState::Due, finished.taken.clone());
             }
         }

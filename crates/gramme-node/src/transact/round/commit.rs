@@ -1,7 +1,7 @@
 //! Commits a round: sends its changes to their primaries, and replies to the doors.
 
 use super::reply::job_result;
-use super::{Attempt, Round};
+use super::{Attempt, Placement, Round, keys_per_step};
 use crate::transact::apply::bulk_ms;
 use crate::transact::coalesce::key_of;
 use crate::transact::committer::{Committer, Receipts, ResultsByKey};
@@ -9,7 +9,7 @@ use crate::transact::{announce_work, is_long_work, queue};
 use gramme_commands::Replaces;
 use gramme_commands::round::{Executed, Outcome as Ending};
 use gramme_core::collection::elements_of;
-use gramme_core::limits::{COMMIT_BYTES_MAX, KEPT_COMMIT_BYTES_MAX, LOCK_KEYS_MAX, SPENT_MAX, elements_ms};
+use gramme_core::limits::{BULK_FROM, COMMIT_BYTES_MAX, KEPT_COMMIT_BYTES_MAX, SPENT_MAX, elements_ms};
 use gramme_core::locks::Address;
 use gramme_core::record::Spent;
 use gramme_core::{Clock, Key, Outcome, RequestId, Stamp};
@@ -111,7 +111,13 @@ impl Round {
                 locked.grant.as_ref().expect("a command does not change a key that could not be read");
             let is_kept = executed.transaction_keys.contains(&key);
             let is_blind = change.replaces == Replaces::Anything && !is_kept && !has_hidden_reads;
+            let drafted =
+                elements_of(&change.sibling).filter(|_| self.placement != Placement::Shard).cloned();
             let mut put = change.into_put(key, RequestId::for_blind_set(env.random()), grant.clock.clone());
+            drafted
+                .into_iter()
+                .filter(|elements| elements.len() >= BULK_FROM)
+                .for_each(|elements| env.discard(elements));
             if !(is_blind && matches!(put.op, Op::Set(_))) {
                 put.request = env.new_request_id();
             }
@@ -179,6 +185,9 @@ impl Round {
         }
         committer.wait_for_batches(&self.mailbox, &unsynced_reads).await;
         let result = committer.finish(&unsynced_reads).await;
+        if self.placement != Placement::Shard {
+            self.node.0.env.discard(changes);
+        }
         let is_partial = result.as_ref().is_err_and(|failure| failure.outcome != Outcome::NotApplied);
         (result, (self.is_coalesced && is_partial).then(|| committer.into_results_by_key()))
     }
@@ -250,7 +259,7 @@ fn split_into_parts(changes: &[Arc<Change>]) -> Vec<&[Arc<Change>]> {
     let (mut parts, mut start, mut bytes) = (Vec::new(), 0, 0);
     for (at, change) in changes.iter().enumerate() {
         bytes += change.put.bytes();
-        if at > start && (at - start == LOCK_KEYS_MAX || bytes > COMMIT_BYTES_MAX) {
+        if at > start && (at - start == keys_per_step(changes.len()) || bytes > COMMIT_BYTES_MAX) {
             parts.push(&changes[start..at]);
             (start, bytes) = (at, change.put.bytes());
         }

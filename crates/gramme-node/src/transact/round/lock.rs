@@ -1,6 +1,6 @@
 //! Requests a round's locks from the primaries, and handles their replies.
 
-use super::{Abort, Placement, Round};
+use super::{Abort, Placement, Round, keys_per_step};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::state::{Job, Mail};
@@ -12,7 +12,7 @@ use crate::transact::send_to_partition;
 use crate::transact::watch::{PROBE_AFTER, unless_lost};
 use gramme_commands::round::Locked;
 use gramme_core::collection::elements_of;
-use gramme_core::limits::{LOCK_KEYS_MAX, RESP_COMMAND_BYTES_MAX};
+use gramme_core::limits::{BULK_FROM, RESP_COMMAND_BYTES_MAX};
 use gramme_core::locks::Address;
 use gramme_core::{Content, Key, NodeId, PartitionId, Record};
 use gramme_wire::transact::{DoorCopy, Grant, Granted, Insist, Latest, Lock, Read, Run, Transact, Wanted};
@@ -35,7 +35,7 @@ pub(super) struct Request {
 impl Round {
     /// Waits until the round holds the locks of these keys.
     pub(super) async fn lock(&mut self, keys: Vec<(Key, Read)>) -> Result<(), Abort> {
-        for chunk in keys.chunks(LOCK_KEYS_MAX) {
+        for chunk in keys.chunks(keys_per_step(keys.len())) {
             for (key, read) in chunk {
                 let partition = self.node.partition_of(key);
                 let (node, insist) = self.avoided.choose_primary(&self.node, partition);
@@ -50,6 +50,9 @@ impl Round {
             while !self.attempt.requests.is_empty() {
                 let mail = self.mailbox.next().await;
                 self.handle(mail).await?;
+            }
+            if keys.len() >= BULK_FROM {
+                self.node.0.env.yield_now().await;
             }
         }
         Ok(())

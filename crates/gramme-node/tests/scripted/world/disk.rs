@@ -69,10 +69,10 @@ impl ScriptEngine {
         self.rows(prefix).iter().map(|row| row.1.len()).max().unwrap_or(0)
     }
 
-    /// Returns up to 1,000 rows with this prefix.
+    /// Returns up to 10,000 rows with this prefix.
     pub fn rows(&self, prefix: &[u8]) -> Vec<(Bytes, Bytes)> {
         let prefix = Bytes::copy_from_slice(prefix);
-        let scan = Scan { prefix, after: None, rows_max: 1000, bytes_max: usize::MAX };
+        let scan = Scan { prefix, after: None, rows_max: 10_000, bytes_max: usize::MAX };
         let mut page = Box::pin(self.memory.scan(scan));
         match page.as_mut().poll(&mut Cx::from_waker(Waker::noop())) {
             Poll::Ready(Ok(page)) => page.rows,

@@ -86,6 +86,14 @@ impl Runtime for ScriptEnv {
         unreachable!("no scripted test has a slow script");
     }
 
+    fn run_in_pool(&self, work: Box<dyn FnOnce() + Send>) -> Task {
+        match &mut *self.0.pool.borrow_mut() {
+            Some(waiting) => waiting.push(work),
+            None => work(),
+        }
+        Box::pin(std::future::ready(()))
+    }
+
     fn engine(&self) -> &dyn AnyEngine {
         &self.0.disk
     }

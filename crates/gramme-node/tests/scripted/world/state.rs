@@ -31,7 +31,11 @@ pub struct World {
     pub rings: RefCell<Vec<Arc<gramme_node::Ring>>>,
     pub disk: ScriptEngine,
     pub memory: Cell<Memory>,
+    /// While this is `Some`, the work for other threads waits in it.
+    pub pool: RefCell<Option<Vec<PooledWork>>>,
 }
+
+type PooledWork = Box<dyn FnOnce() + Send>;
 
 struct TaskWaker {
     id: u64,
@@ -71,6 +75,7 @@ impl World {
             rings: RefCell::default(),
             disk: ScriptEngine::new(memory),
             memory: Cell::new(Memory::UNLIMITED),
+            pool: RefCell::default(),
         })
     }
 
