@@ -56,7 +56,8 @@ fn run(workload: Workload, bottleneck: Bottleneck, hides_departures: bool) -> Ve
     let (world, clients) = (cluster.world().clone(), Clients::new(&cluster, workload, hides_departures));
     let lost_peers = || ["relay chosen", "deposed"].map(|event| world.log.borrow().count_of(event));
     let (mut misses, lost_at_start) = (Vec::new(), lost_peers());
-    let peak = clients.closed_loop(PEAK_CLIENTS, 2);
+    let peak =
+        clients.closed_loop(if workload == Workload::Strict { STRICT_PEAK_CLIENTS } else { PEAK_CLIENTS }, 2);
     misses.extend(
         (clients.failures() > 0).then(|| format!("patient clients got {} errors", clients.failures())),
     );
@@ -110,6 +111,8 @@ fn start(workload: Workload, bottleneck: Bottleneck) -> Cluster {
 
 const SECOND_NS: u64 = 1_000_000_000;
 const PEAK_CLIENTS: usize = 96;
+/// A leader runs one round at a time, so it takes more clients to keep it busy.
+const STRICT_PEAK_CLIENTS: usize = 1000;
 /// Slow machines keep the runs short.
 const MESSAGE_NS: u64 = 150_000;
 const READS_PER_S: u64 = 500;

@@ -21,6 +21,8 @@ pub(super) struct Slots {
     latency: Duration,
     /// The lowest such latency since the limit was last at its floor.
     base_latency: Duration,
+    /// The time of a sync while few requests are in progress. With more, it may grow with the batches.
+    base_sync: Duration,
     /// The moving average of the completions per second.
     throughput: u64,
 }
@@ -74,7 +76,7 @@ impl Slots {
 
     /// Whether many requests are in progress, and each takes long.
     pub(super) fn is_congested(&self) -> bool {
-        self.latency >= 4 * QUEUEING && self.used[0] + self.used[1] >= 2 * LIMIT_MIN
+        self.latency >= 4 * QUEUEING && self.used[0] + self.used[1] >= 4 * LIMIT_MIN
     }
 
     pub(super) fn take(&mut self, now: Mono) -> Slot {
@@ -108,6 +110,9 @@ impl Slots {
         self.throughput = (3 * self.throughput + throughput as u64) / 4;
         self.latency = window.total_latency / window.completed;
         self.base_latency = self.base_latency.min(self.latency);
+        if limit <= LIMIT_AT_REST || conditions.sync_latency < self.base_sync {
+            self.base_sync = conditions.sync_latency;
+        }
 
         let target = self.target_latency(conditions);
         let fitting = (throughput * target.as_micros() / 1_000_000) as usize;
@@ -129,7 +134,7 @@ impl Slots {
     }
 
     fn target_latency(&self, conditions: Conditions) -> Duration {
-        let target = self.base_latency.max(2 * conditions.sync_latency) * 5 / 4 + QUEUEING;
+        let target = self.base_latency.max(2 * self.base_sync) * 5 / 4 + QUEUEING;
         conditions.client_timeout.map_or(target, |timeout| target.min(QUEUEING.max(timeout / 4)))
     }
 }
@@ -140,7 +145,7 @@ const LIMIT_MAX: usize = 2048;
 /// With fewer requests, batches and coalesced rounds get small, and each request costs more.
 const FLOOR: usize = 96;
 /// Reads of the disk gain nothing from that, and clients that time out need a short latency more.
-const LIMIT_MIN: usize = 8;
+const LIMIT_MIN: usize = 4;
 /// How long requests in progress may wait for each other. With more, peers look slow.
 const QUEUEING: Duration = Duration::from_millis(50);
 const WINDOW_MIN: Duration = Duration::from_millis(25);

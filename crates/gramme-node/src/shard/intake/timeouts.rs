@@ -82,7 +82,7 @@ impl ClientTimeouts {
         waits.sort_unstable();
         // A client may have spent part of its timeout before the node read its request, so the shorter waits mislead.
         let (usual, longest) = (waits[waits.len() * 3 / 4], waits[waits.len() - 1]);
-        let margin = (usual / 8 + 2 * latency).min(usual / 2);
+        let margin = (usual / 8 + 2 * latency).min(usual * 4 / 5);
         Some(Risk { waits: usual - margin..=2 * longest, is_common: self.impatient > self.patient })
     }
 }
