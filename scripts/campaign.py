@@ -59,7 +59,7 @@ def parts(first, scale):
         "strict": [[SIM, "scenario", "strict", "--first", str(first), "--seeds", runs(2000)]],
         "strict-chaos": [build, ["target/release/gramme", "chaos", "--rounds", runs(100), *STRICT_CHAOS.split()]],
         "huge": [[SIM, "scenario", "huge", "--first", str(first), "--seeds", runs(2)], [SIM, "scale", "--first", str(first)]],
-        "overload": [[SIM, "overload", "--workload", "set,put"]],
+        "overload": [[SIM, "overload"]],
         "kept": [[SIM, "replay"]],
         "walks": [[*walk, "--runs", runs(500_000)], [*walk, "--runs", runs(500_000), "--calm"]]
         + [[SIM, "walk", "--first-seed", str(first), "--runs", runs(200_000), kind] for kind in ["--counts", "--sets"]]

@@ -16,6 +16,7 @@ from . import (
     credential_steps,
     data_steps,
     disaster_steps,
+    load_steps,
     region_steps,
     ring_steps,
 )
@@ -36,6 +37,7 @@ STEPS: dict[str, Callable[[Cluster, random.Random], None]] = {
     "change-settings": data_steps.change_settings,
     "change-users": data_steps.change_users,
     "verify-replicas": data_steps.verify_replicas,
+    "overload": load_steps.overload,
     "back-up": data_steps.back_up,
     "prune": data_steps.prune,
     "restore-needlessly": data_steps.restore_needlessly,

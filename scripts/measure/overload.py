@@ -51,6 +51,8 @@ class Result(NamedTuple):
 
 STAGES = [Stage(0.5, 1000, 49.5), Stage(1.5, 1000, 85), Stage(3, 500, 85), Stage(10, 500, 60), Stage(0.5, 500, 49.5)]
 SETTLING_S = 2
+MEMORY_MB = 256
+MEMORY = "memory_percent"
 WORKLOADS = ["set", "hset", "script", "http", "strict"]
 #: The peak is the best result of closed loops with so many clients.
 PEAK_CLIENTS = (256, 1000)
@@ -72,18 +74,36 @@ def measure(workload: str, ports: list[int], options: argparse.Namespace) -> Res
 
 
 def measure_gramme(workload: str, options: argparse.Namespace) -> tuple[Result, dict[str, int]]:
-    """Also returns how often the nodes have counted each event."""
+    """Also returns how often the nodes have counted each event, and their peak memory."""
     with Local() as cluster:
         cluster.order("bucket", "set", "default", "mode=lww")
         if workload == "strict":
             cluster.make_strict()
         ports = [int(node.rpartition(":")[2]) for node in cluster.nodes] if workload == "http" else cluster.redis
         result, events = measure("set" if workload == "strict" else workload, ports, options), dict[str, int]()
+        events[MEMORY] = peak_memory_percent(cluster)
         for node in cluster.nodes:
             with urllib.request.urlopen(f"{node}/metrics", timeout=10) as response:
                 for name, count in re.findall(r'^gramme_events_total\{.*event="(\w+)".* (\d+)$', response.read().decode(), re.MULTILINE):
                     events[name] = events.get(name, 0) + int(count)
         return result, events
+
+
+def peak_memory_percent(cluster: Local) -> int:
+    """Returns the most resident memory that any node has had, relative to its limit."""
+    processes = [Path(f"/proc/{node['pid']}/status").read_text() for node in json.loads(cluster.order("dev", "status", "--json"))["nodes"]]
+    return max(100 * int(kib) // (MEMORY_MB << 10) for text in processes for kib in re.findall(r"VmHWM:\s*(\d+)", text))
+
+
+@contextmanager
+def slow_disks(kb_per_s: int | None) -> Iterator[None]:
+    """Limits the write bandwidth of each process that starts meanwhile."""
+    with tempfile.TemporaryDirectory() as directory:
+        if kb_per_s:
+            library = f"{directory}/slow_disk.so"
+            subprocess.check_call(["cc", "-O2", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("slow_disk.c"), "-ldl"])
+            os.environ.update(LD_PRELOAD=library, GRAMME_DISK_BYTES_PER_S=str(1000 * kb_per_s))
+        yield
 
 
 @contextmanager
@@ -127,6 +147,7 @@ def draw(results: dict[str, Result]) -> str:
 def misses(result: Result, events: dict[str, int]) -> list[str]:
     found = [f"{result.goodput(at):.0f} % at {stage.offered:g} times" for at, stage in enumerate(STAGES) if result.goodput(at) < stage.aim]
     found += [f"{events[name]} {name}" for name in ("relay_chosen", "deposed") if events.get(name)]
+    found += [f"{events[MEMORY]} % of the memory limit"] if events[MEMORY] >= 100 else []
     return found + [f"{count} {state} keys" for state, count in (("stale", result.stale), ("unread", result.unread)) if count]
 
 
@@ -135,6 +156,7 @@ def main() -> int:
     parser.add_argument("--workload", action="append", choices=[*WORKLOADS, "redis"], help="default: all")
     parser.add_argument("--clients", type=int, default=8000)
     parser.add_argument("--seconds", type=int, default=6, help="of each stage")
+    parser.add_argument("--disk", type=int, metavar="KB_PER_S", help="limit each node's disk to this write rate, and leave out Redis")
     parser.add_argument("--generator", default=str(SCRIPTS.parent / "target/release/examples/impatient"))
     parser.add_argument("--chart", type=Path, help="write an SVG chart to this file")
     parser.add_argument("--verbose", action="store_true", help="also print the errors and timeouts of each second")
@@ -142,11 +164,16 @@ def main() -> int:
     options = parser.parse_args()
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     os.sched_setaffinity(0, CORES[:1])
-    os.environ["GRAMME_SERVER__SHARDS"] = "1"
+    os.environ.update(GRAMME_SERVER__SHARDS="1", GRAMME_STORAGE__MEMORY_MB=str(MEMORY_MB))
+    with slow_disks(options.disk):
+        return measure_all(options)
+
+
+def measure_all(options: argparse.Namespace) -> int:
     results, has_missed = {}, False
     if not options.json:
         print("workload    peak/s" + "".join(f"{stage.offered:>6g}x" for stage in STAGES) + "  missed")
-    for workload in options.workload or [*WORKLOADS, *(["redis"] if shutil.which("redis-server") else [])]:
+    for workload in options.workload or [*WORKLOADS, *(["redis"] if shutil.which("redis-server") and not options.disk else [])]:
         if workload == "redis":
             with synced_redis() as port:
                 result, events, missed = measure("set", [port], options), dict[str, int](), list[str]()
