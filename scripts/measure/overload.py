@@ -65,11 +65,18 @@ def measure(workload: str, ports: list[int], options: argparse.Namespace) -> Res
         command = ["taskset", "-c", str(CORES[-1]), options.generator, workload, str(clients), ",".join(map(str, ports)), *stages]
         return [json.loads(line) for line in subprocess.check_output(command, text=True).splitlines()]
 
-    peak = max(round(statistics.mean(line["successes"] for line in run(clients, ["0:3:10000"])[1:-1])) for clients in PEAK_CLIENTS)
-    *lines, last = run(options.clients, [f"{round(peak * stage.offered)}:{options.seconds}:{stage.timeout_ms}" for stage in STAGES])
+    def closed_loop(clients: int) -> float:
+        return statistics.mean(line["successes"] for line in run(clients, ["0:4:10000"])[1:-1])
+
+    first_peak, best_clients = max((closed_loop(clients), clients) for clients in PEAK_CLIENTS)
+    *lines, last = run(options.clients, [f"{round(first_peak * stage.offered)}:{options.seconds}:{stage.timeout_ms}" for stage in STAGES])
     if options.verbose:
         print(*lines, sep="\n", file=sys.stderr)
-    percentages = [100 * line["successes"] / peak for line in lines]
+    # A machine's speed drifts, so the overload lies between two measurements of the peak.
+    peak = round((first_peak + closed_loop(best_clients)) / 2)
+    # Below the peak, the successes are compared with what was offered.
+    references = [first_peak if stage.offered < 1 else peak for stage in STAGES for _ in range(options.seconds)]
+    percentages = [100 * line["successes"] / reference for line, reference in zip(lines, references, strict=True)]
     return Result(peak, [percentages[first : first + options.seconds] for first in range(0, len(lines), options.seconds)], last["stale"], last["unread"])
 
 
