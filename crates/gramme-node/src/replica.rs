@@ -73,6 +73,7 @@ pub(crate) use merge::{Merged, receive};
 pub(crate) use put::counter_at;
 pub(crate) use put::{Decided, Minted, overwrite_alone};
 pub(crate) use reclaim::EntryOutcome;
+pub(crate) use rehearse::rehearses_from;
 pub(crate) use sent::Sent;
 pub(crate) use snapshots::SnapshotGuard;
 pub(crate) use trees::Trees;
@@ -118,6 +119,7 @@ pub(crate) struct Shared {
     pub(crate) expiry_after_ms: u64,
     /// The same for a tombstone.
     pub(crate) reclaim_delay_ms: u64,
+    pub(crate) mixes_paths: bool,
 }
 
 /// The replica of one partition on one node: a home's data, or a fallback's hints.
@@ -139,6 +141,7 @@ pub(crate) struct Replica {
     caches: RefCell<absent::Caches>,
     feeds: RefCell<horizons::Feeds>,
     due: ReclaimQueue,
+    mixes_paths: bool,
     timers: RefCell<Option<Box<timers::Timers>>>,
     lru: RefCell<Option<Box<Lru>>>,
     event_queues: Rc<announcements::EventQueues>,
@@ -174,7 +177,8 @@ impl Replica {
     }
 
     fn blank(shared: &Shared, partition: PartitionId, role: Role) -> Replica {
-        let Shared { env, node, store, hlc, ended, expiry_after_ms, reclaim_delay_ms } = shared.clone();
+        let Shared { env, node, store, hlc, ended, expiry_after_ms, mixes_paths, reclaim_delay_ms } =
+            shared.clone();
         let born = hlc.borrow_mut().next(env.time_ms()).0;
         Replica {
             alone: Cell::new(false),
@@ -191,6 +195,7 @@ impl Replica {
             reclaim: Reclaim::default(),
             caches: RefCell::default(),
             feeds: RefCell::default(),
+            mixes_paths,
             due: ReclaimQueue::new(expiry_after_ms, reclaim_delay_ms),
             timers: RefCell::default(),
             lru: RefCell::default(),

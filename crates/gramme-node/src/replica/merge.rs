@@ -34,6 +34,8 @@ impl Replica {
         hint_for: &[NodeId],
         precheck: impl FnOnce() -> Result<(), Reason>,
     ) -> Result<Merged, Reason> {
+        let may_be_bulk = self.role == Role::Home && self.involves_large(key, Some(&incoming));
+        let _prepared = if may_be_bulk { Box::pin(self.rehearse_merge(key, &incoming)).await } else { None };
         self.check_capacity_for(standing)?;
         let row = self.row(key);
         let _lock = self.store.lock(&row).await;

@@ -4,10 +4,12 @@
 
 use super::put::apply::{PendingWrite, new_sibling};
 use super::{Decided, Replica};
+use crate::env::Env;
 use crate::store::large::{Prepared, differ_in};
 use crate::store::{Standing, StoredRecord};
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::collection::{EditOp, Edits, Horizon, Rehearsal, Retention};
+use gramme_core::limits::BULK_FROM;
 use gramme_core::{Key, Record};
 use gramme_wire::Op;
 use gramme_wire::transact::Change;
@@ -20,13 +22,12 @@ impl Replica {
         incoming.is_some_and(|incoming| largest(incoming) > 0) || self.store.has_large(|| self.row(key))
     }
 
-    /// Rehearses a round's change, if it edits or replaces at least `from` elements.
+    /// Rehearses a round's change, if it edits or replaces many elements.
     pub(crate) async fn rehearse_change(
         &self,
         change: Arc<Change>,
         settings: BucketSettings,
         decided: Decided,
-        from: usize,
     ) -> Option<Rc<Prepared>> {
         let (row, op) = (self.row(&change.put.key), &change.put.op);
         let local = self.store.cached(&row).unwrap_or_default();
@@ -39,7 +40,10 @@ impl Replica {
         let needs_own_dot = |edits: &Edits| {
             decided.id.is_none() || edits.list.iter().any(|edit| matches!(edit.to, EditOp::Sum(_)))
         };
-        if edited + replaced < from || settings.mode != Mode::Lww || op.edits().is_some_and(needs_own_dot) {
+        if edited + replaced < self.rehearses_from()
+            || settings.mode != Mode::Lww
+            || op.edits().is_some_and(needs_own_dot)
+        {
             return None;
         }
         let (frontier, dot, author) = (self.reclaim.frontier(), self.next_dot(), self.node);
@@ -67,16 +71,13 @@ impl Replica {
         self.store.prepare(row, local.record().clone(), predict).await
     }
 
-    /// Prepares the merge of a record from another node, if it changes at least `from` elements.
-    pub(crate) async fn rehearse_merge(
-        &self,
-        key: &Key,
-        incoming: &StoredRecord,
-        from: usize,
-    ) -> Option<Rc<Prepared>> {
+    /// Prepares the merge of a record from another node, if it changes many elements.
+    pub(super) async fn rehearse_merge(&self, key: &Key, incoming: &StoredRecord) -> Option<Rc<Prepared>> {
         let row = self.row(key);
         let local = self.store.cached(&row).unwrap_or_default();
-        if incoming.record().summaries().next().is_some() || !differ_in(from, &local, incoming.record()) {
+        if incoming.record().summaries().next().is_some()
+            || !differ_in(self.rehearses_from(), &local, incoming.record())
+        {
             return None;
         }
         let incoming = incoming.record().clone();
@@ -84,6 +85,15 @@ impl Replica {
             .prepare(row, local.record().clone(), move |local| Some((local.join(&incoming), None)))
             .await
     }
+
+    fn rehearses_from(&self) -> usize {
+        rehearses_from(&self.env, self.mixes_paths)
+    }
+}
+
+/// From how many elements on a write is rehearsed on another thread. Tests [mix](crate::Options::mixes_paths) both ways.
+pub(crate) fn rehearses_from(env: &Env, mixes_paths: bool) -> usize {
+    if mixes_paths && env.random().is_multiple_of(4) { 1 } else { BULK_FROM }
 }
 
 fn largest(stored: &StoredRecord) -> usize {

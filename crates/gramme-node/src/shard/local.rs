@@ -154,10 +154,6 @@ async fn merge(
         Ok(incoming) => incoming,
         Err(reason) => return respond(refused(reason)),
     };
-    let _prepared = match node.home(partition).filter(|home| home.involves_large(&key, Some(&incoming))) {
-        Some(home) => Box::pin(home.rehearse_merge(&key, &incoming, node.rehearses_from())).await,
-        None => None,
-    };
     let merged = match (node.home(partition), hint_for) {
         // A home stores the record as its own data, even if the sender meant it as a hint for another home.
         (Some(replica), _) => {

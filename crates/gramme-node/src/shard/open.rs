@@ -48,6 +48,7 @@ impl Node {
             hlc: hlc.clone(),
             ended: ended.clone(),
             expiry_after_ms: options.upkeep.expiry_after_ms,
+            mixes_paths: options.mixes_paths,
             reclaim_delay_ms: options.timeouts.reclaim_delay().as_millis() as u64,
         };
         let hints = HintStores::new(shared.clone(), options.hint_bytes_max);

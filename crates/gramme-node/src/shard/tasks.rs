@@ -5,7 +5,7 @@ use crate::peers::Arrival;
 use crate::probe::{Operation, Probe};
 use crate::shard::Node;
 use crate::signal::Signal;
-use gramme_core::limits::{BULK_FROM, IN_FLIGHT_MAX};
+use gramme_core::limits::IN_FLIGHT_MAX;
 use gramme_core::{Content, Record};
 use gramme_wire::{Failure, Reason};
 use std::future::poll_fn;
@@ -69,11 +69,6 @@ impl Node {
     pub(crate) async fn sleep_with_jitter(&self, ms: u64) {
         let (env, ms) = (&self.0.env, ms - ms / 4 + self.0.env.random() % (ms / 2));
         env.sleep_until(env.now() + Duration::from_millis(ms)).await;
-    }
-
-    /// From how many elements on a write is rehearsed on another thread. Tests [mix](super::Options::mixes_paths) both ways.
-    pub(crate) fn rehearses_from(&self) -> usize {
-        if self.0.options.mixes_paths && self.0.env.random().is_multiple_of(4) { 1 } else { BULK_FROM }
     }
 
     /// Runs this work on a task of its own, in the background.

@@ -227,7 +227,7 @@ impl<'r> Records<'r> {
             self.pause_before(nth).await;
             let events = events.as_mut().map(|events| events.remove(&key).unwrap_or_default().into());
             let edited = change.edited_elements();
-            if edited > 0 && edited >= self.node.rehearses_from() {
+            if edited > 0 && edited >= self.rehearses_from() {
                 Box::pin(self.write_on_thread(key, change, events, index)).await?;
             } else {
                 self.write(

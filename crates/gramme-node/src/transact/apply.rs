@@ -96,7 +96,7 @@ fn may_be_bulk(node: &Node, Change { partition, put, .. }: &Change) -> bool {
 async fn rehearse(node: &Node, change: &Arc<Change>, commit: &Commit) -> Option<Rc<Prepared>> {
     let (home, settings) = (node.home(change.partition)?, node.settings(change.put.key.bucket()));
     let settings = Decided::settings(settings, &change.put.op);
-    home.rehearse_change(change.clone(), settings, decided(commit, change), node.rehearses_from()).await
+    home.rehearse_change(change.clone(), settings, decided(commit, change)).await
 }
 
 /// Stores and sends the changes that can be replicated in batches. Returns the batches, and the other changes.

@@ -358,6 +358,7 @@ impl Round {
         // Forget the avoided nodes. Otherwise this round would keep forcing the next homes to take over, while other rounds force the
         // partitions back to the first home.
         self.avoided = Avoided::default();
+        self.discard_locks();
         self.attempt = Attempt::default();
         self.owner.attempt += 1;
         self.mailbox.attempt.set(self.owner.attempt);
@@ -379,7 +380,12 @@ impl Round {
         self.leave_queue();
         self.turn.take().into_iter().for_each(|turn| coalesce::end_turn(&self.node, turn));
         self.node.0.rounds.mailboxes.borrow_mut().remove(&self.owner.round);
-        if self.attempt.locks.len() >= BULK_FROM {
+        self.discard_locks();
+    }
+
+    /// The grants of a large round may be many, or have the last reference to a large collection.
+    fn discard_locks(&mut self) {
+        if self.placement != Placement::Shard || self.attempt.locks.len() >= BULK_FROM {
             self.node.0.env.discard(std::mem::take(&mut self.attempt.locks));
         }
     }

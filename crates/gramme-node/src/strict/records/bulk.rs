@@ -1,7 +1,7 @@
 //! Keeps a large round from stalling the other buckets of the leader's shard (`docs/overload.md#large-commands`).
 
 use super::{NO_REQUEST, Records, with_history};
-use crate::replica::{events_of, overwrite_alone};
+use crate::replica::{events_of, overwrite_alone, rehearses_from};
 use crate::store::large::{changed_elements, differ_in};
 use crate::store::{Standing, StoredRecord};
 use bytes::Bytes;
@@ -13,6 +13,10 @@ use gramme_core::{Clock, Dot, Key, Record};
 use gramme_wire::{Put, Reason};
 
 impl Records<'_> {
+    pub(super) fn rehearses_from(&self) -> usize {
+        rehearses_from(&self.node.0.env, self.node.0.options.mixes_paths)
+    }
+
     /// Yields now and then during a pass over many keys.
     pub(super) async fn pause_before(&self, nth: usize) {
         if nth > 0 && nth.is_multiple_of(2 * BULK_STEP_KEYS) {
@@ -52,8 +56,7 @@ impl Records<'_> {
         before: &StoredRecord,
         after: &Record,
     ) -> Vec<(Bytes, Option<Bytes>)> {
-        if after.large_collections().next().is_none() || !differ_in(self.node.rehearses_from(), before, after)
-        {
+        if after.large_collections().next().is_none() || !differ_in(self.rehearses_from(), before, after) {
             return changed_elements(row, before, after);
         }
         let (row, before, after) = (row.clone(), before.record().clone(), after.clone());
