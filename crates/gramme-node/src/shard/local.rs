@@ -11,12 +11,14 @@ use bytes::Bytes;
 use gramme_core::codec::{Mark, Writer, decode_record, encode_record, mark_of};
 use gramme_core::collection::Changes;
 use gramme_core::limits::{
-    FETCH_PAGE_BYTES_MAX, LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, READ_ATTEMPTS_MAX, READ_CHANGES_MAX,
+    FETCH_PAGE_BYTES_MAX, HANDOFF_MS, LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, READ_ATTEMPTS_MAX,
+    READ_CHANGES_MAX,
 };
 use gramme_core::{Frontier, Key, NodeId, PartitionId};
 use gramme_storage::Scan;
 use gramme_wire::{Entry, PeerReply, PeerRequest, Reason};
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Reads this node's record of a key: home data, or a hint if it is a fallback. For a large collection, `base` is the checksum of the state
 /// that the reader already has, so that the reply can be a delta.
@@ -162,7 +164,13 @@ async fn merge(
             let precheck = || if is_stale() { Err(Reason::StaleLayout) } else { Ok(()) };
             replica.merge(standing, &key, incoming, &sender_frontier, &[], precheck).await
         }
-        (None, Some(home)) => keep_hint(node, partition, &key, incoming, home, standing).await,
+        (None, Some(home)) => {
+            let kept = keep_hint(node, partition, &key, incoming, home, standing).await;
+            if kept.is_ok() && from != node.id() && !has_summary(&record) {
+                forward_hint(node, partition, home, &key, record);
+            }
+            kept
+        }
         (None, None) => Err(Reason::Unsuitable),
     };
     match merged {
@@ -266,6 +274,24 @@ async fn keep_hint(
     guard.wanted_by([home]);
     node.0.env.probe(Probe::HintStored);
     Ok(merged)
+}
+
+/// Sends a hint on to its home at once, if only the coordinator has lost touch with that. Readers who reach the home ask no fallback, and
+/// would miss the write until the next handoff.
+fn forward_hint(node: &Node, partition: PartitionId, home: NodeId, key: &Key, record: Bytes) {
+    if node.reaches(home) && !node.is_silent(home) && !node.is_overloaded() {
+        let request = PeerRequest::Merge {
+            key: key.clone(),
+            record,
+            hint_for: None,
+            sender_frontier: Frontier::none(),
+            buffered: false,
+            fence: 0,
+            after: None,
+            changes: Bytes::new(),
+        };
+        node.0.routes.send(home, partition, request, node.0.env.now() + Duration::from_millis(HANDOFF_MS));
+    }
 }
 
 /// Reads a page of a local replica's rows. `request` is a [`PeerRequest::List`], or a [`PeerRequest::Copy`], which covers all buckets.

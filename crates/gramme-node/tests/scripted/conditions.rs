@@ -202,7 +202,11 @@ fn a_hint_is_durable_before_it_is_acknowledged_even_for_a_buffered_write() {
         changes: Default::default(),
     };
     harness.receive(harness.list[0], 9, 1_000_000, body);
-    assert!(harness.take_sent().is_empty(), "a hint is kept for one who is not there to notice its loss");
+    assert_eq!(
+        harness.take_kinds(),
+        [(harness.list[1], "merge")],
+        "a hint is kept for one who is not there to notice its loss"
+    );
     harness.world.disk.hold_commits(false);
     harness.world.run();
     assert_eq!(harness.take_kinds(), [(harness.list[0], "merge reply")]);

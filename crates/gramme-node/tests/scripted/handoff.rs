@@ -18,7 +18,10 @@ fn hint(harness: &Harness, name: &str, record: &Record, home: NodeId) {
     let record = encode_record(record);
     let body = PeerRequest::merge(key(name), record, Some(home), Frontier::none());
     harness.receive(harness.list[0], 1, 1_000_000, body);
-    assert_eq!(harness.take_kinds(), [(harness.list[0], "merge reply")]);
+    let mut sent = harness.take_kinds();
+    // The forwarded copy is lost.
+    sent.retain(|&message| message != (home, "merge"));
+    assert_eq!(sent, [(harness.list[0], "merge reply")]);
 }
 
 /// Returns the offers sent since the last call, after a short wait for their slices of background work.

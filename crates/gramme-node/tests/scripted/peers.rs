@@ -105,7 +105,7 @@ fn a_hint_for_a_node_that_is_no_home_is_refused() {
     assert_eq!(refusal(&harness), Reason::Unsuitable);
     let body = merge_of("k", &foreign(77, 5, "v"), Some(harness.list[1]));
     harness.receive(harness.list[0], 5, 1_000_000, body);
-    assert_eq!(harness.take_kinds(), [(harness.list[0], "merge reply")]);
+    assert_eq!(harness.take_kinds(), [(harness.list[1], "merge"), (harness.list[0], "merge reply")]);
 }
 
 #[test]
