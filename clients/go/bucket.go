@@ -58,18 +58,11 @@ func (b *Bucket[T]) Get(ctx context.Context, key string) (T, error) {
 //
 // If the user may write and not read, a bucket of mode siblings keeps the value beside those that are there.
 func (b *Bucket[T]) Put(ctx context.Context, key string, value T, options ...WriteOption) error {
-	body, err := b.encode(key, value)
+	body, ttl, err := b.prepare(key, value, options)
 	if err != nil {
 		return err
 	}
-	given := choices{ttl: b.ttl}
-	for _, option := range options {
-		option.set(&given)
-	}
-	if given.wrong != nil {
-		return given.wrong
-	}
-	return b.put(ctx, key, body, given.ttl)
+	return b.put(ctx, key, body, ttl)
 }
 
 func (b *Bucket[T]) put(ctx context.Context, key string, body []byte, ttl string) error {
@@ -82,12 +75,12 @@ func (b *Bucket[T]) put(ctx context.Context, key string, body []byte, ttl string
 
 // Update reads a value, gives it to change, and writes and returns what that returns.
 //
-// change gets the zero value of T if the key has none; make T a pointer, a map or a slice to tell. It runs exactly once. If it
+// change gets the zero value of T if the key has none; make T a pointer, a map or a slice to tell. If it
 // returns an error, nothing is written, and Update returns that error. If it returns nil for the value, nothing is written either,
 // and Update returns what the key has, as Get does.
 //
-// If others update the key at the same time, their changes stay too, and the next read merges them. In a bucket of mode lww the
-// last one counts.
+// In a bucket of mode siblings, change runs exactly once: concurrent updates are all kept, and the next read merges them. In a
+// strict or lww bucket the write is conditional, and change runs again if the key has changed meanwhile.
 func (b *Bucket[T]) Update(ctx context.Context, key string, change func(T) (T, error), options ...WriteOption) (T, error) {
 	var none T
 	given := choices{ttl: b.ttl}
@@ -97,25 +90,35 @@ func (b *Bucket[T]) Update(ctx context.Context, key string, change func(T) (T, e
 	if given.wrong != nil {
 		return none, given.wrong
 	}
-	found, err := b.readToUpdate(ctx, key)
-	if err != nil {
-		return none, repeatable(err, func(ctx context.Context) (T, error) { return b.Update(ctx, key, change, options...) })
+	for attempt := 1; ; attempt++ {
+		found, err := b.readToUpdate(ctx, key)
+		if err != nil {
+			return none, repeatable(err, func(ctx context.Context) (T, error) { return b.Update(ctx, key, change, options...) })
+		}
+		value, err := change(found.value)
+		if err != nil {
+			return none, err
+		}
+		if isNil(value) {
+			return b.leave(key, found)
+		}
+		if value, err = b.writeUpdate(ctx, key, found, value, given.ttl); err == nil || !found.isCondition {
+			return value, err
+		}
+		if err = backOff(ctx, err, attempt); err != nil {
+			return none, err
+		}
 	}
-	value, err := change(found.value)
-	if err != nil {
-		return none, err
-	}
-	if isNil(value) {
-		return b.leave(key, found)
-	}
-	return b.writeUpdate(ctx, key, found, value, given.ttl)
 }
 
 func (b *Bucket[T]) readToUpdate(ctx context.Context, key string) (found[T], error) {
-	if _, err := b.settings(ctx); err != nil {
+	settings, err := b.settings(ctx)
+	if err != nil {
 		return found[T]{}, err
 	}
-	return b.read(ctx, key, http.MethodGet, known{})
+	found, err := b.read(ctx, key, http.MethodGet, known{})
+	found.isCondition = settings.Mode != "siblings" && b.merge == nil
+	return found, err
 }
 
 // leave ends an update that writes nothing.

@@ -42,7 +42,10 @@ type step struct {
 	Name    string
 	Runs    *int
 	Returns any
-	Fails   *struct {
+
+	Expected any
+
+	Fails *struct {
 		Kind     Kind
 		Outcome  Outcome
 		Status   int
@@ -270,6 +273,15 @@ func (c *caller) call(s step) (any, error) {
 		return bucket.Add(ctx, s.Key, s.By)
 	case "delete":
 		return bucket.Delete(ctx, s.Key)
+	case "put_if_absent":
+		if s.TTL != nil {
+			return bucket.PutIfAbsent(ctx, s.Key, s.Value, TTL(time.Duration(*s.TTL)*time.Second))
+		}
+		return bucket.PutIfAbsent(ctx, s.Key, s.Value)
+	case "compare_and_set":
+		return bucket.CompareAndSet(ctx, s.Key, s.Expected, s.Value)
+	case "delete_if":
+		return bucket.DeleteIf(ctx, s.Key, s.Expected)
 	case "update":
 		return bucket.Update(ctx, s.Key, func(value any) (any, error) {
 			c.runs++

@@ -17,6 +17,8 @@ type found[T any] struct {
 	tag       string // the ETag
 	node      *node  // the one that answered, which is the best one for the write that follows
 	versions  []sibling
+
+	isCondition bool // whether the write that follows requires the key to be unchanged
 }
 
 // A sibling is one of the values of a key as a node tells it. Those that were deleted or have expired have neither text nor base64.
@@ -179,9 +181,14 @@ func write[T, R any](
 ) (R, error) {
 	var none R
 	headers := map[string]string{"Idempotency-Key": NewID()}
+	if f.isCondition && f.tag != "" {
+		headers["If-Match"] = f.tag
+	} else if f.isCondition {
+		headers["If-None-Match"] = "*"
+	}
 	if f.context != "" {
 		headers["Gramme-Context"] = f.context
-	} else if method == http.MethodPut {
+	} else if method == http.MethodPut && !f.isCondition {
 		settings, err := b.settings(ctx)
 		if err != nil {
 			return none, err

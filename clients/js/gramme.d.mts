@@ -182,8 +182,9 @@ export interface Bucket<V = any> extends AsyncIterable<[key: string, value: V]> 
   /**
    * Reads a value, or undefined, gives it to `change`, and writes and returns what that returns.
    *
-   * `change` runs exactly once. If it returns undefined or null, nothing is written. If others update the key at the same time,
-   * their changes stay too, and the next read merges them. In a bucket of mode lww the last one counts.
+   * If `change` returns undefined or null, nothing is written. In a bucket of mode siblings it runs exactly once: concurrent
+   * updates are all kept, and the next read merges them. In a strict or lww bucket the write is conditional, and `change` runs
+   * again if the key has changed meanwhile. See docs/clients.md#conditional-writes.
    */
   update(key: Key, change: (value: V | undefined) => V | Promise<V>, options?: WriteOptions): Promise<V>;
   update(
@@ -191,6 +192,15 @@ export interface Bucket<V = any> extends AsyncIterable<[key: string, value: V]> 
     change: (value: V | undefined) => V | null | undefined | Promise<V | null | undefined>,
     options?: WriteOptions,
   ): Promise<V | undefined>;
+
+  /** Writes a value only if the key has none. Returns whether it did. */
+  putIfAbsent(key: Key, value: V, options?: WriteOptions): Promise<boolean>;
+
+  /** Writes a value only if the key has the `expected` one. Returns whether it did. */
+  compareAndSet(key: Key, expected: V, value: V, options?: WriteOptions): Promise<boolean>;
+
+  /** Deletes a key only if it has the `expected` value. Returns whether it did. */
+  deleteIf(key: Key, expected: V, options?: CallOptions): Promise<boolean>;
 
   /**
    * Adds to the number under a key, and returns the sum. No number counts as 0. The bucket must be of mode lww.

@@ -58,6 +58,9 @@ const RING_AGE = 10_000; // how long the client goes by a ring, and by the setti
 const RING_HURRY = 1000; // the least time between two questions for the ring
 const BUCKETS_MAX = 1000; // buckets whose settings the client remembers
 const MERGES_MAX = 10; // how often one update merges its result with what others have written meanwhile
+const CONDITIONS_MAX = 100; // attempts of a call whose condition keeps failing because others write the key
+const BACKOFF_FIRST = 2; // the longest pause after the first of them
+const BACKOFF_MAX = 100; // and after many
 const SESSION_KEYS = 16; // keys that a session remembers
 const SESSION_TOKEN_MAX = 3800; // characters of its token; browsers take cookies of 4096
 const FOLLOW_WAIT = 10_000; // how long a node may wait for a change; a node that hangs delays `follow` by as much
@@ -298,13 +301,41 @@ class Bucket {
   async update(key, change, given) {
     const { ttl, signal } = options(given, 'update', 'ttl', 'signal');
     const read = async () => {
-      await this.#settings(signal);
-      return this.#read(key, { signal });
+      const isCondition = (await this.#settings(signal)).mode !== 'siblings' && !this.#merge;
+      return { ...(await this.#read(key, { signal })), isCondition };
     };
-    const found = await read().catch((error) => repeatable(error, () => this.update(key, change, { ttl })));
-    const value = await change(found.value);
-    signal?.throwIfAborted();
-    return this.#writeUpdate(key, found, value, ttl, signal);
+    for (let attempt = 1; ; attempt += 1) {
+      const found = await read().catch((error) => repeatable(error, () => this.update(key, change, { ttl })));
+      const value = await change(found.value);
+      signal?.throwIfAborted();
+      try {
+        return await this.#writeUpdate(key, found, value, ttl, signal);
+      } catch (error) {
+        await backOff(found, error, attempt, signal);
+      }
+    }
+  }
+
+  /** Writes a value only if the key has none. Returns whether it did. */
+  async putIfAbsent(key, value, given) {
+    const { ttl, signal } = options(given, 'putIfAbsent', 'ttl', 'signal');
+    try {
+      return await this.#write('PUT', key, { isCondition: true }, { body: this.#encode(key, value), ttl, signal, result: () => true });
+    } catch (error) {
+      if (!isFailedCondition(error)) throw error;
+      return false;
+    }
+  }
+
+  /** Writes a value only if the key has the `expected` one. Returns whether it did. */
+  async compareAndSet(key, expected, value, given) {
+    const { ttl, signal } = options(given, 'compareAndSet', 'ttl', 'signal');
+    return this.#writeIf(key, expected, { body: this.#encode(key, value), ttl, signal });
+  }
+
+  /** Deletes a key only if it has the `expected` value. Returns whether it did. */
+  async deleteIf(key, expected, given) {
+    return this.#writeIf(key, expected, options(given, 'deleteIf', 'signal'));
   }
 
   /** Adds to the number under a key, and returns the sum. No number counts as 0. The bucket must be of mode lww. */
@@ -465,6 +496,21 @@ class Bucket {
     throw new GrammeError(`the merge function returned ${shown(merged)} for ${this.#place(key)}: return the merged value`);
   }
 
+  /** Writes a body, or deletes the key, if it has the expected value. Another write of the same value causes a retry. */
+  async #writeIf(key, expected, { body, ttl, signal }) {
+    const wanted = this.#decode(key, this.#encode(key, expected));
+    const again = (error) => repeatable(error, () => this.#writeIf(key, expected, { body, ttl }));
+    for (let attempt = 1; ; attempt += 1) {
+      const found = { ...(await this.#read(key, { signal }).catch(again)), isCondition: true };
+      if (!isDeepStrictEqual(found.value, wanted)) return false;
+      try {
+        return await this.#write(body ? 'PUT' : 'DELETE', key, found, { body, ttl, signal, result: () => true });
+      } catch (error) {
+        await backOff(found, error, attempt, signal);
+      }
+    }
+  }
+
   /** Writes what the change of an update returned. */
   async #writeUpdate(key, found, value, ttl, signal) {
     if (value === undefined || value === null) {
@@ -492,7 +538,8 @@ class Bucket {
   async #write(method, key, found, { body, ttl = this.#ttl, signal, result = () => undefined }) {
     const ask = this.#ask(method, key, { 'Idempotency-Key': randomUUID().replaceAll('-', '') }, body);
     if (found.context) ask.headers['Gramme-Context'] = found.context;
-    else if (method === 'PUT' && (await this.#settings(signal)).require_context) ask.headers['If-None-Match'] = '*';
+    if (found.isCondition) ask.headers[found.tag ? 'If-Match' : 'If-None-Match'] = found.tag || '*';
+    else if (!found.context && method === 'PUT' && (await this.#settings(signal)).require_context) ask.headers['If-None-Match'] = '*';
     if (body) {
       ask.headers['Content-Type'] = this.#codec === 'json' ? 'application/json' : 'application/octet-stream';
       if (ttl !== undefined) ask.headers['Gramme-TTL'] = `${ttl}`;
@@ -649,6 +696,14 @@ class Problem {
     hidden.get(error).problem = this.type;
     return error;
   }
+}
+
+const isFailedCondition = (error) => hidden.get(error)?.problem === 'precondition_failed' && error.outcome === 'not_applied';
+
+/** Pauses before the next attempt of a conditional write, or throws the error if there is to be none. */
+function backOff(found, error, attempt, signal) {
+  if (!found.isCondition || !isFailedCondition(error) || attempt >= CONDITIONS_MAX) throw error;
+  return soonest([], Math.random() * Math.min(BACKOFF_FIRST * 2 ** (attempt - 1), BACKOFF_MAX), signal);
 }
 
 function notUnderstood(answer, why) {

@@ -52,6 +52,9 @@ class Caller {
   put = ({ key, value, letters, ttl }) => this.bucket.put(key, value ?? 'x'.repeat(letters), { ttl });
   add = ({ key, by, name }) => this.bucket.add(key, by, { name });
   delete = ({ key }) => this.bucket.delete(key);
+  put_if_absent = ({ key, value, ttl }) => this.bucket.putIfAbsent(key, value, { ttl });
+  compare_and_set = ({ key, expected, value }) => this.bucket.compareAndSet(key, expected, value);
+  delete_if = ({ key, expected }) => this.bucket.deleteIf(key, expected);
   again = () => this.error.again();
   resolve = ({ value }) => this.error.resolve(value);
   learn = () => this.db._exchange.learn();

@@ -84,6 +84,8 @@ _RING_AGE = 10.0  # how long the client goes by a ring, and by the settings of a
 _RING_HURRY = 1.0  # the least time between two questions for the ring
 _BUCKETS_MAX = 1000  # buckets whose settings the client remembers
 _MERGES_MAX = 10  # how often one update merges its result with what others have written meanwhile
+_CONDITIONS_MAX = 100  # attempts of a call whose condition keeps failing because others write the key
+_BACKOFF_FIRST, _BACKOFF_MAX = 0.002, 0.1  # the longest pause after the first of them, and after many
 _SESSION_KEYS = 16  # keys that a session remembers
 _SESSION_TOKEN_MAX = 3800  # characters of its token; browsers take cookies of 4096
 _FOLLOW_WAIT = 10  # how long a node may wait for a change; a node that hangs delays `follow` by as much
@@ -326,16 +328,39 @@ class Bucket(Generic[V]):
     def update(self, key: Key, change: Callable[[V | None], V | None], *, ttl: int | None = None) -> V | None:
         """Reads a value, or None, gives it to `change`, and writes and returns what that returns.
 
-        `change` runs exactly once. If it returns None, nothing is written. If others update the key at the same time, their
-        changes stay too, and the next read merges them. In a bucket of mode lww the last one counts.
+        If `change` returns None, nothing is written. In a bucket of mode siblings it runs exactly once: concurrent updates are
+        all kept, and the next read merges them. In a strict or lww bucket the write is conditional, and `change` runs again if
+        the key has changed meanwhile. See docs/clients.md#conditional-writes.
         """
+        for attempt in itertools.count(1):
+            try:
+                found = self._read_to_update(key)
+            except Error as error:
+                error._again = lambda: self.update(key, change, ttl=ttl)
+                raise
+            value = change(found.value)
+            try:
+                return self._write_update(key, found, value, ttl)
+            except Error as error:
+                time.sleep(_backoff(found, error, attempt))
+        raise AssertionError("the last attempt returns or raises")
+
+    def put_if_absent(self, key: Key, value: V, *, ttl: int | None = None) -> bool:
+        """Writes a value only if the key has none. Returns whether it did."""
         try:
-            found = self._read_to_update(key)
+            return self._write("PUT", key, _Found(is_condition=True), lambda _: True, self._encode(key, value), ttl)
         except Error as error:
-            error._again = lambda: self.update(key, change, ttl=ttl)
-            raise
-        value = change(found.value)
-        return self._write_update(key, found, value, ttl)
+            if not _is_failed_condition(error):
+                raise
+            return False
+
+    def compare_and_set(self, key: Key, expected: V, value: V, *, ttl: int | None = None) -> bool:
+        """Writes a value only if the key has the `expected` one. Returns whether it did."""
+        return self._write_if(key, expected, self._encode(key, value), ttl)
+
+    def delete_if(self, key: Key, expected: V) -> bool:
+        """Deletes a key only if it has the `expected` value. Returns whether it did."""
+        return self._write_if(key, expected, None, None)
 
     def add(self, key: Key, by: int = 1, *, name: str = "", ttl: int | None = None) -> int:
         """Adds to the number under a key, and returns the sum. No number counts as 0. The bucket must be of mode lww.
@@ -456,8 +481,25 @@ class Bucket(Generic[V]):
         return _Found()  # the node replaces what it finds. A user who may only write has no settings, and leaves it to the node
 
     def _read_to_update(self, key: Key) -> _Found:
-        self._settings()
-        return self._read(key)
+        is_condition = self._settings().get("mode") != "siblings" and self._merge is None
+        return self._read(key)._replace(is_condition=is_condition)
+
+    def _write_if(self, key: Key, expected: V, body: bytes | None, ttl: int | None) -> bool:
+        """Writes a body, or deletes the key, if it has the expected value. Another write of the same value causes a retry."""
+        wanted = self._decode(key, self._encode(key, expected))
+        for attempt in itertools.count(1):
+            try:
+                found = self._read(key)._replace(is_condition=True)
+            except Error as error:
+                error._again = lambda: self._write_if(key, expected, body, ttl)
+                raise
+            if found.value != wanted:
+                break
+            try:
+                return self._write("DELETE" if body is None else "PUT", key, found, lambda _: True, body, ttl)
+            except Error as error:
+                time.sleep(_backoff(found, error, attempt))
+        return False
 
     def _read(self, key: Key, method: str = "GET", known: str | None = None, waits: bool = False) -> _Found:
         """Reads a key, unless it still has the `known` tag. With `waits`, the node then waits for another state."""
@@ -546,9 +588,11 @@ class Bucket(Generic[V]):
     ) -> T:
         """Sends one write in place of what was found, and returns `result` of the status."""
         ask = self._ask(method, key, {"Idempotency-Key": uuid.uuid4().hex}, body)
+        if found.is_condition:
+            ask.headers["If-Match" if found.tag else "If-None-Match"] = found.tag or "*"
         if found.context:
             ask.headers["Gramme-Context"] = found.context
-        elif method == "PUT" and self._settings().get("require_context"):
+        elif method == "PUT" and not found.is_condition and self._settings().get("require_context"):
             ask.headers["If-None-Match"] = "*"
         if body is not None:
             ask.headers["Content-Type"] = "application/json" if self._codec == "json" else "application/octet-stream"
@@ -632,6 +676,19 @@ class _Found(NamedTuple):
     """The ETag, which is empty if the key has no value."""
     versions: list[Version] = []
     """All values, as the bytes that are stored."""
+    is_condition: bool = False
+    """Whether the write that follows requires the key to be unchanged."""
+
+
+def _is_failed_condition(error: Error) -> bool:
+    return error._problem == "precondition_failed" and error.outcome == "not_applied"
+
+
+def _backoff(found: _Found, error: Error, attempt: int) -> float:
+    """Returns the pause before the next attempt of a conditional write, or raises the error if there is to be none."""
+    if not found.is_condition or not _is_failed_condition(error) or attempt >= _CONDITIONS_MAX:
+        raise error
+    return random.random() * min(_BACKOFF_FIRST * 2.0 ** (attempt - 1), _BACKOFF_MAX)
 
 
 class _Seen(OrderedDict[str, str]):
@@ -727,13 +784,30 @@ class AsyncBucket(Generic[V]):
 
     async def update(self, key: Key, change: Callable[[V | None], V | None], *, ttl: int | None = None) -> V | None:
         """Writes and returns what `change` returns; see `Bucket.update`. `change` runs on the thread of the event loop."""
-        try:
-            found = await self._run(self._bucket._read_to_update, key)
-        except Error as error:
-            error._again = lambda: self.update(key, change, ttl=ttl)
-            raise
-        value = change(found.value)
-        return await self._run(self._bucket._write_update, key, found, value, ttl)
+        for attempt in itertools.count(1):
+            try:
+                found = await self._run(self._bucket._read_to_update, key)
+            except Error as error:
+                error._again = lambda: self.update(key, change, ttl=ttl)
+                raise
+            value = change(found.value)
+            try:
+                return await self._run(self._bucket._write_update, key, found, value, ttl)
+            except Error as error:
+                await asyncio.sleep(_backoff(found, error, attempt))
+        raise AssertionError("the last attempt returns or raises")
+
+    async def put_if_absent(self, key: Key, value: V, *, ttl: int | None = None) -> bool:
+        """Writes a value only if the key has none. Returns whether it did."""
+        return await self._run(functools.partial(self._bucket.put_if_absent, ttl=ttl), key, value)
+
+    async def compare_and_set(self, key: Key, expected: V, value: V, *, ttl: int | None = None) -> bool:
+        """Writes a value only if the key has the `expected` one. Returns whether it did."""
+        return await self._run(functools.partial(self._bucket.compare_and_set, ttl=ttl), key, expected, value)
+
+    async def delete_if(self, key: Key, expected: V) -> bool:
+        """Deletes a key only if it has the `expected` value. Returns whether it did."""
+        return await self._run(self._bucket.delete_if, key, expected)
 
     async def add(self, key: Key, by: int = 1, *, name: str = "", ttl: int | None = None) -> int:
         """Adds to the number under a key, and returns the sum; see `Bucket.add`."""

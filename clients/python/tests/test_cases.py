@@ -84,6 +84,15 @@ class Caller:
     def delete(self, key):
         return self.wait(self.bucket.delete(key))
 
+    def put_if_absent(self, key, value, **options):
+        return self.wait(self.bucket.put_if_absent(key, value, **options))
+
+    def compare_and_set(self, key, expected, value):
+        return self.wait(self.bucket.compare_and_set(key, expected, value))
+
+    def delete_if(self, key, expected):
+        return self.wait(self.bucket.delete_if(key, expected))
+
     def items(self):
         return [list(item) for item in self.wait(self.bucket.items(), -1)]
 

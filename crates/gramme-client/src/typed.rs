@@ -1,6 +1,8 @@
 //! Typed buckets, whose values are stored as JSON. If two clients write a key concurrently, the nodes keep both values until a client
 //! merges them. So the merge function belongs to the bucket, and a program defines it once.
 
+mod conditional;
+
 use crate::client::Client;
 use crate::error::{Error, Kind};
 use crate::follow::States;
@@ -102,21 +104,30 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
     /// Reads a value, passes it to `change`, and writes and returns the result. If `change` returns `None`, nothing is written, and the key
     /// keeps its value.
     ///
-    /// `change` runs once. Concurrent updates of the key are all kept, and the next read merges them.
+    /// `change` runs once. In a bucket of mode `siblings`, concurrent updates are all kept, and the next read merges them. In a strict or
+    /// `lww` bucket the write is conditional, and fails with status 412 if the key has changed meanwhile: use
+    /// [`Bucket::update_with_retries`] there.
     pub async fn update(
         &self,
         key: impl AsRef<[u8]>,
         change: impl FnOnce(Option<T>) -> Option<T>,
     ) -> Result<Option<T>, Error> {
         let key = key.as_ref();
+        let is_conditional = self.has_conditional_updates().await?;
         if self.merge.is_some() && self.client.rules(&self.name).await?.is_lww {
             let name = &self.name;
             return Err(Error::argument(format!(
                 "the bucket {name} keeps only the last value (mode=lww), so its merge function has nothing to merge: type `gramme bucket set {name} mode=siblings`, or give no merge function"
             )));
         }
-        let mut found = self.read(key).await?;
+        let (mut found, etag) = self.read_with_etag(key).await?;
         let Some(mut value) = change(self.merged(key, &found)?) else { return self.merged(key, &found) };
+        if is_conditional {
+            return self
+                .write_if_unchanged(key, Some(self.encode(key, &value)?), &found, etag)
+                .await
+                .map(|()| Some(value));
+        }
         let mut merges = 0;
         loop {
             let body = self.encode(key, &value)?;
@@ -167,8 +178,13 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
     }
 
     async fn read(&self, key: &[u8]) -> Result<Got, Error> {
+        Ok(self.read_with_etag(key).await?.0)
+    }
+
+    async fn read_with_etag(&self, key: &[u8]) -> Result<(Got, Option<String>), Error> {
         let read = Read { consistency: self.consistency.clone(), ..Read::default() };
-        Ok(self.client.get_with(&self.name, key, &read).await?.0)
+        let (found, via) = self.client.get_with(&self.name, key, &read).await?;
+        Ok((found, via.etag))
     }
 
     /// Returns the key's current context, and whether it has a value.
@@ -184,15 +200,19 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
 
     async fn write(&self, key: &[u8], body: Bytes, context: Option<ContextToken>) -> Result<(), Error> {
         let is_new = context.is_none() && self.client.rules(&self.name).await?.requires_context;
-        let write = Write {
+        let write = self.put_options(context, is_new.then_some(Expected::Absent));
+        self.client.put_with(&self.name, key, body, &write).await.map(drop)
+    }
+
+    fn put_options(&self, context: Option<ContextToken>, expect: Option<Expected>) -> Write {
+        Write {
             context,
             content_type: Some("application/json".to_string()),
             ttl_seconds: self.ttl,
             consistency: self.consistency.clone(),
-            expect: is_new.then_some(Expected::Absent),
+            expect,
             ..Write::default()
-        };
-        self.client.put_with(&self.name, key, body, &write).await.map(drop)
+        }
     }
 
     /// Merges the result of a read into one value.

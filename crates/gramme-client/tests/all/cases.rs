@@ -288,13 +288,16 @@ impl Caller {
                 Ok(self.client.add("b", key, call["by"].as_i64().unwrap(), &write).await?.into())
             }
             "delete" => Ok(bucket.delete(key).await?.into()),
+            "put_if_absent" => Ok(bucket.put_if_absent(key, &value).await?.into()),
+            "compare_and_set" => Ok(bucket.compare_and_set(key, &call["expected"], &value).await?.into()),
+            "delete_if" => Ok(bucket.delete_if(key, &call["expected"]).await?.into()),
             "update" => {
                 let (mut runs, add) = (0, &call["add"]);
                 let change = |current: Option<Json>| {
                     runs += 1;
                     (!add.is_null()).then(|| union(current.unwrap_or(json!([])), json!([add])))
                 };
-                let updated = bucket.update(key, change).await;
+                let updated = bucket.update_with_retries(key, change).await;
                 if runs != call["runs"].as_u64().unwrap_or(1) {
                     self.mismatches.push(format!("the change ran {runs} times"));
                 }

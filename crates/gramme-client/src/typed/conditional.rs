@@ -1,0 +1,131 @@
+//! Conditional writes of typed buckets (`docs/clients.md#conditional-writes`).
+
+use super::Bucket;
+use crate::error::{Error, Kind};
+use crate::request::{Expected, Write};
+use crate::value::Got;
+use bytes::Bytes;
+use gramme_core::Outcome;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+impl<T: Serialize + DeserializeOwned> Bucket<T> {
+    /// Like [`Bucket::update`]. But if the key has changed meanwhile in a strict or `lww` bucket, it reads the key and runs `change` again.
+    pub async fn update_with_retries(
+        &self,
+        key: impl AsRef<[u8]>,
+        mut change: impl FnMut(Option<T>) -> Option<T>,
+    ) -> Result<Option<T>, Error> {
+        let (is_conditional, mut attempts) = (self.has_conditional_updates().await?, 0);
+        loop {
+            match self.update(key.as_ref(), &mut change).await {
+                Err(error) if is_conditional => back_off(error, &mut attempts).await?,
+                result => return result,
+            }
+        }
+    }
+
+    /// Writes a value only if the key has none. Returns whether it did.
+    pub async fn put_if_absent(&self, key: impl AsRef<[u8]>, value: &T) -> Result<bool, Error> {
+        let key = key.as_ref();
+        match self.write_if_unchanged(key, Some(self.encode(key, value)?), &Got::Missing, None).await {
+            Err(error) if is_failed_condition(&error) => Ok(false),
+            result => result.map(|()| true),
+        }
+    }
+
+    /// Writes a value only if the key has the `expected` one. Returns whether it did.
+    pub async fn compare_and_set(&self, key: impl AsRef<[u8]>, expected: &T, value: &T) -> Result<bool, Error>
+    where
+        T: PartialEq,
+    {
+        let key = key.as_ref();
+        self.write_if_equal(key, expected, Some(self.encode(key, value)?)).await
+    }
+
+    /// Deletes a key only if it has the `expected` value. Returns whether it did.
+    pub async fn delete_if(&self, key: impl AsRef<[u8]>, expected: &T) -> Result<bool, Error>
+    where
+        T: PartialEq,
+    {
+        self.write_if_equal(key.as_ref(), expected, None).await
+    }
+
+    /// Whether only a condition keeps an update from overwriting a concurrent one.
+    pub(super) async fn has_conditional_updates(&self) -> Result<bool, Error> {
+        Ok(self.merge.is_none() && !self.client.rules(&self.name).await?.keeps_siblings)
+    }
+
+    /// Another write of the same value causes a retry.
+    async fn write_if_equal(&self, key: &[u8], expected: &T, body: Option<Bytes>) -> Result<bool, Error>
+    where
+        T: PartialEq,
+    {
+        let mut attempts = 0;
+        loop {
+            let (found, etag) = self.read_with_etag(key).await?;
+            if self.merged(key, &found)?.as_ref() != Some(expected) {
+                return Ok(false);
+            }
+            match self.write_if_unchanged(key, body.clone(), &found, etag).await {
+                Ok(()) => return Ok(true),
+                Err(error) => back_off(error, &mut attempts).await?,
+            }
+        }
+    }
+
+    /// Writes a body, or deletes the key, on condition that it is still as it was found.
+    pub(super) async fn write_if_unchanged(
+        &self,
+        key: &[u8],
+        body: Option<Bytes>,
+        found: &Got,
+        etag: Option<String>,
+    ) -> Result<(), Error> {
+        let expect = Some(match found {
+            Got::Missing | Got::Deleted(_) => Expected::Absent,
+            Got::One(_) | Got::Siblings(_) => Expected::Tag(etag.ok_or_else(|| {
+                let detail = format!(
+                    "the read of {} has no ETag, which a condition needs: let your proxy pass that header",
+                    self.display_key(key)
+                );
+                Error::new(Kind::NotUnderstood, detail, Outcome::NotApplied, None)
+            })?),
+        });
+        let context = found.context().cloned();
+        match body {
+            Some(body) => self
+                .client
+                .put_with(&self.name, key, body, &self.put_options(context, expect))
+                .await
+                .map(drop),
+            None => {
+                let write =
+                    Write { context, expect, consistency: self.consistency.clone(), ..Write::default() };
+                self.client.delete(&self.name, key, &write).await.map(drop)
+            }
+        }
+    }
+}
+
+fn is_failed_condition(error: &Error) -> bool {
+    error.problem == "precondition_failed" && error.outcome == Outcome::NotApplied
+}
+
+/// Pauses before the next attempt of a conditional write, or returns the error if there is to be none.
+async fn back_off(error: Error, attempts: &mut u32) -> Result<(), Error> {
+    *attempts += 1;
+    if !is_failed_condition(&error) || *attempts >= ATTEMPTS_MAX {
+        return Err(error);
+    }
+    let longest_us = (BACKOFF_FIRST_US << (*attempts - 1).min(16)).min(BACKOFF_US_MAX);
+    tokio::time::sleep(Duration::from_micros(getrandom::u64().unwrap_or_default() % longest_us)).await;
+    Ok(())
+}
+
+/// The attempts of a call whose condition keeps failing because others write the key.
+const ATTEMPTS_MAX: u32 = 100;
+/// The longest pause after the first of them, and after many.
+const BACKOFF_FIRST_US: u64 = 2000;
+const BACKOFF_US_MAX: u64 = 100_000;
