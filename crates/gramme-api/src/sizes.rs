@@ -11,6 +11,9 @@ pub struct Sizes {
     pub buckets: Vec<BucketSize>,
     /// Why the sizes are not known at the moment, as a sentence.
     pub incomplete: Option<String>,
+    /// The names of the strict buckets.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub strict: Vec<String>,
 }
 
 /// `GET /v1/cluster/sizes`: the sizes of the buckets in one node's replicas.

@@ -317,6 +317,9 @@ pub struct Store {
     /// The names of the nodes that have not seen all tombstones yet.
     pub reclaim_blocked_by: Vec<String>,
     pub holes: u64,
+    /// For each strict bucket, the keys with ordinary values under its name. Only a key's first usable home counts it.
+    #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub hidden_keys: std::collections::BTreeMap<String, u64>,
 }
 
 /// The memory use of the process.

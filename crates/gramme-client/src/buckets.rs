@@ -39,6 +39,14 @@ impl Client {
         self.json(&request).await
     }
 
+    /// Deletes the ordinary values under a strict bucket's name, and returns how many keys had some; see docs/strict.md.
+    pub async fn remove_hidden_values(&self, bucket: &str) -> Result<u64, Error> {
+        let mut request =
+            NodeRequest::new(Method::POST, format!("{}/remove-hidden", bucket_path("/v1/buckets", bucket)?));
+        request.timeout = Some(SCAN_TIMEOUT);
+        Ok(RemovedKeys::deserialize(self.json(&request).await?).unwrap_or_default().deleted)
+    }
+
     /// Returns the buckets that have their own settings; see docs/http-operators.md.
     pub async fn buckets(&self) -> Result<Json, Error> {
         self.json(&NodeRequest::new(Method::GET, "/v1/buckets".to_string())).await

@@ -83,6 +83,12 @@ impl List {
         List { exact: true, ..self }
     }
 
+    /// Lists the ordinary values under a strict bucket's name, instead of its keys; see docs/strict.md. Call it before [`List::next`].
+    #[must_use]
+    pub fn hidden(self) -> List {
+        List { path: format!("{}&hidden=1", self.path), ..self }
+    }
+
     /// Returns how often the stream broke and continued at another node.
     pub fn resumed(&self) -> u64 {
         self.resumed

@@ -28,7 +28,7 @@ use gramme_wire::resp::Reply;
 use lua::{Request, Script};
 use std::rc::Rc;
 use watchdog::Abort;
-pub use watchdog::{Meter, Timer, count_checks};
+pub use watchdog::{KillSwitch, Meter, Timer, count_checks};
 
 /// The limits of one run of a script.
 #[derive(Clone, Copy)]

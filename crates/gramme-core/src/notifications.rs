@@ -82,12 +82,19 @@ impl Notifications {
     /// Whether a write that replaces this record must publish the `expired` event: the key's value has expired, but has not yet been
     /// replaced with a tombstone.
     pub fn owes_expired(self, record: &Record, mode: Mode, now_ms: u64) -> bool {
+        self.owed_expiry_ms(record, mode, now_ms).is_some()
+    }
+
+    /// Returns when the value expired whose event the record [owes](Notifications::owes_expired).
+    pub fn owed_expiry_ms(self, record: &Record, mode: Mode, now_ms: u64) -> Option<u64> {
+        if !self.flags.wants(Event::Expired) {
+            return None;
+        }
         let times =
             record.siblings().iter().filter_map(|sibling| sibling.expires_ms()).chain(record.expires_ms());
-        let mut recent = times.filter(|at| (self.expired_since_ms.max(1)..=now_ms).contains(at));
-        self.flags.wants(Event::Expired)
-            && recent.any(|at| record.has_visible_value(mode, at - 1))
-            && !record.has_visible_value(mode, now_ms)
+        let recent = times.filter(|at| (self.expired_since_ms.max(1)..=now_ms).contains(at));
+        let last = recent.filter(|at| record.has_visible_value(mode, at - 1)).max();
+        last.filter(|_| !record.has_visible_value(mode, now_ms))
     }
 
     /// Returns the merged write that has taken over an `expired` event from this home's timer, if there is one. Either it replaces a

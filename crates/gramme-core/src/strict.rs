@@ -163,7 +163,7 @@ impl StrictBuckets {
         StrictBuckets { buckets, next_number: self.next_number }
     }
 
-    pub(crate) fn write(&self, w: &mut Writer) {
+    pub fn write(&self, w: &mut Writer) {
         w.varint(self.next_number.into());
         w.varint(self.buckets.len() as u64);
         for StrictBucket { name, group, founders, recovery, remote } in &self.buckets {
@@ -184,7 +184,7 @@ impl StrictBuckets {
         }
     }
 
-    pub(crate) fn read(r: &mut Reader<'_>) -> Result<StrictBuckets, BadBytes> {
+    pub fn read(r: &mut Reader<'_>) -> Result<StrictBuckets, BadBytes> {
         let next_number = r.count(NUMBERS_MAX.into())? as u16;
         let last_number = next_number.checked_sub(1).ok_or(BadBytes::Malformed)?;
         let count = r.count(STRICT_BUCKETS_MAX)?;

@@ -49,6 +49,9 @@ pub struct Export {
     /// In TSV and CSV, do not put an apostrophe before fields that a spreadsheet would run as formulas
     #[arg(long)]
     verbatim: bool,
+    /// Export the hidden values of a strict bucket, which `gramme status` reports, instead of its keys
+    #[arg(long, conflicts_with = "to")]
+    hidden: bool,
     /// Copy the keys to this Redis server instead of a file, and verify the copy. The bucket needs a change feed
     #[arg(long, value_name = "redis://HOST:PORT", conflicts_with_all = ["format", "out", "prefix", "columns", "verbatim"])]
     to: Option<String>,
@@ -218,8 +221,9 @@ impl Export {
         progress: &mut Progress,
     ) -> Result<(), Failure> {
         let prefix = self.prefix.clone().map(OsString::into_vec).unwrap_or_default();
-        let mut list =
+        let list =
             client.list_exact(&self.bucket, Listing { prefix: prefix.into(), after: None, values: true })?;
+        let mut list = if self.hidden { list.hidden() } else { list };
         let mut resumed = 0;
         while let Some(entry) = list.next().await? {
             totals.keys += 1;

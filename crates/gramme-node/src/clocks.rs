@@ -1,22 +1,26 @@
 //! Computes cluster time: the time according to most members' clocks, rather than this node's own. A node that trusted its own wrong clock
 //! would overwrite newer writes, and drop values that have not expired.
 //!
-//! A node queries its peers' clocks every second, or in a large cluster [in turns](schedule). *Cluster time* is the median of the largest
-//! group of clocks that agree, with this node's own among the candidates. The node is *sure* of the time while that group is a majority of
-//! the members. Between replies, and while it is not sure, the node advances cluster time by its monotonic clock. A node that has never been
+//! A node queries its peers' clocks every second, or in a large cluster [in turns](schedule). *Cluster time* [follows](steer) the median of
+//! the largest group of clocks that agree, with this node's own among the candidates. The node is *sure* of the time while that group is a
+//! majority of the members. Between replies, and while it is not sure, the node advances cluster time by its monotonic clock. A node that has never been
 //! sure adopts a peer's cluster time, or else the median of at least three clocks.
 //!
 //! If most clocks are wrong by the same amount, nodes follow them, because they are indistinguishable from correct ones.
 
 mod schedule;
+mod steer;
 
 pub(crate) use schedule::Schedule;
 
 use crate::env::Mono;
 use gramme_core::NodeId;
-use gramme_core::limits::{CLOCKS_AGREE_MS, FREEZE_MS};
+use gramme_core::limits::{CLOCK_REPORT_VALID_MS, CLOCKS_AGREE_MS, FREEZE_MS};
 use gramme_wire::TimeReport;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+use steer::Readings;
 
 /// What one shard knows of its node's and its peers' clocks. Callers pass in the current time.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -27,6 +31,12 @@ pub(crate) struct Clocks {
     /// Cluster time minus the monotonic clock, in milliseconds; `None` while this shard knows no cluster time.
     agreed: Option<i64>,
     sure: bool,
+    /// When `agreed` was last slewed.
+    slewed_at: Mono,
+    /// Since when a majority has agreed, but too loosely to begin cluster time with.
+    undecided_since: Option<Mono>,
+    /// The earliest and the latest of the clocks, each minus the monotonic clock; `None` without a peer's.
+    extremes: Option<(i64, i64)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -85,9 +95,10 @@ impl Clocks {
     /// Takes over the time and the peers' reports from another shard. A peer that has not replied to this shard must still do so.
     pub(crate) fn adopt(&mut self, other: &Clocks) {
         if other.agreed.is_none() {
+            self.extremes = other.extremes.or(self.extremes);
             return;
         }
-        (self.agreed, self.sure) = (other.agreed, other.sure);
+        (self.agreed, self.sure, self.slewed_at) = (other.agreed, other.sure, other.slewed_at);
         for (id, theirs) in other.peers.iter().filter(|(_, theirs)| theirs.wall.is_some()) {
             let own = self.peers.entry(*id).or_default();
             let answered = own.answered.and(own.answered.max(theirs.answered));
@@ -147,8 +158,14 @@ impl Clocks {
         clocks.sort_unstable();
         let agreeing = largest_agreeing_group(&clocks);
         let sure = 2 * agreeing.len() > others.len() + 1;
-        if sure {
-            self.agreed = Some(agreeing[(agreeing.len() - 1) / 2]);
+        self.extremes = (clocks.len() > 1).then(|| (clocks[0], clocks[clocks.len() - 1]));
+        if others.is_empty() {
+            self.agreed = Some(own);
+        } else if sure {
+            let is_recent = |peer: &&Peer| peer.answered.is_some_and(|sent_at| now.since(sent_at) <= RECENT);
+            let cluster_times = fresh_peers().filter(is_recent).filter_map(|peer| peer.agreed).collect();
+            let readings = Readings::new(agreeing, others.len() + 1, cluster_times);
+            self.follow(&readings, clocks.len() > others.len(), now);
         } else if self.agreed.is_none() {
             // With two differing clocks, there is no way to know which is right. With three or more, the median is right as long as most of
             // them are.
@@ -156,7 +173,28 @@ impl Clocks {
             let median = || has_majority.then(|| clocks[(clocks.len() - 1) / 2]);
             self.agreed = fresh_peers().find_map(|peer| peer.agreed).or_else(median);
         }
-        self.sure = sure;
+        self.sure = sure && self.agreed.is_some();
+    }
+
+    fn follow(&mut self, readings: &Readings, has_all_clocks: bool, now: Mono) {
+        let allowance_ms = now.since(self.slewed_at).min(RECENT).as_millis() as i64 / SLEW_SHARE;
+        if allowance_ms > 0 {
+            self.slewed_at = now;
+        }
+        let has_waited = now.since(*self.undecided_since.get_or_insert(now)) >= UNDECIDED_MAX;
+        self.agreed = match self.agreed.and_then(|previous| readings.advance(previous, allowance_ms)) {
+            None => readings.begin(has_all_clocks || has_waited || self.agreed.is_some()),
+            advanced => advanced,
+        };
+    }
+
+    /// While this node knows no cluster time, returns the span in which the time lies if any of the known clocks is right, in Unix
+    /// milliseconds. Its own clock alone says nothing about how late it is at least.
+    pub(crate) fn doubt(&self, wall_ms: u64, now: Mono) -> Option<RangeInclusive<u64>> {
+        let time_ms = |offset: i64| (in_ms(now) + offset).max(1) as u64;
+        let span =
+            self.extremes.map_or(1..=wall_ms, |(earliest, latest)| time_ms(earliest)..=time_ms(latest));
+        self.agreed.is_none().then_some(span)
     }
 
     /// Cluster time in Unix milliseconds, or this node's own clock while it knows no cluster time.
@@ -192,13 +230,18 @@ fn in_ms(mono: Mono) -> i64 {
     (mono.0 / 1_000_000) as i64
 }
 
+/// Cluster time runs faster or slower by at most one part in this many.
+const SLEW_SHARE: i64 = 100;
+/// How long a node that has just started waits for further clocks, if those that agree differ much.
+pub(crate) const UNDECIDED_MAX: Duration = Duration::from_secs(2);
+/// A peer's cluster time may have been slewed since an older reply.
+const RECENT: Duration = Duration::from_millis(CLOCK_REPORT_VALID_MS);
 /// How far an estimate of a peer's clock may be off although neither clock has jumped.
 const NARROW_MISS_MS: i64 = FREEZE_MS as i64 / 4;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gramme_core::limits::CLOCK_REPORT_VALID_MS;
 
     const DAY: u64 = 24 * 3600 * 1000;
     const WALL: u64 = 1_760_000_000_000;
@@ -261,6 +304,40 @@ mod tests {
         settled(&mut clocks, &[(OTHERS[0], peer)], WALL + DAY, 1_000);
         assert!(!clocks.is_sure(), "one clock against one");
         assert_eq!(clocks.time_ms(WALL + DAY, at(1_000)), WALL);
+    }
+
+    /// Regression test: a lock of 6 s lasted 1.5 s, if one clock was 4.5 s behind and another node restarted.
+    #[test]
+    fn time_does_not_step_when_a_node_leaves_and_returns() {
+        let report = |ms, error_ms| TimeReport { wall_ms: WALL + ms - error_ms, agreed_ms: Some(WALL + ms) };
+        let mut clocks = Clocks::default();
+        for ms in (0..20_000).step_by(1_000) {
+            let peers = [(OTHERS[0], report(ms, 4_500)), (OTHERS[1], report(ms, 0))];
+            settled(&mut clocks, &peers[..if (5_000..15_000).contains(&ms) { 1 } else { 2 }], WALL + ms, ms);
+            assert_eq!((clocks.is_sure(), clocks.time_ms(WALL + ms, at(ms))), (true, WALL + ms));
+        }
+    }
+
+    #[test]
+    fn a_time_that_began_with_a_wrong_clock_is_slewed() {
+        let mut clocks = Clocks::default();
+        let mut error_at = |ms, peers: usize| {
+            let reports = [(OTHERS[0], says(WALL + ms - 4_000)), (OTHERS[1], says(WALL + ms))];
+            settled(&mut clocks, &reports[..peers], WALL + ms, ms);
+            clocks.is_sure().then(|| WALL + ms - clocks.time_ms(WALL + ms, at(ms)))
+        };
+        let errors = [(0, 1), (2_000, 1), (3_000, 2), (4_000, 2)].map(|(ms, peers)| error_at(ms, peers));
+        assert_eq!(errors, [None, Some(4_000), Some(3_990), Some(3_980)]);
+    }
+
+    #[test]
+    fn two_clocks_that_disagree_leave_the_time_in_doubt() {
+        let mut clocks = Clocks::default();
+        assert_eq!(clocks.doubt(WALL + DAY, at(0)), Some(1..=WALL + DAY));
+        settled(&mut clocks, &[(OTHERS[0], says(WALL))], WALL + DAY, 0);
+        assert_eq!(clocks.doubt(WALL + DAY, at(0)), Some(WALL..=WALL + DAY));
+        settled(&mut clocks, &[(OTHERS[1], says(WALL))], WALL + DAY, 0);
+        assert_eq!(clocks.doubt(WALL + DAY, at(0)), None);
     }
 
     #[test]

@@ -119,6 +119,8 @@ pub enum Fact {
     Report(SwitchReport),
     /// The newest layout that this node knows, now that it has compared its gossip with a peer's. Only shard 0 sends it, once.
     NewestLayout(gramme_core::paxos::Decree),
+    /// No member knows the strict buckets that this node remembers. Only shard 0 sends it, once.
+    StrictBucketsLost,
     /// A peer uses different layouts than this node. Only shard 0 acts on this.
     Differs(NodeId),
     /// A peer has rejected this node because it was removed from the cluster. The server sends this after a handshake. A shard ignores it
@@ -237,6 +239,11 @@ impl Env {
     /// node is unsure of the time it is 0, so that no value counts as deleted.
     pub(crate) fn past_ms(&self, after_ms: u64) -> u64 {
         if self.clocks().is_sure() { self.time_ms().saturating_sub(after_ms) } else { 0 }
+    }
+
+    /// See [`Clocks::doubt`].
+    pub(crate) fn time_in_doubt(&self) -> Option<std::ops::RangeInclusive<u64>> {
+        self.clocks.borrow().doubt(self.wall_ms(), self.now())
     }
 
     /// What this shard knows of its node's and its peers' clocks.

@@ -31,10 +31,10 @@ use crate::heal::trees;
 use crate::heal::{closing, exchange, handoff, hint_holders, merge_siblings, reclaim, repair_row};
 use crate::peers::Arrival;
 use crate::request::{Call, ClientState, Request, Response};
-use crate::ring::{cluster_gossip, install, leave, lost_votes, steps, strict_buckets};
+use crate::ring::{cluster_gossip, install, leave, lost_votes, startup, steps, strict_buckets};
 use crate::ring::{notifications, upgrade, users, votes};
 use crate::shard::{Node, Options};
-use crate::transact::{self, Delivery, Popped};
+use crate::transact::{self, Popped};
 use gramme_core::bucket::Level;
 use gramme_core::{Key, PartitionId};
 use gramme_storage::EngineError;
@@ -91,6 +91,7 @@ impl Node {
         if self.0.options.shard == 0 {
             self.0.env.spawn("cluster gossip", cluster_gossip::run_loop(self.clone()));
             self.0.env.spawn("cluster news", cluster_gossip::apply_loop(self.clone()));
+            startup::check_for_total_loss(&self);
             self.0.env.spawn("vote again", lost_votes::recover_loop(self.clone()));
         }
         strict_buckets::follow_layouts(&self);
@@ -257,10 +258,7 @@ impl Node {
         Box::pin(async move {
             let (_permit, arrival) = node.admit_run(&run, &client).await.map_err(Failure::not_applied)?;
             node.task("blocking command", async move |node| match strict::route(node, &run) {
-                Route::Strict(bucket) => {
-                    let (ran, taken) = Box::pin(crate::strict::run(node, bucket, run, arrival)).await?;
-                    Ok((ran, taken.map(|taken| Delivery::begin(node, taken))))
-                }
+                Route::Strict(bucket) => Box::pin(crate::strict::run(node, bucket, run, arrival)).await,
                 Route::Ordinary(_ordinary) => transact::submit_guarded(node, run, arrival).await,
             })
             .await

@@ -309,6 +309,10 @@ pub enum Probe {
     StrictReplicaDeleted,
     /// A replica of a strict bucket has replaced a page of rows with those of another, because some were damaged.
     StrictRowsRepaired,
+    /// This node's replica of a strict bucket has other entries or rows than the others.
+    StrictDiverged,
+    /// This node remembers strict buckets that no member knows, because all have lost their data.
+    StrictBucketsLost,
     /// The leader of a strict bucket has handed over to another replica.
     StrictHandedOver,
     /// This node, as the leader, has finished copying a bucket that was made strict.

@@ -29,7 +29,7 @@ pub use status::{
     OverloadStatus, PeerStatus, Refilling, Status,
 };
 
-pub use strict::{Role, StrictReplica, StrictStatus, Voters};
+pub use strict::{Role, StrictGauges, StrictReplica, StrictStatus, Voters};
 
 use gramme_core::bucket::{BucketSettings, Level, Mode};
 use gramme_core::gossip::level::LIFETIMES_FROM;
@@ -122,6 +122,12 @@ pub enum Request {
     Recover(String),
     /// Ask a strict bucket's leader for the bucket's stage and size.
     Inspect(String),
+    /// List one page of the ordinary values under a strict bucket's name; any shard.
+    ListHidden(ListPage),
+    /// Delete all those values; any shard.
+    RemoveHidden(String),
+    /// Abort the script that a strict bucket's leader runs.
+    KillScript(String),
     /// Report the replicas of every strict bucket.
     StrictBuckets,
     /// Report the sizes of the buckets in this node's replica of a partition.
@@ -230,7 +236,7 @@ pub enum Response {
     Replicated,
     /// For `Run`.
     Ran(Box<Ran>),
-    /// For `List`.
+    /// For `List` and `ListHidden`.
     Listed(Listed),
     /// For `Feed`.
     Fed(Box<Fed>),
@@ -264,6 +270,10 @@ pub enum Response {
     Recovered(NodeId),
     /// For `Inspect`.
     Inspected(gramme_wire::strict::BucketRow),
+    /// For `RemoveHidden`: how many keys it has deleted.
+    RemovedHidden(u64),
+    /// For `KillScript`: whether there was a script.
+    Killed(bool),
     /// For `StrictBuckets`, sorted by name.
     StrictBuckets(Vec<StrictStatus>),
     /// For `Sizes`.

@@ -4,29 +4,34 @@
 //! ```text
 //! as a door     calls          turns clients' requests into work for the leader (`pages`: listings and backups)
 //!               door           resends work until a leader replies
+//!               pops           confirms or withdraws what a blocking pop has taken
+//!               scripts        asks what keeps the leader busy, and kills scripts
 //!               restore        writes the values of a backup that the bucket has lost
-//!               status         asks the replicas for their state
+//!               status         asks the replicas for their state (`gauges`: this node's own view)
 //!               remote         reaches the group's nodes in other regions
 //! as a leader   queue          holds the work that waits for a round
 //!               leader         runs rounds
 //!               draft          does a round's work (`execute`: commands; `direct`: the rest; `records`: their reads and rows)
+//!               time           decides which time a round may rely on
 //!               sessions       recognises resent work
 //!               convert        moves the bucket's ordinary records into the group
 //!               members        makes the voters follow the ring
 //!               learners       finds the replicas in other regions
-//!               handover       gives up leading
+//!               handover       gives up leading (`rebalance`: to spread the leaders)
 //! as a replica  replica        creates, runs and deletes the node's replica
 //!               found          creates the first replicas of a group
 //!               serve          serves the requests of other nodes
 //!               startup        guards against an old copy of the disk
 //!               copy           copies all rows to a replica that is far behind
 //!               repair         replaces damaged rows (`ranges`: the pages of both)
+//!               compare        finds out whether this replica has diverged
 //!               state_machine  applies committed entries
 //!               log, disk      store the log, and all rows
 //!               raft           adapts the Raft library
 //! ```
 
 mod calls;
+mod compare;
 mod convert;
 mod copy;
 mod direct;
@@ -36,20 +41,24 @@ mod draft;
 mod execute;
 mod feed;
 mod found;
+mod gauges;
 mod handover;
 mod leader;
 mod learners;
 mod log;
 mod members;
 mod pages;
+mod pops;
 mod queue;
 mod raft;
 mod ranges;
+mod rebalance;
 mod records;
 mod remote;
 mod repair;
 mod replica;
 mod restore;
+mod scripts;
 mod serve;
 mod sessions;
 mod startup;
@@ -59,18 +68,21 @@ mod status;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod time;
 
 pub(crate) use calls::{close, confirm, get, inspect, put, run, watch};
-pub(crate) use convert::has_ordinary_values;
+pub(crate) use convert::{has_ordinary_values, list_hidden, remove_hidden};
 pub(crate) use draft::being_converted;
 pub(crate) use feed::feed_page;
-pub(crate) use found::prepare_founder;
+pub(crate) use found::{prepare_founder, unconfirmed_by};
+pub(crate) use gauges::gauges;
 pub(crate) use pages::{copy, list};
 pub(crate) use remote::serve_region;
 pub(crate) use restore::{closed_groups, mark_recovery, mark_restored, restore, surviving_index};
+pub(crate) use scripts::kill_script;
 pub(crate) use status::{best_survivor, locate, own_replica, statuses};
 
-use crate::env::{Env, Mono};
+use crate::env::Mono;
 use crate::peers::refused;
 use crate::request::Findings;
 use crate::shard::{Node, now_or_later};
@@ -81,7 +93,7 @@ use gramme_core::strict::{GroupId, StrictBucket};
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::strict::{Description, StrictCall, StrictReply, StrictRequest};
 use gramme_wire::{PeerReply, PeerRequest, Reason};
-use raft::Scoped;
+use raft::{Scope, Scoped};
 use replica::Replica;
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -93,7 +105,7 @@ use tokio::sync::Mutex;
 /// A strict bucket at one shard. Every shard has a door, and the one that owns the bucket's partition may have a replica.
 struct Group {
     bucket: StrictBucket,
-    env: Rc<Env>,
+    scope: Rc<Scope>,
     door: door::Door,
     replica: RefCell<Option<Rc<Replica>>>,
     /// Whether this shard may have a replica on disk, even if that is not running.
@@ -157,11 +169,19 @@ pub(crate) fn follow_layouts(node: &Node) {
 }
 
 fn start(node: &Node, bucket: StrictBucket) {
-    let (env, partition) = (Rc::new(node.0.env.clone()), bucket.group.partition);
+    let (scope, partition) = (Scope::new(node.0.env.clone(), node.timeouts()), bucket.group.partition);
     let (has_rows, rows_lock) = (Cell::new(is_own(node, partition)), rows_lock(node, partition));
     let (door, replica, is_retired, retired) = Default::default();
-    let group =
-        Rc::new(Group { bucket, env: env.clone(), door, replica, has_rows, rows_lock, is_retired, retired });
+    let group = Rc::new(Group {
+        bucket,
+        scope: scope.clone(),
+        door,
+        replica,
+        has_rows,
+        rows_lock,
+        is_retired,
+        retired,
+    });
     node.0.strict_groups.borrow_mut().insert(partition, Rc::downgrade(&(group.clone() as Rc<dyn Any>)));
     let node = node.clone();
     let keep = async move {
@@ -172,7 +192,7 @@ fn start(node: &Node, bucket: StrictBucket) {
             group.unless_retired(std::future::pending::<()>()).await;
         }
     };
-    env.spawn("strict bucket", Scoped::new(&env, keep));
+    scope.env.spawn("strict bucket", Scoped::new(&scope, keep));
 }
 
 fn is_own(node: &Node, partition: PartitionId) -> bool {
@@ -187,7 +207,7 @@ fn rows_lock(node: &Node, partition: PartitionId) -> Rc<Mutex<()>> {
 pub(crate) async fn hand_over_all(node: &Node) {
     let hand_over = |group: Rc<Group>| {
         let (node, replica) = (node.clone(), group.replica()?);
-        Some(Scoped::new(&group.env, async move { handover::hand_over(&node, &replica).await }))
+        Some(Scoped::new(&group.scope, async move { handover::hand_over(&node, &replica).await }))
     };
     join_all(Group::all(node).into_iter().filter_map(hand_over)).await;
 }
@@ -205,7 +225,7 @@ pub(crate) fn replicated_here(node: &Node) -> Vec<String> {
 pub(crate) async fn verify(node: &Node, name: &str) -> (Findings, bool) {
     let Some(group) = Group::named(node, name) else { return Default::default() };
     let node = node.clone();
-    let scrub = Scoped::new(&group.env.clone(), async move {
+    let scrub = Scoped::new(&group.scope.clone(), async move {
         let Some(replica) = group.replica() else { return Default::default() };
         let mut findings = Findings::default();
         let is_complete =
@@ -239,7 +259,8 @@ async fn serve_here(node: Node, id: GroupId, request: StrictRequest, deadline: M
         return found::prepare_here(&node, id).await;
     }
     let group = Group::find(&node, id)?;
-    Scoped::new(&group.env.clone(), async move { serve::serve(&node, &group, request, deadline).await }).await
+    Scoped::new(&group.scope.clone(), async move { serve::serve(&node, &group, request, deadline).await })
+        .await
 }
 
 /// Whether this shard votes in every group of which its node is a home, together with the other homes. A ring change waits for that,

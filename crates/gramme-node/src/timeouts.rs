@@ -36,6 +36,10 @@ impl Timeouts {
         timeouts
     }
 
+    pub(crate) fn factor(self) -> u32 {
+        self.factor
+    }
+
     pub fn scale(self, timeout: Duration) -> Duration {
         timeout * self.factor
     }

@@ -5,4 +5,5 @@ pub mod identity;
 pub mod partitions;
 pub mod settings;
 pub(crate) mod store;
+pub(crate) mod strict_file;
 pub(crate) mod tls;

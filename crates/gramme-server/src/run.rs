@@ -24,6 +24,7 @@ use crate::config::cluster_file::ClusterFile;
 use crate::config::identity::Identity;
 use crate::config::settings::{EngineKind, Settings};
 use crate::config::store::Store;
+use crate::config::strict_file::StrictFile;
 use crate::config::tls::Tls;
 use crate::doors::Doors;
 use crate::net::ConnectionLimit;
@@ -205,7 +206,7 @@ impl Server {
             file.secrets,
             identity,
             tls.clone(),
-            first,
+            (first, StrictFile::open(settings.strict_file.clone(), file.cluster, settings.node_id)),
             settings.seeds.clone(),
             settings.timeouts,
         );
@@ -364,6 +365,7 @@ impl Server {
             tokio::select! {
                 () = accept_loop(service, doors, sockets) => {}
                 () = memory.monitor() => {}
+                () = cluster.strict_file.clone().follow(cluster.rings()) => {}
                 () = cluster.keyring.reload_loop(cluster_file, cluster.hello.cluster) => {}
             }
         };

@@ -109,6 +109,7 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
         shards: shards.count(),
         store,
         directory,
+        remembered: cluster.strict_file.noted(),
         cache_bytes,
         hint_bytes_max,
         timeouts: service.cluster.timeouts,
@@ -307,6 +308,7 @@ async fn measure(
         metrics.audit_oldest.set(from_u64(status.audits.oldest_ms / 1000));
         metrics.audits_missing.set(from_usize(status.audits.missing));
         metrics.audits_different.set(from_usize(status.audits.different));
+        service.metrics.strict.update(index, &status.strict);
         metrics.damaged.set(from_usize(status.damaged));
         metrics.tombstones(from_u64(status.tombstones));
         metrics.connected.set(from_usize(links.connected()));

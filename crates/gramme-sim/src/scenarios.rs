@@ -128,7 +128,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 150] = [
+pub const ALL: [Scenario; 161] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -493,6 +493,13 @@ pub const ALL: [Scenario; 150] = [
     redis::strict::RING,
     redis::strict::WIPE,
     redis::strict::ROLLBACK,
+    redis::strict::DIVERGE,
+    redis::timing::ORDINARY_CLOCK,
+    redis::timing::CLOCK,
+    redis::timing::COLD_START,
+    redis::timing::SLOW_DISKS,
+    redis::timing::SLOW_NETWORK,
+    jobs::STRICT,
     redis::conversion::CONVERT,
     redis::conversion::CONVERT_POWER,
     redis::conversion::CONVERT_CUT,
@@ -500,12 +507,16 @@ pub const ALL: [Scenario; 150] = [
     redis::conversion::ABORT,
     redis::conversion::FORGOTTEN,
     redis::conversion::FORGOTTEN_ALONE,
+    redis::conversion::FORGOTTEN_PAIR,
+    redis::conversion::CONVERT_EVENTS,
     redis::conversion::RECOVER,
     redis::strict_regions::CUT,
     redis::strict_regions::FAULTS,
     redis::strict_regions::CONVERT,
     redis::strict_regions::LINK,
     redis::strict_regions::LOST,
+    redis::strict_regions::THIRD,
+    redis::strict_regions::RIVALS,
     cache::HEALTHY,
     cache::RING,
     cache::FAULTS,

@@ -392,7 +392,10 @@ pub const SAFE_QUEUES: u64 = 1 << 12;
 pub const HEARTBEATS: u64 = 1 << 13;
 /// Feature bit: the node reports its Paxos acceptor's state to a member that has lost its own.
 pub const ACCEPTOR_STATES: u64 = 1 << 14;
-pub const FEATURES: u64 = REQUIRED | LIFETIMES | FAILOVER | SAFE_QUEUES | HEARTBEATS | ACCEPTOR_STATES;
+/// Feature bit: as the leader of a strict bucket, the node reports and kills its scripts.
+pub const SCRIPT_KILLS: u64 = 1 << 15;
+pub const FEATURES: u64 =
+    REQUIRED | LIFETIMES | FAILOVER | SAFE_QUEUES | HEARTBEATS | ACCEPTOR_STATES | SCRIPT_KILLS;
 /// The oldest peer protocol of this release.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The newest peer protocol of this release.

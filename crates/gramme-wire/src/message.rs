@@ -106,6 +106,11 @@ impl Body {
                 SAFE_QUEUES
             }
             Body::Request(PeerRequest::Acceptor) => ACCEPTOR_STATES,
+            Body::Request(PeerRequest::Strict(call)) => call.required_features(),
+            Body::Request(PeerRequest::Region(call)) => match &call.request {
+                RegionRequest::Strict(call) => call.required_features(),
+                _ => 0,
+            },
             Body::Reply(PeerReply::Fenced { .. }) => FAILOVER,
             Body::Request(PeerRequest::Transact { message, .. }) if message.needs_failover() => FAILOVER,
             Body::Request(PeerRequest::Relay(relay)) => match &relay.content {

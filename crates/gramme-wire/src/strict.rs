@@ -92,6 +92,12 @@ pub struct StrictCall {
     pub request: StrictRequest,
 }
 
+impl StrictCall {
+    pub(crate) fn required_features(&self) -> u64 {
+        if matches!(self.request, StrictRequest::Script { .. }) { crate::hello::SCRIPT_KILLS } else { 0 }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub enum StrictRequest {
     /// From one replica to another. A node refuses it unless its replica has the id `to`.
@@ -109,6 +115,8 @@ pub enum StrictRequest {
     /// During a conversion, asks a node of another region whether the bucket has ordinary values there. It refuses until its region has
     /// ended all ordinary requests, and unless `regions` are exactly the regions that it knows, its own included.
     CheckEmpty { regions: Vec<RegionId> },
+    /// Asks a leader whether it runs a slow script. With `kill`, it aborts that.
+    Script { kill: bool },
 }
 
 impl StrictRequest {
@@ -224,6 +232,10 @@ pub enum StrictReply {
     /// For `CheckEmpty`.
     Checked {
         is_empty: bool,
+    },
+    /// For `Script`: how long the script has run, if there is one.
+    Script {
+        running_ms: Option<u64>,
     },
 }
 

@@ -8,6 +8,8 @@ use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
 use gramme_wire::resp::Reply;
 use mlua::{HookTriggers, Lua, LuaString, VmState};
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Returns whether a script's time is up. The server measures CPU time, and the simulator counts the calls.
 pub type Timer = Box<dyn FnMut() -> bool>;
@@ -21,7 +23,27 @@ pub fn count_checks(time_ms: u64) -> Timer {
     Box::new(move || checks.next().is_none())
 }
 
+/// Lets another thread abort the scripts of this one.
+#[derive(Clone, Default)]
+pub struct KillSwitch(Arc<AtomicBool>);
+
+impl KillSwitch {
+    /// Makes the scripts of this thread obey a switch, or none.
+    pub fn install(switch: Option<KillSwitch>) {
+        KILL_SWITCH.set(switch);
+    }
+
+    pub fn set(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
 thread_local! {
+    static KILL_SWITCH: RefCell<Option<KillSwitch>> = const { RefCell::new(None) };
     static TIMER: RefCell<Option<Timer>> = const { RefCell::new(None) };
     static MEMORY_BYTES: Cell<usize> = const { Cell::new(SCRIPT_MEMORY_BYTES_MAX) };
     /// The size of the heap at the last check; `None` once a large allocation has switched the script to more frequent checks.
@@ -44,6 +66,7 @@ struct HeapLimits {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Abort {
     Time,
+    Killed,
     Memory,
     /// The script used a key that is not in KEYS, although its user may access only some keys.
     UndeclaredKey,
@@ -57,6 +80,7 @@ impl Abort {
             Abort::Time => Reply::err(format_args!(
                 "the script took more than {time_ms} ms of CPU time, so it was aborted and changed nothing"
             )),
+            Abort::Killed => Reply::err("Script killed by user with SCRIPT KILL, so it changed nothing"),
             Abort::Memory => Reply::err(format_args!(
                 "the script needs more than {} MiB of memory, so it was aborted and changed nothing",
                 SCRIPT_MEMORY_BYTES_MAX >> 20
@@ -170,6 +194,9 @@ pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
 }
 
 pub(super) fn check_time() -> mlua::Result<()> {
+    if KILL_SWITCH.with_borrow(|switch| switch.as_ref().is_some_and(KillSwitch::is_set)) {
+        return Err(Abort::Killed.raise());
+    }
     let is_up = TIMER.with_borrow_mut(|timer| timer.as_mut().is_some_and(|is_up| is_up()));
     // An earlier abort keeps its reason. It is raised again here in case a stack overflow has replaced its error.
     if is_up || ABORT.with_borrow(Option::is_some) { Err(Abort::Time.raise()) } else { Ok(()) }

@@ -67,14 +67,15 @@ pub(crate) async fn flush_below(
 }
 
 /// Has the primary replace a strict bucket's former values `below` a frontier with tombstones. Unlike a flush, this works across holes.
+/// Returns how many keys it had.
 pub(crate) async fn delete_below(
     node: &Node,
     partition: PartitionId,
     bucket: &str,
     below: &Frontier,
-) -> Option<()> {
+) -> Option<u64> {
     let primary = *homes_in_order(node, partition)?.first()?;
-    flush_at(node, primary, partition, bucket, below).await.ok().map(drop)
+    flush_at(node, primary, partition, bucket, below).await.ok()
 }
 
 /// Returns the homes of a partition, if they hold its only copies and all are up. The primary comes first: every Redis command reads its

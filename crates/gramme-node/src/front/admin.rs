@@ -51,6 +51,12 @@ impl Node {
                 self.change("recover", recover).await?
             }
             Request::Inspect(name) => Response::Inspected(strict::inspect(self, &name, deadline).await?.0),
+            Request::ListHidden(page) => Response::Listed(strict::list_hidden(self, page).await?),
+            Request::RemoveHidden(name) => {
+                let remove = async move |node: &Node| strict::remove_hidden(node, &name).await;
+                Response::RemovedHidden(self.task("remove hidden values", remove).await?)
+            }
+            Request::KillScript(name) => Response::Killed(strict::kill_script(self, &name).await),
             Request::StrictBuckets => Response::StrictBuckets(strict::statuses(self).await),
             Request::Nodes => Response::Nodes(self.nodes_known()),
             Request::Ring => self.ring(),

@@ -23,6 +23,15 @@ impl Node {
             let arrival = Arrival::from_client(self.0.env.now(), call.client.emptied);
             return Ok((None, arrival, arrival.at + timeout));
         };
+        match request {
+            Request::Create(puts) => {
+                startup::refuse_forgotten(self, puts.iter().map(|put| put.key.bucket()))?
+            }
+            Request::RestoreNew(records) => {
+                startup::refuse_forgotten(self, records.iter().map(|pulled| pulled.key.bucket()))?
+            }
+            _ => startup::refuse_forgotten(self, applicant.bucket.into_iter())?,
+        }
         // Only these have a client's own timeout. They are refused while that is cheap, and their outcome certain. The clients of the
         // others expect a busy server to be slow, not to fail.
         let has_deadline = matches!(request, Request::Get(_) | Request::Put(_));
@@ -39,6 +48,7 @@ impl Node {
         client: &ClientState,
     ) -> Result<(Permit, Arrival), Reason> {
         self.wait_for_startup().await;
+        startup::refuse_forgotten(self, super::strict::buckets_of(run))?;
         let bucket = run.commands.first().map(|command| command.bucket());
         self.enter_intake(Applicant { client, bucket, timeout: None, is_bulk: false, is_run: true }).await
     }

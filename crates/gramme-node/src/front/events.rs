@@ -33,6 +33,7 @@ impl Node {
             Event::Fact(Fact::Level(level)) => self.0.env.raise_level(level),
             Event::Fact(Fact::Layouts(installing)) => self.0.layout_switch.enqueue(installing),
             Event::Fact(Fact::NewestLayout(newest)) => startup::on_newest_layout(self, newest),
+            Event::Fact(Fact::StrictBucketsLost) => self.0.startup.are_strict_buckets_lost.set(true),
             Event::Fact(Fact::Report(report)) => steps::on_report(self, report),
             Event::Fact(Fact::Differs(peer)) if self.0.options.shard == 0 => {
                 cluster_gossip::send_digest(self, peer)

@@ -5,8 +5,10 @@ use crate::replica::{Replica, TreeState};
 use crate::request::{BucketSize, Health, PartitionSizes};
 use crate::shard::Node;
 use crate::store::rows;
+use gramme_core::bucket::Mode;
 use gramme_core::size::{BucketSizes, Size};
 use gramme_core::{Key, NodeId, PartitionId};
+use std::collections::BTreeMap;
 
 impl Node {
     /// The sizes of the buckets in this node's own rows of a partition, including writes that are not yet durable. `None` if this shard is
@@ -33,6 +35,25 @@ impl Node {
             buckets,
             is_first_home: self.first_usable_home(partition) == Some(self.id()),
         }
+    }
+
+    /// See [`Status::hidden_keys`](crate::request::Status::hidden_keys).
+    pub(super) fn hidden_keys(&self) -> BTreeMap<String, u64> {
+        let (strict, mut counts) = (self.strict_buckets(), BTreeMap::new());
+        let homes = if strict.is_empty() { Vec::new() } else { self.homes() };
+        for (partition, _) in
+            homes.into_iter().filter(|(partition, _)| self.first_usable_home(*partition) == Some(self.id()))
+        {
+            self.0.trees.with(partition, |state| {
+                for (bucket, size) in state.sizes().into_iter().flat_map(BucketSizes::iter) {
+                    let keys = size.visible_keys(Mode::Lww);
+                    if keys > 0 && strict.get(bucket).is_some() {
+                        *counts.entry(bucket.to_owned()).or_default() += keys;
+                    }
+                }
+            });
+        }
+        counts
     }
 
     /// Picks one of a bucket's rows in a partition, by its position in the engine's index.

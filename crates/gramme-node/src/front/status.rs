@@ -57,6 +57,8 @@ impl Node {
             conflicts: conflicts(self),
             busy: busy(self),
             audits: repair::audits(self),
+            hidden_keys: self.hidden_keys(),
+            strict: crate::strict::gauges(self),
             regions: crate::heal::regions::status::status(self),
         }
     }

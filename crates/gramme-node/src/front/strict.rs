@@ -4,6 +4,7 @@ use crate::coordinate;
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::request::{BucketSize, Call, PartitionSizes, Request, Response};
+use crate::ring::startup;
 use crate::shard::Node;
 use crate::{strict, transact};
 use futures_util::stream::{self, StreamExt};
@@ -152,7 +153,7 @@ pub(super) fn route(node: &Node, run: &Run) -> Route {
     used.flatten().map_or(Route::Ordinary(strict), Route::Strict)
 }
 
-fn buckets_of(run: &Run) -> impl Iterator<Item = &'static str> {
+pub(super) fn buckets_of(run: &Run) -> impl Iterator<Item = &'static str> {
     // A script queries its door before it selects another database.
     let queries = run.commands.iter().flat_map(|command| &command.query_replies);
     let selected = queries.filter_map(|(query, _)| {
@@ -177,8 +178,10 @@ pub(super) async fn submit_put_back(node: &Node, run: Run) -> Result<Ran, Failur
 /// to learn the layouts.
 pub(super) fn takes_for_ordinary(node: &Node, request: &PeerRequest) -> bool {
     let live = node.0.live.borrow();
-    let is_strict = |key: &Key| live.is_strict_everywhere(key.bucket());
-    !live.strict_buckets().is_empty()
+    let is_strict_bucket =
+        |bucket: &str| live.is_strict_everywhere(bucket) || startup::has_forgotten(node, bucket);
+    let is_strict = |key: &Key| is_strict_bucket(key.bucket());
+    (!live.strict_buckets().is_empty() || startup::has_forgotten_any(node))
         && match request {
             PeerRequest::Read { key, .. } | PeerRequest::ReadPrimary { key, .. } => is_strict(key),
             // Repairs have no fence.
@@ -189,9 +192,9 @@ pub(super) fn takes_for_ordinary(node: &Node, request: &PeerRequest) -> bool {
             PeerRequest::Check { keys } => keys.iter().any(is_strict),
             PeerRequest::Forward { put } | PeerRequest::Set { put } => is_strict(&put.key),
             PeerRequest::Create { puts } => puts.iter().any(|put| is_strict(&put.key)),
-            PeerRequest::List { bucket, .. } => live.is_strict_everywhere(bucket),
+            PeerRequest::List { bucket, .. } => is_strict_bucket(bucket),
             PeerRequest::Transact { message, .. } => match &**message {
-                Transact::Run { run, .. } => buckets_of(run).any(|bucket| live.is_strict_everywhere(bucket)),
+                Transact::Run { run, .. } => buckets_of(run).any(is_strict_bucket),
                 Transact::Lock(lock) => lock.keys.iter().any(|wanted| is_strict(&wanted.key)),
                 _ => false,
             },

@@ -74,6 +74,10 @@ pub struct Status {
     pub busy: Vec<BusyCollection>,
     /// The regions that are linked or parked, and those that ask to be linked.
     pub regions: Vec<super::RegionStatus>,
+    /// This shard's strict buckets whose voters are in this region.
+    pub strict: Vec<super::StrictGauges>,
+    /// For each strict bucket, the keys with ordinary values under its name. Only a key's first usable home counts it.
+    pub hidden_keys: std::collections::BTreeMap<String, u64>,
 }
 
 /// Why a shard has had more requests than it can serve, for longer than a burst.

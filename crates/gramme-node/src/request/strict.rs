@@ -51,3 +51,16 @@ pub enum Role {
     /// The node has not replied.
     Unreachable,
 }
+
+/// What one node knows of a strict bucket without asking others. The counts are 0 unless it leads.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StrictGauges {
+    pub bucket: String,
+    /// Whether this node leads, and a majority follows it.
+    pub is_leader: bool,
+    /// How many voters the bucket should have.
+    pub voters: usize,
+    pub voters_up: usize,
+    /// By how many entries the slowest voter lags.
+    pub lag: u64,
+}

@@ -248,9 +248,9 @@ pub(crate) fn reconcile(node: &Node, from: NodeId, step: Reconcile) {
     };
     match &step {
         Reconcile::Digest { .. } | Reconcile::Sums { .. } if reply.is_none() => {
-            startup::on_comparison(node, &[])
+            startup::on_comparison(node, from, &[])
         }
-        Reconcile::Listing { lines, .. } => startup::on_comparison(node, lines),
+        Reconcile::Listing { lines, .. } => startup::on_comparison(node, from, lines),
         _ => {}
     }
     let agrees = reply.is_none() && matches!(step, Reconcile::Digest { .. });

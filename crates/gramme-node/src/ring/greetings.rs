@@ -1,4 +1,4 @@
-//! Keeps in touch with other regions. Every second, shard 0 of each node greets one node of each region that its layout names. The greeting
+//! Keeps in touch with other regions. Every second, shard 0 of each node greets one node of each region that it knows of. The greeting
 //! measures the link, and exchanges whatever differs: the regions' descriptions, bucket settings and users.
 //!
 //! A region that is greeted by an unknown one stores that region's description. Gossip spreads it, and `gramme status` shows that the
@@ -16,7 +16,7 @@ use gramme_core::gossip::level::{LIFETIMES_FROM, REGIONS_FROM};
 use gramme_core::gossip::{Entry, Name, NodeFact};
 use gramme_core::layout::Member;
 use gramme_core::limits::{GREET_MS, REGION_SILENCE_MS};
-use gramme_core::region::{Description, LinkState, Region};
+use gramme_core::region::{Description, LinkState, Region, Regions};
 use gramme_wire::{Greeting, Message, NamedBucket, PeerReply, Reason, RegionReply, RegionRequest};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -48,12 +48,23 @@ pub(crate) async fn run_loop(node: Node) {
         share_contacts(&node, &greeters);
         strict_regions::follow(&node);
         let (_, head) = stage::head(&node);
-        for region in head.regions().current().filter(|_| !node.is_leaving()) {
-            let (greeters, region) = (greeters.clone(), region.clone());
+        let regions = head.regions().current().cloned().chain(third_regions(&node, head.regions()));
+        for region in regions.filter(|_| !node.is_leaving()) {
+            let greeters = greeters.clone();
             node.spawn("greet", async move |node| greet(&node, &greeters, &region).await);
         }
         node.sleep_with_jitter(GREET_MS).await;
     }
+}
+
+/// Returns the regions that only other regions have linked. A plan can link one only once it has its description.
+fn third_regions(node: &Node, own: &Regions) -> impl Iterator<Item = Region> + use<> {
+    let descriptions = Vec::from_iter(
+        node.connected_regions().into_iter().filter_map(|region| node.contact(region).description),
+    );
+    let linked = descriptions.iter().flat_map(|description| description.regions.linked());
+    let unknown = linked.filter(|third| third.id != node.region_id() && own.get(third.id).is_none());
+    BTreeMap::from_iter(unknown.map(|third| (third.id, third.clone()))).into_values()
 }
 
 async fn greet(node: &Node, greeters: &Greeters, region: &Region) {

@@ -3,11 +3,18 @@
 //!
 //! The gossip of a single peer is enough, and every peer compares its gossip as soon as it connects. A node that reaches nobody stops
 //! waiting, since it must stay writeable.
+//!
+//! That peer may be empty too. So a node also remembers the strict buckets outside its data directory. It refuses those that it has
+//! *forgotten* until it has their layout again, or all members turn out to have lost it.
 
+use super::stage;
 use crate::env::Fact;
+use crate::probe::Probe;
 use crate::shard::Node;
+use gramme_core::NodeId;
 use gramme_core::gossip::Line;
 use gramme_core::paxos::Decree;
+use gramme_wire::Reason;
 use std::time::Duration;
 
 /// Resolves once this shard may serve clients.
@@ -22,11 +29,14 @@ pub(crate) async fn wait(node: &Node) {
 }
 
 /// Shard 0 has found that a peer's gossip differs from its own in these entries at most.
-pub(super) fn on_comparison(node: &Node, theirs: &[Line]) {
+pub(super) fn on_comparison(node: &Node, peer: NodeId, theirs: &[Line]) {
     if node.0.startup.newest.get().is_none() {
         node.0.startup.listing.replace(Some(theirs.to_vec()));
-        on_gossip(node);
     }
+    if has_forgotten_any(node) {
+        node.0.startup.listings.borrow_mut().insert(peer, theirs.to_vec());
+    }
+    on_gossip(node);
 }
 
 /// Shard 0 has stored new entries. Once it has one for each name that the peer has listed, it has all of the peer's layouts.
@@ -36,6 +46,54 @@ pub(super) fn on_gossip(node: &Node) {
         let (newest, _) = node.0.ring_change.chain.borrow().head();
         node.0.env.notify_shards(Fact::NewestLayout(newest));
         on_newest_layout(node, newest);
+    }
+    check_for_total_loss(node);
+}
+
+/// Gives up the forgotten strict buckets once this node has the gossip of all members, and still lacks them.
+pub(crate) fn check_for_total_loss(node: &Node) {
+    if !has_forgotten_any(node) {
+        return;
+    }
+    let (head, listings) = (stage::head(node).1, node.0.startup.listings.borrow());
+    let is_known =
+        |peer| listings.get(&peer).is_some_and(|theirs| node.0.cluster.known().has_all_names(theirs));
+    let has_all_gossip = head.members().iter().all(|member| member.id == node.id() || is_known(member.id));
+    if has_all_gossip && head.strict_buckets().next_number() < node.0.options.remembered.next_number() {
+        node.0.startup.are_strict_buckets_lost.set(true);
+        node.0.env.notify_shards(Fact::StrictBucketsLost);
+        node.0.env.probe(Probe::StrictBucketsLost);
+    }
+}
+
+pub(crate) fn has_forgotten_any(node: &Node) -> bool {
+    let remembered = &node.0.options.remembered;
+    !remembered.is_empty()
+        && node.0.strict_buckets.borrow().next_number() < remembered.next_number()
+        && !node.0.startup.are_strict_buckets_lost.get()
+}
+
+/// Whether a bucket became strict in a layout that this node once had, and has lost.
+pub(crate) fn has_forgotten(node: &Node, bucket: &str) -> bool {
+    has_forgotten_any(node)
+        && !node.is_strict(bucket)
+        && node
+            .0
+            .options
+            .remembered
+            .get(bucket)
+            .is_some_and(|strict| strict.group.number() >= node.strict_buckets().next_number())
+}
+
+pub(crate) fn refuse_forgotten<'b>(
+    node: &Node,
+    mut buckets: impl Iterator<Item = &'b str>,
+) -> Result<(), Reason> {
+    match has_forgotten_any(node).then(|| buckets.find(|bucket| has_forgotten(node, bucket))).flatten() {
+        None => Ok(()),
+        Some(bucket) => Err(Reason::Strict(format!(
+            "the bucket {bucket} is strict, but this node has lost its data and reaches no node that has the bucket: try another node, and see `gramme status`"
+        ))),
     }
 }
 

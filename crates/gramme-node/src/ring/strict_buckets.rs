@@ -3,6 +3,7 @@
 
 use super::commit::{self, Quorum};
 use super::{stage, strict_regions};
+use crate::coordinate::within;
 use crate::request::{Health, Planned};
 use crate::shard::Node;
 use crate::strict;
@@ -125,8 +126,44 @@ pub(crate) async fn recover(node: &Node, name: &str) -> Result<NodeId, String> {
     })
     .await?;
     wait_for(node, || node.strict_buckets().get(name) != Some(&bucket)).await;
-    strict::mark_recovery(node, &bucket, surviving_index).await;
-    Ok(survivor)
+    let opening = node.task("open a recovered bucket", async move |node| {
+        let has_won = has_won(node, group).await;
+        if has_won {
+            strict::mark_recovery(node, &bucket, surviving_index).await;
+        }
+        Ok(has_won)
+    });
+    let opened = within(node, node.0.env.now() + node.timeouts().scale(OPENING_TIMEOUT), opening).await;
+    let current = node.strict_buckets().get(name).cloned();
+    match (
+        opened,
+        current
+            .as_ref()
+            .and_then(|current| current.region().or_else(|| strict::unconfirmed_by(node, current))),
+    ) {
+        (Some(Ok(false)), Some(region)) => Err(format!(
+            "region {} has recovered the bucket {name} at the same time, so it runs there",
+            node.region_name(region)
+        )),
+        (Some(Ok(false)), None) => Err("the bucket has changed meanwhile: see `gramme status`".to_owned()),
+        (None, Some(region)) => Err(format!(
+            "the recovery has begun, but the bucket opens only once region {} has learned of it: see `gramme status`",
+            node.region_name(region)
+        )),
+        _ => Ok(survivor),
+    }
+}
+
+/// Waits until all regions have adopted a recovered group, or another has replaced it.
+async fn has_won(node: &Node, group: GroupId) -> bool {
+    loop {
+        match stage::head(node).1.strict_buckets().with_incarnation(group.incarnation) {
+            None => return false,
+            Some(bucket) if strict::unconfirmed_by(node, bucket).is_none() => return true,
+            Some(_) => {}
+        }
+        node.sleep_with_jitter(ADOPTION_POLL_MS).await;
+    }
 }
 
 /// Says what a plan does to the strict buckets.
@@ -190,4 +227,6 @@ async fn wait_for(node: &Node, condition: impl Fn() -> bool) -> bool {
     node.wait_until(until, &node.0.ring_change.news, || condition().then_some(())).await.is_some()
 }
 
+const ADOPTION_POLL_MS: u64 = 100;
+const OPENING_TIMEOUT: Duration = Duration::from_secs(20);
 const CHECK_CLOSED_MS: u64 = 2000;

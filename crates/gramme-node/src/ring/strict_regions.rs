@@ -3,12 +3,12 @@
 
 use super::commit::{self, Quorum};
 use super::stage;
-use crate::request::{Health, Planned};
+use crate::request::{Health, Planned, StrictStatus};
 use crate::shard::Node;
 use crate::strict;
 use gramme_core::gossip::level::STRICT_FROM;
 use gramme_core::region::{LinkState, Region};
-use gramme_core::strict::StrictBuckets;
+use gramme_core::strict::{StrictBucket, StrictBuckets};
 use gramme_core::{Layout, RegionId};
 use gramme_wire::strict::Stage;
 
@@ -99,8 +99,16 @@ pub(crate) async fn check_links(node: &Node, planned: &Planned) -> Result<(), St
             ));
         }
     }
+    // The region that has a bucket's voters checks it when it links this one. Until then, this one cannot see its stage.
+    let is_in_sight = |status: &&StrictStatus| {
+        let region = head.strict_buckets().get(&status.name).and_then(StrictBucket::region);
+        region.is_none_or(|region| head.regions().get(region).is_some())
+    };
     let statuses = strict::statuses(node).await;
-    match statuses.iter().find(|status| status.state.as_ref().is_none_or(|state| state.stage != Stage::Open))
+    match statuses
+        .iter()
+        .filter(is_in_sight)
+        .find(|status| status.state.as_ref().is_none_or(|state| state.stage != Stage::Open))
     {
         Some(status) => Err(format!(
             "a region can be linked only while every strict bucket is open, and {} is not: see `gramme status`, and try again",

@@ -4,6 +4,7 @@ use crate::data_state::DataState;
 use crate::timeouts::Timeouts;
 use gramme_core::gossip::NodeFact;
 use gramme_core::limits::{AUDIT_MS, EXPIRY_AFTER_MS, EXPIRY_EARLY_MS, REGION_AUDIT_MS, SCRUB_MS};
+use gramme_core::strict::StrictBuckets;
 use gramme_core::{Layout, NodeId, PartitionId, StoreId};
 use std::sync::Arc;
 
@@ -22,6 +23,8 @@ pub struct Options {
     /// The id of the data directory.
     pub store: StoreId,
     pub directory: DataState,
+    /// The strict buckets that this node has noted outside its data directory, before this start.
+    pub remembered: StrictBuckets,
     /// The size of the cache of decoded records, in bytes.
     pub cache_bytes: usize,
     /// The bytes that this shard may keep as hints for homes.
@@ -64,6 +67,8 @@ pub struct Upkeep {
     pub strict_log_bytes: u64,
     /// The leader of a strict bucket ends a session that has been idle for this long. A door replaces its own much sooner.
     pub strict_session_ms: u64,
+    /// A leader hands over to the bucket's preferred one once that has been ready for about this long.
+    pub strict_rebalance_ms: u64,
 }
 
 impl Default for Upkeep {
@@ -78,6 +83,7 @@ impl Default for Upkeep {
             page_records_max: usize::MAX,
             strict_log_bytes: 64 << 20,
             strict_session_ms: 600_000,
+            strict_rebalance_ms: 15_000,
         }
     }
 }

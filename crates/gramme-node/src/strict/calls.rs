@@ -8,7 +8,7 @@ use crate::peers::Arrival;
 use crate::probe::Operation;
 use crate::request::{Get, Got};
 use crate::shard::Node;
-use crate::transact::{allowed_ms, announce_work};
+use crate::transact::{Popped, allowed_ms, announce_work};
 use bytes::Bytes;
 use gramme_commands::round::{is_put_back, route};
 use gramme_core::bucket::Mode;
@@ -16,18 +16,13 @@ use gramme_core::codec::decode_record;
 use gramme_core::limits::{REGIONS_MAX, ROUND_MS, elements_ms};
 use gramme_core::{Context, Key, Record};
 use gramme_wire::strict::{BucketRow, Output, Work};
-use gramme_wire::transact::{Ran, Receipt, Run, Taken};
+use gramme_wire::transact::{Receipt, Run};
 use gramme_wire::{Acks, Done, Failure, Put, Reason};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Runs Redis commands. Also returns the elements that a blocking command has popped.
-pub(crate) async fn run(
-    node: &Node,
-    bucket: &str,
-    mut run: Run,
-    arrival: Arrival,
-) -> Result<(Ran, Option<Taken>), Failure> {
+/// Runs Redis commands. Also returns the delivery of what a blocking command has popped.
+pub(crate) async fn run(node: &Node, bucket: &str, mut run: Run, arrival: Arrival) -> Popped {
     let _in_flight = node.track_in_flight();
     run.seed = node.0.env.random();
     let (route, (words, bytes)) = (route(&run), run.size());
@@ -36,12 +31,14 @@ pub(crate) async fn run(
     let deadline = node.0.env.now() + Duration::from_millis(allowed_ms(node, &route, work_ms));
     // Even a script that only reads may publish.
     let writes = (route.writes || route.has_scripts || is_put_back(&run)).then_some(arrival);
-    match door::submit(node, bucket, Work::Run(Arc::new(run)), Options { writes, work_ms, deadline }).await? {
-        Output::Ran(ran, taken) => {
+    match door::submit_popping(node, bucket, Work::Run(Arc::new(run)), Options { writes, work_ms, deadline })
+        .await?
+    {
+        (Output::Ran(ran, _), delivery) => {
             if let Some(receipt) = ran.receipts.last() {
                 await_regions(node, bucket, receipt.last, None, deadline).await?;
             }
-            Ok((ran, taken))
+            Ok((ran, delivery))
         }
         _ => Err(wrong_output()),
     }

@@ -5,14 +5,17 @@
 
 mod clean;
 mod empty;
+mod hidden;
 
 pub(crate) use empty::has_ordinary_values;
 pub(super) use empty::is_empty_here;
+pub(crate) use hidden::{list_hidden, remove_hidden};
 
 use super::pages::KeyRange;
 use super::queue::Task;
 use super::records::{Changes, data_row, due_row};
 use super::replica::Replica;
+use super::time::RoundTime;
 use crate::coordinate;
 use crate::probe::Probe;
 use crate::replica::overwrite_alone;
@@ -236,11 +239,21 @@ async fn read_page(
 impl Page {
     /// Adds a record's value, if it has one. Returns the size of its rows.
     fn add(&mut self, node: &Node, bucket: &StrictBucket, key: &Key, ordinary: Record) -> Option<usize> {
-        let now_ms = node.reading_ms();
+        let time = RoundTime::read(node);
+        // A value that still owes its `expired` event is copied as it was just before, and then expires in the strict bucket.
+        let now_ms = node
+            .0
+            .env
+            .notifications()
+            .owed_expiry_ms(&ordinary, Mode::Lww, time.now_ms)
+            .map_or(time.now_ms, |at_ms| at_ms - 1);
         let Some((put, stamp)) = put_of(key.clone(), ordinary, now_ms) else { return Some(0) };
         // No entry that a client writes has this index.
-        let written =
-            (Dot::new(bucket.group.incarnation, 1), stamp.unwrap_or_else(|| node.next_stamp()), node.id());
+        let written = (
+            Dot::new(bucket.group.incarnation, 1),
+            stamp.unwrap_or_else(|| time.value_stamp(node)),
+            node.id(),
+        );
         let rules = (&node.settings(&bucket.name).for_strict_bucket(), Standing::Committed);
         let record = Record::with_only(overwrite_alone(&Record::new(), &put, rules, written, now_ms).ok()?);
         let (row, stored) = (data_row(node, bucket.group, key), StoredRecord::new(&record));

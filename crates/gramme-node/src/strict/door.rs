@@ -3,24 +3,29 @@
 //!
 //! Invariant: once work that may write has been sent, only the leader's stored result can say that it was not applied.
 
+mod session;
+
+pub(super) use session::{Numbered, Session};
+
 use super::draft::not_open;
 use super::raft::Scoped;
 use super::remote::{ask_remote, transit};
-use super::{Group, ask, is_home, is_responsive};
+use super::{Group, ask, is_home, is_responsive, pops, scripts, status};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::shard::Node;
 use crate::shard::state::Source;
+use crate::transact::Delivery;
 use futures_util::StreamExt;
+use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 use gramme_core::limits::REGION_TRANSIT_MS;
-use gramme_core::strict::GroupId;
+use gramme_core::strict::{GroupId, StrictBucket};
 use gramme_core::{NodeId, RegionId};
-use gramme_wire::strict::{Output, Served, StrictReply, StrictRequest, Submission, Ticket, Work};
+use gramme_wire::strict::{Output, Served, StrictReply, StrictRequest, Submission, Work, WorkResult};
 use gramme_wire::{Failure, Reason};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -36,34 +41,8 @@ pub(super) struct Door {
     /// Why it had not, when the leader last said so. One client asks again for all, while it holds `polling`.
     not_open: RefCell<Option<Reason>>,
     polling: Mutex<()>,
-}
-
-struct Session {
-    id: u64,
-    last_number: Cell<u64>,
-    waiting: RefCell<BTreeSet<u64>>,
-    /// The leader has used the session at this time or later.
-    used_at: Cell<Mono>,
-    has_ended: Cell<bool>,
-}
-
-/// The number of some work in its session. Once it is dropped, the floor can pass it.
-struct Numbered {
-    session: Rc<Session>,
-    number: u64,
-}
-
-impl Numbered {
-    fn ticket(&self) -> Ticket {
-        let floor = self.session.waiting.borrow().first().copied().unwrap_or(self.number);
-        Ticket { session: self.session.id, number: self.number, floor }
-    }
-}
-
-impl Drop for Numbered {
-    fn drop(&mut self) {
-        self.session.waiting.borrow_mut().remove(&self.number);
-    }
+    /// What kept the leader busy at the last timeout, if anything, and when that was.
+    busy: Mutex<Option<(Option<Reason>, Mono)>>,
 }
 
 #[derive(Clone, Copy)]
@@ -87,53 +66,95 @@ pub(super) async fn submit(
     work: Work,
     options: Options,
 ) -> Result<Output, Failure> {
+    Ok(submit_popping(node, bucket, work, options).await?.0)
+}
+
+/// Like [`submit`], and also returns the delivery of what a blocking command has popped.
+pub(super) async fn submit_popping(
+    node: &Node,
+    bucket: &str,
+    work: Work,
+    options: Options,
+) -> Result<(Output, Option<Delivery>), Failure> {
     let Some(group) = Group::named(node, bucket) else {
         return Err(Failure::not_applied(Reason::Strict(format!("the bucket {bucket} is not strict"))));
     };
     let node = node.clone();
-    Scoped::new(&group.env.clone(), async move {
+    Scoped::new(&group.scope.clone(), async move {
         Sender { node: &node, group: &group, options }.submit(work).await
     })
     .await
 }
 
-struct Sender<'s> {
-    node: &'s Node,
-    group: &'s Group,
-    options: Options,
+pub(super) struct Sender<'s> {
+    pub(super) node: &'s Node,
+    pub(super) group: &'s Rc<Group>,
+    pub(super) options: Options,
 }
 
 impl Sender<'_> {
-    async fn submit(&self, work: Work) -> Result<Output, Failure> {
-        let (node, unsent) = (self.node, || Failure::not_applied(self.no_reply()));
+    async fn submit(&self, work: Work) -> Result<(Output, Option<Delivery>), Failure> {
+        let (node, unsent) = (self.node, async || Err(Failure::not_applied(self.explain_timeout().await)));
         if let Some(region) = self.group.bucket.region() {
-            self.wait_for_link(region).await.ok_or_else(unsent)?;
+            self.wait_for_link(region).await.ok_or_else(|| Failure::not_applied(self.no_reply()))?;
         }
         if !self.group.door.is_open.get() && !matches!(work, Work::Inspect | Work::Close) {
             self.wait_until_open().await.map_err(Failure::not_applied)?;
         }
         let Some(arrival) = self.options.writes else {
             let Some(Served::Done(result)) = self.send(|| Submission::Read(work.clone())).await else {
-                return Err(unsent());
+                return unsent().await;
             };
-            return result.map_err(|failure| *failure);
+            return Ok((result.map_err(|failure| *failure)?, None));
         };
-        let numbered =
-            within(node, self.options.deadline, self.number()).await.flatten().ok_or_else(unsent)?;
+        let Some(numbered) = within(node, self.options.deadline, self.number()).await.flatten() else {
+            return unsent().await;
+        };
         if node.may_have_waited(arrival) {
             return Err(Failure::not_applied(Reason::Frozen));
         }
-        let sent_at = node.0.env.now();
-        match self.send(|| Submission::Write(numbered.ticket(), work.clone())).await {
-            Some(Served::Done(result)) => {
-                numbered.session.used_at.update(|used_at| used_at.max(sent_at));
-                result.map_err(|failure| *failure)
-            }
-            other => {
-                numbered.session.has_ended.update(|has_ended| has_ended || other.is_some());
-                Err(Failure::maybe_applied(self.no_reply()))
-            }
+        let written = match &work {
+            Work::Run(run) if run.is_blocking => Box::pin(pops::pop(self, numbered, &work)).await,
+            _ => self.write(&numbered, &work).await.map(|result| (result, None)),
+        };
+        match written {
+            Some((result, delivery)) => Ok((result.map_err(|failure| *failure)?, delivery)),
+            None => Err(Failure::maybe_applied(self.explain_timeout().await)),
         }
+    }
+
+    /// Returns `None` if the outcome is unknown.
+    pub(super) async fn write(&self, numbered: &Numbered, work: &Work) -> Option<WorkResult> {
+        let (session, sent_at) = (&numbered.session, self.node.0.env.now());
+        let Served::Done(result) = self.send(|| Submission::Write(numbered.ticket(), work.clone())).await?
+        else {
+            session.has_ended.set(true);
+            return None;
+        };
+        session.used_at.update(|used_at| used_at.max(sent_at));
+        Some(result)
+    }
+
+    /// Asks the replicas whether the bucket has a leader, and what that is doing. One client asks for all.
+    async fn explain_timeout(&self) -> Reason {
+        let (node, bucket, began) = (self.node, &self.group.bucket, self.node.0.env.now());
+        let mut busy = self.group.door.busy.lock().await;
+        if !self.group.is_retired.get()
+            && busy.as_ref().is_none_or(|(_, at)| began.since(*at) > RESEND_TIMEOUT)
+        {
+            let (script, leader) =
+                Box::pin(join(scripts::running_script(node, bucket), status::leader(node, bucket))).await;
+            let slow = leader.map(|leader| {
+                Reason::Strict(format!(
+                    "the strict bucket {} is busy: its leader, {}, has not answered in time: try again, and see `gramme status`",
+                    bucket.name,
+                    node.name_of(leader)
+                ))
+            });
+            *busy = Some((script.or(slow), node.0.env.now()));
+        }
+        let reason = busy.as_ref().and_then(|(reason, _)| reason.clone());
+        reason.filter(|_| !self.group.is_retired.get()).unwrap_or_else(|| self.no_reply())
     }
 
     fn no_reply(&self) -> Reason {
@@ -182,9 +203,12 @@ impl Sender<'_> {
         };
         within(self.node, self.options.deadline, poll).await;
         let has_leader = self.has_heard_leader_lately() && !self.group.is_retired.get();
-        let reason =
-            || door.not_open.borrow().clone().filter(|_| has_leader).unwrap_or_else(|| self.no_reply());
-        if door.is_open.get() { Ok(()) } else { Err(reason()) }
+        let not_open = door.not_open.borrow().clone().filter(|_| has_leader);
+        match not_open {
+            _ if door.is_open.get() => Ok(()),
+            Some(reason) => Err(reason),
+            None => Err(self.explain_timeout().await),
+        }
     }
 
     /// Numbers the work, and first opens a session if there is no usable one.
@@ -198,23 +222,19 @@ impl Sender<'_> {
         let session = match current.clone().filter(is_usable) {
             Some(session) => session,
             None => {
-                let used_at = Cell::new(env.now());
+                let used_at = env.now();
                 let Served::Opened(id) = self.send(|| Submission::OpenSession).await? else { return None };
-                let (last_number, waiting, has_ended) = Default::default();
-                current.insert(Rc::new(Session { id, last_number, waiting, used_at, has_ended })).clone()
+                current.insert(Session::new(id, used_at)).clone()
             }
         };
-        let number = session.last_number.get() + 1;
-        session.last_number.set(number);
-        session.waiting.borrow_mut().insert(number);
-        Some(Numbered { session, number })
+        Some(Session::next_number(&session))
     }
 
     /// Sends a submission to one node after another, and waits for all of them. Returns the first result, or `None` at the deadline.
     ///
     /// A slow leader must not get ever more copies. So no node is asked twice until it refuses or times out, and no other
     /// node is asked while the leader serves other work.
-    async fn send(&self, submission: impl Fn() -> Submission) -> Option<Served> {
+    pub(super) async fn send(&self, submission: impl Fn() -> Submission) -> Option<Served> {
         let (env, door, deadline) = (&self.node.0.env, &self.group.door, self.options.deadline);
         let (mut pending, mut asked, mut attempts) = (FuturesUnordered::new(), Vec::new(), 0);
         let transit = self.group.bucket.region().map(|region| transit(self.node, region));
@@ -305,7 +325,7 @@ impl Sender<'_> {
         if attempts == 0 && leader.as_ref().is_some_and(is_responsive) {
             return leader;
         }
-        let homes = self.homes().into_iter().filter(|home| Some(home) != leader.as_ref());
+        let homes = homes(node, &group.bucket).into_iter().filter(|home| Some(home) != leader.as_ref());
         let mut targets: Vec<Source> = leader.clone().into_iter().chain(homes).collect();
         if targets.iter().any(is_responsive) {
             targets.retain(is_responsive);
@@ -313,19 +333,19 @@ impl Sender<'_> {
         let mut in_turn = targets.iter().cycle().skip(attempts % targets.len().max(1)).take(targets.len());
         in_turn.find(|target| !asked.contains(target)).cloned()
     }
+}
 
-    fn homes(&self) -> Vec<Source> {
-        let (node, bucket) = (self.node, &self.group.bucket);
-        let placement = node.strict_placement(&bucket.name);
-        if let Some(region) = bucket.region() {
-            return node.remote_homes(region, placement).into_iter().map(Source::Region).collect();
-        }
-        let mut homes: Vec<NodeId> = node.live().homes(placement);
-        // The founder of a recovered group need not be a home.
-        let founder = bucket.recovery.and(bucket.founders.first()).map(|founder| founder.node);
-        homes.extend(founder.filter(|founder| !homes.contains(founder)));
-        homes.into_iter().map(Source::Member).collect()
+/// The nodes that may lead a bucket.
+pub(super) fn homes(node: &Node, bucket: &StrictBucket) -> Vec<Source> {
+    let placement = node.strict_placement(&bucket.name);
+    if let Some(region) = bucket.region() {
+        return node.remote_homes(region, placement).into_iter().map(Source::Region).collect();
     }
+    let mut homes: Vec<NodeId> = node.live().homes(placement);
+    // The founder of a recovered group need not be a home.
+    let founder = bucket.recovery.and(bucket.founders.first()).map(|founder| founder.node);
+    homes.extend(founder.filter(|founder| !homes.contains(founder)));
+    homes.into_iter().map(Source::Member).collect()
 }
 
 /// Runs on the shard of this node's replica.

@@ -8,7 +8,8 @@ use super::sessions::{Known, Sessions};
 use super::{direct, repair};
 use crate::probe::Probe;
 use crate::shard::Node;
-use gramme_commands::round::{Executed, Finished, Outcome, Program};
+use gramme_commands::round::{Executed, Finished, Outcome, Program, route};
+use gramme_commands::script::KillSwitch;
 use gramme_core::Key;
 use gramme_core::limits::ROW_BYTES_MAX;
 use gramme_core::paxos::majority;
@@ -113,6 +114,12 @@ impl Base<'_> {
             _ if job.ticket.is_some_and(|ticket| self.sessions.look_up(ticket) == Known::NoSession) => {
                 return Some(Served::UnknownSession);
             }
+            _ if !job.is_put_back
+                && let Some(Known::Undelivered(result)) =
+                    job.ticket.map(|ticket| self.sessions.look_up(ticket)) =>
+            {
+                result.clone()
+            }
             Task::Direct(Work::Inspect) => Ok(Output::State(self.state.clone(), self.index)),
             Task::Direct(Work::Close) | Task::Convert(_) => return None,
             _ if !self.state.stage.is_open() => {
@@ -188,7 +195,13 @@ impl Base<'_> {
         let (positions, programs): (Vec<usize>, Vec<&Program>) = runs.unzip();
         let executed = match jobs[0].placement {
             _ if programs.is_empty() => Ok(Executed::default()),
-            Placement::Thread => execute::on_thread(self.node, records, &programs).await,
+            Placement::Thread => {
+                let (running, switch) = (&self.replica.queue.running_script, jobs[0].kill_switch.clone());
+                running.replace(switch.clone().map(|switch| (self.node.0.env.now(), switch)));
+                let executed = execute::on_thread(self.node, records, &programs, switch).await;
+                running.take();
+                executed
+            }
             _ => execute::on_shard(self.node, records, &programs).await,
         };
         (positions, executed)
@@ -215,6 +228,8 @@ impl Base<'_> {
     fn move_to_thread(&self, job: &mut Job) {
         self.node.0.env.probe(Probe::RoundOnThread);
         job.placement = Placement::Thread;
+        let has_scripts = matches!(&job.task, Task::Run(program) if route(program.run()).has_scripts);
+        job.kill_switch = has_scripts.then(KillSwitch::default);
     }
 }
 

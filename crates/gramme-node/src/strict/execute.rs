@@ -6,6 +6,7 @@ use crate::transact::thread::{self, Call};
 use crate::transact::{GUESSING_EXECUTIONS_MAX, conditions, empty_grant, execute_on_shard};
 use bytes::Bytes;
 use gramme_commands::round::{Conditions, Executed, Outcome, Outside, Program};
+use gramme_commands::script::KillSwitch;
 use gramme_core::Key;
 use gramme_core::bucket::Mode;
 use gramme_wire::pubsub::Subject;
@@ -49,6 +50,7 @@ pub(super) async fn on_thread(
     node: &Node,
     records: &mut Records<'_>,
     programs: &[&Program],
+    kill_switch: Option<KillSwitch>,
 ) -> Result<Executed, Unfinished> {
     let conditions = prepare(node, records, programs, true).await?;
     let slot = match node.0.env.thread_slots() {
@@ -56,8 +58,15 @@ pub(super) async fn on_thread(
         None => None,
     };
     loop {
-        let mut calls =
-            thread::spawn(node, programs, records.locks.clone(), conditions.clone(), true, slot.clone());
+        let mut calls = thread::spawn(
+            node,
+            programs,
+            records.locks.clone(),
+            conditions.clone(),
+            true,
+            slot.clone(),
+            kill_switch.clone(),
+        );
         let executed = loop {
             match thread::next_call(node, &mut calls).await {
                 Some(Call::Done(executed)) => break *executed,

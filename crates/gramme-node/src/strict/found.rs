@@ -11,8 +11,8 @@ use crate::shard::Node;
 use crate::store::loss;
 use crate::store::rows::{self, KIND_RAFT_APPLIED, KIND_RAFT_FOUNDER, KIND_RAFT_LOG, KIND_SESSION};
 use bytes::Bytes;
-use gramme_core::NodeId;
 use gramme_core::strict::{GroupId, StrictBucket};
+use gramme_core::{NodeId, RegionId};
 use gramme_wire::strict::{
     AppliedRow, FounderRow, LogEntry, LogId, Membership, Payload, ReplicaId, RowValue, StrictReply,
     StrictRequest, Vote,
@@ -44,6 +44,9 @@ pub(super) async fn create_if_founder(node: &Node, bucket: &StrictBucket) {
     if disk.retry(async || loss::last(&node.0.env).await).await != Some(loss) {
         return;
     }
+    while bucket.recovery.is_some() && unconfirmed_by(node, bucket).is_some() {
+        node.sleep_with_jitter(CONFIRMATION_POLL_MS).await;
+    }
     let rows = match bucket.recovery {
         Some(_) => take_over(&disk, id).await,
         None => {
@@ -54,6 +57,16 @@ pub(super) async fn create_if_founder(node: &Node, bucket: &StrictBucket) {
     let loss = unhandled_loss(node, &disk).await.map(|(row, value)| (row, Some(value)));
     let batch = disk.writable().await.write(rows.into_iter().chain(loss).chain([(row, None)]));
     disk.durable(batch).await;
+}
+
+/// Returns a linked region that has yet to adopt a recovery. It may have recovered the bucket too. All regions then adopt the same of the
+/// two groups, so the other never runs.
+pub(crate) fn unconfirmed_by(node: &Node, bucket: &StrictBucket) -> Option<RegionId> {
+    let has_adopted = |&region: &RegionId| {
+        let description = node.contact(region).description;
+        description.is_some_and(|theirs| theirs.strict.with_incarnation(bucket.group.incarnation).is_some())
+    };
+    node.linked_regions().into_iter().find(|region| !has_adopted(region))
 }
 
 /// Returns the rows that make the replica of a former group the only voter of the new one. It keeps its log, since even entries that it has
@@ -95,4 +108,5 @@ fn founder_row(group: GroupId, id: ReplicaId) -> Bytes {
     )
 }
 
+const CONFIRMATION_POLL_MS: u64 = 100;
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);

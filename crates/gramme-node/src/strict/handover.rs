@@ -9,7 +9,7 @@ use crate::probe::Probe;
 use crate::shard::Node;
 use futures_util::future::join_all;
 use gramme_core::NodeId;
-use gramme_wire::strict::Description;
+use gramme_wire::strict::{Description, ReplicaId};
 use std::time::Duration;
 
 /// How well a replica is suited to lead. A leader can repair damaged rows as it meets them, so those are better than a full disk.
@@ -59,6 +59,8 @@ impl Attempts {
         if own < Suitability::BEST && !self.last.as_ref().is_some_and(has_just_failed) {
             hand_over(node, replica).await;
             self.last = Some((term, Suitability::own(node, replica), node.0.env.now()));
+        } else if let Some(preferred) = replica.successor.take() {
+            transfer(node, replica, preferred).await;
         }
     }
 }
@@ -76,11 +78,15 @@ pub(super) async fn hand_over(node: &Node, replica: &Replica) {
         described.into_iter().flatten().flatten().filter(|other| other.is_fit && voters.contains(&other.id));
     let best = fit.map(|other| (Suitability::described(node, replica, &other), other.last, other.id)).max();
     if let Some((_, _, successor)) = best.filter(|(other, ..)| *other > Suitability::own(node, replica)) {
-        consensus.transfer_leadership(successor).await;
-        let timeout = node.0.env.sleep_until(node.0.env.now() + node.timeouts().scale(ELECTION_TIMEOUT));
-        if consensus.leading_term().is_none() || consensus.while_leader_stays(timeout).await.is_none() {
-            node.0.env.probe(Probe::StrictHandedOver);
-        }
+        transfer(node, replica, successor).await;
+    }
+}
+
+async fn transfer(node: &Node, Replica { consensus, .. }: &Replica, successor: ReplicaId) {
+    consensus.transfer_leadership(successor).await;
+    let timeout = node.0.env.sleep_until(node.0.env.now() + node.timeouts().scale(ELECTION_TIMEOUT));
+    if consensus.leading_term().is_none() || consensus.while_leader_stays(timeout).await.is_none() {
+        node.0.env.probe(Probe::StrictHandedOver);
     }
 }
 

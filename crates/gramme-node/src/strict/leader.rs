@@ -12,7 +12,7 @@ use super::records::{Changes, Records};
 use super::replica::Replica;
 use super::sessions::{Known, Sessions};
 use super::state_machine::Proposed;
-use super::{handover, repair};
+use super::{handover, pops, repair, time};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Node;
@@ -54,6 +54,7 @@ pub(super) async fn run_loop(node: &Node, replica: &Replica) {
                 }
                 Some(leader) if env.now() >= cleanup_at => {
                     let (has_succeeded, has_more) = leader.clean_up().await;
+                    let has_succeeded = has_succeeded && leader.withdraw_abandoned_pops().await;
                     cleanup_at = env.now() + if has_more { PAUSE } else { CLEANUP_INTERVAL };
                     has_succeeded
                 }
@@ -76,17 +77,28 @@ struct Leader<'l> {
     recent: RecentRows,
     /// The last entry of the expiry queue that was checked for a tombstone to remove early.
     released: Option<Bytes>,
+    pops_checked_at: Mono,
 }
 
 impl<'l> Leader<'l> {
     /// Waits until all entries of earlier leaders are applied. Only then are rows exact that have come from a copy.
     async fn prepare(node: &'l Node, replica: &'l Replica, term: u64) -> Option<Leader<'l>> {
+        time::wait_after_start(node).await;
         replica.consensus.read_index().await?;
         replica.parts.state_machine.refresh_cache().await;
         let sessions = Sessions::load(&replica.parts.disk, node.0.env.now()).await.ok()?;
         let state = replica.parts.disk.get(KIND_STRICT_BUCKET).await.ok()?.unwrap_or_default();
         let recent = RecentRows::new(replica.parts.state_machine.applied_index());
-        Some(Leader { node, replica, term, sessions, state, recent, released: None })
+        Some(Leader {
+            node,
+            replica,
+            term,
+            sessions,
+            state,
+            recent,
+            released: None,
+            pops_checked_at: node.0.env.now(),
+        })
     }
 
     /// Returns `false` if the round has failed. Its jobs are then back in the queue.
@@ -118,10 +130,13 @@ impl<'l> Leader<'l> {
                 Draft { replies: vec![None; jobs.len()], ..Draft::default() }
             }
         };
+        let withdrawn = pops::complete_withdrawals(&mut jobs, &mut replies);
         let has_replies = replies.iter().any(Option::is_some);
         let changes = self.with_sessions(changes, base, &jobs, &replies);
         let has_succeeded = !has_replies || self.commit(base, changes, &jobs).await;
-        if !has_succeeded {
+        if has_succeeded {
+            withdrawn.into_iter().for_each(|probe| node.0.env.probe(probe));
+        } else {
             replies.fill(None);
         }
         let unfinished = jobs.into_iter().zip(replies).filter_map(|(job, reply)| match reply {
@@ -135,7 +150,8 @@ impl<'l> Leader<'l> {
     /// Returns the jobs that need this round. A second copy of a run waits for the next one.
     fn deduplicate(&self, jobs: Vec<Job>) -> Vec<Job> {
         let (mut now, mut later, mut tickets) = (Vec::with_capacity(jobs.len()), Vec::new(), BTreeSet::new());
-        for job in jobs {
+        for mut job in jobs {
+            pops::prepare_withdrawal(&mut job, &self.sessions);
             match job.ticket.map(|ticket| self.sessions.look_up(ticket)) {
                 Some(Known::Ran(result)) => {
                     self.node.0.env.probe(Probe::StrictRunResent);
@@ -237,6 +253,27 @@ impl<'l> Leader<'l> {
         };
         let has_changed = std::mem::replace(&mut self.state, state) != self.state;
         has_changed.then(|| (self.replica.parts.disk.row(KIND_STRICT_BUCKET, &[]), Some(self.state.encode())))
+    }
+
+    /// Puts back what was popped for doors that have gone silent. Their silence is counted in checks, so that a leader which was paused
+    /// or busy does not blame them.
+    async fn withdraw_abandoned_pops(&mut self) -> bool {
+        let (now, queue) = (self.node.0.env.now(), &self.replica.queue);
+        if now.since(self.pops_checked_at) < CLEANUP_INTERVAL {
+            return true;
+        }
+        self.pops_checked_at = now;
+        let abandoned = self.sessions.abandoned_pops(pops::SILENT_CHECKS_MAX * self.node.timeouts().factor());
+        let abandoned = abandoned.into_iter().filter(|pop| !queue.has_jobs_of(pop.session));
+        let mut jobs = Vec::from_iter(abandoned.map(Job::withdrawal));
+        while !jobs.is_empty() {
+            self.node.0.env.probe(Probe::DeliveryTakenOver);
+            let together = pops::take_round(&mut jobs, &self.sessions);
+            if !self.run_round(together).await {
+                return false;
+            }
+        }
+        true
     }
 
     /// Ends idle sessions, and removes expired values and old tombstones that no command has met. Returns whether that has succeeded, and

@@ -1,9 +1,11 @@
 //! The submissions that wait at a leader for its next round.
 
 use super::convert::Step;
+use super::pops::WITHDRAWAL;
 use crate::env::Mono;
 use crate::signal::Signal;
 use gramme_commands::round::Program;
+use gramme_commands::script::KillSwitch;
 use gramme_core::Key;
 use gramme_core::limits::{BULK_FROM, IN_FLIGHT_MAX, ROUND_INPUT_BYTES, ROUND_RUNS_MAX};
 use gramme_wire::strict::{ReplicaId, Served, Submission, Ticket, Vote, Work};
@@ -15,6 +17,8 @@ use tokio::sync::oneshot;
 pub(super) struct Queue {
     jobs: RefCell<VecDeque<Job>>,
     pub(super) changed: Signal,
+    /// Since when a script has run on a thread, and the switch that kills it.
+    pub(super) running_script: RefCell<Option<(Mono, KillSwitch)>>,
 }
 
 /// Dropping a job tells its door to try again, perhaps elsewhere.
@@ -26,6 +30,10 @@ pub(super) struct Job {
     pub(super) placement: Placement,
     /// How often the job's round has waited for a repair of damaged records.
     pub(super) repairs: u8,
+    /// Only a job with scripts gets one, when it moves to a thread.
+    pub(super) kill_switch: Option<KillSwitch>,
+    /// Whether it puts back what the pop with its ticket has taken.
+    pub(super) is_put_back: bool,
     deadline: Mono,
     pub(super) reply: oneshot::Sender<Served>,
 }
@@ -110,9 +118,41 @@ impl Queue {
             return None;
         }
         let (reply, replied) = oneshot::channel();
-        jobs.push_back(Job { task, ticket, follower, placement, repairs: 0, deadline, reply });
+        jobs.push_back(Job {
+            task,
+            ticket,
+            follower,
+            placement,
+            repairs: 0,
+            kill_switch: None,
+            is_put_back: false,
+            deadline,
+            reply,
+        });
         self.changed.notify();
         Some(replied)
+    }
+
+    /// Returns for how many milliseconds a script has run, unless there is none or it was killed already. The next one counts too, since
+    /// a killed script takes a moment to end.
+    pub(super) fn script(&self, kill: bool, now: Mono) -> Option<u64> {
+        let jobs = self.jobs.borrow();
+        let waiting = jobs.iter().filter_map(|job| Some((now, job.kill_switch.clone()?)));
+        let (since, switch) = self
+            .running_script
+            .borrow()
+            .clone()
+            .into_iter()
+            .chain(waiting)
+            .find(|(_, switch)| !switch.is_set())?;
+        if kill {
+            switch.set();
+        }
+        Some(now.since(since).as_millis() as u64)
+    }
+
+    pub(super) fn has_jobs_of(&self, session: u64) -> bool {
+        self.jobs.borrow().iter().any(|job| job.ticket.is_some_and(|ticket| ticket.session == session))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -146,6 +186,21 @@ impl Queue {
 }
 
 impl Job {
+    /// Returns the job with which a leader withdraws a pop itself. Nobody waits for it, so it is dropped if its round fails.
+    pub(super) fn withdrawal(ticket: Ticket) -> Job {
+        Job {
+            task: Task::Direct(WITHDRAWAL),
+            ticket: Some(ticket),
+            follower: None,
+            placement: Placement::Shared,
+            repairs: 0,
+            kill_switch: None,
+            is_put_back: false,
+            deadline: Mono::default(),
+            reply: oneshot::channel().0,
+        }
+    }
+
     /// Whether this job may share a round that begins with `first`.
     fn may_join(&self, first: &Job) -> bool {
         match (first.placement, self.placement) {

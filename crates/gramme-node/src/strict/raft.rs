@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! runtime   its clock, tasks and randomness, on `Env` (`channels`: its channels)
+//! pace      slows that clock on slow disks and networks
 //! types     converts its types to ours and back
 //! storage   its log storage and state machine
 //! network   its requests to other replicas
@@ -9,13 +10,15 @@
 
 mod channels;
 mod network;
+mod pace;
 mod runtime;
 mod storage;
 #[cfg(test)]
 mod tests;
 mod types;
 
-pub(super) use runtime::Scoped;
+pub(super) use network::Contacts;
+pub(super) use runtime::{Scope, Scoped, current_scope, enter};
 
 use super::replica::Parts;
 use crate::Timeouts;
@@ -72,8 +75,19 @@ impl Consensus {
         let _ = self.0.shutdown().await;
     }
 
-    pub(super) async fn serve(&self, request: RaftRequest) -> Option<StrictReply> {
-        network::serve(&self.0, request).await
+    pub(super) async fn serve(&self, parts: &Parts, request: RaftRequest) -> Option<StrictReply> {
+        let is_pre_vote = matches!(request, RaftRequest::Vote { is_pre_vote: true, .. });
+        let (reply, scope) = (network::serve(&self.0, request).await?, current_scope());
+        match reply {
+            StrictReply::Appended(_) | StrictReply::Conflict { .. } => {
+                scope.pace.set_following(true, scope.env.now())
+            }
+            StrictReply::Voted { is_granted: true, .. } if is_pre_vote => {
+                parts.contacts.supported_at.set(Some(scope.env.now()))
+            }
+            _ => {}
+        }
+        Some(reply)
     }
 
     /// The leader, as far as this replica knows.
@@ -124,6 +138,17 @@ impl Consensus {
     /// At the leader, tells the followers at once what is committed.
     pub(super) async fn send_heartbeats(&self) {
         let _ = self.0.trigger().heartbeat().await;
+    }
+
+    /// Sends the heartbeats that a slowed clock would leave out, forever.
+    pub(super) async fn keep_heartbeats_on_time(&self, node: &Node) {
+        let (scope, interval) = (current_scope(), node.timeouts().scale(HEARTBEAT_INTERVAL));
+        loop {
+            self.wait_until_leading().await;
+            scope.pace.wait_until_slowed().await;
+            self.send_heartbeats().await;
+            scope.env.sleep_until(scope.env.now() + interval).await;
+        }
     }
 
     /// Refuses writes from now on, and asks `successor` to begin an election once it has the whole log.
@@ -189,7 +214,7 @@ fn config(timeouts: Timeouts) -> Config {
     let scaled = |ms| timeouts.scale(Duration::from_millis(ms)).as_millis() as u64;
     let config = Config {
         // This is also how long the library waits for the reply to a heartbeat.
-        heartbeat_interval: scaled(50),
+        heartbeat_interval: timeouts.scale(HEARTBEAT_INTERVAL).as_millis() as u64,
         election_timeout_min: scaled(120),
         election_timeout_max: scaled(220),
         // A learner in another region gets one append per round trip.
@@ -207,3 +232,5 @@ fn config(timeouts: Timeouts) -> Config {
     };
     config.validate().expect("these settings are valid")
 }
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);

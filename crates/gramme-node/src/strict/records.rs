@@ -4,6 +4,7 @@
 mod bulk;
 
 use super::restore::marker::is_marker;
+use super::time::RoundTime;
 use crate::probe::Probe;
 use crate::replica::{events_of, overwrite_alone};
 use crate::shard::Node;
@@ -32,6 +33,7 @@ pub(super) struct Records<'r> {
     pub(super) node: &'r Node,
     pub(super) bucket: &'r StrictBucket,
     pub(super) now_ms: u64,
+    time: RoundTime,
     /// The values for the commands. A leader takes no real locks, since it runs one round at a time.
     pub(super) locks: Locks,
     /// As of the round's beginning, when the leader has decided against a handover.
@@ -124,12 +126,14 @@ impl<'r> Records<'r> {
     pub(super) fn new(node: &'r Node, bucket: &'r StrictBucket) -> Records<'r> {
         let (locks, loaded, damaged, value_bytes, element_bytes) = Default::default();
         let retention_ms = u64::from(node.settings(&bucket.name).feed_s) * 1000;
+        let time = RoundTime::read(node);
         Records {
             retention_ms,
             releases_tombstones: retention_ms > 0 && node.0.store.is_short_of_room(),
             node,
             bucket,
-            now_ms: node.reading_ms(),
+            now_ms: time.now_ms,
+            time,
             locks,
             capacity: node.0.store.capacity(),
             loaded,
@@ -227,7 +231,7 @@ impl<'r> Records<'r> {
             self.pause_before(nth).await;
             let events = events.as_mut().map(|events| events.remove(&key).unwrap_or_default().into());
             let edited = change.edited_elements();
-            if edited > 0 && edited >= self.rehearses_from() {
+            if edited > 0 && edited >= self.rehearses_from() && !self.time.is_in_doubt() {
                 Box::pin(self.write_on_thread(key, change, events, index)).await?;
             } else {
                 self.write(
@@ -248,8 +252,15 @@ impl<'r> Records<'r> {
             (before.record(), (&node.settings(&self.bucket.name).for_strict_bucket(), standing));
         let record = with_history(
             before,
-            overwrite_alone(before, put, rules, (dot, node.next_stamp(), node.id()), self.now_ms)?,
+            overwrite_alone(
+                before,
+                put,
+                rules,
+                (dot, self.time.stamp_for(node, put), node.id()),
+                self.now_ms,
+            )?,
         );
+        self.time.check(put, before, &record)?;
         if standing == Standing::Requested {
             node.0.store.check_change(before, &record).map_err(disk)?;
         }
@@ -292,7 +303,8 @@ impl<'r> Records<'r> {
         let put = Put::with_op(key.clone(), Op::edit(Edits::remove_expired()), NO_REQUEST);
         let rules = (&node.settings(&self.bucket.name).for_strict_bucket(), Standing::Committed);
         let sibling =
-            overwrite_alone(record, &put, rules, (dot, node.next_stamp(), node.id()), self.now_ms).ok()?;
+            overwrite_alone(record, &put, rules, (dot, self.time.value_stamp(node), node.id()), self.now_ms)
+                .ok()?;
         Some(with_history(record, sibling))
     }
 
@@ -308,7 +320,7 @@ impl<'r> Records<'r> {
         let (node, dot) = (self.node, Dot::new(self.bucket.group.incarnation, index));
         node.0.env.probe(Probe::Expired);
         let has_event = node.0.env.notifications().owes_expired(record, Mode::Lww, self.now_ms);
-        let tombstone = Sibling::tombstone(dot, node.next_stamp(), NO_REQUEST, node.id());
+        let tombstone = Sibling::tombstone(dot, self.time.tombstone_stamp(node), NO_REQUEST, node.id());
         Some((with_history(record, tombstone), Vec::from_iter(has_event.then_some(Event::Expired))))
     }
 }

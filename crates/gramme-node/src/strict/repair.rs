@@ -1,10 +1,11 @@
 //! Replaces damaged rows with those of another replica (`docs/strict-design.md#damaged-rows`). That replica's level must be at least this
 //! one's, so that the invariant of the [state machine](super::state_machine) holds.
 
-use super::ask;
 use super::disk::page_of;
+use super::raft::current_scope;
 use super::ranges::{self, SHARED_KINDS};
 use super::replica::{Parts, Replica};
+use super::{ask, compare};
 use crate::coordinate::within;
 use crate::probe::{Probe, Work};
 use crate::request::Findings;
@@ -34,7 +35,7 @@ async fn repair_record(node: &Node, replica: &Replica, row: &Bytes) -> Option<()
     repair_page(node, replica, row, None, Some(row)).await.map(drop)
 }
 
-/// Rereads all rows, and repairs the damaged pages. Returns `None` if one of them stays damaged.
+/// Rereads all rows, repairs the damaged pages, and compares the rows with the other voters'. Returns `None` if one of them stays damaged.
 pub(super) async fn scrub(node: &Node, replica: &Replica, findings: &mut Findings) -> Option<()> {
     let disk = &replica.parts.disk;
     for prefix in SHARED_KINDS.map(|kind| disk.row(kind, &[])) {
@@ -69,12 +70,13 @@ pub(super) async fn scrub(node: &Node, replica: &Replica, findings: &mut Finding
             disk.sync().await;
             disk.for_each(prefix[2], |_, _| Ok(())).await.ok()?;
         }
+        findings.corrupt += compare::rows(node, replica, &prefix).await;
     }
     Some(())
 }
 
 /// Repairs the damaged rows of a page one by one, since every other replica may have damage elsewhere in that page.
-async fn repair_each(node: &Node, replica: &Replica, rows: &[&Bytes]) -> Option<()> {
+pub(super) async fn repair_each(node: &Node, replica: &Replica, rows: &[&Bytes]) -> Option<()> {
     rows.first()?;
     for row in rows {
         repair_page(node, replica, row, None, Some(row)).await?;
@@ -124,8 +126,9 @@ async fn fetch(node: &Node, replica: &Replica, request: StrictRequest) -> Option
         }
         None => replica.other_voters().into_iter().map(|voter| voter.node).collect(),
     };
+    let timeout = FETCH_TIMEOUT.max(2 * current_scope().pace.election_time(env.now()));
     let fetch_from = async |peer: NodeId| loop {
-        let reply = ask(node, peer, parts.disk.group, request.clone(), FETCH_TIMEOUT).await;
+        let reply = ask(node, peer, parts.disk.group, request.clone(), timeout).await;
         match reply {
             Some(StrictReply::Fetched { level, page }) if level >= parts.state_machine.level() => {
                 return (level, page);
@@ -135,7 +138,7 @@ async fn fetch(node: &Node, replica: &Replica, request: StrictRequest) -> Option
     };
     replica.consensus.send_heartbeats().await;
     let mut fetches = FuturesUnordered::from_iter(peers.into_iter().map(fetch_from));
-    within(node, env.now() + FETCH_TIMEOUT, fetches.next()).await?
+    within(node, env.now() + timeout, fetches.next()).await?
 }
 
 /// Serves another replica's [`StrictRequest::Fetch`].

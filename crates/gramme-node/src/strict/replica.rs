@@ -6,18 +6,18 @@ use super::disk::{Damaged, Disk};
 use super::learners::{self, RemoteLearners};
 use super::log::Log;
 use super::queue::Queue;
-use super::raft::Consensus;
+use super::raft::{Consensus, Contacts};
 use super::remote::{ask_remote, describe_region};
 use super::startup::{self, Startup};
 use super::state_machine::StateMachine;
-use super::{Group, ask, convert, describe, found, leader, members, repair};
+use super::{Group, ask, compare, convert, describe, found, leader, members, rebalance, repair};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Node;
 use crate::store::loss;
 use crate::store::rows::{KIND_RAFT_LOG, KIND_STRICT_BUCKET};
 use bytes::Bytes;
-use futures_util::future::{Either, join, join_all, join5, select};
+use futures_util::future::{Either, join, join_all, join3, join5, select};
 use gramme_core::PartitionId;
 use gramme_core::strict::StrictBucket;
 use gramme_wire::strict::{Description, ReplicaId, StrictReply, StrictRequest};
@@ -36,6 +36,8 @@ pub(super) struct Replica {
     pub(super) queue: Queue,
     /// When the replica next rereads all its rows.
     pub(super) reread_at: Cell<Mono>,
+    /// The voter to which this leader should hand over before its next round.
+    pub(super) successor: Cell<Option<ReplicaId>>,
 }
 
 /// What a replica shares with the tasks of the Raft library.
@@ -48,6 +50,7 @@ pub(super) struct Parts {
     pub(super) remote_learners: Rc<RemoteLearners>,
     /// Every running copy holds a weak reference to this.
     pub(super) outgoing_copies: Rc<()>,
+    pub(super) contacts: Rc<Contacts>,
 }
 
 impl Parts {
@@ -162,8 +165,16 @@ async fn open(node: &Node, bucket: &StrictBucket, disk: &Rc<Disk>) -> Result<Opt
     let startup =
         Startup::new(voters.chain(node.strict_homes(&bucket.name)).filter(|&peer| peer != node.id()));
     let (log, state_machine, startup) = (Rc::new(log), Rc::new(state_machine), Rc::new(startup));
-    let (remote_learners, outgoing_copies) = Default::default();
-    Ok(Some(Parts { disk: disk.clone(), log, state_machine, startup, remote_learners, outgoing_copies }))
+    let (remote_learners, outgoing_copies, contacts) = Default::default();
+    Ok(Some(Parts {
+        disk: disk.clone(),
+        log,
+        state_machine,
+        startup,
+        remote_learners,
+        outgoing_copies,
+        contacts,
+    }))
 }
 
 pub(super) async fn unhandled_loss(node: &Node, disk: &Disk) -> Option<(Bytes, Bytes)> {
@@ -190,15 +201,20 @@ async fn serve(node: &Node, group: &Group, parts: Parts) {
         consensus,
         queue: Queue::default(),
         reread_at,
+        successor: Cell::default(),
     });
     group.replica.replace(Some(replica.clone()));
     {
         let work = join5(
             join(initialize(node, &replica), startup::check(node, &replica.parts)),
-            leader::run_loop(node, &replica),
+            join3(
+                leader::run_loop(node, &replica),
+                replica.consensus.keep_heartbeats_on_time(node),
+                rebalance::run_loop(node, &replica),
+            ),
             convert::run_loop(node, &replica),
             join(follow_ring_loop(node, &replica), learners::find_loop(node, &replica)),
-            repair_loop(node, &replica),
+            join(repair_loop(node, &replica), compare::follow_loop(node, &replica)),
         );
         let end = async {
             if let Either::Left((failure, _)) =

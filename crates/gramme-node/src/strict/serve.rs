@@ -3,7 +3,7 @@
 use super::queue::Task;
 use super::records::data_row;
 use super::replica::{Parts, Replica};
-use super::{Group, ask_peer, convert, copy, learners, ranges, repair};
+use super::{Group, ask_peer, compare, convert, copy, learners, ranges, repair};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::probe::Probe;
@@ -31,6 +31,10 @@ pub(super) async fn serve(
             None => StrictReply::Described(None),
         }),
         StrictRequest::Prepare => None,
+        StrictRequest::Script { kill } => {
+            let leader = replica.filter(|replica| replica.consensus.leading_term().is_some())?;
+            Some(StrictReply::Script { running_ms: leader.queue.script(kill, node.0.env.now()) })
+        }
         StrictRequest::CheckEmpty { regions } => {
             let is_empty =
                 within(node, deadline, convert::is_empty_here(node, &group.bucket, &regions)).await??;
@@ -41,7 +45,8 @@ pub(super) async fn serve(
         }
         StrictRequest::Raft { to, request } => {
             let replica = replica.filter(|replica| replica.id() == to && admits(&replica.parts, &request))?;
-            within(node, deadline, replica.consensus.serve(request)).await?
+            compare::admits(&replica, &request).await.then_some(())?;
+            within(node, deadline, replica.consensus.serve(&replica.parts, request)).await?
         }
         StrictRequest::Fetch { prefix, after, rows_max } => {
             within(node, deadline, repair::serve_fetch(&replica?.parts, prefix, after, rows_max)).await?

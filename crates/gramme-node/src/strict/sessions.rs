@@ -3,6 +3,7 @@
 //! A session has one row for each round with results that its door may still wait for, and always keeps its newest row.
 
 use super::disk::{Damaged, Disk};
+use super::pops::{CONFIRMING_ABOVE, taken_by};
 use crate::env::Mono;
 use crate::store::rows::{self, KIND_SESSION};
 use bytes::Bytes;
@@ -26,12 +27,16 @@ struct Session {
     rows: Vec<(u64, u64)>,
     /// By this leader's own clock, so that no other clock can end a session early.
     used_at: Mono,
+    /// How often the leader has looked for abandoned pops since its door last sent something.
+    silent_checks: u32,
 }
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Known<'s> {
     NotRun,
     Ran(&'s WorkResult),
+    /// A blocking pop has taken elements, and its door has yet to [confirm](super::pops) their delivery.
+    Undelivered(&'s WorkResult),
     /// The door no longer waits for this run, which may or may not have taken effect.
     BelowFloor,
     NoSession,
@@ -57,8 +62,25 @@ impl Sessions {
         match self.open.get(&ticket.session) {
             None => Known::NoSession,
             Some(session) if ticket.number < session.floor => Known::BelowFloor,
-            Some(session) => session.results.get(&ticket.number).map_or(Known::NotRun, Known::Ran),
+            Some(session) => match session.results.get(&ticket.number) {
+                Some(result) if is_undelivered(ticket.number, result) => Known::Undelivered(result),
+                result => result.map_or(Known::NotRun, Known::Ran),
+            },
         }
+    }
+
+    /// Counts a check, and returns the undelivered pops of the sessions that have been silent for more than `checks_max`.
+    pub(super) fn abandoned_pops(&mut self, checks_max: u32) -> Vec<Ticket> {
+        self.open
+            .values_mut()
+            .for_each(|session| session.silent_checks = session.silent_checks.saturating_add(1));
+        let silent = self.open.iter().filter(|(_, session)| session.silent_checks > checks_max);
+        let pops = silent.flat_map(|(&id, session)| {
+            let undelivered =
+                session.results.iter().filter(|(number, result)| is_undelivered(**number, result));
+            undelivered.map(move |(&number, _)| Ticket { session: id, number, floor: 0 })
+        });
+        pops.collect()
     }
 
     /// Returns the id of the session that the job at this position of a round opens.
@@ -84,6 +106,10 @@ impl Sessions {
 
     fn store(&mut self, id: u64, index: u64, mut row: SessionRow, now: Mono) -> Rows {
         let (partition, session) = (self.partition, self.open.entry(id).or_default());
+        // The leader's own withdrawals have no floor.
+        if row.floor > 0 {
+            session.silent_checks = 0;
+        }
         row.floor = row.floor.max(session.floor);
         let obsolete = session.rows.extract_if(.., |(_, highest)| *highest < row.floor);
         let mut changes: Rows = obsolete.map(|(index, _)| (row_key(partition, id, index), None)).collect();
@@ -94,8 +120,11 @@ impl Sessions {
 
     /// Ends the sessions that have been idle for this long, and the least recently used ones beyond the limit.
     pub(super) fn end_idle(&mut self, now: Mono, idle: Duration) -> Rows {
+        let may_end = |(_, session): &(&u64, &Session)| {
+            !session.results.iter().any(|(number, result)| is_undelivered(*number, result))
+        };
         let mut by_use: Vec<(Mono, u64)> =
-            self.open.iter().map(|(&id, session)| (session.used_at, id)).collect();
+            self.open.iter().filter(may_end).map(|(&id, session)| (session.used_at, id)).collect();
         by_use.sort_unstable();
         let idle_count = by_use.partition_point(|&(used_at, _)| now.since(used_at) >= idle);
         by_use.truncate(idle_count.max(by_use.len().saturating_sub(SESSIONS_MAX)));
@@ -113,6 +142,10 @@ impl Session {
         (self.floor, self.used_at) = (self.floor.max(row.floor), now);
         self.results = self.results.split_off(&self.floor);
     }
+}
+
+fn is_undelivered(number: u64, result: &WorkResult) -> bool {
+    number > CONFIRMING_ABOVE && taken_by(result).is_some()
 }
 
 fn row_key(partition: PartitionId, session: u64, index: u64) -> Bytes {

@@ -22,6 +22,17 @@ pub(crate) async fn own_replica(node: &Node, group: GroupId) -> Option<Descripti
     describe(node, node.id(), group).await.flatten()
 }
 
+/// Returns the node that a majority follows, if the voters are in this region. It does not wait for homes that are silent.
+pub(super) async fn leader(node: &Node, bucket: &StrictBucket) -> Option<NodeId> {
+    let mut replies = Replies::default();
+    let homes = node
+        .strict_homes(&bucket.name)
+        .into_iter()
+        .filter(|&home| bucket.remote.is_none() && is_responsive(node, home));
+    replies.ask(node, bucket, homes).await;
+    replies.leader(bucket).map(|leader| leader.node)
+}
+
 pub(crate) async fn statuses(node: &Node) -> Vec<StrictStatus> {
     let buckets = node.strict_buckets().all().to_vec();
     join_all(buckets.iter().map(|bucket| status(node, bucket))).await
@@ -97,12 +108,29 @@ pub(crate) async fn best_survivor(node: &Node, bucket: &StrictBucket) -> Result<
             "region {region} may still serve the strict bucket {name}: if that region is gone for good, first run `gramme cluster region remove {region} --lost`"
         ));
     }
+    if let Some(&region) =
+        node.linked_regions().iter().find(|region| !node.connected_regions().contains(region))
+    {
+        let region = node.region_name(region);
+        return Err(format!(
+            "region {region} is not connected, and could recover the strict bucket {name} too: restore the link, or first run `gramme cluster region park {region}`"
+        ));
+    }
     local.ask(node, bucket, node.peers().chain([node.id()])).await;
     let remote = ask_regions(node, bucket, node.connected_regions()).await;
     let voters = bucket.region().map_or(Some(&local), |region| remote.get(&region));
     if voters.is_some_and(|voters| voters.longest().is_some() && voters.has_majority(bucket)) {
         return Err(format!(
             "the strict bucket {name} still has a majority of its voters, so nothing was done"
+        ));
+    }
+    if let Some(region) = bucket
+        .region()
+        .filter(|_| bucket.recovery.is_some() && voters.is_some_and(|voters| voters.longest().is_none()))
+    {
+        return Err(format!(
+            "region {} is recovering the strict bucket {name}: if that does not end, run this command at one of its nodes",
+            node.region_name(region)
         ));
     }
     let best = remote.iter().map(|(&region, replies)| (replies.longest(), region)).max();

@@ -4,7 +4,7 @@
 
 use super::disk::Disk;
 use super::log::Log;
-use super::raft::Scoped;
+use super::raft::{Scope, Scoped};
 use super::replica::Parts;
 use super::startup::Startup;
 use super::state_machine::StateMachine;
@@ -39,6 +39,7 @@ pub(super) async fn empty_replica(env: &Env, number: u16, tail_bytes_max: u64) -
         startup: Rc::new(Startup::new([].into_iter())),
         remote_learners: Rc::default(),
         outgoing_copies: Rc::default(),
+        contacts: Rc::default(),
         disk,
     }
 }
@@ -46,15 +47,11 @@ pub(super) async fn empty_replica(env: &Env, number: u16, tail_bytes_max: u64) -
 /// Polls all tasks once per simulated millisecond, until `test` has finished.
 pub(super) fn run<T: 'static>(test: impl AsyncFnOnce(Env) -> T + 'static) -> T {
     let (now, spawned) = (Rc::<Cell<Mono>>::default(), Rc::<RefCell<Vec<Task>>>::default());
-    let env = Rc::new(Env::new(Polling {
-        now: now.clone(),
-        spawned: spawned.clone(),
-        engine: MemoryEngine::new(),
-    }));
-    let own_env = Env::clone(&env);
-    let test = async move { test(own_env).await };
+    let env = Env::new(Polling { now: now.clone(), spawned: spawned.clone(), engine: MemoryEngine::new() });
+    let scope = Scope::new(env.clone(), Default::default());
+    let test = async move { test(env).await };
     let waker = Waker::from(Arc::new(NoWake));
-    let (mut test, mut tasks, cx) = (Scoped::new(&env, test), Vec::new(), &mut Context::from_waker(&waker));
+    let (mut test, mut tasks, cx) = (Scoped::new(&scope, test), Vec::new(), &mut Context::from_waker(&waker));
     loop {
         if let Poll::Ready(result) = test.poll_unpin(cx) {
             return result;

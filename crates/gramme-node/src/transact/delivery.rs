@@ -35,17 +35,26 @@ use std::rc::Rc;
 pub struct Delivery {
     node: Node,
     number: u64,
+    /// Learns whether the client has the elements, and returns whether it takes care of them.
+    guard: Option<Box<dyn FnOnce(bool) -> bool>>,
 }
 
 impl Delivery {
     pub(crate) fn begin(node: &Node, taken: Taken) -> Delivery {
         let number = node.0.deliveries.next_number();
         node.0.deliveries.open.borrow_mut().insert(number, OpenDelivery { taken, copy: None });
-        Delivery { node: node.clone(), number }
+        Delivery { node: node.clone(), number, guard: None }
+    }
+
+    /// Leaves the elements to a strict bucket's log.
+    pub(crate) fn guarded_by(mut self, guard: impl FnOnce(bool) -> bool + 'static) -> Delivery {
+        self.guard = Some(Box::new(guard));
+        self
     }
 
     /// Confirms that the client has the elements, or that they were not popped after all.
-    pub fn end(self) {
+    pub fn end(mut self) {
+        self.guard.take().into_iter().for_each(|guard| _ = guard(true));
         copies::close(&self.node, self.number);
     }
 
@@ -56,6 +65,9 @@ impl Delivery {
 
 impl Drop for Delivery {
     fn drop(&mut self) {
+        if self.guard.take().is_some_and(|guard| guard(false)) {
+            return copies::close(&self.node, self.number);
+        }
         let deliveries = &self.node.0.deliveries;
         if deliveries.open.borrow().contains_key(&self.number) {
             deliveries.failed.borrow_mut().push(self.number);

@@ -8,6 +8,7 @@ use crate::shard::Node;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use gramme_commands::round::{Conditions, Executed, Locks, Outside, Program, execute};
+use gramme_commands::script::KillSwitch;
 use gramme_core::Key;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::Grant;
@@ -32,11 +33,13 @@ pub(crate) fn spawn(
     conditions: Conditions,
     waits: bool,
     slot: Option<Arc<OwnedSemaphorePermit>>,
+    kill_switch: Option<KillSwitch>,
 ) -> UnboundedReceiver<Call> {
     let (shard, calls) = unbounded_channel();
     let runs: Vec<_> = programs.iter().map(|program| program.for_thread()).collect();
     node.0.env.spawn_thread(Box::new(move || {
         let _slot = slot;
+        KillSwitch::install(kill_switch);
         let programs: Vec<Program> = runs.into_iter().map(|parse| parse()).collect();
         let (programs, mut outside) =
             (programs.iter().collect::<Vec<_>>(), Shard { calls: shard.clone(), waits });

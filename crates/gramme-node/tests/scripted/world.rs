@@ -193,6 +193,7 @@ impl Harness {
             shards: 1,
             store: StoreId(1),
             directory,
+            remembered: Default::default(),
             cache_bytes: 1 << 20,
             hint_bytes_max: 1 << 20,
             timeouts: Default::default(),

@@ -48,6 +48,8 @@ pub struct Settings {
     /// This node's zone (failure domain). If `None`, it comes from the cluster file.
     pub node_zone: Option<String>,
     pub cluster_file: PathBuf,
+    /// Where the node notes the strict buckets.
+    pub strict_file: PathBuf,
     /// Peer addresses (`host:port`) that this node dials while some peer is not connected.
     pub seeds: Vec<String>,
     /// The directory in which this node stores everything.

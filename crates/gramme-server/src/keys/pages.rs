@@ -36,6 +36,17 @@ impl<'b> Listing<'b> {
         partition: PartitionId,
         after: Option<Bytes>,
     ) -> Result<Listed, Box<Failure>> {
+        self.page_by(Request::List, service, partition, after).await
+    }
+
+    /// Like [`Listing::page`], with another kind of request.
+    pub(crate) async fn page_by(
+        &self,
+        request: fn(ListPage) -> Request,
+        service: &Service,
+        partition: PartitionId,
+        after: Option<Bytes>,
+    ) -> Result<Listed, Box<Failure>> {
         let page = ListPage {
             partition,
             bucket: self.bucket.to_owned(),
@@ -45,7 +56,7 @@ impl<'b> Listing<'b> {
             values: self.values,
             r: self.r,
         };
-        match service.call(self.timeout_ms, Request::List(page)).await {
+        match service.call(self.timeout_ms, request(page)).await {
             Response::Listed(mut listed) => {
                 listed.entries.iter_mut().for_each(|(_, record)| record.resolve(listed.now_ms));
                 Ok(listed)

@@ -7,6 +7,7 @@ use super::keyring::Keyring;
 use super::scripts::Scripts;
 use super::{Presence, Roster};
 use crate::config::identity::Identity;
+use crate::config::strict_file::StrictFile;
 use crate::config::tls::Tls;
 use crate::os::clock::wall_ms;
 use crate::users::Users;
@@ -30,6 +31,7 @@ pub(crate) struct ClusterState {
     pub(crate) roster: Arc<Roster>,
     pub(crate) tls: Option<Tls>,
     pub(crate) first: Arc<Layout>,
+    pub(crate) strict_file: Arc<StrictFile>,
     /// Peer addresses that this node dials while some peer in the ring is not connected.
     pub(crate) seeds: Vec<String>,
     pub(crate) timeouts: Timeouts,
@@ -60,7 +62,7 @@ impl ClusterState {
         secrets: Secrets,
         identity: Identity,
         tls: Option<Tls>,
-        first: Arc<Layout>,
+        (first, strict_file): (Arc<Layout>, StrictFile),
         seeds: Vec<String>,
         timeouts: Timeouts,
     ) -> ClusterState {
@@ -73,6 +75,7 @@ impl ClusterState {
             roster,
             tls,
             first,
+            strict_file: Arc::new(strict_file),
             seeds,
             timeouts,
             ring,
@@ -119,7 +122,7 @@ impl ClusterState {
     }
 
     /// Returns a receiver for the current ring and later ones. After several quick changes, it may see only the last.
-    pub(super) fn rings(&self) -> watch::Receiver<Arc<Ring>> {
+    pub(crate) fn rings(&self) -> watch::Receiver<Arc<Ring>> {
         let mut rings = self.ring.subscribe();
         rings.mark_changed();
         rings

@@ -73,12 +73,14 @@ async fn cluster_state(id: u64, shards: u8, features: u64, seeds: Vec<String>) -
     };
     let store = Store::Memory(MemoryEngine::new());
     let identity = Identity::open(store, NodeId(id), FILE.map(NodeId)).await.unwrap();
+    let strict_file =
+        crate::config::strict_file::StrictFile::open(Default::default(), hello.cluster, hello.node);
     Arc::new(ClusterState::new(
         hello,
         b"sixteen secrets!".into(),
         identity,
         None,
-        first,
+        (first, strict_file),
         seeds,
         Default::default(),
     ))

@@ -237,6 +237,16 @@ impl Runtime for TokioEnv {
             Probe::LayoutContradicted(decree) => tracing::error!(
                 "two layouts are known for {decree}, which should be impossible: reads and writes continue, but no layout can be committed any more. Compare the nodes' histories with `gramme cluster history`, and do not stop or empty a node until you know which nodes follow which layout"
             ),
+            Probe::StrictBucketsLost => {
+                tracing::error!(
+                    "all members have lost the strict buckets that this node remembers, so those are ordinary and empty now: restore a backup"
+                );
+                let cluster = self.cluster.clone();
+                tokio::task::spawn_blocking(move || cluster.strict_file.note(cluster.ring().strict.clone()));
+            }
+            Probe::StrictDiverged => tracing::error!(
+                "this node's replica of a strict bucket differs from the others, and is repaired from them: if a node has started on an old copy of its directory, acknowledged writes may be lost; otherwise check the disk, and run `gramme repair verify --all`"
+            ),
             Probe::PutBack => {
                 tracing::warn!("put back the elements of a blocking pop that may not have reached its client")
             }

@@ -143,7 +143,11 @@ pub(crate) fn overview(
     };
     let failures = failures.as_ref().map(Failures::problem);
     let regions = regions::overview(&local, &members);
-    let strict = requirements.into_iter().flat_map(|all| all.strict).map(|strict| strict.bucket).collect();
+    let strict = requirements
+        .into_iter()
+        .flat_map(|all| all.strict)
+        .map(|assessed| strict::with_hidden_values(assessed.bucket, &members))
+        .collect();
     let (outages, problems) = (Some(outages), Vec::new());
     let mut overview =
         Overview { verdict, problems, nodes, outages, failures, change, regions, strict, local };

@@ -12,6 +12,7 @@ mod families;
 mod labels;
 mod node;
 mod regions;
+mod strict;
 mod text;
 
 pub(crate) use labels::{Op, RequestResult};
@@ -55,6 +56,7 @@ pub(crate) struct Metrics {
     pub(crate) imbalance: Gauge<f64, AtomicU64>,
     pub(crate) node: Arc<NodeMetrics>,
     pub(crate) buckets: Arc<BucketMetrics>,
+    pub(crate) strict: Arc<strict::StrictMetrics>,
     pub(crate) latency_history: LatencyHistory,
     pub(crate) recent: Window,
 }
@@ -71,6 +73,8 @@ impl Metrics {
         root.register_collector(Box::new(node.clone()));
         let buckets = Arc::<BucketMetrics>::default();
         root.register_collector(Box::new(buckets.clone()));
+        let strict = Arc::<strict::StrictMetrics>::default();
+        root.register_collector(Box::new(strict.clone()));
         let registry = root.sub_registry_with_prefix("gramme");
         let info = Info::new(vec![("version", env!("CARGO_PKG_VERSION")), ("engine", engine)]);
         registry.register("build", "Version and storage engine", info);
@@ -98,6 +102,7 @@ impl Metrics {
             tallies: Mutex::default(),
             node,
             buckets,
+            strict,
             latency_history: LatencyHistory::default(),
             recent: Window::default(),
         })
@@ -217,6 +222,7 @@ impl ShardMetrics {
     /// Creates the counters that alerts use.
     fn init_alert_counters(&self) {
         self.event("hints_full");
+        self.event("strict_diverged");
         for door in [Door::Http, Door::Resp] {
             for op in [Op::Get, Op::Put, Op::Delete, Op::List] {
                 for result in [RequestResult::NotApplied, RequestResult::MaybeApplied] {

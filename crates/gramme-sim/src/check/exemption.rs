@@ -38,6 +38,8 @@ exemptions! {
     UnknownDamagedKey => "unknown damaged key",
     /// A damaged row has a replaced value, which its node cannot read.
     DamagedRow => "replaced value in a damaged row",
+    /// One voter of a strict bucket has started on an old copy of its disk while another was down.
+    MajorityForgot => "majority forgot",
     /// Only the disk or the node that was lost had the write.
     LostOnlyCopy => "only copy lost",
     /// A write with W=1 has rotted before any other disk had it.

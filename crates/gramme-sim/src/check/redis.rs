@@ -30,7 +30,9 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         .for_each(|converted_us| allow_abort_by_conversion(&mut healthy, converted_us, excuses));
     // Only a strict bucket has leases while the clock error is unknown. They may then expire at any time.
     let unknown_error_us = if history.has_strict_bucket { u64::from(u32::MAX) } else { 0 };
-    let strict = check_strict(&healthy, history.clock_error_us.unwrap_or(unknown_error_us));
+    healthy.extend(history.since_opening.operations.iter().cloned());
+    healthy.extend(history.destroyed_us.into_iter().flat_map(|at_us| before(&work.operations, at_us)));
+    let strict = check_strict(&healthy, history.lease_error_us.unwrap_or(unknown_error_us));
     let mut violations = Vec::new();
     let mut report = |rule, text: String| violations.push(Violation::new(rule, text));
     missed::check(history, excuses).into_iter().for_each(|text| report("redis missed", text));
@@ -46,7 +48,11 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     if !history.promises.contains(&Promise::Atomic) {
         excuses.grant_many(Exemption::TornTransaction, torn.len());
     }
-    anomalies.iter().for_each(|anomaly| report("redis loss", anomaly.to_string()));
+    for anomaly in
+        anomalies.iter().filter(|_| !excuses.grant(Exemption::MajorityForgot, history.has_forgotten))
+    {
+        report("redis loss", anomaly.to_string());
+    }
     for promise in &history.promises {
         let (rule, finding) = match *promise {
             Promise::Atomic => ("redis torn", torn.first().cloned()),
@@ -54,7 +60,8 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
             Promise::Throughput { fault_ms, think_us } => {
                 ("redis throughput", available::lost_throughput(history, fault_ms, think_us))
             }
-            Promise::Serializable | Promise::NoErrors => continue,
+            Promise::Progress { after_ms } => ("redis progress", lack_of_progress(history, after_ms)),
+            Promise::Serializable | Promise::NoErrors | Promise::Events => continue,
         };
         finding.into_iter().for_each(|text| report(rule, text));
     }
@@ -76,6 +83,25 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     history.strict_difference.iter().for_each(|text| report("strict replicas", text.clone()));
     history.locks_left.iter().for_each(|text| report("locks left", text.clone()));
     violations
+}
+
+/// Returns the history as it was at some time.
+fn before(operations: &[Operation], at_us: u64) -> Vec<Operation> {
+    let cut_off = |operation: &Operation| match operation.returned <= at_us {
+        true => operation.clone(),
+        false => Operation { replies: operation.request.failed(Reply::MaybeApplied), ..operation.clone() },
+    };
+    operations.iter().filter(|operation| operation.invoked <= at_us).map(cut_off).collect()
+}
+
+fn lack_of_progress(history: &RedisHistory, after_ms: u64) -> Option<String> {
+    let is_progress = |operation: &Operation| {
+        operation.invoked >= after_ms * 1000
+            && !operation.has_failed()
+            && operation.request.commands().iter().any(|words| words[0] != "GET")
+    };
+    (!history.work.operations.iter().any(is_progress))
+        .then(|| format!("no write has succeeded after {after_ms} ms"))
 }
 
 fn allow_abort_by_conversion(
@@ -135,7 +161,12 @@ fn wrong_event(history: &RedisHistory) -> Option<String> {
     let mut by_key: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let events =
         history.published.iter().filter_map(|message| message.strip_prefix(KEYSPACE)?.rsplit_once(' '));
-    events.filter(|_| history.is_healthy).for_each(|(key, event)| by_key.entry(key).or_default().push(event));
+    // The run ends before the last leases of its closing phase.
+    let is_promised =
+        |key: &str| history.promises.contains(&Promise::Events) && !key.contains(":afterwards.");
+    events
+        .filter(|(key, _)| history.is_healthy || is_promised(key))
+        .for_each(|(key, event)| by_key.entry(key).or_default().push(event));
     by_key.into_iter().find_map(|(key, events)| {
         let mut exists = false;
         for (position, &event) in events.iter().enumerate() {

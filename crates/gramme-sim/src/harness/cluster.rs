@@ -18,6 +18,7 @@ pub use calls::CallResult;
 use gramme_core::gossip::NodeFact;
 use gramme_core::gossip::level::{LEVEL, features_of, made_with};
 use gramme_core::region::{LinkState, Region, Regions};
+use gramme_core::strict::StrictBuckets;
 use gramme_core::{Layout, Member, NodeId, RegionId, StoreId};
 use gramme_node::data_state::{DataState, Directory, Hearsay, KnownStores};
 use gramme_node::request::Response;
@@ -66,6 +67,8 @@ struct Machine {
     restored: bool,
     /// Whether the host was destroyed and has not come back.
     destroyed: bool,
+    /// The strict buckets that the node has noted outside its data directory.
+    remembered: StrictBuckets,
 }
 
 /// A callback that gets how long a call waited in the sockets of a frozen host, and the node's response.
@@ -91,6 +94,7 @@ impl Cluster {
                 copy: None,
                 restored: false,
                 destroyed: false,
+                remembered: StrictBuckets::default(),
             })
             .collect();
         for host in 0..options.machines() {
@@ -191,6 +195,7 @@ impl Cluster {
                 shards: self.0.options.shards,
                 store,
                 directory,
+                remembered: self.0.hosts.borrow()[host].remembered.clone(),
                 cache_bytes: self.0.options.cache_bytes,
                 hint_bytes_max: HINT_BYTES_MAX,
                 timeouts: gramme_node::Timeouts::times(self.0.options.timeout_factor),
@@ -216,6 +221,7 @@ impl Cluster {
                         .map_or(gramme_node::Upkeep::default().strict_log_bytes, |strict| strict.log_bytes),
                     strict_session_ms: strict
                         .map_or(gramme_node::Upkeep::default().strict_session_ms, |strict| strict.session_ms),
+                    strict_rebalance_ms: REBALANCE_MS,
                 },
                 exchange: self.0.options.healer == Healer::Exchange,
                 mixes_paths: !self.0.options.usual_paths,
@@ -347,6 +353,10 @@ impl Server for Inner {
 
     /// Passes an empty `Hearsay`: it describes members that never started, and the simulator starts every host.
     fn on_ring_change(&self, host: usize, ring: &Ring) {
+        if strict::limits(&self.options).is_some_and(|strict| strict.is_remembered) && !ring.strict.is_empty()
+        {
+            self.hosts.borrow_mut()[host].remembered = ring.strict.clone();
+        }
         let others = others(host, &ring.newest);
         self.change(host, |directory| _ = directory.set_members(others, Hearsay::default()));
     }
@@ -416,5 +426,6 @@ fn member(host: usize, options: &RunOptions) -> Member {
 
 /// The maximum size of one shard's hints, in bytes. No run reaches it.
 const HINT_BYTES_MAX: u64 = 1 << 30;
+const REBALANCE_MS: u64 = 2_000;
 /// The time in which regions audit each other. It is long enough that most runs converge without an audit.
 const REGION_AUDIT_MS: u64 = 80_000;

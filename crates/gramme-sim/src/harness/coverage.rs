@@ -115,6 +115,8 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::StrictVotersChanged => "strict voters changed",
         Probe::StrictReplicaDeleted => "strict replica deleted",
         Probe::StrictRowsRepaired => "strict rows repaired",
+        Probe::StrictDiverged => "strict diverged",
+        Probe::StrictBucketsLost => "strict buckets lost",
         Probe::StrictHandedOver => "strict handed over",
         Probe::StrictOpened => "strict opened",
         Probe::StrictNotEmpty => "strict not empty",

@@ -162,6 +162,15 @@ pub const ALL: &[Planted] = &[
     within(Bug::OpenBeforeAdopted, "strict-convert-late", 200),
     within(Bug::RegionNotAwaited, "strict-regions-lost", 20),
     within(Bug::OpenBeforeRegions, "strict-regions-convert", 100),
+    within(Bug::TimeSteps, "strict-clock", 100),
+    within(Bug::DoubtIgnored, "strict-cold-start", 100),
+    within(Bug::PaceFixed, "strict-slow-disks", 100),
+    within(Bug::DivergenceIgnored, "strict-diverge", 100),
+    within(Bug::ForgottenServed, "strict-forgotten-pair", 100),
+    within(Bug::ThirdNotGreeted, "strict-regions-third", 100),
+    within(Bug::RecoveryUnconfirmed, "strict-regions-rivals", 100),
+    within(Bug::PopAbandoned, "strict-jobs", 100),
+    within(Bug::ExpiredNotCopied, "strict-convert-events", 100),
 ];
 
 const fn of(bug: Bug, budget: u64) -> Planted {

@@ -103,6 +103,13 @@ impl Plan {
         let was_raised = |alarm: &str| log.counts().contains_key(alarm);
         let mut violations = Vec::new();
         let mut report = |text: &str| violations.push(Violation::new("false alarm", text.to_string()));
+        let forgets_writes =
+            self.knobs.redis.as_ref().and_then(|redis| redis.strict?.forgets_until_ms).is_some();
+        if was_raised("strict diverged") && !forgets_writes && !self.faults.iter().any(loses) {
+            report(
+                "a replica of the strict bucket has diverged, although no majority has forgotten anything",
+            );
+        }
         if was_raised("amnesia") && !self.faults.iter().any(forgets) {
             report("a node reported that it had lost data, but it had not");
         }

@@ -8,6 +8,7 @@ use crate::workload::jobs::capped::{self, CappedOptions};
 use crate::workload::jobs::siblings::{self, SiblingOptions};
 use crate::workload::nemesis::Fault;
 use crate::workload::options::RunOptions;
+use crate::workload::redis::RedisOptions;
 use crate::world::rng::Rng;
 use std::ops::Range;
 
@@ -101,6 +102,24 @@ pub(super) const REGIONS: Scenario = Scenario {
         let (host, span) = victim_and_span(s);
         s.down(span, host);
     })
+};
+
+pub(super) const STRICT: Scenario = Scenario {
+    set: |options, rng| {
+        with_workers(options, rng, Fate::Dies);
+        options.redis = Some(RedisOptions {
+            clients: 0,
+            is_healthy: false,
+            ..RedisOptions::draw(rng, FROM_MS, FROM_MS + 1, 0)
+        });
+        redis::strict::make_strict(options, rng);
+    },
+    must_cover: &["put back", "delivery taken over"],
+    ..scenario(
+        "strict-jobs",
+        "a node is killed or dies silently during blocking pops in a strict bucket",
+        kill,
+    )
 };
 
 pub(super) const SIBLINGS: Scenario = Scenario {

@@ -6,6 +6,7 @@ pub(super) mod everyday;
 pub(super) mod sessions;
 pub(super) mod strict;
 pub(super) mod strict_regions;
+pub(super) mod timing;
 
 use super::{BEGIN_MS, Scenario, scenario};
 use crate::scenarios::faults::Script;

@@ -5,7 +5,7 @@ pub mod capped;
 pub mod siblings;
 
 use crate::check::history::History;
-use crate::harness::cluster::{CallResult, Cluster};
+use crate::harness::cluster::{CallResult, Cluster, STRICT_DATABASE};
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
@@ -74,6 +74,10 @@ struct JobClients {
 impl JobClients {
     fn below(&self, bound: usize) -> usize {
         self.rng.borrow_mut().index(bound)
+    }
+
+    fn database(&self) -> u8 {
+        if self.cluster.uses_strict_bucket() { STRICT_DATABASE } else { 0 }
     }
 
     fn now_ms(&self) -> u64 {

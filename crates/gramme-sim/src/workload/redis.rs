@@ -2,6 +2,7 @@
 //! nodes. [`crate::check::redis`] checks what they record.
 
 mod client;
+mod clocks;
 pub(crate) mod phases;
 pub mod tracer;
 
@@ -70,6 +71,12 @@ pub struct StrictOptions {
     /// The region that has the voters at first.
     #[serde(default)]
     pub region: usize,
+    /// Whether the nodes can note the strict buckets outside their data directories.
+    #[serde(default)]
+    pub is_remembered: bool,
+    /// If a majority of the voters forgets acknowledged writes, when all of them run again.
+    #[serde(default)]
+    pub forgets_until_ms: Option<u64>,
 }
 
 /// A guarantee that holds under the faults of some scenarios, on top of those that always hold.
@@ -85,6 +92,10 @@ pub enum Promise {
     Writeable,
     /// Clients that pause for `think_us` between requests regain most of their throughput after the fault.
     Throughput { fault_ms: u64, think_us: u64 },
+    /// Each key's notifications form a possible sequence, and every lease sends `expired`.
+    Events,
+    /// Some write that begins after this time succeeds.
+    Progress { after_ms: u64 },
 }
 
 impl RedisOptions {
@@ -147,9 +158,17 @@ pub struct RedisHistory {
     pub stopped_hosts: BTreeSet<usize>,
     /// How far the clocks of two nodes may differ, in microseconds; `None` if that is unknown.
     pub clock_error_us: Option<u64>,
+    /// How much a lease may be longer or shorter than requested, in microseconds; `None` if that is unknown.
+    pub lease_error_us: Option<u64>,
     /// How far the timestamps of two nodes may differ, in microseconds. Unbounded if so many clocks are wrong that they cannot be outvoted.
     pub stamp_skew_us: u64,
     pub work: Phase,
+    /// Where `work` spans a conversion or a loss of the voters, the work on fresh keys from then on, with its final reads.
+    pub since_opening: Phase,
+    /// When the voters' region was destroyed, if it was.
+    pub destroyed_us: Option<u64>,
+    /// Whether a majority of the voters has forgotten writes of `work`.
+    pub has_forgotten: bool,
     /// The reads of all keys after the cluster has converged.
     pub final_reads: Phase,
     /// A healthy phase on fresh keys, which follows a run with faults.
@@ -172,7 +191,9 @@ impl RedisHistory {
     }
 
     pub fn operations(&self) -> impl Iterator<Item = &Operation> {
-        [&self.work, &self.final_reads, &self.afterwards].into_iter().flat_map(|phase| &phase.operations)
+        [&self.work, &self.since_opening, &self.final_reads, &self.afterwards]
+            .into_iter()
+            .flat_map(|phase| &phase.operations)
     }
 }
 

@@ -44,6 +44,7 @@ enums! {
         5 => Fetch { prefix, after, rows_max },
         6 => Prepare,
         7 => CheckEmpty { regions },
+        8 => Script { kill },
     }
     RaftRequest {
         1 => Append { vote, previous, entries, committed },
@@ -78,6 +79,7 @@ enums! {
         11 => Prepared(id),
         12 => Stopped,
         13 => Checked { is_empty },
+        14 => Script { running_ms },
     }
     Served { 1 => Opened(session), 2 => Done(result), 3 => UnknownSession, }
     Output {

@@ -98,6 +98,7 @@ fn requests() -> Vec<(&'static str, StrictRequest)> {
         ("await_regions", read(Work::AwaitRegions { index: 200, regions: 1 })),
         ("check_empty", StrictRequest::CheckEmpty { regions: vec![RegionId(1), RegionId(2)] }),
         ("feed", read(Work::Feed(Box::new(crate::feed::page_request(gramme_wire::feed::Start::AtOnce))))),
+        ("kill_script", StrictRequest::Script { kill: true }),
     ]
 }
 
@@ -138,6 +139,7 @@ fn replies() -> Vec<(&'static str, StrictReply)> {
         ("state", done(Output::State(bucket(Stage::Closed), 200))),
         ("unknown_session", served(Served::UnknownSession)),
         ("fed", done(Output::Feed(Box::new(gramme_wire::feed::FeedReply::Gap)))),
+        ("script", StrictReply::Script { running_ms: Some(300) }),
     ]
 }
 

@@ -50,6 +50,9 @@ enum Action {
 struct Rm {
     /// The bucket
     bucket: String,
+    /// Delete only the hidden values of a strict bucket, which `gramme status` reports
+    #[arg(long)]
+    hidden: bool,
     /// Really delete the keys; without this they are only counted
     #[arg(long)]
     yes: bool,
@@ -112,11 +115,19 @@ impl Bucket {
 impl Rm {
     async fn remove(&self, client: &Client) -> Result<(), Failure> {
         let bucket = &self.bucket;
-        let keys = if self.yes { client.remove_bucket(bucket).await? } else { self.count(client).await? };
+        let keys = match (self.yes, self.hidden) {
+            (true, true) => client.remove_hidden_values(bucket).await?,
+            (true, false) => client.remove_bucket(bucket).await?,
+            (false, _) => self.count(client).await?,
+        };
         if self.json {
             return print_json(&json!({ "bucket": bucket, "keys": keys, "deleted": self.yes }));
         }
-        let keys = counted(keys, "key", "keys");
+        let keys = if self.hidden {
+            counted(keys, "hidden key", "hidden keys")
+        } else {
+            counted(keys, "key", "keys")
+        };
         print_text(&match self.yes {
             true => format!("bucket {bucket}: {keys} deleted"),
             false => {
@@ -126,8 +137,8 @@ impl Rm {
     }
 
     async fn count(&self, client: &Client) -> Result<u64, Failure> {
-        let mut list = client.list(&self.bucket, Listing::default())?;
-        let mut keys = 0;
+        let list = client.list(&self.bucket, Listing::default())?;
+        let (mut list, mut keys) = (if self.hidden { list.hidden() } else { list }, 0);
         while list.next().await?.is_some() {
             keys += 1;
         }

@@ -2,9 +2,11 @@
 
 use crate::env::Mono;
 use crate::signal::Signal;
+use gramme_core::NodeId;
 use gramme_core::gossip::Line;
 use gramme_core::paxos::Decree;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(crate) struct Startup {
@@ -17,4 +19,8 @@ pub(crate) struct Startup {
     pub(crate) news: Signal,
     /// Whether requests no longer wait.
     pub(crate) is_over: Cell<bool>,
+    /// At shard 0, while strict buckets are forgotten: the entries that each peer has listed and this node lacks.
+    pub(crate) listings: RefCell<BTreeMap<NodeId, Vec<Line>>>,
+    /// Whether no member knows the strict buckets that this node remembers, because all have lost their data.
+    pub(crate) are_strict_buckets_lost: Cell<bool>,
 }

@@ -58,7 +58,11 @@ impl Conversion<'_> {
 }
 
 /// Returns the least frontier that covers the bucket's ordinary values in a partition.
-async fn newest_values(node: &Node, bucket: &StrictBucket, partition: PartitionId) -> Option<Frontier> {
+pub(super) async fn newest_values(
+    node: &Node,
+    bucket: &StrictBucket,
+    partition: PartitionId,
+) -> Option<Frontier> {
     let start = KeyRange::new(&bucket.name).start;
     // The first page is small, since it usually belongs to the next bucket.
     let (mut after, mut keys_max, mut newest) = (Some(start.clone()), 1, Frontier::none());

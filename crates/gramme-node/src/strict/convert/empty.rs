@@ -5,6 +5,7 @@ use super::{is_adopted_by_all, read_ordinary};
 use crate::shard::Node;
 use crate::strict::pages::KeyRange;
 use crate::strict::remote::ask_remote;
+use crate::strict::time::RoundTime;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use gramme_core::bucket::Mode;
@@ -68,7 +69,8 @@ async fn has_values(node: &Node, bucket: &str, partition: PartitionId) -> Option
     // The first page is small, since it usually belongs to the next bucket.
     let (mut after, mut keys_max) = (Some(start.clone()), 1);
     while let Some(position) = after {
-        let (page, now_ms) = (read_ordinary(node, partition, position, keys_max).await?, node.reading_ms());
+        let (page, now_ms) =
+            (read_ordinary(node, partition, position, keys_max).await?, RoundTime::read(node).now_ms);
         if page
             .entries
             .iter()

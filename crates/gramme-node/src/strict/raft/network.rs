@@ -1,12 +1,15 @@
 //! Sends openraft's requests to other replicas, and hands it theirs.
 
-use super::Raft;
+use super::runtime::{Scope, current_scope};
 use super::types::{Id, Mirror, Types};
+use super::{HEARTBEAT_INTERVAL, Raft};
+use crate::coordinate::within;
 use crate::env::Mono;
 use crate::shard::Node;
 use crate::strict::replica::Parts;
 use crate::strict::{copy, is_responsive};
 use futures_util::future::{Either, ready, select};
+use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt};
 use gramme_core::paxos::majority;
 use gramme_wire::strict::{Applied, LogEntry, RaftRequest, ReplicaId, StrictReply, StrictRequest};
@@ -20,14 +23,45 @@ use openraft::raft::{
 use openraft::storage::Snapshot;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;
+use std::rc::Rc;
 use std::time::Duration;
 
 #[derive(Clone)]
 pub(super) struct Network {
     pub(super) node: Node,
     pub(super) parts: Parts,
+}
+
+/// A replica's latest exchanges with the others.
+#[derive(Default)]
+pub(in crate::strict) struct Contacts {
+    /// When each has last accepted an append.
+    pub(in crate::strict) accepted_at: RefCell<BTreeMap<ReplicaId, Mono>>,
+    /// The vote of a leader whose history [contradicts](crate::strict::compare) this replica's.
+    pub(in crate::strict) rejected_leader: Cell<Option<gramme_wire::strict::Vote>>,
+    /// When this one has last granted a pre-vote.
+    pub(super) supported_at: Cell<Option<Mono>>,
+}
+
+/// Measures a request for the [pace](super::pace), even if the library gives up on it.
+struct Stopwatch<'s> {
+    link: &'s Link,
+    scope: Rc<Scope>,
+    began: Mono,
+    has_ended: bool,
+}
+
+impl Drop for Stopwatch<'_> {
+    fn drop(&mut self) {
+        let (now, Link { network, to, .. }) = (self.scope.env.now(), self.link);
+        if network.parts.remote_learners.address(*to).is_none() && is_responsive(&network.node, to.node) {
+            self.scope.pace.record_reply(now.since(self.began) * if self.has_ended { 1 } else { 2 }, now);
+        }
+    }
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -51,7 +85,30 @@ impl Link {
         let (Network { node, parts }, to) = (&self.network, self.to);
         let request = StrictRequest::Raft { to, request };
         let storing = Duration::from_millis(request.row_bytes() as u64 / SLOW_BYTES_PER_MS);
-        parts.ask(node, to, request, node.timeouts().scale(timeout) + storing).await
+        let election_time = current_scope().pace.election_time(node.0.env.now());
+        parts.ask(node, to, request, node.timeouts().scale(timeout).max(3 * election_time) + storing).await
+    }
+
+    async fn timed<T>(&self, request: impl Future<Output = T>) -> T {
+        let scope = current_scope();
+        let mut stopwatch = Stopwatch { link: self, began: scope.env.now(), scope, has_ended: false };
+        let reply = request.await;
+        stopwatch.has_ended = true;
+        reply
+    }
+
+    /// The library sends the next heartbeat only after the reply or its slowed timeout. So this repeats the heartbeat meanwhile, or the
+    /// follower would begin an election.
+    async fn send_heartbeat(&self, heartbeat: RaftRequest) -> Option<StrictReply> {
+        let (node, mut pending) = (&self.network.node, FuturesUnordered::new());
+        while !self.is_cut_off() {
+            pending.push(self.ask(heartbeat.clone(), APPEND_TIMEOUT));
+            let next_at = node.0.env.now() + node.timeouts().scale(HEARTBEAT_INTERVAL) * 3 / 2;
+            if let Some(reply) = within(node, next_at, pending.next()).await {
+                return reply?;
+            }
+        }
+        None
     }
 
     /// Whether a heartbeat has no news for another region. Its learners begin no election, so they need few.
@@ -86,11 +143,17 @@ impl Link {
         // A leader that has announced long work may miss heartbeats.
         let Network { node, parts } = &self.network;
         let is_busy = is_pre_vote && node.0.reach.borrow().is_busy(node.0.env.now());
-        if is_busy || !parts.startup.may_support(last) {
+        // Two candidates at once would split the vote.
+        let (now, scope) = (node.0.env.now(), current_scope());
+        let is_recent = |at| now.since(at) < 2 * scope.pace.election_time(now);
+        let has_rival = is_pre_vote && parts.contacts.supported_at.get().is_some_and(is_recent);
+        if is_busy || has_rival || parts.disk.has_damaged_log.get() || !parts.startup.may_support(last) {
             return Err(no_reply().into());
         }
+        scope.pace.set_following(false, now);
         let transferred_from = Mirror::from_raft(&request.leadership_transfer_from);
-        match self.ask(RaftRequest::Vote { vote, last, is_pre_vote, transferred_from }, SYNC_TIMEOUT).await {
+        let request = RaftRequest::Vote { vote, last, is_pre_vote, transferred_from };
+        match self.timed(self.ask(request, SYNC_TIMEOUT)).await {
             Some(StrictReply::Voted { vote, is_granted, last }) => {
                 Ok(VoteResponse::new(vote.into_raft(), last.into_raft(), is_granted))
             }
@@ -125,8 +188,16 @@ impl RaftNetworkV2<Types> for Link {
         if is_remote && is_heartbeat && self.is_redundant(&append) {
             return Err(no_reply().into());
         }
-        match self.ask(append, APPEND_TIMEOUT).await {
-            Some(StrictReply::Appended(matched)) => Ok(Ok(matched.into_raft())),
+        let reply = match is_heartbeat && !is_remote {
+            true => self.timed(self.send_heartbeat(append)).await,
+            false => self.timed(self.ask(append, APPEND_TIMEOUT)).await,
+        };
+        match reply {
+            Some(StrictReply::Appended(matched)) => {
+                let Network { node, parts } = &self.network;
+                parts.contacts.accepted_at.borrow_mut().insert(self.to, node.0.env.now());
+                Ok(Ok(matched.into_raft()))
+            }
             Some(StrictReply::Conflict { previous, samples }) => {
                 let hint = samples.into_raft().map(ConflictHint::new);
                 Ok(Err(AppendError::Conflict { log_id: previous.into_raft(), hint }))

@@ -1,7 +1,9 @@
-//! openraft's runtime, on [`Env`]. The library calls static functions, so they find the shard's `Env` in a thread-local variable. It is
+//! openraft's runtime, on [`Env`]. The library calls static functions, so they find the replica's [`Scope`] in a thread-local variable. It is
 //! set only while code runs that uses the library, since a simulation has many shards on one thread.
 
 use super::channels::{self, Channels};
+use super::pace::Pace;
+use crate::Timeouts;
 use crate::env::{Env, Mono, Task};
 use openraft::async_runtime::{self, AsyncRuntime};
 use rand::SeedableRng;
@@ -14,31 +16,58 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
+/// The environment and the clock of one group.
+pub(in crate::strict) struct Scope {
+    pub(in crate::strict) env: Env,
+    pub(in crate::strict) pace: Pace,
+}
+
+impl Scope {
+    pub(in crate::strict) fn new(env: Env, timeouts: Timeouts) -> Rc<Scope> {
+        Rc::new(Scope { env, pace: Pace::new(timeouts.factor()) })
+    }
+
+    fn now(&self) -> Mono {
+        self.pace.time_at(self.env.now())
+    }
+
+    /// A slowed clock may speed up at any moment, so it sleeps in steps.
+    async fn sleep_until(self: Rc<Self>, at: Mono) {
+        while self.now() < at {
+            let left = match (at.since(self.now()), self.pace.slowdown()) {
+                (left, 1) => left,
+                (left, slowdown) => left.saturating_mul(slowdown).min(SLOWED_SLEEP_MAX),
+            };
+            self.env.sleep_until(self.env.now() + left).await;
+        }
+    }
+}
+
 thread_local! {
-    static CURRENT: RefCell<Option<Rc<Env>>> = const { RefCell::new(None) };
+    static CURRENT: RefCell<Option<Rc<Scope>>> = const { RefCell::new(None) };
 }
 
 /// Lets `call` use the library.
-pub(super) fn enter<T>(env: &Rc<Env>, call: impl FnOnce() -> T) -> T {
-    let outer = CURRENT.replace(Some(env.clone()));
+pub(in crate::strict) fn enter<T>(scope: &Rc<Scope>, call: impl FnOnce() -> T) -> T {
+    let outer = CURRENT.replace(Some(scope.clone()));
     let result = call();
     CURRENT.set(outer);
     result
 }
 
-pub(super) fn current_env() -> Rc<Env> {
+pub(in crate::strict) fn current_scope() -> Rc<Scope> {
     CURRENT.with_borrow(Option::clone).expect("the library is used only within `enter`")
 }
 
 /// A future that may use the library, also while it is dropped.
 pub(in crate::strict) struct Scoped<T> {
-    env: Rc<Env>,
+    scope: Rc<Scope>,
     future: Option<Pin<Box<dyn Future<Output = T>>>>,
 }
 
 impl<T> Scoped<T> {
-    pub(in crate::strict) fn new(env: &Rc<Env>, future: impl Future<Output = T> + 'static) -> Scoped<T> {
-        Scoped { env: env.clone(), future: Some(Box::pin(future)) }
+    pub(in crate::strict) fn new(scope: &Rc<Scope>, future: impl Future<Output = T> + 'static) -> Scoped<T> {
+        Scoped { scope: scope.clone(), future: Some(Box::pin(future)) }
     }
 }
 
@@ -46,14 +75,14 @@ impl<T> Future for Scoped<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        let Scoped { env, future } = &mut *self;
-        enter(env, || future.as_mut().expect("it is taken only by `drop`").as_mut().poll(cx))
+        let Scoped { scope, future } = &mut *self;
+        enter(scope, || future.as_mut().expect("it is taken only by `drop`").as_mut().poll(cx))
     }
 }
 
 impl<T> Drop for Scoped<T> {
     fn drop(&mut self) {
-        enter(&self.env, || self.future = None);
+        enter(&self.scope, || self.future = None);
     }
 }
 
@@ -74,18 +103,19 @@ impl AsyncRuntime for Runtime {
     type Mutex<T: 'static> = channels::Mutex<T>;
 
     fn spawn<F: Future + 'static>(task: F) -> oneshot::Receiver<F::Output> {
-        let (env, (sender, receiver)) = (current_env(), oneshot::channel());
-        env.spawn("raft", Scoped::new(&env, async move { _ = sender.send(task.await) }));
+        let (scope, (sender, receiver)) = (current_scope(), oneshot::channel());
+        scope.env.spawn("raft", Scoped::new(&scope, async move { _ = sender.send(task.await) }));
         receiver
     }
 
     fn sleep(duration: Duration) -> Task {
-        let env = current_env();
-        env.sleep_until(env.now() + duration)
+        let scope = current_scope();
+        let at = scope.now() + duration;
+        Box::pin(scope.sleep_until(at))
     }
 
     fn sleep_until(at: Instant) -> Task {
-        current_env().sleep_until(at.0 - BEFORE_START)
+        Box::pin(current_scope().sleep_until(at.0 - BEFORE_START))
     }
 
     fn timeout<R, F: Future<Output = R>>(duration: Duration, work: F) -> Timeout<F> {
@@ -102,7 +132,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> SmallRng {
-        SmallRng::seed_from_u64(current_env().random())
+        SmallRng::seed_from_u64(current_scope().env.random())
     }
 
     fn new(_threads: usize) -> Runtime {
@@ -136,7 +166,7 @@ pub(super) struct Instant(Mono);
 
 impl async_runtime::Instant for Instant {
     fn now() -> Instant {
-        Instant(current_env().now() + BEFORE_START)
+        Instant(current_scope().now() + BEFORE_START)
     }
 
     fn checked_add(&self, duration: Duration) -> Option<Instant> {
@@ -184,5 +214,6 @@ impl SubAssign<Duration> for Instant {
     }
 }
 
+const SLOWED_SLEEP_MAX: Duration = Duration::from_millis(100);
 /// The library subtracts timeouts from the present, so its clock must reach back to before the process started.
 const BEFORE_START: Duration = Duration::from_secs(3600);

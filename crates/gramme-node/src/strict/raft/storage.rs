@@ -1,7 +1,7 @@
 //! openraft's log storage and state machine, on a replica's [`Log`] and [`StateMachine`]. A snapshot is only metadata, because the rows
 //! are [copied](crate::strict::copy) in place.
 
-use super::runtime::{current_env, enter};
+use super::runtime::{current_scope, enter};
 use super::types::{Mirror, Types};
 use crate::strict::log::Log;
 use crate::strict::state_machine::StateMachine;
@@ -72,7 +72,11 @@ impl RaftLogStorage<Types> for RaftLog {
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
+        let scope = current_scope();
+        let began = scope.env.now();
+        scope.pace.set_following(false, began);
         self.0.save_vote(Mirror::from_raft(vote)).await;
+        scope.pace.record_sync(scope.env.now().since(began), scope.env.now());
         Ok(())
     }
 
@@ -81,9 +85,9 @@ impl RaftLogStorage<Types> for RaftLog {
         entries: I,
         flushed: IOFlushed<Types>,
     ) -> io::Result<()> {
-        let (env, entries) =
-            (current_env(), entries.into_iter().map(|entry| LogEntry::from_raft(&entry)).collect());
-        self.0.append(entries, move || enter(&env, || flushed.io_completed(Ok(())))).await;
+        let (scope, entries) =
+            (current_scope(), entries.into_iter().map(|entry| LogEntry::from_raft(&entry)).collect());
+        self.0.append(entries, move || enter(&scope, || flushed.io_completed(Ok(())))).await;
         Ok(())
     }
 

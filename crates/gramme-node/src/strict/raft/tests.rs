@@ -1,6 +1,6 @@
 //! Runs openraft's own tests of a storage against ours.
 
-use super::runtime::current_env;
+use super::runtime::current_scope;
 use super::storage::{RaftLog, RaftRows};
 use super::types::{Id, Types};
 use crate::strict::testing::{empty_replica, run};
@@ -32,7 +32,8 @@ struct Builder {
 impl StoreBuilder<Types, RaftLog, RaftRows> for Builder {
     async fn build(&self) -> Result<((), RaftLog, RaftRows), StorageError<Types>> {
         let parts =
-            empty_replica(&current_env(), self.next_bucket.fetch_add(1, Relaxed), self.tail_bytes_max).await;
+            empty_replica(&current_scope().env, self.next_bucket.fetch_add(1, Relaxed), self.tail_bytes_max)
+                .await;
         Ok(((), RaftLog(parts.log), RaftRows(parts.state_machine)))
     }
 }

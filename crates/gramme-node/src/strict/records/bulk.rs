@@ -36,7 +36,7 @@ impl Records<'_> {
         let loaded = self.loaded.get_mut(&key).expect("only keys that were read are written");
         let (before, settings) =
             (loaded.before.record().clone(), node.settings(&self.bucket.name).for_strict_bucket());
-        let origin = (Dot::new(self.bucket.group.incarnation, index), node.next_stamp(), node.id());
+        let origin = (Dot::new(self.bucket.group.incarnation, index), self.time.value_stamp(node), node.id());
         let write = move || {
             let put = Put { events, ..change.into_put(key, NO_REQUEST, Clock::new()) };
             let sibling = overwrite_alone(&before, &put, (&settings, Standing::Committed), origin, now_ms);

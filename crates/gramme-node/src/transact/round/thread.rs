@@ -28,7 +28,8 @@ impl Round {
     pub(super) async fn execute_on_thread(&mut self, conditions: Conditions) -> Result<Executed, Abort> {
         let programs: Vec<&Program> = self.jobs.iter().map(|job| &job.program).collect();
         let (locks, waits) = (self.attempt.locks.clone(), self.placement == Placement::WaitingThread);
-        let mut calls = thread::spawn(&self.node, &programs, locks, conditions, waits, self.slot.clone());
+        let mut calls =
+            thread::spawn(&self.node, &programs, locks, conditions, waits, self.slot.clone(), None);
         loop {
             match self.next_call(&mut calls).await? {
                 Some(Call::Done(executed)) => return Ok(*executed),

@@ -52,6 +52,7 @@ pub const KEYS: &[Key] = &[
     key("node.name", Kind::Text, |d, v| put_text(&mut d.node_name, v)),
     key("node.zone", Kind::Text, |d, v| put_zone(&mut d.node_zone, v)),
     key("cluster.file", Kind::Text, |d, v| put_path(d, v, |d| &mut d.cluster_file)),
+    key("cluster.strict_file", Kind::Text, |d, v| put_path(d, v, |d| &mut d.strict_file)),
     key("cluster.seeds", Kind::List, |d, v| put_addresses(&mut d.seeds, v)),
     key("storage.data_dir", Kind::Text, |d, v| put_path(d, v, |d| &mut d.data_dir)),
     key("storage.engine", Kind::Text, |d, v| {
@@ -147,6 +148,7 @@ pub(super) struct Draft {
     node_name: Option<String>,
     node_zone: Option<String>,
     cluster_file: Option<PathBuf>,
+    strict_file: Option<PathBuf>,
     seeds: Option<Vec<String>>,
     data_dir: Option<PathBuf>,
     engine: Option<EngineKind>,
@@ -194,6 +196,7 @@ impl Draft {
             node_name: None,
             node_zone: None,
             cluster_file: None,
+            strict_file: None,
             seeds: None,
             data_dir: None,
             engine: None,
@@ -297,11 +300,13 @@ impl Draft {
             0 => cores().min(SHARDS_MAX as usize),
             shards => shards as usize,
         };
+        let cluster_file = self.cluster_file.unwrap_or_else(|| self.settings_dir.join("cluster.gramme"));
         Some(Settings {
             node_id,
             node_name: self.node_name.unwrap_or_default(),
             node_zone: self.node_zone,
-            cluster_file: self.cluster_file.unwrap_or_else(|| self.settings_dir.join("cluster.gramme")),
+            strict_file: self.strict_file.unwrap_or_else(|| cluster_file.with_extension("strict")),
+            cluster_file,
             seeds: self.seeds.unwrap_or_default(),
             data_dir: self.data_dir.unwrap_or_else(|| self.settings_dir.join("data")),
             engine: self.engine.unwrap_or(EngineKind::Log),

@@ -109,6 +109,7 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::GET, "/v1/buckets/{bucket}", InBucket(Read), None, || get(buckets::get)),
     row(Method::PUT, "/v1/buckets/{bucket}", All(Admin), Some(Audit::Body), || put(buckets::put)),
     row(Method::POST, "/v1/buckets/{bucket}/remove", All(Admin), Some(Audit::Path), || post(buckets::remove)),
+    row(Method::POST, "/v1/buckets/{bucket}/remove-hidden", All(Admin), Some(Audit::Path), || post(buckets::strict::remove_hidden)),
     row(Method::POST, "/v1/buckets/{bucket}/recover", All(Admin), Some(Audit::Path), || post(buckets::strict::recover)),
 
     row(Method::GET, "/metrics", All(Metrics), None, || get(cluster::metrics)),

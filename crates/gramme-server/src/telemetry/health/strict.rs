@@ -1,11 +1,13 @@
 //! Assesses strict buckets. One can be unavailable while every ordinary bucket works, so it has its own say in the verdict.
 
+use super::Member;
 use super::problems::problem;
 use gramme_api::overview::Problem;
 use gramme_api::status::Colour;
 use gramme_api::strict::{RegionLag, Replica, Role, StrictBucket, StrictState};
 use gramme_core::{NodeId, PartitionId};
 use gramme_node::request::{self, StrictReplica, StrictStatus, Voters};
+use gramme_text::figures::counted;
 use gramme_wire::strict::Stage;
 
 /// A strict bucket as the API shows it, and the voters that its requests need.
@@ -98,7 +100,7 @@ fn problem_of(name: &str, state: &StrictState, replicas: &[Replica]) -> Option<P
         ),
         StrictState::NoLeader => problem(
             "it serves no clients, because its voters have not elected a leader",
-            "if that lasts, check their disks, their load and the network between them: an election needs quick syncs",
+            "if that lasts, check their disks, their load and the network between them",
         ),
         StrictState::Waiting | StrictState::Copying => problem(
             "it serves no clients until it is converted, which needs all members",
@@ -151,6 +153,21 @@ fn missing_regions(regions: &[RegionLag]) -> Option<Problem> {
         format!("no copy in region {} answers", missing.name),
         "restore the link or that region's nodes; a new region catches up by itself",
     ))
+}
+
+/// Reports the ordinary values under an open bucket's name. They fail no request, so they do not lower the verdict.
+pub(super) fn with_hidden_values(mut bucket: StrictBucket, members: &[Member<'_>]) -> StrictBucket {
+    let name = &bucket.bucket;
+    let keys: u64 =
+        members.iter().filter_map(|member| member.status.as_ref().ok()?.store.hidden_keys.get(name)).sum();
+    if keys > 0 && bucket.state == StrictState::Open {
+        bucket.colour = Colour::Yellow;
+        bucket.problems.push(problem(
+            format!("it hides {} that nodes without their data have written as ordinary ones", counted(keys, "key", "keys")),
+            format!("save them with `gramme export {name} --hidden --format entries`, and then run `gramme bucket rm {name} --hidden`"),
+        ));
+    }
+    bucket
 }
 
 /// Says which buckets have no leader, if any.

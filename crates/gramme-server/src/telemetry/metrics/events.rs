@@ -106,6 +106,8 @@ pub(super) fn event_name(probe: Probe) -> Option<&'static str> {
         Probe::StrictVotersChanged => "strict_voters_changed",
         Probe::StrictReplicaDeleted => "strict_replica_deleted",
         Probe::StrictRowsRepaired => "strict_rows_repaired",
+        Probe::StrictDiverged => "strict_diverged",
+        Probe::StrictBucketsLost => "strict_buckets_lost",
         Probe::StrictHandedOver => "strict_handed_over",
         Probe::StrictOpened => "strict_opened",
         Probe::StrictNotEmpty => "strict_not_empty",

@@ -92,7 +92,11 @@ pub(crate) const ABORT: Scenario = Scenario {
 };
 
 pub(crate) const FORGOTTEN: Scenario = Scenario {
-    set: |options, rng| begin_ordinary(options, rng, HOSTS, 7_000),
+    set: |options, rng| {
+        begin_ordinary(options, rng, HOSTS, 7_000);
+        // An old copy keeps its expired leases until it replaces them with tombstones.
+        options.expiry_after_ms = 1_500;
+    },
     must_cover: &["strict opened", "wiped", "restored"],
     ..scenario(
         "strict-forgotten",
@@ -120,6 +124,40 @@ pub(crate) const FORGOTTEN_ALONE: Scenario = Scenario {
             s.at(at + 400, Fault::Hold { permille: 0, up_to_ms: 0 });
         },
     )
+};
+
+pub(crate) const FORGOTTEN_PAIR: Scenario = Scenario {
+    set: |options, rng| {
+        begin_ordinary(options, rng, &[3, 5, 5], 9_000);
+        redis(options).strict.iter_mut().for_each(|strict| strict.is_remembered = true);
+    },
+    must_cover: &["strict opened"],
+    ..scenario("strict-forgotten-pair", "two such nodes reach only each other", |s| {
+        let homes = strict_founders(&s.options);
+        // Two of three homes would lose the bucket. So with three nodes, one is alone.
+        let mut empty = Vec::from_iter((0..s.hosts).filter(|host| !homes.contains(host)));
+        empty.extend(empty.is_empty().then(|| s.host()));
+        let at = order(s, AdminCommand::MakeStrict) + 3 * CONVERSION_MS;
+        s.cut_off(at..at + 2_500, &empty, false);
+        for host in empty {
+            s.at(at, Fault::Wipe { host });
+            s.at(at + 10, Fault::Start { host });
+        }
+    })
+};
+
+pub(crate) const CONVERT_EVENTS: Scenario = Scenario {
+    set: |options, rng| {
+        begin_ordinary(options, rng, HOSTS, 4_000);
+        let redis = redis(options);
+        redis.set_mixes(&[Mix::Lease]);
+        redis.promises.push(Promise::Events);
+        redis.notifies = true;
+    },
+    must_cover: &["strict opened"],
+    ..scenario("strict-convert-events", "leases expire during a conversion", |s| {
+        _ = order(s, AdminCommand::MakeStrict)
+    })
 };
 
 /// Converts the bucket, and then restarts a node on a directory from before that. Returns when.

@@ -85,7 +85,7 @@ pub(crate) const FAULTS: Scenario = Scenario {
     set: |options, rng| {
         (super::FAULTS.set)(options, rng);
         (options.n, options.timeout_factor) = (options.n.max(3), 1);
-        // Replicas are not compared with each other, and Raft trusts its syncs.
+        // A leader serves a lost row until the scrub finds it, and Raft trusts its syncs.
         options.classes.retain(|class| !matches!(class, FaultClass::SilentLoss | FaultClass::Lies));
         // A group does not survive the loss of a majority of its disks.
         if options.loses_node {
@@ -210,7 +210,29 @@ pub(crate) const ROLLBACK: Scenario = Scenario {
     )
 };
 
-pub(super) fn make_strict(options: &mut RunOptions, rng: &mut Rng) {
+pub(crate) const DIVERGE: Scenario = Scenario {
+    set: |options, rng| {
+        steady(options, rng, 3, 11_000, &[]);
+        make_strict(options, rng);
+        let redis = redis(options);
+        redis.promises.clear();
+        redis.strict.iter_mut().for_each(|strict| strict.forgets_until_ms = Some(LAST_START_MS));
+    },
+    must_cover: &["restored", "strict diverged"],
+    ..scenario(
+        "strict-diverge",
+        "the same, but the other returns only after the bucket has gone on without it",
+        |s| {
+            let (victim, other) = stop_all_with_one_lagging(s);
+            s.at(FAULT_MS - 300, Fault::Copy { host: victim });
+            s.at(STOP_MS, Fault::Restore { host: victim });
+            s.at(STOP_MS + 10, Fault::Start { host: victim });
+            s.at(LAST_START_MS, Fault::Start { host: other });
+        },
+    )
+};
+
+pub(crate) fn make_strict(options: &mut RunOptions, rng: &mut Rng) {
     options.newest_formats = true;
     let redis = redis(options);
     // With a short log, a replica that was away needs a copy.
@@ -220,10 +242,13 @@ pub(super) fn make_strict(options: &mut RunOptions, rng: &mut Rng) {
     let session_ms = if allows_errors { rng.pick(&[300, 600_000]) } else { rng.pick(&[5_000, 600_000]) };
     redis.strict = Some(StrictOptions { log_bytes, session_ms, page_rows_max, ..StrictOptions::default() });
     redis.promises.extend([Promise::Serializable, Promise::Atomic]);
+    redis.mixes.push(Mix::Lease.as_str().to_owned());
     // They explain a missed write by the nodes that had it. Here no write may be missed.
     redis.tracers = 0;
     // Clients begin once the founders have had time for their first election.
     redis.from_ms = redis.from_ms.max(BEGIN_MS + 400);
+    // The scrub compares the replicas while clients write.
+    options.scrub_ms = rng.pick(&[options.scrub_ms, options.scrub_ms, 2_000]);
 }
 
 fn with_time_for_restarts(options: &mut RunOptions, rng: &mut Rng) {
@@ -243,3 +268,4 @@ fn stop_all_with_one_lagging(s: &mut Script) -> (usize, usize) {
 /// The time between two bursts of strict-deposed. Half of it is enough for an election.
 const QUIET_PERIOD_MS: u64 = 1_200;
 const STOP_MS: u64 = FAULT_MS + 500;
+const LAST_START_MS: u64 = STOP_MS + 4_500;

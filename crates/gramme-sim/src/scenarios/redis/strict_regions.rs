@@ -1,8 +1,9 @@
 //! A strict bucket with Redis clients in two or three regions, of which one has its voters.
 
 use super::everyday::steady;
-use super::redis;
 use super::strict::make_strict;
+use super::{redis, run_for};
+use crate::check::evidence::Violation;
 use crate::harness::cluster::strict_founders;
 use crate::scenarios::regions::{cut_region, hosts_of, set_regions};
 use crate::scenarios::{Scenario, scenario};
@@ -110,6 +111,55 @@ pub(crate) const LOST: Scenario = Scenario {
             hosts_of(s, 1).into_iter().for_each(|host| s.at(at, Fault::Destroy { host }));
             s.change(at + 500, 0, &[AdminCommand::RemoveRegion { region: 1 }]);
             s.at(at + 1_000, Fault::Order { host: 0, order: AdminCommand::Recover });
+        },
+    )
+};
+
+pub(crate) const THIRD: Scenario = Scenario {
+    set: |options, rng| {
+        in_regions(options, rng, 3, false);
+        options.regions.iter_mut().for_each(|regions| regions.are_linked = false);
+        let new_regions = hosts_outside(options, 0);
+        redis(options).avoided_hosts = new_regions;
+    },
+    extra_check: |_, facts| match facts.counts.get("ring committed") {
+        Some(3) => Vec::new(),
+        commits => vec![Violation::new("regions linked", format!("{commits:?} of 3 plans were committed"))],
+    },
+    ..scenario(
+        "strict-regions-third",
+        "two new regions are linked with the first, and then with each other",
+        |s| {
+            s.change(3_000, 0, &[1, 2].map(|region| AdminCommand::AddRegion { region }));
+            for (own, region) in [(1, 2), (2, 1)] {
+                let at = s.rng.between(8_000, 9_500);
+                s.change(at, own, &[AdminCommand::AddRegion { region }]);
+            }
+        },
+    )
+};
+
+pub(crate) const RIVALS: Scenario = Scenario {
+    set: |options, rng| {
+        in_regions(options, rng, 3, true);
+        options.lost_return = false;
+        run_for(options, UNTIL_MS + 4_000);
+        let redis = redis(options);
+        redis.strict.iter_mut().for_each(|strict| strict.region = 1);
+        redis.promises.retain(|promise| *promise != Promise::Serializable);
+    },
+    must_cover: &["strict recovered"],
+    ..scenario(
+        "strict-regions-rivals",
+        "the voters' region is destroyed, and both others recover the bucket at once",
+        |s| {
+            let at = s.rng.between(FROM_MS + 500, FROM_MS + 1_500);
+            hosts_of(s, 1).into_iter().for_each(|host| s.at(at, Fault::Destroy { host }));
+            for host in [0, 2] {
+                s.change(at + 500, host, &[AdminCommand::RemoveRegion { region: 1 }]);
+                let later = at + 1_500 + s.rng.pick(&[0, 0, 30, 1_500]);
+                s.at(later, Fault::Order { host, order: AdminCommand::Recover });
+            }
         },
     )
 };

@@ -1,14 +1,14 @@
 //! The phases of the Redis clients within a run: their work, the final reads, and, if the run had faults, a healthy phase at the end.
 
 use super::client::{RedisClient, Shared};
+use super::clocks::{clock_error_us, lease_error_us, stamp_skew_us};
 use super::tracer::{Tracers, add_planned_outages};
-use super::{HEALTHY_REQUEST_MS, Phase, RedisHistory, RedisOptions};
+use super::{HEALTHY_REQUEST_MS, Phase, Promise, RedisHistory, RedisOptions};
 use crate::harness::cluster::Cluster;
 use crate::harness::run::Plan;
-use crate::harness::simulation::RIGHT_CLOCK_MS;
 use crate::workload::admin::AdminCommand;
 use crate::workload::client::level;
-use crate::workload::nemesis::{Fault, TimedFault};
+use crate::workload::nemesis::Fault;
 use crate::world::name;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
@@ -27,6 +27,7 @@ pub(crate) struct Phases<'a> {
     plan: &'a Plan,
     options: &'a RedisOptions,
     work: Rc<Shared>,
+    since_opening: Rc<Shared>,
     tracers: Rc<Tracers>,
     clock_error_us: Option<u64>,
     locks_left: RefCell<Vec<String>>,
@@ -41,19 +42,24 @@ impl<'a> Phases<'a> {
             cluster.world().notifications.set(Notifications { flags, expired_since_ms: 0 });
         }
         cluster.world().truth.replace(Some(Default::default()));
-        let work = Rc::new(Shared {
-            cluster: cluster.clone(),
-            doors: (0..plan.knobs.machines()).filter(|host| !options.avoided_hosts.contains(host)).collect(),
-            transient: transient_hosts(plan),
-            r: level(plan.knobs.r),
-            w: level(plan.knobs.w),
-            request_ms: options.request_ms,
-            phase: RefCell::default(),
-        });
+        let shared = || {
+            Rc::new(Shared {
+                cluster: cluster.clone(),
+                doors: (0..plan.knobs.machines())
+                    .filter(|host| !options.avoided_hosts.contains(host))
+                    .collect(),
+                transient: transient_hosts(plan),
+                r: level(plan.knobs.r),
+                w: level(plan.knobs.w),
+                request_ms: options.request_ms,
+                phase: RefCell::default(),
+            })
+        };
         Some(Phases {
             plan,
             options,
-            work,
+            work: shared(),
+            since_opening: shared(),
             tracers: Rc::new(Tracers::new(plan, options, cluster.first_layout(0))),
             clock_error_us: clock_error_us(plan),
             locks_left: RefCell::default(),
@@ -73,7 +79,34 @@ impl<'a> Phases<'a> {
         });
         let mut clients = self.clients_of(self.options, "work", &self.work);
         clients.extend(self.tracers.clients(&with_default_quorums));
+        clients.extend(self.clients_since_opening());
         clients
+    }
+
+    /// The clients that begin on fresh keys as soon as a conversion has opened the bucket, or its former voters are gone.
+    fn clients_since_opening(&self) -> Vec<LocalBoxFuture<'static, ()>> {
+        let (options, world) = (self.options, self.work.cluster.world());
+        let Some(strict) = options.strict.filter(|_| !options.promises.contains(&Promise::Serializable))
+        else {
+            return Vec::new();
+        };
+        let from_ms = strict.forgets_until_ms.or(destroyed_ms(self.plan));
+        let until_ms = options.until_ms + SINCE_OPENING_MS;
+        let options = RedisOptions { clients: 3, until_ms, period_ms: until_ms, ..options.clone() };
+        let after_opening = |client: LocalBoxFuture<'static, ()>| {
+            let world = world.clone();
+            Box::pin(async move {
+                Sleep::until(world.clone(), from_ms.unwrap_or(0) * 1_000_000).await;
+                while from_ms.is_none()
+                    && world.strict_opened_us.get().is_none()
+                    && world.now() < until_ms * 1_000_000
+                {
+                    Sleep::span(world.clone(), 5_000_000).await;
+                }
+                client.await;
+            }) as _
+        };
+        self.clients_of(&options, "opened", &self.since_opening).into_iter().map(after_opening).collect()
     }
 
     fn clients_of(
@@ -86,7 +119,7 @@ impl<'a> Phases<'a> {
         mixes.retain(|mix| options.mixes.iter().any(|name| name == mix.as_str()));
         // Use locks instead of leases if clocks may be wrong, because a lease would expire at an unpredictable time. A strict bucket
         // must get its leases right even then.
-        if self.clock_error_us.is_none() && options.strict.is_none() {
+        if lease_error_us(self.plan).is_none() && options.strict.is_none() {
             mixes.iter_mut().filter(|mix| **mix == Mix::Lease).for_each(|mix| *mix = Mix::Lock);
         }
         let workload = Rc::new(RefCell::new(Workload::new(self.plan.seed, phase, &mixes)));
@@ -123,6 +156,8 @@ impl<'a> Phases<'a> {
         });
         let work = self.work.phase.take();
         let final_reads = self.read_all(&work, &shared);
+        let mut since_opening = self.since_opening.phase.take();
+        since_opening.operations.extend(self.read_all(&since_opening, &shared).operations);
         if self.options.tracers > 0 {
             cluster.world().run_for(PHASE_NS, self.tracers.clone().read_all(shared.clone()));
         }
@@ -150,7 +185,11 @@ impl<'a> Phases<'a> {
             stopped_hosts: cluster.ended_between(0, u64::MAX),
             clock_error_us: self.clock_error_us,
             stamp_skew_us: stamp_skew_us(self.plan),
+            lease_error_us: lease_error_us(self.plan),
             work,
+            since_opening,
+            destroyed_us: destroyed_ms(self.plan).map(|ms| ms * 1000),
+            has_forgotten: self.options.strict.is_some_and(|strict| strict.forgets_until_ms.is_some()),
             final_reads,
             afterwards: shared.phase.take(),
             published: cluster.world().published.take(),
@@ -246,24 +285,10 @@ fn transient_hosts(plan: &Plan) -> BTreeSet<usize> {
     stopping.chain(plan.knobs.hosts..plan.knobs.machines()).collect()
 }
 
-/// Returns how far the clocks of two nodes can differ while clients work, unless a clock is clearly wrong.
-fn clock_error_us(plan: &Plan) -> Option<u64> {
-    let is_steady =
-        |fault| !matches!(fault, Fault::ClockJump { .. } | Fault::Pause { .. } | Fault::Slew { .. });
-    let offset_ms = plan.knobs.wall_offset_ms.iter().map(|ms| ms.unsigned_abs()).max().unwrap_or(0);
-    // Wall clocks drift ten times as fast as monotonic ones.
-    let drift_ppm = 10 * plan.knobs.drift_ppm.iter().map(|ppm| ppm.unsigned_abs()).max().unwrap_or(0);
-    let error_us = 2 * (offset_ms * 1000 + drift_ppm * plan.knobs.length_ms / 1000);
-    // A node estimates the clocks of its peers from round trips, which faults can make arbitrarily slow.
-    let held_ms =
-        |timed: &TimedFault| if let Fault::Hold { up_to_ms, .. } = timed.fault { up_to_ms } else { 0 };
-    let held_us = 1000 * plan.faults.iter().map(held_ms).max().unwrap_or(0);
-    let round_trip_us = 2 * (plan.knobs.net.latency_max_us() + held_us);
-    let is_known = offset_ms < 1000
-        && plan.knobs.net.straggler_permille == 0
-        && plan.faults.iter().all(|timed| is_steady(timed.fault))
-        && plan.knobs.redis.as_ref().is_some_and(|redis| redis.is_healthy);
-    is_known.then_some(error_us + round_trip_us)
+/// Returns when the region with the voters of the strict bucket is destroyed, if it is.
+fn destroyed_ms(plan: &Plan) -> Option<u64> {
+    let destroyed = plan.faults.iter().find(|timed| matches!(timed.fault, Fault::Destroy { .. }));
+    destroyed.map(|timed| timed.at_ms).filter(|_| plan.knobs.regions.is_some())
 }
 
 /// The time within which the last messages of a round arrive, stragglers included.
@@ -273,12 +298,7 @@ const BACKOFF_MS: u64 = 80;
 /// How many requests each client sends in the healthy phase after faults. `AFTERWARDS_MS` is how long that phase lasts.
 const AFTERWARDS_REQUESTS: usize = 12;
 const AFTERWARDS_MS: u64 = 2_000;
+/// How much longer than the others the clients work that begin at an opening.
+const SINCE_OPENING_MS: u64 = 1_500;
 /// The longest that one of the last phases may take.
 const PHASE_NS: u64 = 600_000_000_000;
-
-fn stamp_skew_us(plan: &Plan) -> u64 {
-    match plan.has_one_wrong_clock() {
-        true => clock_error_us(plan).unwrap_or(2 * RIGHT_CLOCK_MS * 1000),
-        false => u64::MAX,
-    }
-}

@@ -28,8 +28,8 @@ impl Ls {
             if self.sizes || !self.json && std::io::stdout().is_terminal() {
                 match gramme_cli::api::parse(&client.bucket_sizes().await?)? {
                     // The user may lack the permission, which the request for the names then explains.
-                    Sizes { buckets, incomplete: None } if buckets.is_empty() && !self.sizes => {}
-                    Sizes { buckets, incomplete: None } => return self.show(&buckets),
+                    Sizes { buckets, incomplete: None, .. } if buckets.is_empty() && !self.sizes => {}
+                    Sizes { buckets, incomplete: None, .. } => return self.show(&buckets),
                     Sizes { incomplete: Some(reason), .. } if self.sizes => {
                         return Err(Failure::failed(reason));
                     }

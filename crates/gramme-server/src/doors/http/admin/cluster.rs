@@ -173,6 +173,10 @@ fn store_status(service: &Service, shards: &[Status]) -> api::Store {
     let stats = service.store.stats();
     let blocking = shards.iter().flat_map(|shard| &shard.reclaim_blocked_by);
     let blocking: BTreeSet<String> = blocking.map(|&id| service.cluster.name_of(id)).collect();
+    let mut hidden_keys = std::collections::BTreeMap::new();
+    for (bucket, keys) in shards.iter().flat_map(|shard| &shard.hidden_keys) {
+        *hidden_keys.entry(bucket.clone()).or_default() += keys;
+    }
     api::Store {
         engine: service.store.name().to_owned(),
         stored_bytes: stats.stored_bytes,
@@ -189,6 +193,7 @@ fn store_status(service: &Service, shards: &[Status]) -> api::Store {
         tombstones: sum(shards, |shard| shard.tombstones),
         reclaim_blocked_by: blocking.into_iter().collect(),
         holes: sum(shards, |shard| shard.holes as u64),
+        hidden_keys,
     }
 }
 

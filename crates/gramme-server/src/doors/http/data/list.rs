@@ -21,7 +21,7 @@ use gramme_core::bucket::Mode;
 use gramme_core::collection::elements_of;
 use gramme_core::limits::{LIST_PAGE_BYTES_MAX, REQUEST_MS};
 use gramme_core::{Context, Key, PartitionId, Record, ring};
-use gramme_node::request::Listed;
+use gramme_node::request::{Listed, Request};
 use gramme_text::time;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -71,6 +71,8 @@ struct ListOptions {
     exact: bool,
     /// Whether to list only keys with siblings.
     conflicts: bool,
+    /// Whether to list the ordinary values under a strict bucket's name.
+    hidden: bool,
     consistency: Consistency,
 }
 
@@ -87,6 +89,7 @@ impl ListOptions {
             details: false,
             exact: exact::is_requested(&parts.headers)?,
             conflicts: false,
+            hidden: false,
             consistency: input::consistency(service, &parts.headers)?,
         };
         for (name, value) in input::query(&parts.uri, &PARAMETERS)? {
@@ -114,6 +117,7 @@ impl ListOptions {
                     };
                     match flag {
                         "conflicts" => options.conflicts = is_set,
+                        "hidden" => options.hidden = is_set,
                         "details" => options.details = is_set,
                         _ => options.values = is_set,
                     }
@@ -139,7 +143,9 @@ impl ListOptions {
             r: self.consistency.r,
             timeout_ms: self.consistency.timeout_ms,
         };
-        Ok(listing.page(service, partition, after).await?)
+        Ok(listing
+            .page_by(if self.hidden { Request::ListHidden } else { Request::List }, service, partition, after)
+            .await?)
     }
 
     /// Returns up to `limit` lines of a page, and their number.
@@ -284,7 +290,8 @@ impl ListWriter {
     }
 }
 
-pub(crate) const PARAMETERS: [&str; 6] = ["after", "conflicts", "details", "limit", "prefix", "values"];
+pub(crate) const PARAMETERS: [&str; 7] =
+    ["after", "conflicts", "details", "limit", "prefix", "values", "hidden"];
 /// How many partitions are read ahead: there are many, and most are small.
 const PARTITIONS_AHEAD: usize = 8;
 /// A listing in the exact form sends an empty line as a heartbeat after this much silence, since a large collection takes seconds to read.

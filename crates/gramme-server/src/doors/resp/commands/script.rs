@@ -12,8 +12,10 @@ use bytes::Bytes;
 use gramme_commands::are_flush_options;
 use gramme_commands::script::{self, Text};
 use gramme_commands::table::Entry;
+use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_core::gossip::user::Right;
-use gramme_core::limits::{SCRIPT_MS, SHARD_SCRIPT_MS};
+use gramme_core::limits::{REQUEST_MS, SCRIPT_MS, SHARD_SCRIPT_MS};
+use gramme_node::request::{Request, Response};
 use gramme_wire::resp::Reply;
 pub(in crate::doors::resp) use queries::answer as answer_query;
 use std::time::{Duration, Instant};
@@ -78,7 +80,7 @@ pub(crate) fn script<'a>(
             }
             ("flush", options) if are_flush_options(options) => flush(session, shard).await,
             ("flush", _) => Reply::err("SCRIPT FLUSH only support SYNC|ASYNC option"),
-            ("kill", []) => Reply::Error("NOTBUSY No scripts in execution right now.".into()),
+            ("kill", []) => kill(session, shard).await,
             (name @ ("load" | "exists" | "kill"), _) => wrong_arity(&format!("script|{name}")),
             _ => unknown_subcommand("SCRIPT", &args[1]),
         }
@@ -103,6 +105,24 @@ async fn compile(shard: &RespShard, text: &Text) -> Result<(), Reply> {
         tokio::task::spawn_blocking(move || script::compile(&text, script_timer::start(SCRIPT_MS)));
     let too_slow = || Err(Reply::err(format_args!("the script takes more than {SCRIPT_MS} ms to compile")));
     compiled.await.ok().flatten().unwrap_or_else(too_slow)
+}
+
+/// Only a script in a strict bucket blocks other keys. As in Redis, it may be in any database, but the user must be able to write there.
+async fn kill(session: &Session, shard: &RespShard) -> Reply {
+    let may_write = |bucket: &str| session.who().is_none_or(|who| who.may_with(Right::Write, bucket, b""));
+    let buckets = Vec::from_iter(
+        BUCKETS_OF_DATABASES
+            .into_iter()
+            .filter(|bucket| shard.service.is_strict(bucket) && may_write(bucket)),
+    );
+    for bucket in buckets {
+        if let Response::Killed(true) =
+            shard.service.call(REQUEST_MS, Request::KillScript(bucket.to_owned())).await
+        {
+            return Reply::Ok;
+        }
+    }
+    Reply::Error("NOTBUSY No scripts in execution right now.".into())
 }
 
 async fn flush(session: &Session, shard: &RespShard) -> Reply {

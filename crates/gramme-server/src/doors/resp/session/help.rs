@@ -26,7 +26,7 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
         &[
             ("EXISTS <sha1> [<sha1> ...]", "Returns whether these scripts are in this node's script cache."),
             ("FLUSH [ASYNC|SYNC]", "Empties the script cache."),
-            ("KILL", "Always replies NOTBUSY: scripts have a time limit."),
+            ("KILL", "Aborts the script that blocks a strict database. It changes nothing."),
             ("LOAD <script>", "Caches a script for EVALSHA, and returns its SHA-1."),
         ],
     ),

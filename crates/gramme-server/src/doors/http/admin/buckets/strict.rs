@@ -1,5 +1,6 @@
 //! Handles the bucket option `consistency`, and the routes for strict buckets.
 
+use super::RemovedKeys;
 use crate::doors::http::problem::Problem;
 use crate::doors::http::{failed, input};
 use crate::keys::buckets;
@@ -107,6 +108,20 @@ pub(crate) async fn recover(
     input::query(&parts.uri, &[])?;
     match service.call(REQUEST_MS_MAX, Request::Recover(bucket.clone())).await {
         Response::Recovered(node) => Ok(Json(Recovered { bucket, from: service.cluster.name_of(node) })),
+        other => Err(failed(other)),
+    }
+}
+
+/// `POST /v1/buckets/{bucket}/remove-hidden`: deletes the ordinary values under a strict bucket's name.
+pub(crate) async fn remove_hidden(
+    State(service): State<Arc<Service>>,
+    Path(bucket): Path<String>,
+    parts: Parts,
+) -> Result<Json<RemovedKeys>, Problem> {
+    gramme_core::id::check_bucket(&bucket)?;
+    input::query(&parts.uri, &[])?;
+    match service.call(REQUEST_MS_MAX, Request::RemoveHidden(bucket)).await {
+        Response::RemovedHidden(deleted) => Ok(Json(RemovedKeys { deleted, next: None })),
         other => Err(failed(other)),
     }
 }

@@ -35,10 +35,11 @@ pub(in crate::doors::http) async fn for_cluster(
     input::query(&parts.uri, &[])?;
     let mut sizes = overview.sizes.current(&service).await?;
     let user = admit::authenticate(&service, &parts.headers);
-    sizes.buckets.retain(|size| {
-        user.as_ref()
-            .is_some_and(|user| user.may(Right::Metrics) || user.may_with(Right::Read, &size.bucket, b""))
-    });
+    let may_see = |bucket: &str| {
+        user.as_ref().is_some_and(|user| user.may(Right::Metrics) || user.may_with(Right::Read, bucket, b""))
+    };
+    sizes.buckets.retain(|size| may_see(&size.bucket));
+    sizes.strict.retain(|bucket| may_see(bucket));
     Ok(Json(sizes))
 }
 
@@ -96,15 +97,16 @@ async fn gather(service: &Service) -> Result<Sizes, Problem> {
     let peers = statuses.iter().flat_map(|shard| &shard.peers);
     let down = peers.filter(|peer| peer.health == Health::Down).map(|peer| peer.node).collect();
     let sum = sum_once(&layout, down, |home, partitions| ask(service, &layout, home, partitions)).await;
+    let strict = layout.strict_buckets().all().iter().map(|bucket| bucket.name.clone()).collect();
     if let Some(reason) = incomplete(&sum, layout.partitions()) {
-        return Ok(Sizes { buckets: Vec::new(), incomplete: Some(reason) });
+        return Ok(Sizes { buckets: Vec::new(), incomplete: Some(reason), strict });
     }
     let mut buckets = sum.into_buckets();
     let mut empty = buckets::with_settings(service).await?;
     buckets.iter().for_each(|size| _ = empty.remove(&size.bucket));
     buckets.extend(empty.into_iter().map(|bucket| BucketSize { bucket, keys: 0, bytes: 0 }));
     buckets.sort_unstable_by(|one, other| one.bucket.cmp(&other.bucket));
-    Ok(Sizes { buckets, incomplete: None })
+    Ok(Sizes { buckets, incomplete: None, strict })
 }
 
 /// Asks for each partition one home after the other, until one has counted it. Skips the `silent` nodes, and any that fail to answer.

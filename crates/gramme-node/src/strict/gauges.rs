@@ -1,0 +1,48 @@
+//! Reports the strict buckets of a shard for the metrics. It asks no other node, so only a leader has much to say.
+
+use super::own_groups;
+use super::raft::enter;
+use super::replica::Replica;
+use crate::request::StrictGauges;
+use crate::shard::Node;
+use gramme_core::paxos::majority;
+use gramme_wire::strict::ReplicaId;
+use std::time::Duration;
+
+pub(crate) fn gauges(node: &Node) -> Vec<StrictGauges> {
+    let groups = own_groups(node).into_iter().filter(|group| group.bucket.remote.is_none());
+    let gauges = groups.map(|group| {
+        let leading =
+            group.replica().and_then(|replica| enter(&group.scope, || leader_gauges(node, &replica)));
+        leading
+            .unwrap_or_else(|| StrictGauges { bucket: group.bucket.name.clone(), ..StrictGauges::default() })
+    });
+    gauges.collect()
+}
+
+/// Returns `None` unless the replica leads, and a majority follows it.
+fn leader_gauges(node: &Node, replica: &Replica) -> Option<StrictGauges> {
+    let Replica { consensus, parts, bucket, .. } = replica;
+    consensus.leading_term()?;
+    let (voters, accepted_at, now) =
+        (consensus.voters(), parts.contacts.accepted_at.borrow(), node.0.env.now());
+    let is_up = |voter: &&ReplicaId| {
+        **voter == replica.id()
+            || accepted_at.get(voter).is_some_and(|&at| now.since(at) < node.timeouts().scale(SILENCE))
+    };
+    let voters_up = voters.iter().filter(is_up).count();
+    let last = parts.log.last().map_or(0, |last| last.index);
+    let lags = replica
+        .other_voters()
+        .into_iter()
+        .map(|voter| last.saturating_sub(consensus.matched_index(voter).unwrap_or(0)));
+    (voters_up >= majority(voters.len())).then(|| StrictGauges {
+        bucket: bucket.name.clone(),
+        is_leader: true,
+        voters: voters.len().max(node.strict_homes(&bucket.name).len()),
+        voters_up,
+        lag: lags.max().unwrap_or(0),
+    })
+}
+
+const SILENCE: Duration = Duration::from_secs(3);
