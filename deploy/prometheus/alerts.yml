@@ -130,6 +130,47 @@ groups:
             Once it expires, other nodes reject connections with this node, or clients do if the alert has the label
             of="clients". Replace the certificate and key files. The node reloads them without a restart.
 
+      - alert: GrammeStrictNoLeader
+        expr: max by (job, bucket) (gramme_strict_leader) == 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "The strict bucket {{ $labels.bucket }} of {{ $labels.job }} has no leader"
+          description: >-
+            It serves no clients. Run `gramme status`, and start the homes that are down, or check the network between them.
+            If most of them have lost their disks, run `gramme bucket recover`.
+
+      - alert: GrammeStrictVoterMissing
+        expr: max by (job, bucket) (gramme_strict_voters - gramme_strict_voters_up) > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The strict bucket {{ $labels.bucket }} of {{ $labels.job }} lacks {{ $value }} voter(s)"
+          description: >-
+            With N=3, another failure makes it unavailable. `gramme status` names the node. Start it, or check its disk. A
+            node with an empty directory gets a new replica by itself.
+
+      - alert: GrammeStrictLags
+        expr: |
+          max by (job, bucket) (gramme_strict_lag_entries) > 1000
+            unless max by (job, bucket) (gramme_strict_voters - gramme_strict_voters_up) > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A voter of the strict bucket {{ $labels.bucket }} of {{ $labels.job }} is {{ $value }} entries behind"
+          description: >-
+            If another voter fails, writes wait until this one has caught up. `gramme status` names the node. Check its disk,
+            its load and its network.
+
+      - alert: GrammeStrictDiverged
+        expr: sum by (job, instance) (increase(gramme_events_total{event="strict_diverged"}[1h])) > 0
+        labels: { severity: page }
+        annotations:
+          summary: "A strict replica at {{ $labels.instance }} has differed from the others"
+          description: >-
+            The replica is repaired or replaced by itself. But a node has forgotten what it had synced, so acknowledged
+            writes may be lost. Find out which node ran on an old copy of its directory, or has a disk that ignores syncs.
+
       # If the targets have a label `region` of their own, Prometheus renames Gramme's to `exported_region`.
       - alert: GrammeRegionAway
         expr: max by (job, region, exported_region) (gramme_region_up) == 0

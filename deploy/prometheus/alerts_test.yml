@@ -26,6 +26,12 @@ tests:
       - { series: 'gramme_certificate_lifetime_seconds{job="g", instance="n1", of="clients"}', values: "86400x120" }
       - { series: 'gramme_region_up{job="g", instance="n1", region="eu"}', values: "1x120" }
       - { series: 'gramme_region_lag_seconds{job="g", instance="n1", region="eu"}', values: "0.2x120" }
+      # The leadership moves, with a moment in which nobody leads.
+      - { series: 'gramme_strict_leader{job="g", instance="n1", bucket="bank"}', values: "1x117 0x2" }
+      - { series: 'gramme_strict_leader{job="g", instance="n2", bucket="bank"}', values: "0x118 1x1" }
+      - { series: 'gramme_strict_voters{job="g", instance="n1", bucket="bank"}', values: "3x117 0x2" }
+      - { series: 'gramme_strict_voters_up{job="g", instance="n1", bucket="bank"}', values: "3x117 0x2" }
+      - { series: 'gramme_strict_lag_entries{job="g", instance="n1", bucket="bank"}', values: "4x120" }
     alert_rule_test:
       - { eval_time: 2h, alertname: GrammeRequestsFail }
       - { eval_time: 2h, alertname: GrammeOverloaded }
@@ -38,6 +44,10 @@ tests:
       - { eval_time: 2h, alertname: GrammeHintsRefused }
       - { eval_time: 2h, alertname: GrammeRowsDamaged }
       - { eval_time: 2h, alertname: GrammeCertificateEnds }
+      - { eval_time: 2h, alertname: GrammeStrictNoLeader }
+      - { eval_time: 2h, alertname: GrammeStrictVoterMissing }
+      - { eval_time: 2h, alertname: GrammeStrictLags }
+      - { eval_time: 2h, alertname: GrammeStrictDiverged }
       - { eval_time: 2h, alertname: GrammeRegionAway }
       - { eval_time: 2h, alertname: GrammeRegionLags }
 
@@ -65,6 +75,13 @@ tests:
       - { series: 'gramme_certificate_remaining_seconds{job="g", instance="n1"}', values: "90000-60x120" }
       - { series: 'gramme_certificate_remaining_seconds{job="g", instance="n1", of="clients"}', values: "18000-60x120" }
       - { series: 'gramme_certificate_lifetime_seconds{job="g", instance="n1", of="clients"}', values: "86400x120" }
+      - { series: 'gramme_strict_leader{job="g", instance="n1", bucket="bank"}', values: "0x120" }
+      # A voter that is missing does not also count as lagging.
+      - { series: 'gramme_strict_voters{job="g", instance="n1", bucket="locks"}', values: "3x120" }
+      - { series: 'gramme_strict_voters_up{job="g", instance="n1", bucket="locks"}', values: "2x120" }
+      - { series: 'gramme_strict_lag_entries{job="g", instance="n1", bucket="locks"}', values: "0+500x120" }
+      - { series: 'gramme_strict_lag_entries{job="g", instance="n1", bucket="jobs"}', values: "5000x120" }
+      - { series: 'gramme_events_total{job="g", instance="n1", event="strict_diverged"}', values: "0x100 1x19" }
       # A region that is away does not also count as lagging.
       - { series: 'gramme_region_up{job="g", instance="n1", region="ap"}', values: "0x120" }
       - { series: 'gramme_region_lag_seconds{job="g", instance="n1", region="ap"}', values: "0+60x120" }
@@ -84,6 +101,10 @@ tests:
           - { labels: '{alertname="GrammeHintsRefused"}', value: 1 }
           - { labels: '{alertname="GrammeRowsDamaged"}', value: 1 }
           - { labels: '{alertname="GrammeCertificateEnds"}', value: 2 }
+          - { labels: '{alertname="GrammeStrictNoLeader"}', value: 1 }
+          - { labels: '{alertname="GrammeStrictVoterMissing"}', value: 1 }
+          - { labels: '{alertname="GrammeStrictLags"}', value: 1 }
+          - { labels: '{alertname="GrammeStrictDiverged"}', value: 1 }
           - { labels: '{alertname="GrammeRegionAway"}', value: 1 }
           - { labels: '{alertname="GrammeRegionLags"}', value: 1 }
 

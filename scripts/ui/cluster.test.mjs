@@ -11,6 +11,17 @@ after(() => browser.close());
 
 const kill = (node) => execFileSync(process.env.GRAMME, ['dev', 'kill', String(node)], { cwd: process.env.CLUSTER_DIR });
 
+test('strict buckets share one table, and are marked in the list of buckets', async () => {
+  ['bank', 'locks'].forEach((bucket) => gramme(0, 'bucket', 'set', bucket, 'consistency=strict'));
+  const { page, troubles } = await open(browser, '');
+  await see(page, '#strict', /bankopennode-\d3 of 3.*locksopennode-\d3 of 3/);
+  await see(page, '#strict-leaders', '2 in all');
+  await see((await open(browser, '#data')).page, '#keys', 'bankstrict');
+  ['bank', 'locks'].forEach((bucket) => gramme(0, 'bucket', 'set', bucket, 'consistency=eventual'));
+  await page.locator('#strict-panel').waitFor({ state: 'hidden' });
+  assert.deepEqual(troubles, []);
+});
+
 test('a zone that is down is one problem, and failing requests are another', async () => {
   ['az-1', 'az-1', 'az-2', 'az-2', 'az-10', 'az-10'].forEach((zone, node) => gramme(0, 'cluster', 'zone', `node-${node}`, zone));
   gramme(0, 'cluster', 'commit', JSON.parse(gramme(0, 'cluster', 'plan', '--json')).hash);

@@ -112,7 +112,7 @@ const offer = (buckets) => byId('buckets').replaceChildren(...buckets.map((bucke
 
 async function showBuckets(signal) {
   write(byId('keys-title'), 'Buckets');
-  const { buckets, incomplete } = await store.bucketSizes(user.may('read'));
+  const { buckets, incomplete, strict = [] } = await store.bucketSizes(user.may('read'));
   if (signal.aborted) return;
   // The node lists only the buckets in which the user may read all keys, or whose sizes they may see.
   const isListed = (bucket) => user.may('read', bucket) && buckets.some((size) => size.bucket === bucket);
@@ -122,6 +122,7 @@ async function showBuckets(signal) {
     const figures = size.keys === undefined ? [] : [`${count(size.keys)} ${size.keys === 1 ? 'key' : 'keys'}`, bytes(size.bytes)];
     const cells = figures.map((figure) => styled('span', 'quiet', figure));
     const title = user.may('read', size.bucket) ? anchor(link({ ...place, bucket: size.bucket }), named(size.bucket)) : made('div', named(size.bucket));
+    if (strict.includes(size.bucket)) title.append(styled('span', 'quiet', 'strict'));
     return made('li', title, ...cells);
   }), ...granted.map((scope) => made('li', user.linkTo(scope, scope.prefix === '' ? scope.bucket : `${scope.bucket}: keys that begin with “${name(scope.prefix)}”`))));
   if (user.scopes('read').length === 0) say('You may not read any keys.');
