@@ -19,6 +19,7 @@ from . import (
     load_steps,
     region_steps,
     ring_steps,
+    strict_steps,
 )
 from .cluster import Cluster
 from .machines import Finding, Site
@@ -33,6 +34,8 @@ STEPS: dict[str, Callable[[Cluster, random.Random], None]] = {
     "change-n": ring_steps.change_n,
     "make-strict": data_steps.make_strict,
     "make-eventual": data_steps.make_eventual,
+    "kill-workers-node": strict_steps.kill_workers_node,
+    "kill-script": strict_steps.kill_script,
     "flush": data_steps.flush,
     "change-settings": data_steps.change_settings,
     "change-users": data_steps.change_users,

@@ -1,6 +1,7 @@
 //! Strict buckets on the command line, and with backups, exports and imports.
 
 use crate::local::{Local, output_text};
+use crate::regions::wait_for;
 
 fn fill(cluster: &Local) {
     let mut redis = cluster.redis(1);
@@ -83,4 +84,43 @@ fn a_recovery_needs_its_flag_and_a_lost_majority() {
         "{}",
         output_text(&needless)
     );
+}
+
+#[test]
+fn a_node_without_its_data_refuses_a_strict_bucket_and_one_that_cannot_know_keeps_what_it_is_given() {
+    let cluster = strict_cluster(3);
+    let dev = cluster.dir.path().join("dev");
+    let noted = dev.join("cluster.strict");
+    gramme_testing::until(|| noted.exists()).unwrap();
+    let wipe_node_2 = || std::fs::remove_dir_all(dev.join("node-2/data")).unwrap();
+    let put = || cluster.run(2, &["put", "default", "plan", "buy paper", "--consistency", "w=1"], b"");
+    let hidden = || cluster.ok(0, &["export", "default", "--hidden", "--format", "entries"], b"");
+
+    ["0", "1", "2"].into_iter().for_each(|node| cluster.control(&["kill", node]));
+    wipe_node_2();
+    cluster.control(&["start", "2"]);
+    wait_for(&["is strict, but this node has lost its data"], || output_text(&put()));
+
+    cluster.control(&["kill", "2"]);
+    wipe_node_2();
+    std::fs::remove_file(&noted).unwrap();
+    cluster.control(&["start", "2"]);
+    gramme_testing::until(|| put().status.success()).unwrap();
+    ["0", "1"].into_iter().for_each(|node| cluster.control(&["start", node]));
+    wait_for(&["HEALTHY", "it hides 1 key"], || output_text(&cluster.run(0, &["status"], b"")));
+    assert!(hidden().contains("buy paper"), "{}", hidden());
+
+    cluster.ok(1, &["bucket", "rm", "default", "--hidden", "--yes"], b"");
+    assert_eq!(hidden(), "");
+}
+
+#[test]
+fn script_kill_at_any_node_ends_the_script_that_blocks_a_strict_bucket() {
+    let cluster = strict_cluster(3);
+    let (mut application, mut operator) = (cluster.redis(0), cluster.redis(1));
+    let endless = ["EVAL", "redis.call('SET', 'k', 1) while true do end", "0"];
+    let script = std::thread::spawn(move || application.call_words(&endless));
+    wait_for(&["+OK"], || operator.call("SCRIPT KILL"));
+    assert!(script.join().unwrap().contains("Script killed by user"));
+    assert_eq!(operator.call("EXISTS k"), ":0");
 }
