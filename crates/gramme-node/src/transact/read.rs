@@ -303,8 +303,15 @@ async fn read_with_quorum(
             Err(_) if node.live().is_strict_everywhere(key.bucket()) => {
                 return Err(Box::new(Failure::not_applied(Reason::StaleLayout)));
             }
-            // A write that replaces the whole value can do without the read.
-            Err(_) if wanted.read == Read::Nothing => return Ok(own.unwrap_or_default()),
+            // A write that replaces the whole value can do without a quorum, but must replace what the other homes do have.
+            Err(_) if wanted.read == Read::Nothing => {
+                for fewer in (1..r).rev() {
+                    if let (Ok(found), _) = read(fewer).await {
+                        return Ok(found);
+                    }
+                }
+                return Ok(own.unwrap_or_default());
+            }
             // Homes that still reply to pings are only overloaded, so retry. The round releases its locks at its deadline.
             Err(_)
                 if has_timed_out

@@ -141,10 +141,15 @@ pub(crate) const THIRD: Scenario = Scenario {
 
 pub(crate) const RIVALS: Scenario = Scenario {
     set: |options, rng| {
-        in_regions(options, rng, 3, true);
+        let is_confirmed = rng.chance(500);
+        in_regions(options, rng, 3, is_confirmed);
         options.lost_return = false;
         run_for(options, UNTIL_MS + 4_000);
         let redis = redis(options);
+        // Only without confirmation could the loser acknowledge a write. But then the writes before the loss have no copy elsewhere.
+        if !is_confirmed {
+            redis.from_ms = FROM_MS + 1_500;
+        }
         redis.strict.iter_mut().for_each(|strict| strict.region = 1);
         redis.promises.retain(|promise| *promise != Promise::Serializable);
     },

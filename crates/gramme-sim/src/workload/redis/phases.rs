@@ -14,7 +14,7 @@ use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use crate::world::truth::FOREVER;
 use futures_util::future::{LocalBoxFuture, join_all};
-use gramme_check::redis::{Mix, Reply, Workload, final_reads};
+use gramme_check::redis::{Mix, Reply, Request, Workload, final_reads};
 use gramme_core::Layout;
 use gramme_core::notifications::{Flags, Notifications};
 use std::cell::RefCell;
@@ -80,7 +80,26 @@ impl<'a> Phases<'a> {
         let mut clients = self.clients_of(self.options, "work", &self.work);
         clients.extend(self.tracers.clients(&with_default_quorums));
         clients.extend(self.clients_since_opening());
+        if self.options.promises.contains(&Promise::Events) {
+            clients.push(Box::pin(self.abandon_leases()));
+        }
         clients
+    }
+
+    /// Sets keys that nobody touches again, and that expire one after another throughout the run.
+    fn abandon_leases(&self) -> impl Future<Output = ()> + use<> {
+        let rng = Rng::stream(self.plan.seed, "abandoned", 0);
+        let mut client = RedisClient::new(self.options.clients, self.work.clone(), rng);
+        let (world, from_ms) = (self.work.cluster.world().clone(), self.options.from_ms);
+        let step_ms = (self.options.until_ms - from_ms) / ABANDONED_LEASES;
+        async move {
+            Sleep::until(world, from_ms * 1_000_000).await;
+            let set = |number: u64| {
+                let (key, ttl_ms) = (format!("abandoned.{number}.lease"), (number * step_ms).to_string());
+                ["SET", &key, "holder", "PX", &ttl_ms].map(str::to_owned).to_vec()
+            };
+            client.send(Request::Pipeline((1..=ABANDONED_LEASES).map(set).collect())).await;
+        }
     }
 
     /// The clients that begin on fresh keys as soon as a conversion has opened the bucket, or its former voters are gone.
@@ -293,6 +312,7 @@ fn destroyed_ms(plan: &Plan) -> Option<u64> {
 
 /// The time within which the last messages of a round arrive, stragglers included.
 const RELEASE_MS: u64 = 1_000;
+const ABANDONED_LEASES: u64 = 100;
 /// The mean pause of a client after a failed request.
 const BACKOFF_MS: u64 = 80;
 /// How many requests each client sends in the healthy phase after faults. `AFTERWARDS_MS` is how long that phase lasts.
