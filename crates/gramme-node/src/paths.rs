@@ -37,6 +37,8 @@ pub(crate) struct Path {
     pub(crate) is_searching: bool,
     /// Set from the loss of the last path until the relays have said whether they still reach the peer.
     pub(crate) interruption: Option<Interruption>,
+    /// When the last interruption began.
+    pub(crate) interrupted_at: Option<Mono>,
     retained: Retained,
 }
 

@@ -146,19 +146,27 @@ fn replace_path(node: &Node, peer: NodeId) {
     if node.0.env.paths().to(peer).is_connected {
         return node.suspect(peer);
     }
-    let awaited = node.search_path(peer, false);
+    let began = node.0.env.now();
+    let previous = node.0.env.paths().to(peer).interrupted_at.replace(began);
+    // A path that fails as soon as it is chosen must not make the nodes send probes as fast as they can.
+    let awaited = match previous.is_some_and(|at| began.since(at) < PROBE_INTERVAL) {
+        true => node.choose_relays(peer),
+        false => node.search_path(peer, false),
+    };
     let has_relays = !awaited.is_empty();
     node.0.env.paths().to(peer).interruption = Some(Interruption { awaited, is_refused: false });
     if !has_relays {
         return give_up(node, peer);
     }
     node.spawn("search a path", async move |node| {
-        let (env, end) = (&node.0.env, node.0.env.now() + REDIAL);
+        let (env, end) = (&node.0.env, began + REDIAL);
         while env.now() < end {
             // A relay that had not noticed the crash yet has forwarded the probe, and says nothing.
             env.sleep_until(env.now() + PROBE_INTERVAL).await;
             let awaited = env.paths().to(peer).interruption.as_ref().map(|open| open.awaited.clone());
-            let Some(awaited) = awaited else { return };
+            let Some(awaited) = awaited.filter(|_| env.paths().to(peer).interrupted_at == Some(began)) else {
+                return;
+            };
             for relay in awaited {
                 if !node.search_through(relay, peer, false) {
                     handle_unreachable(&node, relay, peer);

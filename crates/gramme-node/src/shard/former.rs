@@ -66,7 +66,12 @@ pub(crate) async fn remove_rows(node: &Node, prefix: Bytes) -> Result<(), Engine
     while let Some(page) = next_page(node, &mut pages).await? {
         let unreadable = Bytes::new();
         // A damaged hint stays until it is repaired. Its writes may have no other copy than a home's row that is damaged too.
-        let damaged = page.damaged_keys.iter().filter(|row| !is_hint(row)).map(|row| (row, &unreadable));
+        let (hints, damaged): (Vec<_>, Vec<_>) = page.damaged_keys.iter().partition(|row| is_hint(row));
+        // No scrub will find it once its store is gone.
+        hints
+            .into_iter()
+            .for_each(|row| _ = node.0.store.damaged(row, "a hint that cannot be read".to_owned()));
+        let damaged = damaged.into_iter().map(|row| (row, &unreadable));
         for (row, value) in page.rows.iter().map(|(row, value)| (row, value)).chain(damaged) {
             let elements = match may_have_elements(row, value) {
                 true => node.0.store.element_removals(row).await?,

@@ -10,12 +10,17 @@ use gramme_wire::{Relay, Relayed};
 impl Node {
     /// Probes a peer through the relays. The first echo chooses the path. Returns the relays that were asked.
     pub(crate) fn search_path(&self, peer: NodeId, is_suspicious: bool) -> Vec<NodeId> {
+        let mut relays = self.choose_relays(peer);
+        relays.retain(|&relay| self.search_through(relay, peer, is_suspicious));
+        relays
+    }
+
+    pub(crate) fn choose_relays(&self, peer: NodeId) -> Vec<NodeId> {
         let mut relays: Vec<NodeId> =
             self.peers().filter(|&relay| relay != peer && self.may_relay(relay)).collect();
         if relays.len() > SMALL_CLUSTER_PEERS_MAX {
             self.keep_random(&mut relays, RELAYS_ASKED);
         }
-        relays.retain(|&relay| self.search_through(relay, peer, is_suspicious));
         relays
     }
 
