@@ -92,6 +92,7 @@ fn a_node_without_its_data_refuses_a_strict_bucket_and_one_that_cannot_know_keep
     let dev = cluster.dir.path().join("dev");
     let noted = dev.join("cluster.strict");
     gramme_testing::until(|| noted.exists()).unwrap();
+    wait_for(&["default        open"], || output_text(&cluster.run(0, &["status"], b"")));
     let wipe_node_2 = || std::fs::remove_dir_all(dev.join("node-2/data")).unwrap();
     let put = || cluster.run(2, &["put", "default", "plan", "buy paper", "--consistency", "w=1"], b"");
     let hidden = || cluster.ok(0, &["export", "default", "--hidden", "--format", "entries"], b"");
