@@ -44,6 +44,7 @@ use groups::RaceGuard;
 use history::{History, NAME};
 use merge::Merged;
 use removed::RemovedTotals;
+use removed::marks::Mark;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -110,6 +111,14 @@ pub struct Retention<'f> {
     /// `None` before format level 4.
     pub timed: Option<Horizon<'f>>,
     pub rehearsal: Option<&'f Rehearsal>,
+    /// `None` if no other coordinator can store the write under another dot.
+    pub attempt: Option<Attempt>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Attempt {
+    First,
+    Retry,
 }
 
 /// The slow parts of a large write, from a run of the same write on the same record. They do not depend on the dot under which the write
@@ -124,7 +133,7 @@ impl Rehearsal {
     pub fn from_result(written: &Sibling) -> Rehearsal {
         Rehearsal {
             elements: elements_of(written).cloned(),
-            has_removed_totals: written.meta(removed::NAME).is_some(),
+            has_removed_totals: RemovedTotals::from_siblings([written]).has_totals(),
         }
     }
 }
@@ -187,14 +196,29 @@ pub fn write(
         Change::Extend(_) | Change::Replace => Default::default(),
     };
     let may_have_totals = retention.rehearsal.is_none_or(|rehearsal| rehearsal.has_removed_totals);
-    if let Some(horizon) = retention.timed.filter(|_| may_have_totals) {
+    if let Some(horizon) = retention.timed {
         let edits = match change {
             _ if merged.has_expired() || !has_fields_left => None,
             _ if edited.is_some() => Some(&list[..]),
             Change::Extend(_) if !merged.is_string => Some(&[][..]),
             _ => None,
         };
-        removed::remember(record, sibling, edits, horizon, retention.runs);
+        let mut totals = RemovedTotals::unsettled(record, horizon);
+        if may_have_totals {
+            removed::remember(&mut totals, (record, sibling), edits, horizon, retention.runs);
+        }
+        if merged.history.kind == Some(Kind::Hash) {
+            let has_expired_fields =
+                !has_fields_left || edited.is_some_and(|own| list.len() > own.list.len());
+            mark_removals(&mut totals, change, current.as_deref(), has_expired_fields, horizon.dot);
+        }
+        // A stream may give the attempts different ids.
+        if let (Change::Edit { edits, .. }, Some(attempt)) = (change, retention.attempt)
+            && edits.kind != Kind::Stream
+        {
+            totals.mark_attempt(sibling.request, &edits.list, attempt == Attempt::Retry, horizon.dot);
+        }
+        totals.store_in(sibling);
     }
     let elements = match change {
         Change::Edit { edits: &Edits { kind, clears, .. }, first, expiry } => {
@@ -239,6 +263,28 @@ pub fn write(
     Ok(true)
 }
 
+/// Marks why a write removes fields of a hash.
+fn mark_removals(
+    totals: &mut RemovedTotals,
+    change: Change<'_>,
+    fields: Option<&Elements>,
+    have_expired: bool,
+    by: Dot,
+) {
+    match change {
+        Change::Edit { edits, .. } if !edits.clears => totals.mark_deleted(
+            &edits.list,
+            fields.is_some_and(|fields| fields.next_expiry_ms().is_some()),
+            by,
+        ),
+        Change::Edit { .. } | Change::Replace => totals.mark(Mark::DeletedAll, by),
+        Change::Extend(_) => {}
+    }
+    if have_expired {
+        totals.mark(Mark::Expired, by);
+    }
+}
+
 fn apply_edits(
     mut elements: Elements,
     edits: &[Edit],
@@ -265,7 +311,9 @@ pub(crate) fn tombstone_expired(record: &Record, tombstone: &mut Sibling, timed:
         History { writes: merged.history.writes, ..History::default() }.store_in(tombstone);
     }
     if let Some(horizon) = timed {
-        removed::remember(record, tombstone, None, horizon, None);
+        let mut totals = RemovedTotals::unsettled(record, horizon);
+        removed::remember(&mut totals, (record, tombstone), None, horizon, None);
+        totals.store_in(tombstone);
     }
 }
 

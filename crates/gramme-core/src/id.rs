@@ -76,6 +76,9 @@ impl RequestId {
     /// The high half of the id of every tombstone that sends the `expired` event.
     const EXPIRY: u64 = 0xe8b1_4ed0_5a27_c963;
 
+    /// The high half of the id of other tombstones that no client has asked for.
+    const REMOVAL: u64 = 0x4e30_7a1d_86f2_0b59;
+
     /// Returns an id for a *blind SET*: a Redis SET that does not depend on anything it has read. No client can retry it under the same id,
     /// so a record need not remember it once another blind SET has overwritten it (`docs/protocol.md#retries`).
     pub const fn for_blind_set(random: u64) -> RequestId {
@@ -86,9 +89,22 @@ impl RequestId {
         (self.0 >> 64) as u64 == RequestId::BLIND_SET
     }
 
-    /// Returns an id for a tombstone that sends the `expired` event. It tells a region that never had the value to send the event too.
-    pub const fn for_expiry(random: u64) -> RequestId {
-        RequestId((RequestId::EXPIRY as u128) << 64 | random as u128)
+    /// Returns an id for the tombstone of an expiry or an eviction. Such a tombstone has the stamp of its value, so the id says when it was
+    /// written. If it `sends_expired`, the id tells a region that never had the value to send that event too.
+    pub const fn for_removal(sends_expired: bool, now_ms: u64, random: u32) -> RequestId {
+        let high = if sends_expired { RequestId::EXPIRY } else { RequestId::REMOVAL };
+        RequestId((high as u128) << 64 | (now_ms.div_ceil(1000) as u32 as u128) << 32 | random as u128)
+    }
+
+    /// Returns the time in an id from [`RequestId::for_removal`]. Release 0.3.0 has random bits there.
+    pub fn removed_ms(self) -> Option<u64> {
+        let is_removal = self.is_expiry() || (self.0 >> 64) as u64 == RequestId::REMOVAL;
+        is_removal.then_some((self.0 as u64 >> 32) * 1000)
+    }
+
+    /// Returns an id with the high half of `owner`, which says who has written a key.
+    pub const fn on_behalf_of(self, owner: RequestId) -> RequestId {
+        RequestId(owner.0 >> 64 << 64 | self.0 as u64 as u128)
     }
 
     pub const fn is_expiry(self) -> bool {

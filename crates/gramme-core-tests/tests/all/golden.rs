@@ -358,7 +358,30 @@ fn lifetimes_and_removed_totals_keep_their_bytes() {
     let names = ["lifetime_v1_hash.bin", "lifetime_v1_counter.bin"];
     for (name, record) in names.into_iter().zip(crate::merges::records_with_all_fields()) {
         let bytes = Bytes::from(golden(name, &encode_record(&record)));
-        assert_eq!((encode_record(&record), decode_record(&bytes)), (bytes, Ok(record)), "{name}");
+        let stored = decode_record(&bytes).unwrap();
+        assert_eq!((encode_record(&stored), &stored.clock), (bytes, &record.clock), "{name}");
+        let ([mut sibling], [stored]) = ([record.siblings()[0].clone()], stored.siblings()) else {
+            panic!("{name}")
+        };
+        // Today's hash has the mark of its delete too, before the total.
+        let entries = |sibling: &Sibling| {
+            sibling
+                .meta
+                .iter()
+                .find(|(name, _)| name == "\0sums")
+                .map(|(_, sums)| sums[2..sums.len() - 4].to_vec())
+        };
+        assert!(
+            entries(&sibling).unwrap_or_default().ends_with(&entries(stored).unwrap_or_default()),
+            "{name}"
+        );
+        sibling
+            .meta
+            .iter_mut()
+            .zip(&stored.meta)
+            .filter(|(own, _)| own.0 == "\0sums")
+            .for_each(|(own, old)| *own = old.clone());
+        assert_eq!(&sibling, stored, "{name}");
     }
 }
 
@@ -366,6 +389,13 @@ fn lifetimes_and_removed_totals_keep_their_bytes() {
 fn the_ttls_of_fields_keep_their_bytes() {
     let record = crate::merges::field_ttls::record_with_ttls();
     let bytes = Bytes::from(golden("field_ttls_v1.bin", &encode_record(&record)));
+    assert_eq!((encode_record(&record), decode_record(&bytes)), (bytes, Ok(record)));
+}
+
+#[test]
+fn the_marks_of_a_collection_keep_their_bytes() {
+    let record = crate::merges::attempts::record_with_marks();
+    let bytes = Bytes::from(golden("marks_v1.bin", &encode_record(&record)));
     assert_eq!((encode_record(&record), decode_record(&bytes)), (bytes, Ok(record)));
 }
 
@@ -482,9 +512,10 @@ fn the_formats_of_the_change_feed_open_and_are_written_alike() {
     assert_eq!(read_bucket_fact(&mut Reader::new(&bytes)), Ok((name.to_string(), fact)));
     assert_eq!(w.into_vec(), bytes);
 
-    let token = cursor().to_token(FEED, 1_760_000_000_000);
+    let position = gramme_core::feed::Position { current_ms: 1_760_000_000_000, mode: None };
+    let token = cursor().to_token(FEED, position);
     assert_eq!(golden("cursor_v1.txt", token.as_bytes()), token.as_bytes());
-    assert_eq!(gramme_core::feed::Cursor::from_token(&token, FEED), Ok((cursor(), 1_760_000_000_000)));
+    assert_eq!(gramme_core::feed::Cursor::from_token(&token, FEED), Ok((cursor(), position)));
 
     let bytes = golden("horizons_v1.bin", &horizons().encode());
     assert_eq!(horizons().encode(), bytes);

@@ -1,5 +1,6 @@
 //! The laws by which concurrent writes merge in format level 4, for every type (`docs/protocol.md#ttls`, `#incremented-elements`).
 
+pub(crate) mod attempts;
 pub(crate) mod field_ttls;
 mod site;
 mod totals;

@@ -4,6 +4,7 @@ use super::elements::ttl::{self, Side};
 use super::elements::{is_fold_of, subtract_removed};
 use super::history::History;
 use super::removed::RemovedTotals;
+use super::removed::marks::Twins;
 use super::{Elements, Kind, Version, content_of, elements_of, groups};
 use crate::clock::Clock;
 use crate::counter::{self, Expiry};
@@ -97,12 +98,13 @@ fn join(
 ) -> Elements {
     // The changes that would turn each side into the result. The shorter list is applied.
     let (mut for_one, mut for_other) = (Vec::new(), Vec::new());
+    let twins = totals.map(RemovedTotals::twins).unwrap_or_default();
     for (name, ones, others) in one.differences(&other) {
         let merged = join_element(
             name,
             Side { versions: ones, seen: one_seen, written_ms: one_ms },
             Side { versions: others, seen: other_seen, written_ms: other_ms },
-            totals,
+            (totals, &twins),
         );
         for_one.extend((merged != ones).then(|| (name.clone(), merged.clone())));
         for_other.extend((merged != others).then(|| (name.clone(), merged)));
@@ -120,9 +122,13 @@ fn join_element(
     name: &[u8],
     mut one: Side<'_>,
     mut other: Side<'_>,
-    totals: Option<&RemovedTotals>,
+    (totals, twins): (Option<&RemovedTotals>, &Twins),
 ) -> Vec<Version> {
-    if one.keeps_field_alive(other) || other.keeps_field_alive(one) {
+    let undoes_expiry = |side: Side<'_>, other: Side<'_>| {
+        side.has_changed_ttl_unknown_to(other)
+            && !totals.is_some_and(|marks| marks.is_deleted(name, side.seen))
+    };
+    if undoes_expiry(one, other) || undoes_expiry(other, one) {
         return [one.versions, other.versions].concat();
     }
     // Such an expiry counts as a concurrent removal.
@@ -133,6 +139,12 @@ fn join_element(
     }
     let ((one_ttls, ones), (other_ttls, others)) = (ttl::split(one.versions), ttl::split(other.versions));
     let mut merged = unremoved([(ones, one.seen), (others, other.seen)], totals.is_some());
+    merged.retain(|version| {
+        let lacks_both = |(versions, seen): (&[Version], &Clock)| {
+            !versions.contains(version) && twins.is_removed(version, versions, seen)
+        };
+        ![(ones, one.seen), (others, other.seen)].into_iter().any(lacks_both)
+    });
     if let Some(totals) = totals {
         subtract_removed(name, &mut merged, [(ones, one.seen), (others, other.seen)], totals);
     }

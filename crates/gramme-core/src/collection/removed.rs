@@ -4,6 +4,8 @@
 //! Each entry is a [`Checkpoint`] of a [`Run`]. Runs keep checkpoints of their own, which suffice unless the element is busy. So if there
 //! are too many totals, those that changed last are kept.
 
+pub(super) mod marks;
+
 use super::elements::{Checkpoint, Run};
 use super::history::History;
 use super::{Edit, EditOp, Elements, Horizon, Kind, Version, elements_of};
@@ -38,8 +40,19 @@ impl RemovedTotals {
         lists.reduce(join).unwrap_or_default()
     }
 
+    /// Returns the totals and marks of a record whose write some home has not seen.
+    pub(super) fn unsettled(record: &Record, horizon: Horizon<'_>) -> RemovedTotals {
+        let mut totals = RemovedTotals::from_siblings(record.siblings());
+        totals.0.retain(|total| !horizon.frontier.covers(total.removed_by));
+        totals
+    }
+
+    pub(super) fn has_totals(&self) -> bool {
+        self.0.iter().any(|total| !total.is_mark())
+    }
+
     pub(super) fn checkpoints(&self, run: u64) -> impl Iterator<Item = Checkpoint> {
-        self.0.iter().filter(move |total| total.run == run).map(|total| total.checkpoint)
+        self.0.iter().filter(move |total| total.run == run && !total.is_mark()).map(|total| total.checkpoint)
     }
 
     /// Adds the totals of a whole collection, which has seen `writes`, except for those of one coordinator.
@@ -109,17 +122,15 @@ impl RemovedTotals {
     }
 }
 
-/// Stores in a new sibling the totals that it removes or folds, and earlier ones whose removal some home has not seen. `edits` is `None` if
-/// the write removes all elements. The coordinator's own totals are left out, since it adds nothing concurrently with itself.
+/// Adds the totals that a new sibling removes or folds. `edits` is `None` if the write removes all elements. The coordinator's own totals
+/// are left out, since it adds nothing concurrently with itself.
 pub(super) fn remember(
-    record: &Record,
-    sibling: &mut Sibling,
+    totals: &mut RemovedTotals,
+    (record, sibling): (&Record, &Sibling),
     edits: Option<&[Edit]>,
     horizon: Horizon<'_>,
     runs_kept: Option<usize>,
 ) {
-    let mut totals = RemovedTotals::from_siblings(record.siblings());
-    totals.0.retain(|total| !horizon.frontier.covers(total.removed_by));
     let own = Some(sibling.dot.incarnation);
     for earlier in record.siblings() {
         let Some(elements) = elements_of(earlier).filter(|elements| may_have_totals(elements)) else {
@@ -140,7 +151,6 @@ pub(super) fn remember(
             }
         }
     }
-    totals.store_in(sibling);
 }
 
 fn may_have_totals(elements: &Elements) -> bool {

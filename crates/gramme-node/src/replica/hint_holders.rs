@@ -28,9 +28,9 @@ impl HintHolders {
 }
 
 impl Replica {
-    /// Whether any fallback may have hints of this partition, as far as this home knows.
+    /// Whether any fallback may have hints of this partition, as far as this home knows. One that is being filled cannot know.
     pub(crate) fn awaits_handoff(&self) -> bool {
-        !self.hint_holders.borrow().noted_at.is_empty()
+        !self.hint_holders.borrow().noted_at.is_empty() || self.is_incomplete()
     }
 
     /// Returns the fallbacks that may have hints, each with the last time that this was known.
@@ -59,9 +59,13 @@ impl Replica {
                 .any(|sibling| fallbacks.contains(&sibling.author) && !seen.has(sibling.dot))
         };
         if is_from_fallback {
-            let fallbacks = self.hint_holders.borrow().fallbacks.clone();
-            self.note_hint_holders(&fallbacks);
+            self.suspect_all_fallbacks();
         }
+    }
+
+    pub(super) fn suspect_all_fallbacks(&self) {
+        let fallbacks = self.hint_holders.borrow().fallbacks.clone();
+        self.note_hint_holders(&fallbacks);
     }
 
     /// Forgets a holder that has no hints, unless it was noted again after `noted_at`.

@@ -51,8 +51,10 @@ impl Replica {
     /// Returns until when a feed keeps a record that has only tombstones, in seconds since 1970. It keeps none at the cost of writes.
     pub(super) fn retained_until_s(&self, key: &Key, record: &Record) -> Option<u32> {
         let retention_s = *self.feeds.borrow().retentions.get(key.bucket())?;
-        let until_s = u32::try_from(feed::deleted_ms(record).div_ceil(1000) + u64::from(retention_s))
-            .unwrap_or(u32::MAX);
+        let until_s = u32::try_from(
+            feed::deleted_ms(record, self.env.time_ms()).div_ceil(1000) + u64::from(retention_s),
+        )
+        .unwrap_or(u32::MAX);
         (u64::from(until_s) * 1000 > self.env.time_ms() && !self.store.is_short_of_room()).then_some(until_s)
     }
 

@@ -15,7 +15,7 @@ use crate::store::{BatchId, Standing, StoredRecord, disk};
 use apply::PendingWrite;
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_core::collection::{Horizon, Retention, elements_of};
+use gramme_core::collection::{Attempt, Horizon, Retention, elements_of};
 use gramme_core::gossip::level::LIFETIMES_FROM;
 use gramme_core::limits::{
     COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
@@ -140,6 +140,7 @@ impl Replica {
             Some(id) if is_fenced || !id.may_compact => id.may_compact.then_some(counter::RUNS_KEPT),
             _ => self.runs_kept(local.record()),
         };
+        let attempt = decided.is_none().then_some(if put.retry { Attempt::Retry } else { Attempt::First });
         let snapshot = decided.and_then(|_| self.snapshot_for(put, local.record()));
         let base = snapshot.as_ref().unwrap_or(&local).record();
         let rehearsal = self.store.rehearsal(&row, put.request, base).filter(|_| !is_fenced);
@@ -148,7 +149,7 @@ impl Replica {
             stored: base,
             standing,
             settings,
-            retention: Retention { runs, timed, rehearsal: rehearsal.as_ref() },
+            retention: Retention { runs, timed, rehearsal: rehearsal.as_ref(), attempt },
             change_dot: id.map(|id| id.dot),
             stamp,
             now_ms,
@@ -198,7 +199,7 @@ impl Replica {
         precheck()?;
         let Some((saw, stamp)) = local.record().expired(now_ms) else { return Ok(None) };
         let has_event = self.env.notifications().owes_expired(local.record(), mode, now_ms);
-        let request = if has_event { RequestId::for_expiry(request.0 as u64) } else { request };
+        let request = RequestId::for_removal(has_event, self.env.time_ms(), request.0 as u32);
         let dot = self.next_dot();
         let mut tombstone = Sibling::tombstone(dot, stamp, request, self.node);
         lww::tombstone_expired(local.record(), &mut tombstone, &self.reclaim.frontier());

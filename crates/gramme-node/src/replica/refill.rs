@@ -133,6 +133,8 @@ impl Replica {
         let mut copy = self.copy.borrow().clone();
         if copy.awaited(co_homes).is_empty() {
             copy.state = DataState::Complete;
+            // This home's lost disk, or the home that it succeeds, may have been the only one to know of some hint.
+            self.suspect_all_fallbacks();
         }
         let stored = match self.store.append_raw([self.replica_row(self.incarnation.get(), &copy)]) {
             Ok(batch) => self.store.wait(batch).await,

@@ -15,7 +15,7 @@ use crate::store::StoredRecord;
 use futures_util::future::{join, join_all};
 use gramme_core::limits::{EVICTED_TOGETHER_MAX, elements_ms};
 use gramme_core::notifications::Event;
-use gramme_core::{Context, Key, PartitionId, Record};
+use gramme_core::{Context, Key, PartitionId, Record, RequestId};
 use gramme_wire::transact::Insist;
 use gramme_wire::{Op, Put, Reason};
 use std::rc::Rc;
@@ -77,7 +77,7 @@ fn tombstone(node: &Node, key: &Key, record: &Record) -> Option<Put> {
     let stamp = record.last_written().filter(|_| settings.evict.applies_to(record))?.stamp;
     coordinate::can_reach_w(node, node.partition_of(key), settings.w).ok()?;
     let event = record.has_visible_value(settings.mode, env.time_ms()).then_some(Event::Evicted);
-    let request = env.new_request_id();
+    let request = RequestId::for_removal(false, env.time_ms(), env.random() as u32);
     Some(Put {
         context: Some(Context::from_record(record, None)),
         ttl_ms: Some(0),

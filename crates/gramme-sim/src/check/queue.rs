@@ -109,9 +109,10 @@ impl Rules<'_> {
         both_applied && !self.evidence.excuse(Exemption::ConditionAtTwoNodes, is_checked_twice)
     }
 
-    /// Whether an item may have a second copy that its pop did not see.
+    /// Whether a stream's entry may have a second copy that its pop did not see. Each coordinator may give it another id.
     fn excuse_copy(&self, item: &QueueOp) -> bool {
-        self.evidence.excuse(Exemption::TwoCoordinators, !item.has_one_coordinator)
+        let may_be_doubled = item.action == QueueAction::Append && !item.has_one_coordinator;
+        self.evidence.excuse(Exemption::TwoCoordinators, may_be_doubled)
     }
 
     /// Whether the key had a single first home. Each region has its own.

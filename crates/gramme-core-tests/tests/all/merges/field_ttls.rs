@@ -127,6 +127,26 @@ fn a_hash_whose_fields_have_all_expired_is_missing() {
     );
 }
 
+#[test]
+fn a_delete_beats_a_concurrent_change_of_the_ttl() {
+    let many = || (0..200).map(|number| (number.to_string(), EditOp::Remove));
+    let deletes: [&dyn Fn(&mut Site); 4] = [
+        &|site| edit(site, 30, EditOp::Remove),
+        &|site| site.delete(30),
+        &|site| site.edit(30, true, [("other".to_string(), EditOp::Value("6".into()))]),
+        &|site| site.edit(30, false, many().chain([("code".to_string(), EditOp::Remove)])),
+    ];
+    for (delete, old_ttl) in deletes.iter().flat_map(|delete| [(delete, None), (delete, Some(100))]) {
+        let mut sites = sharing(old_ttl);
+        edit(&mut sites[0], 20, EditOp::Expire(900));
+        delete(&mut sites[1]);
+        sites[1] = merged(&[sites[1].clone(), sites[0].clone()]);
+        sites[1].merge_siblings();
+        edit(&mut sites[0], 40, EditOp::Expire(950));
+        assert_eq!(code(&sites, 150), None);
+    }
+}
+
 #[derive(Clone, Debug)]
 enum Step {
     Edit(EditOp),
@@ -172,5 +192,32 @@ proptest! {
         edit(&mut sites[last], now_ms + 10, EditOp::Value("1000".into()));
         let (value, expires_ms) = code(&sites, now_ms + 1000).expect("the field is there");
         prop_assert!(value.parse::<i64>().unwrap() >= 1000 && expires_ms.is_none(), "{value} {expires_ms:?}");
+    }
+
+    /// Once a site has deleted the field, no TTL change or expiry anywhere brings it back.
+    #[test]
+    fn no_change_of_a_ttl_revives_a_deleted_field(
+        old_ttl in prop::option::of(20..200_u64),
+        steps in prop::collection::vec((0..3_usize, step()), 1..30),
+        deleted_at in 0..30_usize,
+    ) {
+        let (mut sites, mut now_ms, mut is_deleted) = (sharing(old_ttl), 10, false);
+        for (number, (at, step)) in steps.into_iter().enumerate() {
+            now_ms += 10;
+            let is_there = sites[at].elements(now_ms).is_some_and(|fields| fields.contains(b"code"));
+            match step {
+                _ if number >= deleted_at && is_there && !is_deleted => {
+                    edit(&mut sites[at], now_ms, EditOp::Remove);
+                    is_deleted = true;
+                }
+                Step::Edit(_) => edit(&mut sites[at], now_ms, EditOp::Expire(0)),
+                Step::ExpireIn(ms) => edit(&mut sites[at], now_ms, EditOp::Expire(now_ms + ms)),
+                Step::Sweep => sweep(&mut sites[at], now_ms),
+                Step::Receive(from) => sites[at] = merged(&[sites[at].clone(), sites[from].clone()]),
+                Step::MergeSiblings => sites[at].merge_siblings(),
+                Step::Settle => settle(&mut sites),
+            }
+            prop_assert!(!is_deleted || code(&sites, now_ms).is_none());
+        }
     }
 }

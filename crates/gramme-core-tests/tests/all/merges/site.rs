@@ -4,12 +4,12 @@ use crate::common::{dot, with_content};
 use gramme_core::bucket::Mode;
 use gramme_core::codec::{decode_record, encode_record};
 use gramme_core::collection::{
-    self, Edit, EditOp, Edits, Elements, Horizon, Kind, Rehearsal, Retention, elements_of,
+    self, Attempt, Edit, EditOp, Edits, Elements, Horizon, Kind, Rehearsal, Retention, elements_of,
 };
 use gramme_core::counter::{RUNS_KEPT, parse_integer};
 use gramme_core::hyperloglog::{HyperLogLog, Union};
 use gramme_core::lww::{self, Operation, Write};
-use gramme_core::{Content, Context, Dot, Frontier, Record, Sibling, Stamp, View};
+use gramme_core::{Content, Context, Dot, Frontier, Record, RequestId, Sibling, Stamp, View};
 use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,13 +55,21 @@ pub(super) struct Site {
     pub(super) record: Record,
     /// `None` before format level 4.
     pub(super) frontier: Option<Frontier>,
+    /// Makes the next write an attempt at this request.
+    pub(super) attempt: Option<(RequestId, Attempt)>,
 }
 
 impl Site {
     /// Returns three sites that have the same writes of the first.
     pub(super) fn sharing(kind: Type, before: impl FnOnce(&mut Site)) -> [Site; 3] {
-        let mut first =
-            Site { kind, incarnation: 1, n: 0, record: Record::new(), frontier: Some(Frontier::none()) };
+        let mut first = Site {
+            kind,
+            incarnation: 1,
+            n: 0,
+            record: Record::new(),
+            frontier: Some(Frontier::none()),
+            attempt: None,
+        };
         before(&mut first);
         [1, 2, 3].map(|incarnation| Site { incarnation, ..first.clone() })
     }
@@ -191,13 +199,17 @@ impl Site {
         Sibling { stamp, ttl_ms, ..with_content(dot(self.incarnation, self.n), request, content) }
     }
 
-    fn apply(&mut self, now_ms: u64, sibling: Sibling, operation: Operation<'_>) {
+    fn apply(&mut self, now_ms: u64, mut sibling: Sibling, operation: Operation<'_>) {
         let timed = self.frontier.as_ref().map(|frontier| Horizon { frontier, dot: sibling.dot });
         let is_settled = matches!((self.record.siblings(), timed), ([only], Some(horizon)) if horizon.frontier.covers(only.dot));
         // Elements fold their runs as early as possible.
         let runs = is_settled.then_some(if self.kind == Type::Counter { RUNS_KEPT } else { 1 });
+        let attempt = self.attempt.take().map(|(request, attempt)| {
+            sibling.request = request;
+            attempt
+        });
         let (retention, saw) =
-            (Retention { runs, timed, rehearsal: None }, Context::from_record(&self.record, None));
+            (Retention { runs, timed, rehearsal: None, attempt }, Context::from_record(&self.record, None));
         let write =
             Write { stored: &self.record, retention, now_ms, stamp: Stamp::from_ms(now_ms), sibling, saw };
         assert_rehearsal_changes_nothing(&write, operation);

@@ -75,7 +75,7 @@ pub(in crate::collection) struct Side<'s> {
 
 impl Side<'_> {
     /// Whether this side has changed the TTL of a field that the other has removed, perhaps because its old TTL had ended.
-    pub(in crate::collection) fn keeps_field_alive(self, other: Side<'_>) -> bool {
+    pub(in crate::collection) fn has_changed_ttl_unknown_to(self, other: Side<'_>) -> bool {
         other.versions.is_empty() && split(self.versions).0.iter().any(|ttl| !other.seen.covers(ttl.dot))
     }
 

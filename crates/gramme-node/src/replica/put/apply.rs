@@ -34,7 +34,13 @@ impl<'w> PendingWrite<'w> {
             return self.check_without_merging().map(|()| (self.sibling, self.saw));
         }
         let operation = self.operation();
-        let PendingWrite { stored, retention, now_ms, stamp, sibling, saw, .. } = self;
+        let PendingWrite { stored, retention, now_ms, stamp, mut sibling, saw, .. } = self;
+        // An import recognises its keys by their request ids, and Gramme's own cleanup must not take a key from it.
+        if self.put.op.edits() == Some(&Edits::remove_expired())
+            && let [only] = stored.siblings()
+        {
+            sibling.request = sibling.request.on_behalf_of(only.request);
+        }
         let write = lww::Write { stored, retention, now_ms, stamp, sibling, saw };
         let (sibling, saw) =
             write.apply_as(operation, self.change_dot).map_err(|unchanged| match unchanged {

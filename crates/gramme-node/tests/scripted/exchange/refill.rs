@@ -50,6 +50,17 @@ fn nothing_ended() -> PeerReply {
     PeerReply::Survey { home: Some(generation(5)), live: None, seen: Seen::new(), ends: Closed::new() }
 }
 
+/// Regression test: only the lost disk knew of a hint, so the homes reclaimed a tombstone, and the hint revived its value.
+#[test]
+fn a_home_that_has_lost_data_makes_tombstones_wait_for_all_fallbacks() {
+    let harness = Harness::at_home().upgraded();
+    assert!(!harness.compared().awaits_handoff);
+    let (generation, bases) = (harness.seen().0.number, Frontier::from_bases([(Incarnation(9), 100)]));
+    digest_round(&harness, 1, up_to(1), Some(Remembered { generation, bases }));
+    serve_both(&harness, &[], &Frontier::none());
+    assert!(harness.seen().0.complete && harness.compared().awaits_handoff);
+}
+
 #[test]
 fn a_home_of_which_others_remember_more_begins_a_new_generation_and_is_refilled_by_all_of_them() {
     let harness = Harness::at_home();

@@ -1,0 +1,64 @@
+//! The law of a write that several coordinators apply (`docs/protocol.md#removals`).
+
+use super::site::{Site, Type, merged};
+use crate::common::cases;
+use gramme_core::RequestId;
+use gramme_core::collection::{Attempt, EditOp, Kind};
+use proptest::prelude::*;
+
+fn add(site: &mut Site, now_ms: u64, name: &str, request: u128, attempt: Attempt) {
+    site.attempt = Some((RequestId(request), attempt));
+    site.edit(now_ms, false, [(name.to_string(), EditOp::Value("1".into()))]);
+}
+
+fn has(sites: &[Site], name: &str) -> bool {
+    merged(sites).elements(1000).is_some_and(|all| all.contains(name.as_bytes()))
+}
+
+/// Returns a collection with the marks of two attempts, and of a deleted field.
+pub(crate) fn record_with_marks() -> gramme_core::Record {
+    let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
+    add(&mut sites[0], 10, "pen", 7, Attempt::First);
+    add(&mut sites[1], 20, "pen", 7, Attempt::Retry);
+    sites[1].edit(30, false, [("pen".to_string(), EditOp::Remove)]);
+    merged(&sites).record
+}
+
+#[test]
+fn a_reused_request_id_removes_nothing() {
+    let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
+    add(&mut sites[0], 10, "pen", 7, Attempt::First);
+    add(&mut sites[1], 20, "ink", 7, Attempt::Retry);
+    assert!(has(&sites, "pen") && has(&sites, "ink"));
+}
+
+proptest! {
+    #![proptest_config(cases(256))]
+
+    /// An element is there until a site removes one of its copies, however busy the second coordinator is.
+    #[test]
+    fn removing_one_copy_of_an_addition_removes_all(
+        kind in prop::sample::select(&[Kind::Hash, Kind::Set, Kind::Sorted, Kind::List][..]),
+        remover in 0..3_usize,
+        is_whole_key in any::<bool>(),
+        later_writes in [0..20_u64, 0..60_u64],
+    ) {
+        let mut sites = Site::sharing(Type::Small(kind), |site| add(site, 5, "old", 1, Attempt::First));
+        add(&mut sites[0], 10, "pen", 2, Attempt::First);
+        add(&mut sites[1], 20, "pen", 2, Attempt::Retry);
+        sites[2] = merged(&[sites[2].clone(), sites[1].clone()]);
+        prop_assert!(has(&sites, "pen"));
+        match is_whole_key {
+            true => sites[remover].delete(30),
+            false => sites[remover].edit(30, false, [("pen".to_string(), EditOp::Remove)]),
+        }
+        for (at, count) in later_writes.into_iter().enumerate() {
+            for number in 0..count {
+                add(&mut sites[at], 40 + number, &format!("{at}.{number}"), (100 * at as u64 + 100 + number).into(), Attempt::First);
+            }
+        }
+        prop_assert!(!has(&sites, "pen"));
+        add(&mut sites[0], 200, "pen", 3, Attempt::First);
+        prop_assert!(has(&sites, "pen"));
+    }
+}

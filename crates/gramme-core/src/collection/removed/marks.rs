@@ -1,0 +1,142 @@
+//! What a merge must know of a collection's recent writes, beyond their elements (`docs/protocol.md#removals`): why a field is missing,
+//! and which writes are attempts at the same request.
+//!
+//! A mark is stored among the removed totals, as one that no run can have, so release 0.3.0 keeps it and ignores it.
+
+use super::{Checkpoint, RemovedTotal, RemovedTotals};
+use crate::clock::Clock;
+use crate::collection::{Edit, EditOp, Version};
+use crate::id::{Dot, RequestId};
+use alloc::vec::Vec;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::collection) enum Mark {
+    /// A client has deleted the field with this hash.
+    Deleted = 1,
+    DeletedAll = 2,
+    /// It has deleted more fields than there are marks.
+    DeletedOthers = 3,
+    /// Some fields were removed because they had expired.
+    Expired = 4,
+    /// A write that may be repeated, with the hash of its request id and edits.
+    Attempt = 5,
+    /// A write that repeats one whose outcome is unknown.
+    Retry = 6,
+}
+
+impl RemovedTotal {
+    pub(super) fn is_mark(&self) -> bool {
+        self.checkpoint.n == 0
+    }
+
+    fn is(&self, mark: Mark) -> bool {
+        self.is_mark() && self.checkpoint.total == mark as i64
+    }
+
+    fn is_attempt(&self) -> bool {
+        self.is(Mark::Attempt) || self.is(Mark::Retry)
+    }
+}
+
+impl RemovedTotals {
+    /// Adds a mark that says all that an earlier one of its kind has said.
+    pub(in crate::collection) fn mark(&mut self, mark: Mark, by: Dot) {
+        self.replace(mark, 0, by);
+    }
+
+    fn replace(&mut self, mark: Mark, id: u64, by: Dot) {
+        self.0.retain(|other| !other.is(mark) || other.run != id);
+        self.push(mark, id, by);
+    }
+
+    fn push(&mut self, mark: Mark, id: u64, removed_by: Dot) {
+        self.0.push(RemovedTotal {
+            run: id,
+            checkpoint: Checkpoint { n: 0, total: mark as i64 },
+            removed_by,
+        });
+    }
+
+    /// Drops the oldest marks of a kind beyond a limit. Returns whether there were any.
+    fn limit(&mut self, mark: Mark, max: usize) -> bool {
+        let excess = self.0.iter().filter(|other| other.is(mark)).count().saturating_sub(max);
+        self.0.extract_if(.., |other| other.is(mark)).take(excess).count() > 0
+    }
+
+    /// Marks the fields that some edits delete. A hash without TTLs keeps few marks, since it hardly needs any.
+    pub(in crate::collection) fn mark_deleted(&mut self, edits: &[Edit], has_ttls: bool, by: Dot) {
+        let max = if has_ttls { DELETED_MAX } else { DELETED_WITHOUT_TTLS_MAX };
+        let is_removal = |edit: &&Edit| edit.to == EditOp::Remove;
+        let before = self.0.iter().filter(|other| other.is(Mark::Deleted)).count();
+        for edit in edits.iter().filter(is_removal).take(max + 1) {
+            self.replace(Mark::Deleted, xxh3_64(&edit.name), by);
+        }
+        if self.limit(Mark::Deleted, max.max(before.min(DELETED_MAX)))
+            || edits.iter().filter(is_removal).nth(max + 1).is_some()
+        {
+            self.mark(Mark::DeletedOthers, by);
+        }
+    }
+
+    /// Whether a field is missing because a client has deleted it, as opposed to an expiry, in a write that is not among those `seen`.
+    pub(in crate::collection) fn is_deleted(&self, name: &[u8], seen: &Clock) -> bool {
+        let has = |mark: Mark, id: u64| {
+            self.0.iter().any(|other| other.is(mark) && other.run == id && !seen.covers(other.removed_by))
+        };
+        has(Mark::Deleted, xxh3_64(name))
+            || has(Mark::DeletedAll, 0)
+            || has(Mark::DeletedOthers, 0) && !has(Mark::Expired, 0)
+    }
+
+    /// Marks a write that adds elements as an attempt at its request. A client may reuse a request id, so the edits count too.
+    pub(in crate::collection) fn mark_attempt(
+        &mut self,
+        request: RequestId,
+        edits: &[Edit],
+        is_retry: bool,
+        by: Dot,
+    ) {
+        let mut id = None;
+        for Edit { name, to } in edits {
+            if let EditOp::Value(value) = to {
+                let seed = id.unwrap_or_else(|| xxh3_64(&request.0.to_le_bytes()));
+                id = Some(xxh3_64_with_seed(value, xxh3_64_with_seed(name, seed)));
+            }
+        }
+        let (mark, max) = if is_retry { (Mark::Retry, RETRIES_MAX) } else { (Mark::Attempt, ATTEMPTS_MAX) };
+        id.into_iter().for_each(|id| self.push(mark, id, by));
+        self.limit(mark, max);
+    }
+
+    /// Returns the pairs of writes that are attempts at the same request, in both orders.
+    pub(in crate::collection) fn twins(&self) -> Twins {
+        let attempts = || self.0.iter().filter(|mark| mark.is_attempt());
+        let pairs = attempts().flat_map(|one| attempts().map(move |other| (one, other)));
+        let twins = pairs.filter(|(one, other)| one.run == other.run && one.removed_by != other.removed_by);
+        Twins(twins.map(|(one, other)| (one.removed_by, other.removed_by)).collect())
+    }
+}
+
+#[derive(Default)]
+pub(in crate::collection) struct Twins(Vec<(Dot, Dot)>);
+
+impl Twins {
+    /// Whether a side has removed the copy of `version` that another attempt at its write had added.
+    pub(in crate::collection) fn is_removed(
+        &self,
+        version: &Version,
+        versions: &[Version],
+        seen: &Clock,
+    ) -> bool {
+        let twins = || self.0.iter().filter(|(own, _)| *own == version.dot).map(|(_, twin)| *twin);
+        let is_there = |dot: Dot| versions.iter().any(|other| other.dot == dot && !other.adds);
+        !version.adds && twins().any(|twin| seen.covers(twin)) && !twins().any(is_there)
+    }
+}
+
+/// Every write of the key carries the marks until all homes have seen them.
+const DELETED_MAX: usize = 64;
+const DELETED_WITHOUT_TTLS_MAX: usize = 8;
+const ATTEMPTS_MAX: usize = 24;
+const RETRIES_MAX: usize = 32;
