@@ -56,7 +56,7 @@ class Consumer:
     def is_equal(self) -> bool:
         lines = self.cluster.order("export", "default", "--format", "entries", "--node", self.cluster.nodes[0]).splitlines()
         bucket = {entry["key"]: contents(entry["values"]) for entry in map(json.loads, lines)}
-        return bucket == {key.decode(): contents(json.loads(values)) for key, values in self.query("SELECT key, vals FROM keys")}
+        return bucket == {key: contents(json.loads(values)) for key, values in self.query("SELECT key, vals FROM keys")}
 
 
 def contents(values: list[dict[str, Any]]) -> list[Any]:

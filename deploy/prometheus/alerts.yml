@@ -130,6 +130,16 @@ groups:
             Once it expires, other nodes reject connections with this node, or clients do if the alert has the label
             of="clients". Replace the certificate and key files. The node reloads them without a restart.
 
+      - alert: GrammeFeedLags
+        expr: max by (job, bucket) (gramme_feed_lag_seconds) > 300
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A consumer of the feed of {{ $labels.bucket }} in {{ $labels.job }} is {{ $value | humanizeDuration }} behind"
+          description: >-
+            `gramme status` names its node. If the cluster is healthy, the consumer is too slow. Once its lag exceeds the
+            bucket's `feed` setting, it has to read all keys again.
+
       - alert: GrammeStrictNoLeader
         expr: max by (job, bucket) (gramme_strict_leader) == 0
         for: 1m

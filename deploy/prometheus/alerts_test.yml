@@ -26,6 +26,8 @@ tests:
       - { series: 'gramme_certificate_lifetime_seconds{job="g", instance="n1", of="clients"}', values: "86400x120" }
       - { series: 'gramme_region_up{job="g", instance="n1", region="eu"}', values: "1x120" }
       - { series: 'gramme_region_lag_seconds{job="g", instance="n1", region="eu"}', values: "0.2x120" }
+      # A consumer takes a while for its first copy.
+      - { series: 'gramme_feed_lag_seconds{job="g", instance="n1", bucket="carts"}', values: "0x100 60+60x19" }
       # The leadership moves, with a moment in which nobody leads.
       - { series: 'gramme_strict_leader{job="g", instance="n1", bucket="bank"}', values: "1x117 0x2" }
       - { series: 'gramme_strict_leader{job="g", instance="n2", bucket="bank"}', values: "0x118 1x1" }
@@ -44,6 +46,7 @@ tests:
       - { eval_time: 2h, alertname: GrammeHintsRefused }
       - { eval_time: 2h, alertname: GrammeRowsDamaged }
       - { eval_time: 2h, alertname: GrammeCertificateEnds }
+      - { eval_time: 2h, alertname: GrammeFeedLags }
       - { eval_time: 2h, alertname: GrammeStrictNoLeader }
       - { eval_time: 2h, alertname: GrammeStrictVoterMissing }
       - { eval_time: 2h, alertname: GrammeStrictLags }
@@ -76,6 +79,7 @@ tests:
       - { series: 'gramme_certificate_remaining_seconds{job="g", instance="n1", of="clients"}', values: "18000-60x120" }
       - { series: 'gramme_certificate_lifetime_seconds{job="g", instance="n1", of="clients"}', values: "86400x120" }
       - { series: 'gramme_strict_leader{job="g", instance="n1", bucket="bank"}', values: "0x120" }
+      - { series: 'gramme_feed_lag_seconds{job="g", instance="n1", bucket="carts"}', values: "0+30x120" }
       # A voter that is missing does not also count as lagging.
       - { series: 'gramme_strict_voters{job="g", instance="n1", bucket="locks"}', values: "3x120" }
       - { series: 'gramme_strict_voters_up{job="g", instance="n1", bucket="locks"}', values: "2x120" }
@@ -101,6 +105,7 @@ tests:
           - { labels: '{alertname="GrammeHintsRefused"}', value: 1 }
           - { labels: '{alertname="GrammeRowsDamaged"}', value: 1 }
           - { labels: '{alertname="GrammeCertificateEnds"}', value: 2 }
+          - { labels: '{alertname="GrammeFeedLags"}', value: 1 }
           - { labels: '{alertname="GrammeStrictNoLeader"}', value: 1 }
           - { labels: '{alertname="GrammeStrictVoterMissing"}', value: 1 }
           - { labels: '{alertname="GrammeStrictLags"}', value: 1 }

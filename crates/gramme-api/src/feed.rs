@@ -32,9 +32,9 @@ pub enum FeedStart {
     Now,
 }
 
-/// One line of a feed, without the key and the values of a change. Which fields it has depends on its type.
+/// One line of a feed. Which fields it has depends on its type.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(transform = describe_lines))]
 #[serde(default)]
 pub struct FeedLine {
     /// `reset`, `put`, `delete`, `cursor`, `status`, `problem` or `end`.
@@ -49,4 +49,34 @@ pub struct FeedLine {
     /// How many partitions have not caught up, and the age of the oldest change that they may lack.
     pub behind: u64,
     pub lag_ms: u64,
+}
+
+/// Adds the fields that a client parses only on demand, and says which ones each type has.
+#[cfg(test)]
+fn describe_lines(schema: &mut schemars::Schema) {
+    let string = |description: &str| serde_json::json!({ "type": "string", "description": description });
+    let object = |description: &str| serde_json::json!({ "type": "object", "description": description });
+    let values = object("A value in the exact form of docs/format/entries.md.");
+    let others = [
+        ("key", string("The key of a put or a delete, if it is UTF-8.")),
+        ("key_base64", string("Any other key.")),
+        (
+            "values",
+            serde_json::json!({ "type": "array", "items": values, "description": "The siblings of a put that is not large." }),
+        ),
+        ("collection", object("The `type` and `length` of a large collection.")),
+        ("problem", serde_json::json!({ "$ref": "#/components/schemas/Problem" })),
+    ];
+    let properties = schema.get_mut("properties").and_then(|all| all.as_object_mut()).expect("a struct");
+    properties.extend(others.map(|(name, schema)| (name.to_owned(), schema)));
+    let types: [(&[&str], &[&str]); 5] = [
+        (&["reset", "put", "delete"], &["partition"]),
+        (&["cursor"], &["partition", "cursor", "caught_up"]),
+        (&["status"], &["behind", "lag_ms"]),
+        (&["problem"], &["problem"]),
+        (&["end"], &[]),
+    ];
+    let variant = |(names, required)| serde_json::json!({ "properties": { "type": { "enum": names } }, "required": required });
+    schema.insert("oneOf".to_owned(), types.into_iter().map(variant).collect());
+    schema.insert("required".to_owned(), serde_json::json!(["type"]));
 }

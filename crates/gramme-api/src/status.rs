@@ -46,6 +46,23 @@ pub struct Status {
     /// The ids of all regions that have ever been linked with this one, including those that were removed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub regions_ever_linked: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub feeds: Vec<Feed>,
+}
+
+/// A change feed that has had a consumer at this node since it started.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Feed {
+    pub bucket: String,
+    pub consumers: u64,
+    /// The age of the oldest change that one of them may lack.
+    pub lag_ms: u64,
+    /// How many puts and deletes the node has sent.
+    pub changes: u64,
+    /// How often a consumer had to read a partition anew.
+    pub resets: u64,
 }
 
 impl Status {

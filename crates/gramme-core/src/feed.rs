@@ -2,6 +2,7 @@
 //!
 //! Invariant: a consumer has the effects of all writes in its cursor's `done`, and has seen none that `shown` lacks.
 
+use crate::bucket::Mode;
 use crate::clock::Clock;
 use crate::codec::{BadBytes, Reader, Writer, seal, unseal};
 use crate::frontier::{Frontier, read_frontier, write_frontier};
@@ -34,6 +35,15 @@ pub struct Pass {
     /// What the home had seen before the first page. It becomes `done` after the last.
     pub target: Seen,
     pub after: Key,
+}
+
+/// What a client keeps besides the cursor.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Position {
+    /// The time up to which the consumer was current.
+    pub current_ms: u64,
+    /// The mode in which it has got the keys. Release 0.3.0 does not say.
+    pub mode: Option<Mode>,
 }
 
 /// The feed that a cursor is valid for.
@@ -77,15 +87,16 @@ impl Cursor {
         }
     }
 
-    /// Encodes the cursor for a client, with the time up to which the consumer was current.
-    pub fn to_token(&self, feed: FeedId<'_>, current_ms: u64) -> String {
+    /// Encodes the cursor for a client.
+    pub fn to_token(&self, feed: FeedId<'_>, Position { current_ms, mode }: Position) -> String {
         let mut w = Writer::new();
         w.u8(VERSION);
         w.u64(feed.hash());
         w.varint(current_ms);
         w.u8(u8::from(self.group.is_some())
             | u8::from(self.done.is_some()) << 1
-            | u8::from(self.pass.is_some()) << 2);
+            | u8::from(self.pass.is_some()) << 2
+            | mode.map_or(0, |mode| if mode == Mode::Lww { LWW_FLAG } else { SIBLINGS_FLAG }));
         self.group.iter().for_each(|group| w.u64(group.0));
         write_seen(&mut w, &self.shown);
         for part in self.done.iter().chain(self.pass.as_ref().map(|pass| &pass.target)) {
@@ -97,19 +108,19 @@ impl Cursor {
     }
 
     /// Reads [`Cursor::to_token`] back. The error completes the sentence "the cursor ...".
-    pub fn from_token(token: &str, feed: FeedId<'_>) -> Result<(Cursor, u64), &'static str> {
+    pub fn from_token(token: &str, feed: FeedId<'_>) -> Result<(Cursor, Position), &'static str> {
         let bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| "is corrupt")?;
         match Cursor::read(&bytes) {
             Ok((hash, ..)) if hash != feed.hash() => {
                 Err("belongs to another bucket, partition, cluster or region")
             }
-            Ok((_, current_ms, cursor)) => Ok((cursor, current_ms)),
+            Ok((_, position, cursor)) => Ok((cursor, position)),
             Err(BadBytes::Version(_)) => Err("comes from a newer release"),
             Err(_) => Err("is corrupt"),
         }
     }
 
-    fn read(bytes: &[u8]) -> Result<(u64, u64, Cursor), BadBytes> {
+    fn read(bytes: &[u8]) -> Result<(u64, Position, Cursor), BadBytes> {
         let mut r = unseal(bytes, VERSION)?;
         let (hash, current_ms, flags) = (r.u64()?, r.varint()?, r.u8()?);
         let group = (flags & 1 != 0).then(|| r.u64().map(Incarnation)).transpose()?;
@@ -120,7 +131,9 @@ impl Cursor {
         let mut key = || Key::from_joined(r.slice()?).map_err(|_| BadBytes::Malformed);
         let pass = target.map(|target| key().map(|after| Pass { target, after })).transpose()?;
         r.end()?;
-        Ok((hash, current_ms, Cursor { group, done, pass, shown }))
+        let modes = [(LWW_FLAG, Mode::Lww), (SIBLINGS_FLAG, Mode::Siblings)];
+        let mode = modes.into_iter().find(|(flag, _)| flags & flag != 0).map(|(_, mode)| mode);
+        Ok((hash, Position { current_ms, mode }, Cursor { group, done, pass, shown }))
     }
 }
 
@@ -181,9 +194,14 @@ impl Horizons {
     }
 }
 
-/// When a record that has only tombstones was last deleted, or has expired.
-pub fn deleted_ms(record: &Record) -> u64 {
-    record.siblings().iter().map(lifetime::ended_ms).max().unwrap_or(0)
+/// When the last tombstone of a record was written.
+pub fn deleted_ms(record: &Record, now_ms: u64) -> u64 {
+    let written = record.siblings().iter().filter_map(|tombstone| tombstone.request.removed_ms());
+    let plausible = written.filter(|&at_ms| at_ms <= now_ms + CLOCK_ERROR_MS_MAX);
+    record.siblings().iter().map(lifetime::ended_ms).chain(plausible).max().unwrap_or(0)
 }
 
+const CLOCK_ERROR_MS_MAX: u64 = 3_600_000;
+const SIBLINGS_FLAG: u8 = 8;
+const LWW_FLAG: u8 = 16;
 const VERSION: u8 = 1;

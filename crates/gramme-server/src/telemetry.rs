@@ -1,6 +1,7 @@
 //! What a node reports about itself: metrics, logs and health.
 
 pub(crate) mod audit;
+pub(crate) mod feeds;
 pub(crate) mod health;
 pub(crate) mod host_report;
 pub(crate) mod hot_keys;

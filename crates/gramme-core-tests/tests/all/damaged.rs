@@ -90,7 +90,9 @@ fn damaged_cursors_and_horizons() {
     use crate::feed::{FEED, cursor, horizons};
     use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
     use gramme_core::feed::{Cursor, Horizons};
-    let write = |cursor: &Cursor| BASE64_URL_SAFE_NO_PAD.decode(cursor.to_token(FEED, 5)).expect("base64");
+    let write = |cursor: &Cursor| {
+        BASE64_URL_SAFE_NO_PAD.decode(cursor.to_token(FEED, Default::default())).expect("base64")
+    };
     let read = |input: &[u8]| {
         let read = Cursor::from_token(&BASE64_URL_SAFE_NO_PAD.encode(input), FEED);
         read.map(|(cursor, _)| cursor).map_err(|_| BadBytes::Malformed)

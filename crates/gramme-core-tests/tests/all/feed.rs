@@ -35,7 +35,9 @@ fn a_pass_counts_only_the_writes_from_before_its_first_page_as_delivered() {
 
 #[test]
 fn a_cursor_is_valid_only_for_its_own_feed() {
-    let token = cursor().to_token(FEED, 5);
+    let position = gramme_core::feed::Position { current_ms: 5, mode: Some(gramme_core::bucket::Mode::Lww) };
+    let token = cursor().to_token(FEED, position);
+    assert_eq!(Cursor::from_token(&token, FEED), Ok((cursor(), position)));
     for other in [
         FeedId { region: RegionId(8), ..FEED },
         FeedId { bucket: "orders", ..FEED },
@@ -55,4 +57,14 @@ fn only_a_bucket_with_a_feed_has_a_horizon() {
     assert!(!horizons.note_removal("orders", &clock));
     assert!(horizons.note_removal("carts", &clock) && !horizons.note_removal("carts", &clock));
     assert_eq!(horizons.0["carts"].base(Incarnation(1)), 301);
+}
+
+/// Regression test: the tombstone of an expiry has its value's stamp, so the retention seemed to be over when it was written.
+#[test]
+fn the_retention_of_an_expiry_begins_when_its_tombstone_is_written() {
+    use gramme_core::{NodeId, Record, RequestId, Sibling, Stamp};
+    let (set_ms, removed_ms) = (1_700_000_000_000, 1_700_086_400_000);
+    let request = RequestId::for_removal(false, removed_ms, 7);
+    let record = Record::with_only(Sibling::tombstone(dot(1, 1), Stamp::from_ms(set_ms), request, NodeId(1)));
+    assert_eq!(gramme_core::feed::deleted_ms(&record, removed_ms + 5_000), removed_ms);
 }

@@ -1,7 +1,7 @@
 //! Gets a page for a consumer that is connected to this node.
 
 use super::{Changes, Fed, FeedCall, WAIT_TICKS, home, next_tick};
-use crate::coordinate::within;
+use crate::coordinate::{responsive_homes, within};
 use crate::env::Mono;
 use crate::shard::Node;
 use crate::strict;
@@ -30,7 +30,8 @@ pub(crate) async fn read(
     for &home in &homes {
         match ask(node, home, partition, FeedRequest::Page(page.clone())).await {
             Some(FeedReply::Page(found))
-                if found.cursor.shown == confirmed
+                // One home's "nothing new" says little if the others are out of reach.
+                if found.cursor.shown == confirmed && responsive_homes(node, partition) >= majority(homes.len())
                     || is_confirmed(node, partition, home, &found.cursor.shown).await =>
             {
                 return changes(node, &page.bucket, found);

@@ -2,7 +2,7 @@
 
 use super::{Changes, Fed, FeedCall};
 use gramme_core::PartitionId;
-use gramme_core::feed::Cursor;
+use gramme_core::feed::{Cursor, Position};
 use gramme_wire::feed::{PageRequest, Start};
 
 pub struct Reader {
@@ -10,8 +10,7 @@ pub struct Reader {
     partition: PartitionId,
     cursor: Cursor,
     state: State,
-    /// The consumer has all that was written before this time.
-    current_ms: u64,
+    position: Position,
     /// When the running pass began, if this reader has begun it.
     pass_began_ms: Option<u64>,
     lost_since_ms: Option<u64>,
@@ -34,22 +33,23 @@ pub struct Batch {
 }
 
 impl Reader {
-    /// Continues from a saved cursor and its time. Without one, it begins with all keys, unless it `skips_existing` ones.
+    /// Continues from a saved cursor. Without one, it begins with all keys, unless it `skips_existing` ones.
     pub fn new(
         bucket: &str,
         partition: PartitionId,
-        saved: Option<(Cursor, u64)>,
+        saved: Option<(Cursor, Position)>,
         skips_existing: bool,
         now_ms: u64,
     ) -> Reader {
         let state = if saved.is_none() && skips_existing { State::Skipping } else { State::CatchingUp };
-        let (cursor, current_ms) = saved.unwrap_or((Cursor::default(), now_ms));
+        let (cursor, position) =
+            saved.unwrap_or((Cursor::default(), Position { current_ms: now_ms, mode: None }));
         Reader {
             bucket: bucket.to_owned(),
             partition,
             cursor,
             state,
-            current_ms,
+            position,
             pass_began_ms: None,
             lost_since_ms: None,
         }
@@ -59,13 +59,17 @@ impl Reader {
         self.partition
     }
 
+    pub fn is_new(&self) -> bool {
+        self.cursor.is_new()
+    }
+
     /// Whether the consumer has everything, so that the next call waits for changes.
     pub fn is_current(&self) -> bool {
         self.state == State::Current
     }
 
-    pub fn current_ms(&self) -> u64 {
-        self.current_ms
+    pub fn position(&self) -> Position {
+        self.position
     }
 
     pub fn next_call(&mut self, now_ms: u64) -> FeedCall {
@@ -87,13 +91,20 @@ impl Reader {
     pub fn on_response(&mut self, fed: Fed, now_ms: u64) -> Option<Batch> {
         let lost_since_ms = self.lost_since_ms.take().unwrap_or(now_ms);
         match fed {
-            Fed::Page(changes) => return self.on_page(changes, now_ms),
+            Fed::Page(changes)
+                if self.cursor.is_new() || self.position.mode.is_none_or(|mode| mode == changes.mode) =>
+            {
+                return self.on_page(changes, now_ms);
+            }
             Fed::TooMany => self.state = State::Behind,
             Fed::Lost if now_ms < lost_since_ms + LOST_MS => {
                 self.on_failure();
                 self.lost_since_ms = Some(lost_since_ms);
             }
-            Fed::Lost | Fed::Gap => (self.cursor, self.state) = (Cursor::default(), State::CatchingUp),
+            // A change of the mode changes what readers see of keys that nobody has written.
+            Fed::Lost | Fed::Gap | Fed::Page(_) => {
+                (self.cursor, self.state) = (Cursor::default(), State::CatchingUp)
+            }
         }
         None
     }
@@ -109,10 +120,12 @@ impl Reader {
             (self.cursor.is_new() && self.state != State::Skipping, self.is_current());
         match self.pass_began_ms.filter(|_| changes.cursor.pass.is_none()) {
             Some(began_ms) => {
-                (self.current_ms, self.state) = (if was_current { now_ms } else { began_ms }, State::Current)
+                (self.position.current_ms, self.state) =
+                    (if was_current { now_ms } else { began_ms }, State::Current)
             }
             None => self.on_failure(),
         }
+        self.position.mode = Some(changes.mode);
         let has_moved = self.cursor != changes.cursor;
         self.cursor.clone_from(&changes.cursor);
         (has_moved || !was_current).then_some(Batch { is_reset, changes })

@@ -20,6 +20,7 @@ pub(crate) use node::Sample;
 pub(crate) use text::Format;
 
 use crate::net::Door;
+use crate::telemetry::feeds::Feeds;
 use crate::telemetry::recent::Window;
 use crate::telemetry::tally::{LatencyHistory, Tally};
 use buckets::BucketMetrics;
@@ -57,6 +58,7 @@ pub(crate) struct Metrics {
     pub(crate) node: Arc<NodeMetrics>,
     pub(crate) buckets: Arc<BucketMetrics>,
     pub(crate) strict: Arc<strict::StrictMetrics>,
+    pub(crate) feeds: Arc<Feeds>,
     pub(crate) latency_history: LatencyHistory,
     pub(crate) recent: Window,
 }
@@ -75,6 +77,8 @@ impl Metrics {
         root.register_collector(Box::new(buckets.clone()));
         let strict = Arc::<strict::StrictMetrics>::default();
         root.register_collector(Box::new(strict.clone()));
+        let feeds = Arc::<Feeds>::default();
+        root.register_collector(Box::new(feeds.clone()));
         let registry = root.sub_registry_with_prefix("gramme");
         let info = Info::new(vec![("version", env!("CARGO_PKG_VERSION")), ("engine", engine)]);
         registry.register("build", "Version and storage engine", info);
@@ -103,6 +107,7 @@ impl Metrics {
             node,
             buckets,
             strict,
+            feeds,
             latency_history: LatencyHistory::default(),
             recent: Window::default(),
         })

@@ -53,6 +53,33 @@ fn start_with_feed(config: &ClusterConfig) -> Cluster {
 }
 
 #[test]
+fn a_change_of_the_mode_resets_the_feed_and_is_counted() {
+    let (cluster, mut consumer) = (start_with_feed(&ONE), Consumer::default());
+    cluster.put(0, "/v1/buckets/default", br#"{"mode": "siblings"}"#).is(200);
+    ["pen", "ink"]
+        .iter()
+        .for_each(|value| _ = cluster.put(0, "/v1/kv/default/cart", value.as_bytes()).is(204));
+    consumer.read(&cluster, 0, json!({}));
+    assert_eq!(consumer.puts["cart"]["values"].as_array().unwrap().len(), 2);
+    cluster.put(0, "/v1/buckets/default", br#"{"mode": "lww"}"#).is(200);
+    assert_eq!(consumer.read(&cluster, 0, json!({})), ["put cart", "reset"]);
+    assert_eq!(consumer.puts["cart"]["values"].as_array().unwrap().len(), 1);
+    assert_ne!(
+        cluster.get(0, "/v1/cluster/status").is(200).json()["feeds"][0]["resets"].as_u64().unwrap(),
+        0
+    );
+}
+
+#[test]
+fn a_node_without_a_majority_does_not_call_an_idle_consumer_current() {
+    let (mut cluster, mut consumer) = (start_with_feed(&THREE), Consumer::default());
+    consumer.read(&cluster, 0, json!({}));
+    [1, 2].into_iter().for_each(|node| cluster.stop(node));
+    let lines = post(&cluster, 0, &json!({ "follow": true, "cursors": consumer.cursors })).is(200).text();
+    assert!(!lines.contains(r#""behind":0"#) && lines.contains("cannot reach a majority"), "{lines}");
+}
+
+#[test]
 fn a_consumer_continues_at_any_node_and_gets_only_what_has_changed() {
     let mut cluster = start_with_feed(&ClusterConfig { engine: "log", ..THREE });
     let (mut redis, mut consumer) = (Redis::connect(cluster.resp(0)), Consumer::default());

@@ -7,7 +7,7 @@ use crate::world::timer::Sleep;
 use bytes::Bytes;
 use futures_util::future::{Either, LocalBoxFuture, select};
 use gramme_core::bucket::BucketSettings;
-use gramme_core::feed::{Cursor, FeedId};
+use gramme_core::feed::{Cursor, FeedId, Position};
 use gramme_core::{Content, Key, PartitionId, Record, RegionId, RequestId};
 use gramme_node::feed::{Batch, CALL_MS, Reader};
 use gramme_node::request::{Call, Request, Response};
@@ -76,7 +76,9 @@ impl Mirror {
         }
         self.records.extend(changes.entries);
         if saves {
-            self.saved = Some(changes.cursor.to_token(self.id(), 0));
+            self.saved = Some(
+                changes.cursor.to_token(self.id(), Position { current_ms: 0, mode: Some(changes.mode) }),
+            );
         }
     }
 }

@@ -1,6 +1,7 @@
 //! `gramme status`: shows the cluster's health on one screen. The queried node polls all members and evaluates their replies
 //! (`/v1/cluster/overview`). This command only formats the result.
 
+mod feeds;
 pub(crate) mod load;
 mod regions;
 pub(crate) mod revoked;
@@ -181,7 +182,9 @@ fn render(overview: &Overview, ring: &[String]) -> String {
         ]);
     }
     text.push_str(&lines_hiding(&rows, &["IN FLIGHT", "OWNS", "FSYNC", "P99"]));
-    for table in [regions::render(overview), strict::render(overview)].into_iter().flatten() {
+    for table in
+        [regions::render(overview), strict::render(overview), feeds::render(overview)].into_iter().flatten()
+    {
         text.push_str(&format!("\n\n{table}"));
     }
     if let Some(line) = buffered(nodes) {

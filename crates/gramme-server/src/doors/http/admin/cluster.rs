@@ -102,6 +102,7 @@ pub(super) async fn local_status(service: &Service) -> api::Status {
         region: ring.newest.regions().name.clone(),
         region_id: (!ring.newest.regions().is_empty()).then(|| service.region_id().to_string()),
         regions: regions::status(service, &shards),
+        feeds: service.metrics.feeds.status(),
         regions_ever_linked: ring.newest.regions().all().iter().map(|region| region.id.to_string()).collect(),
         secret: Some(service.cluster.keyring.status()),
         machine: service.host.status().await,

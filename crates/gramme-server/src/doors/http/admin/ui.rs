@@ -97,6 +97,7 @@ const FILES: &[(&str, &str)] = &[
     ("differ.js", include_str!("ui/differ.js")),
     ("editor.js", include_str!("ui/editor.js")),
     ("entry.js", include_str!("ui/entry.js")),
+    ("feeds.js", include_str!("ui/feeds.js")),
     ("follow.js", include_str!("ui/follow.js")),
     ("json.js", include_str!("ui/json.js")),
     ("login.js", include_str!("ui/login.js")),

@@ -5,7 +5,9 @@ mod lines;
 use crate::doors::http::problem::Problem;
 use crate::doors::http::{admit, browsers, failed, input};
 use crate::net::Phase;
+use crate::service::readiness;
 use crate::service::{FEEDS_MAX, Service};
+use crate::telemetry::feeds::Progress;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
@@ -21,9 +23,9 @@ use gramme_node::feed::{Batch, CALL_MS, Changes, Reader};
 use gramme_node::request::{self, Get, Got};
 use gramme_wire::Reason;
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
@@ -44,7 +46,8 @@ pub(crate) async fn post(
         return Err(Problem::bad_request(gramme_node::feed::no_feed(&bucket)));
     }
     let (chunks, received) = mpsc::channel(CHUNKS_MAX);
-    let (pages, behind) = (Semaphore::new(PAGES_MAX), Mutex::default());
+    let pages = Semaphore::new(PAGES_MAX);
+    let progress = service.metrics.feeds.open(&bucket, service.cluster.timeouts.scale(CURRENT_FOR));
     let feed = Feed {
         service,
         bucket,
@@ -53,7 +56,7 @@ pub(crate) async fn post(
         whole_reads: Default::default(),
         chunks,
         pages,
-        behind,
+        progress,
     };
     let readers = feed.readers(&request)?;
     tokio::spawn(async move {
@@ -92,8 +95,7 @@ struct Feed {
     chunks: mpsc::Sender<String>,
     /// Limits the full-sized pages that are being read or wait for the client.
     pages: Semaphore,
-    /// The partitions that have not caught up, with the time up to which the consumer has their changes.
-    behind: Mutex<BTreeMap<PartitionId, u64>>,
+    progress: Arc<Progress>,
 }
 
 impl Feed {
@@ -118,7 +120,7 @@ impl Feed {
                 Problem::bad_request(format!("the cursor of partition {partition} {fault}: leave it out to read that partition from the start"))
             })?;
             let reader = Reader::new(&self.bucket, partition, saved, request.from == FeedStart::Now, now_ms);
-            self.behind().insert(partition, reader.current_ms());
+            self.report(&reader);
             Ok(reader)
         };
         wanted.into_iter().map(PartitionId).map(reader).collect()
@@ -150,6 +152,7 @@ impl Feed {
 
     async fn stream_partition(&self, mut reader: Reader) -> Result<(), Problem> {
         let (cluster, mut failing_since) = (&self.service.cluster, None);
+        let mut has_keys = !reader.is_new();
         while self.follows || !reader.is_current() {
             let page = if reader.is_current() { None } else { self.pages.acquire().await.ok() };
             let call = request::Request::Feed(Box::new(reader.next_call(cluster.time_ms())));
@@ -159,6 +162,8 @@ impl Feed {
                 request::Response::Fed(fed) => {
                     failing_since = None;
                     if let Some(batch) = reader.on_response(*fed, cluster.time_ms()) {
+                        let is_gap = std::mem::replace(&mut has_keys, true) && batch.is_reset;
+                        self.service.metrics.feeds.count(&self.bucket, batch.changes.entries.len(), is_gap);
                         self.send_batch(&reader, batch).await?;
                     }
                 }
@@ -171,16 +176,20 @@ impl Feed {
                 }
                 other => return Err(failed(other)),
             }
-            match reader.is_current() {
-                true => _ = self.behind().remove(&reader.partition()),
-                false => _ = self.behind().insert(reader.partition(), reader.current_ms()),
-            }
+            self.report(&reader);
             if must_pause {
                 drop(page);
                 sleep(RETRY_PAUSE).await;
             }
         }
+        self.progress.finish(reader.partition());
         Ok(())
+    }
+
+    fn report(&self, reader: &Reader) {
+        let lag_ms = self.service.cluster.time_ms().saturating_sub(reader.position().current_ms);
+        self.progress
+            .report(reader.partition(), (!reader.is_current()).then(|| Duration::from_millis(lag_ms)));
     }
 
     async fn send_batch(&self, reader: &Reader, Batch { is_reset, changes }: Batch) -> Result<(), Problem> {
@@ -195,7 +204,7 @@ impl Feed {
                 chunk += &lines::change(partition, &key, record, mode, now_ms);
             }
         }
-        let token = cursor.to_token(self.id(partition), reader.current_ms());
+        let token = cursor.to_token(self.id(partition), reader.position());
         self.send(chunk + &lines::cursor(partition, &token, reader.is_current())).await
     }
 
@@ -224,11 +233,13 @@ impl Feed {
                     "the user may no longer read this bucket",
                 );
             }
-            let (behind, oldest_ms) = {
-                let behind = self.behind();
-                (behind.len(), behind.values().copied().min())
-            };
-            let lag_ms = oldest_ms.map_or(0, |at_ms| self.service.cluster.time_ms().saturating_sub(at_ms));
+            if readiness::evaluate(&self.service).await.reachable < majority(self.service.layout().n()) {
+                let detail =
+                    "this node cannot reach a majority of any partition's homes: continue at another";
+                return Problem::refused(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail);
+            }
+            let (behind, lag) = self.progress.lag();
+            let lag_ms = lag.as_millis() as u64;
             if let Err(problem) = self
                 .send(format!("{}\n", json!({ "type": "status", "behind": behind, "lag_ms": lag_ms })))
                 .await
@@ -241,10 +252,6 @@ impl Feed {
     async fn send(&self, chunk: String) -> Result<(), Problem> {
         self.chunks.send_timeout(chunk, UNREAD_TIMEOUT).await.map_err(|_| Problem::client_timeout())
     }
-
-    fn behind(&self) -> MutexGuard<'_, BTreeMap<PartitionId, u64>> {
-        self.behind.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 pub(crate) const PREFIX: &str = "/v1/feed/";
@@ -255,6 +262,8 @@ const PAGES_MAX: usize = 4;
 const CHUNKS_MAX: usize = 8;
 const UNREAD_TIMEOUT: Duration = Duration::from_secs(60);
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+/// A home says every two seconds that nothing is new.
+const CURRENT_FOR: Duration = Duration::from_millis(2_500);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// If a partition fails for this long, the feed ends, so that its consumer tries another node.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(5);

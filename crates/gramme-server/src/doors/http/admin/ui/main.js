@@ -12,6 +12,7 @@ import { showChange, showHistory, showPlan } from './changing.js';
 import { showNodes } from './nodes.js';
 import { showFigures, showIdentity, showProblems, showVerdict } from './panels.js';
 import { showRegions } from './regions.js';
+import { showFeeds } from './feeds.js';
 import { showStrictBuckets } from './strict.js';
 import * as user from './user.js';
 import { byId, write } from './write.js';
@@ -47,6 +48,7 @@ async function show() {
   showProblems(overview);
   showRegions(overview);
   showStrictBuckets(overview);
+  showFeeds(overview);
   showFigures(overview);
   showNodes(byId('nodes'), overview);
   showChange(overview);
