@@ -60,7 +60,7 @@ def copy_sources(pages: list[str]) -> None:
         target = OUT / "src" / file
         target.parent.mkdir(parents=True, exist_ok=True)
         if file in pages:
-            target.write_text(re.sub(r"\]\(([^)]*(?:clients|scripts)/[^)]*)\.md\)", r"](\1.txt)", read(file)))
+            target.write_text(re.sub(r"\]\(([^)]*(?:cases|scripts)/[^)]*)\.md\)", r"](\1.txt)", read(file)))
         else:
             shutil.copy(ROOT / file, target.with_suffix(".txt") if target.suffix == ".md" else target)
 

@@ -36,6 +36,42 @@ type Event struct {
 	CaughtUp bool              `json:"caught_up"`
 	Behind   int               `json:"behind"`
 	LagMs    int64             `json:"lag_ms"`
+	// Collection describes a Large one.
+	Collection *Collection `json:"collection"`
+}
+
+// A Collection is the summary of a large one.
+type Collection struct {
+	Type   string `json:"type"`
+	Length int    `json:"length"`
+}
+
+// ValueIn returns the value that an event gives its key, as Get would. Unless it is a put, that is ErrMissing.
+func (b *Bucket[T]) ValueIn(event Event) (T, error) {
+	var f found[T]
+	if event.Large {
+		return f.value, mistake(fmt.Sprintf("the put of %s omits a large collection: set Whole", b.place(event.Key)))
+	}
+	var siblings []sibling
+	for _, raw := range event.Values {
+		var value struct {
+			sibling
+			Elements json.RawMessage `json:"elements"`
+		}
+		if err := json.Unmarshal(raw, &value); err != nil {
+			return f.value, err
+		}
+		if text := string(value.Elements); text != "" {
+			value.Text = &text
+		}
+		siblings = append(siblings, value.sibling)
+	}
+	f.versions = present(siblings)
+	err := b.merged(event.Key, &f)
+	if err == nil && !f.has {
+		err = ErrMissing
+	}
+	return f.value, err
 }
 
 // Changes calls visit with the events of the bucket's change feed.

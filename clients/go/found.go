@@ -17,6 +17,7 @@ type found[T any] struct {
 	tag       string // the ETag
 	node      *node  // the one that answered, which is the best one for the write that follows
 	versions  []sibling
+	expires   time.Time
 
 	isCondition bool // whether the write that follows requires the key to be unchanged
 }
@@ -98,6 +99,7 @@ func (b *Bucket[T]) read(ctx context.Context, key, method string, had known) (fo
 		} else if f.tag == "" {
 			f.tag = `"` + f.context + `"` // a proxy may have dropped it
 		}
+		f.expires, _ = time.Parse(time.RFC3339, answer.headers.Get("Gramme-Expires"))
 		if method == http.MethodHead || f.isMissing {
 			return f, nil
 		}

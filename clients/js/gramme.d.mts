@@ -157,9 +157,21 @@ export interface FeedOptions extends CallOptions {
   partitions?: number[] | undefined;
 }
 
+/** A value in the exact form; see docs/format/entries.md. */
+export interface ExactValue {
+  type: 'string' | 'hash' | 'set' | 'zset' | 'list' | 'stream';
+  text?: string;
+  base64?: string;
+  elements?: unknown;
+  expires?: string;
+  content_type?: string;
+  meta?: Record<string, string>;
+  [other: string]: unknown;
+}
+
 /** An event of a change feed; see docs/feed.md. */
 export type FeedEvent =
-  | { type: 'put'; partition: number; key: string; values?: Record<string, unknown>[]; large?: true }
+  | { type: 'put'; partition: number; key: string; values?: ExactValue[]; large?: true; collection?: { type: string; length: number } }
   | { type: 'delete'; partition: number; key: string }
   | { type: 'reset'; partition: number }
   | { type: 'cursor'; partition: number; cursor: string; caught_up: boolean }
@@ -178,6 +190,18 @@ export interface Bucket<V = any> extends AsyncIterable<[key: string, value: V]> 
    * If the user may write and not read, a bucket of mode siblings keeps the value beside those that are there.
    */
   put(key: Key, value: V, options?: WriteOptions): Promise<void>;
+
+  /** Returns the value of each key, in order. It reads several at a time, and fails if one read does. */
+  getMany(keys: Iterable<Key>, options?: CallOptions): Promise<(V | undefined)[]>;
+
+  /** Writes several values at a time. It is not atomic: if it fails, any of them may have been written. */
+  putMany(entries: Iterable<readonly [key: Key, value: V]>, options?: WriteOptions): Promise<void>;
+
+  /** Returns the seconds that a key's value has left, or undefined if it is missing, does not expire, or has siblings. */
+  getTtl(key: Key, options?: CallOptions): Promise<number | undefined>;
+
+  /** Returns the value that an event of the feed gives its key, as `get` would. That is undefined unless it is a put. */
+  valueIn(event: FeedEvent): V | undefined;
 
   /**
    * Reads a value, or undefined, gives it to `change`, and writes and returns what that returns.

@@ -297,6 +297,36 @@ class Bucket {
     return this.#write('PUT', key, found, { body, ttl, signal });
   }
 
+  /** Returns the value of each key, in order. */
+  async getMany(keys, given) {
+    const { signal } = options(given, 'getMany', 'signal');
+    return inBatches([...keys], (key) => this.get(key, { signal }));
+  }
+
+  /** Writes several pairs of a key and a value. It is not atomic. */
+  async putMany(entries, given) {
+    const { ttl, signal } = options(given, 'putMany', 'ttl', 'signal');
+    const all = [...entries];
+    await inBatches(all, ([key, value]) => this.put(key, value, { ttl, signal })).catch((error) => {
+      if (error instanceof GrammeError && all.length > 1) error.outcome = 'maybe_applied';
+      repeatable(error, () => this.putMany(all, { ttl }));
+    });
+  }
+
+  /** Returns the seconds that a key's value has left. */
+  async getTtl(key, given) {
+    const { signal } = options(given, 'getTtl', 'signal');
+    const { expires } = await this.#read(key, { method: 'HEAD', signal });
+    return expires && Math.max(0, (Date.parse(expires) - Date.now()) / 1000);
+  }
+
+  /** Returns the value that an event of the feed gives its key. */
+  valueIn({ key, values = [], large }) {
+    if (large) throw new GrammeError(`the put of ${this.#place(key)} omits a large collection: ask for \`whole\``);
+    const texts = values.map((one) => (one.elements ? { text: JSON.stringify(one.elements) } : one));
+    return this.#merged(key, { versions: versionsOf(texts) });
+  }
+
   /** Reads a value, or undefined, gives it to `change`, and writes and returns what that returns. */
   async update(key, change, given) {
     const { ttl, signal } = options(given, 'update', 'ttl', 'signal');
@@ -459,7 +489,7 @@ class Bucket {
       }
       const context = this.#note(ask.path, answer, seen);
       const tag = answer.status === 404 ? '' : (answer.headers.etag ?? `"${context}"`); // a proxy may have dropped it
-      const found = { context, node: answer.node, tag };
+      const found = { context, node: answer.node, tag, expires: answer.headers['gramme-expires'] };
       if (method === 'HEAD' || !tag) return found;
       const isList = answer.status === 409;
       found.versions = isList ? readJson(answer, (said) => versionsOf(said.siblings)) : [{ value: answer.body }];
@@ -727,6 +757,21 @@ function versionsOf(siblings) {
     .map(({ text, base64, time = '', node = '', id = '' }) => {
       return { value: text === undefined ? Buffer.from(base64, 'base64') : Buffer.from(text), time, node, id };
     });
+}
+
+/** Makes a call for each item, 16 at a time, until one fails. Returns the results in order. */
+async function inBatches(items, call) {
+  const [results, errors] = [[], []];
+  let next = 0;
+  const work = async () => {
+    while (next < items.length && errors.length === 0) {
+      const at = next++;
+      results[at] = await call(items[at]).catch((error) => errors.push(error));
+    }
+  };
+  await Promise.all(Array.from({ length: 16 }, work));
+  if (errors.length > 0) throw errors[0];
+  return results;
 }
 
 /** Keeps JSON.stringify from leaving out what JSON cannot hold. `this` has the value as the program gave it. */

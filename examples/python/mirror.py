@@ -9,11 +9,11 @@ import gramme  # type: ignore[import-not-found, unused-ignore]
 bucket, db = gramme.connect().bucket(sys.argv[1]), sqlite3.connect(sys.argv[2])
 db.executescript("""
     PRAGMA journal_mode = WAL;
-    CREATE TABLE IF NOT EXISTS keys (part INTEGER, key BLOB, vals TEXT, PRIMARY KEY (part, key));
+    CREATE TABLE IF NOT EXISTS keys (part INTEGER, key TEXT, vals TEXT, PRIMARY KEY (part, key));
     CREATE TABLE IF NOT EXISTS cursors (part INTEGER PRIMARY KEY, cursor TEXT);
 """)
 for event in bucket.changes(dict(db.execute("SELECT * FROM cursors")), whole=True):
-    part, key = event.get("partition"), event.get("key", "").encode(errors="surrogateescape")
+    part, key = event.get("partition"), event.get("key", "").encode(errors="backslashreplace").decode()
     if event["type"] == "put":
         db.execute("REPLACE INTO keys VALUES (?, ?, ?)", (part, key, json.dumps(event["values"])))
     elif event["type"] == "delete":

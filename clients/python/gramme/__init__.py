@@ -27,9 +27,11 @@ import asyncio
 import base64
 import concurrent.futures
 import copy
+import datetime
 import functools
 import hashlib
 import http.client
+import inspect
 import ipaddress
 import itertools
 import json
@@ -45,18 +47,22 @@ import time
 import urllib.parse
 import uuid
 from collections import OrderedDict
-from typing import Any, AsyncIterator, Callable, Generic, Iterable, Iterator, Literal, NamedTuple, TypeVar, Union, overload
+from typing import (
+    Any, AsyncIterator, Awaitable, Callable, Generic, Iterable, Iterator, Literal, Mapping, NamedTuple, TypedDict, TypeVar, Union,
+    cast, overload,
+)
 
 __version__ = "0.4.0"
 __all__ = [
-    "AsyncBucket", "AsyncClient", "AsyncSession", "Bucket", "Client", "Conflict", "Error", "Session", "Version", "check",
-    "connect", "connect_async",
+    "AsyncBucket", "AsyncClient", "AsyncSession", "Bucket", "Client", "Conflict", "Error", "Event", "Session", "Version",
+    "check", "connect", "connect_async",
 ]
 
 V = TypeVar("V")
 T = TypeVar("T")
 Key = Union[str, bytes]
 Nodes = Union[str, Iterable[str], None]
+Ttl = Union[int, datetime.timedelta]
 Codec = Literal["json", "bytes"]
 Outcome = Literal["not_applied", "maybe_applied", "applied"]
 Kind = Literal["unreachable", "unavailable", "refused", "not_understood", "argument"]
@@ -93,6 +99,7 @@ _FOLLOW_SILENCE = 10.0  # how long `follow` goes on while no node can serve it
 _BARREN_MAX = 4  # attempts in a row that bring no key, after which a list fails; more if there are more nodes
 _SAMPLES_MAX = 20  # samples of `check`, which tries every three of them
 _THREADS_MAX = 64  # calls of an asyncio client at the same time
+_BATCH_CALLS_MAX = 16  # calls of get_many and put_many at the same time
 _PAGE = 100  # items of a list that an asyncio client takes at once
 
 _DEV_NODES = "http://127.0.0.1:7400,http://127.0.0.1:7410,http://127.0.0.1:7420"
@@ -153,6 +160,21 @@ class Version(NamedTuple):
     """The id of the node that took the write."""
     id: str
     """The id of the write."""
+
+
+class Event(TypedDict, total=False):
+    """An event of a change feed. Its `type` says which other fields it has; see docs/feed.md."""
+
+    type: Literal["put", "delete", "reset", "cursor", "status"]
+    partition: int
+    key: str
+    values: list[dict[str, Any]]
+    large: bool
+    collection: dict[str, Any]
+    cursor: str
+    caught_up: bool
+    behind: int
+    lag_ms: int
 
 
 class Conflict(Error):
@@ -237,18 +259,18 @@ class Client:
 
     @overload
     def bucket(
-        self, name: str, merge: Callable[[V, V], V], *, codec: Codec = ..., ttl: int | None = ..., consistency: str = ...
+        self, name: str, merge: Callable[[V, V], V], *, codec: Codec = ..., ttl: Ttl | None = ..., consistency: str = ...
     ) -> Bucket[V]: ...
     @overload
     def bucket(
-        self, name: str, merge: None = ..., *, codec: Literal["bytes"], ttl: int | None = ..., consistency: str = ...
+        self, name: str, merge: None = ..., *, codec: Literal["bytes"], ttl: Ttl | None = ..., consistency: str = ...
     ) -> Bucket[bytes]: ...
     @overload
     def bucket(
-        self, name: str, merge: None = ..., *, codec: Codec = ..., ttl: int | None = ..., consistency: str = ...
+        self, name: str, merge: None = ..., *, codec: Codec = ..., ttl: Ttl | None = ..., consistency: str = ...
     ) -> Bucket[Any]: ...
     def bucket(
-        self, name: str, merge: Any = None, *, codec: Codec = "json", ttl: int | None = None, consistency: str = ""
+        self, name: str, merge: Any = None, *, codec: Codec = "json", ttl: Ttl | None = None, consistency: str = ""
     ) -> Bucket[Any]:
         """Returns the bucket of this name, which needs no creation.
 
@@ -291,7 +313,7 @@ class Bucket(Generic[V]):
 
     def __init__(
         self, exchange: _Exchange, seen: _Seen | None, name: str, merge: Callable[[V, V], V] | None, codec: Codec,
-        ttl: int | None, consistency: str,
+        ttl: Ttl | None, consistency: str,
     ) -> None:
         if not re.fullmatch(r"[\w-][\w.-]{0,63}", name, re.ASCII):
             raise Error(f"{name!r} cannot name a bucket: use 1 to 64 of a-z A-Z 0-9 _ - . and do not begin with a dot")
@@ -312,7 +334,7 @@ class Bucket(Generic[V]):
         value: V | None = self._read(key).value
         return value
 
-    def put(self, key: Key, value: V, *, ttl: int | None = None) -> None:
+    def put(self, key: Key, value: V, *, ttl: Ttl | None = None) -> None:
         """Writes a value in place of everything that the key has now. It lives for `ttl` seconds, or as its bucket says.
 
         If the user may write and not read, a bucket of mode siblings keeps the value beside those that are there.
@@ -325,7 +347,29 @@ class Bucket(Generic[V]):
             raise
         self._write("PUT", key, found, lambda _: None, body, ttl)
 
-    def update(self, key: Key, change: Callable[[V | None], V | None], *, ttl: int | None = None) -> V | None:
+    def get_many(self, keys: Iterable[Key]) -> list[V | None]:
+        """Returns the value of each key, in order. It reads several at a time, and fails if one read does."""
+        with concurrent.futures.ThreadPoolExecutor(_BATCH_CALLS_MAX, "gramme") as threads:
+            return list(threads.map(self.get, keys))
+
+    def put_many(self, values: Mapping[str, V] | Mapping[bytes, V], *, ttl: Ttl | None = None) -> None:
+        """Writes several values at a time. It is not atomic: if it fails, any of them may have been written."""
+        try:
+            with concurrent.futures.ThreadPoolExecutor(_BATCH_CALLS_MAX, "gramme") as threads:
+                list(threads.map(functools.partial(self.put, ttl=ttl), values.keys(), values.values()))
+        except Error as error:
+            error.outcome = "maybe_applied" if len(values) > 1 else error.outcome
+            error._again = lambda: self.put_many(values, ttl=ttl)
+            raise
+
+    def get_ttl(self, key: Key) -> float | None:
+        """Returns the seconds that a key's value has left, or None if it is missing, does not expire, or has siblings."""
+        expires = self._read(key, method="HEAD").expires
+        if expires is None:
+            return None
+        return max(0.0, datetime.datetime.fromisoformat(expires.replace("Z", "+00:00")).timestamp() - time.time())
+
+    def update(self, key: Key, change: Callable[[V | None], V | None], *, ttl: Ttl | None = None) -> V | None:
         """Reads a value, or None, gives it to `change`, and writes and returns what that returns.
 
         If `change` returns None, nothing is written. In a bucket of mode siblings it runs exactly once: concurrent updates are
@@ -345,7 +389,7 @@ class Bucket(Generic[V]):
                 time.sleep(_backoff(found, error, attempt))
         raise AssertionError("the last attempt returns or raises")
 
-    def put_if_absent(self, key: Key, value: V, *, ttl: int | None = None) -> bool:
+    def put_if_absent(self, key: Key, value: V, *, ttl: Ttl | None = None) -> bool:
         """Writes a value only if the key has none. Returns whether it did."""
         try:
             return self._write("PUT", key, _Found(is_condition=True), lambda _: True, self._encode(key, value), ttl)
@@ -354,7 +398,7 @@ class Bucket(Generic[V]):
                 raise
             return False
 
-    def compare_and_set(self, key: Key, expected: V, value: V, *, ttl: int | None = None) -> bool:
+    def compare_and_set(self, key: Key, expected: V, value: V, *, ttl: Ttl | None = None) -> bool:
         """Writes a value only if the key has the `expected` one. Returns whether it did."""
         return self._write_if(key, expected, self._encode(key, value), ttl)
 
@@ -362,7 +406,7 @@ class Bucket(Generic[V]):
         """Deletes a key only if it has the `expected` value. Returns whether it did."""
         return self._write_if(key, expected, None, None)
 
-    def add(self, key: Key, by: int = 1, *, name: str = "", ttl: int | None = None) -> int:
+    def add(self, key: Key, by: int = 1, *, name: str = "", ttl: Ttl | None = None) -> int:
         """Adds to the number under a key, and returns the sum. No number counts as 0. The bucket must be of mode lww.
 
         If several nodes add while they cannot reach each other, each addition counts once. The client does not repeat an
@@ -374,7 +418,7 @@ class Bucket(Generic[V]):
         ask.once = not name
         ttl = self._ttl if ttl is None else ttl
         if ttl is not None:
-            ask.headers["Gramme-TTL"] = str(ttl)
+            ask.headers["Gramme-TTL"] = _seconds(ttl)
 
         def finish(answer: _Answer) -> int:
             if answer.status != 200:
@@ -415,7 +459,7 @@ class Bucket(Generic[V]):
     def changes(
         self, cursors: dict[int, str] | None = None, *, follow: bool = True, from_now: bool = False, whole: bool = False,
         partitions: Iterable[int] | None = None,
-    ) -> Iterator[dict[str, Any]]:
+    ) -> Iterator[Event]:
         """Yields the events of the bucket's change feed, from the saved `cursors` on. If a node fails, another one goes on.
 
         Each event has a `type`: "put", "delete", "reset", "cursor" or "status". See docs/feed.md for their fields.
@@ -424,7 +468,17 @@ class Bucket(Generic[V]):
         request["cursors"] = {str(partition): cursor for partition, cursor in (cursors or {}).items()}
         if partitions is not None:
             request["partitions"] = list(partitions)
-        return self._exchange.events(f"/v1/feed/{self.name}", request)
+        return cast("Iterator[Event]", self._exchange.events(f"/v1/feed/{self.name}", request))
+
+    def value_in(self, event: Event) -> V | None:
+        """Returns the value that an event of the feed gives its key, as `get` would. That is None unless it is a put."""
+        if event.get("large"):
+            raise Error(f"the put of {self._place(event['key'])} omits a large collection: ask for whole=True")
+        values = [{"text": json.dumps(one["elements"])} if "elements" in one else one for one in event.get("values", [])]
+        return self._merged(event.get("key", ""), _Found(versions=_versions(values)))
+
+    def __contains__(self, key: Key) -> bool:
+        return bool(self._read(key, method="HEAD").tag)
 
     def __iter__(self) -> Iterator[tuple[str, V]]:
         return self.items()
@@ -484,7 +538,7 @@ class Bucket(Generic[V]):
         is_condition = self._settings().get("mode") != "siblings" and self._merge is None
         return self._read(key)._replace(is_condition=is_condition)
 
-    def _write_if(self, key: Key, expected: V, body: bytes | None, ttl: int | None) -> bool:
+    def _write_if(self, key: Key, expected: V, body: bytes | None, ttl: Ttl | None) -> bool:
         """Writes a body, or deletes the key, if it has the expected value. Another write of the same value causes a retry."""
         wanted = self._decode(key, self._encode(key, expected))
         for attempt in itertools.count(1):
@@ -522,7 +576,7 @@ class Bucket(Generic[V]):
             context = self._note(ask, answer)
             tag = "" if answer.status == 404 else answer.headers.get("ETag") or f'"{context}"'  # a proxy may have dropped it
             if method == "HEAD" or not tag:
-                return _Found(None, context, answer.node, tag)
+                return _Found(None, context, answer.node, tag, expires=answer.headers.get("Gramme-Expires"))
             if answer.status == 409:
                 versions = _read_json(answer, lambda said: _versions(said["siblings"]))
             else:
@@ -560,7 +614,7 @@ class Bucket(Generic[V]):
             raise Error(f"the merge function returned None for {self._place(key)}: return the merged value")
         return merged
 
-    def _write_update(self, key: Key, found: _Found, value: V | None, ttl: int | None) -> V | None:
+    def _write_update(self, key: Key, found: _Found, value: V | None, ttl: Ttl | None) -> V | None:
         """Writes what the change of an update returned."""
         if value is None:
             unchanged = self._merged(key, found)
@@ -584,7 +638,7 @@ class Bucket(Generic[V]):
         raise AssertionError("the last attempt returns or raises")
 
     def _write(
-        self, method: str, key: Key, found: _Found, result: Callable[[int], T], body: bytes | None = None, ttl: int | None = None
+        self, method: str, key: Key, found: _Found, result: Callable[[int], T], body: bytes | None = None, ttl: Ttl | None = None
     ) -> T:
         """Sends one write in place of what was found, and returns `result` of the status."""
         ask = self._ask(method, key, {"Idempotency-Key": uuid.uuid4().hex}, body)
@@ -598,7 +652,7 @@ class Bucket(Generic[V]):
             ask.headers["Content-Type"] = "application/json" if self._codec == "json" else "application/octet-stream"
             ttl = self._ttl if ttl is None else ttl
             if ttl is not None:
-                ask.headers["Gramme-TTL"] = str(ttl)
+                ask.headers["Gramme-TTL"] = _seconds(ttl)
 
         def finish(answer: _Answer) -> T:
             if answer.status != 204 and (answer.status != 404 or method != "DELETE"):
@@ -678,6 +732,14 @@ class _Found(NamedTuple):
     """All values, as the bytes that are stored."""
     is_condition: bool = False
     """Whether the write that follows requires the key to be unchanged."""
+    expires: str | None = None
+
+
+def _seconds(ttl: Ttl) -> str:
+    """Rounds up, since 0 would mean that the value never expires."""
+    if isinstance(ttl, datetime.timedelta):
+        return str(math.ceil(ttl.total_seconds()) if ttl >= datetime.timedelta(0) else -1)
+    return str(ttl)
 
 
 def _is_failed_condition(error: Error) -> bool:
@@ -727,18 +789,18 @@ class AsyncClient:
 
     @overload
     def bucket(
-        self, name: str, merge: Callable[[V, V], V], *, codec: Codec = ..., ttl: int | None = ..., consistency: str = ...
+        self, name: str, merge: Callable[[V, V], V], *, codec: Codec = ..., ttl: Ttl | None = ..., consistency: str = ...
     ) -> AsyncBucket[V]: ...
     @overload
     def bucket(
-        self, name: str, merge: None = ..., *, codec: Literal["bytes"], ttl: int | None = ..., consistency: str = ...
+        self, name: str, merge: None = ..., *, codec: Literal["bytes"], ttl: Ttl | None = ..., consistency: str = ...
     ) -> AsyncBucket[bytes]: ...
     @overload
     def bucket(
-        self, name: str, merge: None = ..., *, codec: Codec = ..., ttl: int | None = ..., consistency: str = ...
+        self, name: str, merge: None = ..., *, codec: Codec = ..., ttl: Ttl | None = ..., consistency: str = ...
     ) -> AsyncBucket[Any]: ...
     def bucket(
-        self, name: str, merge: Any = None, *, codec: Codec = "json", ttl: int | None = None, consistency: str = ""
+        self, name: str, merge: Any = None, *, codec: Codec = "json", ttl: Ttl | None = None, consistency: str = ""
     ) -> AsyncBucket[Any]:
         """Returns the bucket of this name; see `Client.bucket`."""
         return AsyncBucket(Bucket(self._exchange, self._seen, name, merge, codec, ttl, consistency))
@@ -778,30 +840,53 @@ class AsyncBucket(Generic[V]):
         """Returns the value of a key, or None; see `Bucket.get`."""
         return await self._run(self._bucket.get, key)
 
-    async def put(self, key: Key, value: V, *, ttl: int | None = None) -> None:
+    async def put(self, key: Key, value: V, *, ttl: Ttl | None = None) -> None:
         """Writes a value in place of everything that the key has now."""
         return await self._run(functools.partial(self._bucket.put, ttl=ttl), key, value)
 
-    async def update(self, key: Key, change: Callable[[V | None], V | None], *, ttl: int | None = None) -> V | None:
-        """Writes and returns what `change` returns; see `Bucket.update`. `change` runs on the thread of the event loop."""
+    async def get_many(self, keys: Iterable[Key]) -> list[V | None]:
+        """Returns the value of each key, in order; see `Bucket.get_many`."""
+        return await self._run(self._bucket.get_many, keys)
+
+    async def put_many(self, values: Mapping[str, V] | Mapping[bytes, V], *, ttl: Ttl | None = None) -> None:
+        """Writes several values, but not atomically; see `Bucket.put_many`."""
+        return await self._run(functools.partial(self._bucket.put_many, ttl=ttl), values)
+
+    async def get_ttl(self, key: Key) -> float | None:
+        """Returns the seconds that a key's value has left; see `Bucket.get_ttl`."""
+        return await self._run(self._bucket.get_ttl, key)
+
+    async def contains(self, key: Key) -> bool:
+        """Returns whether a key has a value."""
+        return await self._run(self._bucket.__contains__, key)
+
+    def value_in(self, event: Event) -> V | None:
+        """Returns the value that an event of the feed gives its key; see `Bucket.value_in`."""
+        return self._bucket.value_in(event)
+
+    async def update(
+        self, key: Key, change: Callable[[V | None], V | None | Awaitable[V | None]], *, ttl: Ttl | None = None
+    ) -> V | None:
+        """Writes and returns what `change` returns; see `Bucket.update`. `change` runs in the event loop, and may be a coroutine."""
         for attempt in itertools.count(1):
             try:
                 found = await self._run(self._bucket._read_to_update, key)
             except Error as error:
                 error._again = lambda: self.update(key, change, ttl=ttl)
                 raise
-            value = change(found.value)
+            changed = change(found.value)
+            value = await changed if inspect.isawaitable(changed) else changed
             try:
                 return await self._run(self._bucket._write_update, key, found, value, ttl)
             except Error as error:
                 await asyncio.sleep(_backoff(found, error, attempt))
         raise AssertionError("the last attempt returns or raises")
 
-    async def put_if_absent(self, key: Key, value: V, *, ttl: int | None = None) -> bool:
+    async def put_if_absent(self, key: Key, value: V, *, ttl: Ttl | None = None) -> bool:
         """Writes a value only if the key has none. Returns whether it did."""
         return await self._run(functools.partial(self._bucket.put_if_absent, ttl=ttl), key, value)
 
-    async def compare_and_set(self, key: Key, expected: V, value: V, *, ttl: int | None = None) -> bool:
+    async def compare_and_set(self, key: Key, expected: V, value: V, *, ttl: Ttl | None = None) -> bool:
         """Writes a value only if the key has the `expected` one. Returns whether it did."""
         return await self._run(functools.partial(self._bucket.compare_and_set, ttl=ttl), key, expected, value)
 
@@ -809,7 +894,7 @@ class AsyncBucket(Generic[V]):
         """Deletes a key only if it has the `expected` value. Returns whether it did."""
         return await self._run(self._bucket.delete_if, key, expected)
 
-    async def add(self, key: Key, by: int = 1, *, name: str = "", ttl: int | None = None) -> int:
+    async def add(self, key: Key, by: int = 1, *, name: str = "", ttl: Ttl | None = None) -> int:
         """Adds to the number under a key, and returns the sum; see `Bucket.add`."""
         return await self._run(functools.partial(self._bucket.add, name=name, ttl=ttl), key, by)
 
@@ -828,7 +913,7 @@ class AsyncBucket(Generic[V]):
     async def changes(
         self, cursors: dict[int, str] | None = None, *, follow: bool = True, from_now: bool = False, whole: bool = False,
         partitions: Iterable[int] | None = None,
-    ) -> AsyncIterator[dict[str, Any]]:
+    ) -> AsyncIterator[Event]:
         """Yields the events of the bucket's change feed; see `Bucket.changes`."""
         events = self._bucket.changes(cursors, follow=follow, from_now=from_now, whole=whole, partitions=partitions)
         while event := await self._run(next, events, None):

@@ -32,6 +32,13 @@ class Feed(unittest.TestCase):
         request = json.loads(self.nodes.seen["a"][1]["body"])
         self.assertEqual((request["cursors"], request["from"]), ({"1": "new"}, "start"))
 
+    def test_an_event_gives_the_value_that_get_would(self):
+        bucket = self.bucket()
+        events = [{"key": "ann", "values": values} for values in ([{"text": "8"}], [{"elements": {"pen": "1"}}], [])]
+        self.assertEqual([bucket.value_in(event) for event in events], [8, {"pen": "1"}, None])
+        with self.assertRaises(gramme.Conflict):
+            bucket.value_in({"key": "ann", "values": [{"text": "8"}, {"text": "9"}]})
+
     def test_a_feed_that_never_advances_fails(self):
         with self.assertRaisesRegex(gramme.Error, "the feed cannot continue"):
             list(self.bucket(*[lines({"type": "status"})] * 9).changes())

@@ -1,6 +1,7 @@
 //! Typed buckets, whose values are stored as JSON. If two clients write a key concurrently, the nodes keep both values until a client
 //! merges them. So the merge function belongs to the bucket, and a program defines it once.
 
+mod batch;
 mod conditional;
 
 use crate::client::Client;
