@@ -36,6 +36,11 @@ pub trait Source {
         usize::MAX
     }
 
+    /// Returns the most memory that a key's collection may take, if that is known.
+    fn collection_memory_max(&self, _key: &Key) -> Option<u64> {
+        None
+    }
+
     /// Returns how many clients would receive a message on this channel; `None` if scripts cannot publish.
     fn subscribers(&mut self, _subject: Subject, _channel: &Bytes) -> Option<u64> {
         None
@@ -142,6 +147,12 @@ impl<'s> Draft<'s> {
         value.iter_mut().for_each(|value| field_ttls::hide_expired(value, self.now_ms));
         self.loaded.insert(key.clone(), value);
         true
+    }
+
+    /// Returns the most memory that a new collection at a key may take.
+    pub(crate) fn collection_memory_max(&self, at: usize) -> u64 {
+        let known = self.keys[at].as_ref().and_then(|key| self.source.collection_memory_max(key));
+        known.unwrap_or(self.budget.new_elements_memory_max())
     }
 
     /// See [`Source::pending_entries_max`].

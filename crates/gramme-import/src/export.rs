@@ -113,6 +113,10 @@ struct Totals {
     bare_keys: Vec<String>,
     /// Hashes with TTLs on their fields, which need Redis 7.4.
     field_ttls: u64,
+    /// The first of those keys.
+    field_ttl_keys: Vec<String>,
+    /// The first streams that releases of Redis encode differently.
+    disputed_keys: Vec<String>,
     /// Fields that were prefixed with an apostrophe because they look like formulas.
     formulas: u64,
     reasons: Vec<String>,
@@ -188,7 +192,7 @@ impl Export {
         let of_all = format!("of {}", counted(totals.keys, "key", "keys"));
         if totals.failed > 0 {
             return Err(Failure::failed(format!(
-                "{} {of_all} are missing or different in the copy",
+                "the copy is incomplete or different for {} {of_all}",
                 grouped(totals.failed)
             )));
         }
@@ -243,7 +247,8 @@ impl Export {
             let report = json!({
                 "keys": totals.keys, "written": totals.written, "conflicts": totals.conflicts, "failed": totals.failed,
                 "bare": totals.lost_attributes, "collections": totals.collections, "formulas": totals.formulas,
-                "bare_keys": totals.bare_keys, "field_ttls": totals.field_ttls, "reasons": totals.reasons, "unseen_columns": totals.missing_columns, "seconds": elapsed.as_secs_f64(),
+                "bare_keys": totals.bare_keys, "field_ttls": totals.field_ttls, "field_ttl_keys": totals.field_ttl_keys,
+                "disputed_keys": totals.disputed_keys, "reasons": totals.reasons, "unseen_columns": totals.missing_columns, "seconds": elapsed.as_secs_f64(),
             });
             remark(&report.to_string());
             return;
@@ -268,8 +273,15 @@ impl Export {
         }
         if totals.field_ttls > 0 && self.to.is_none() {
             remark(&format!(
-                "the file needs Redis 7.4 or later, for the TTLs of the fields of {}",
-                counted(totals.field_ttls, "hash", "hashes")
+                "the file needs Redis 7.4 or later, for the TTLs of the fields of {}, such as {}: use --to for Valkey",
+                counted(totals.field_ttls, "hash", "hashes"),
+                totals.field_ttl_keys.join(", ")
+            ));
+        }
+        if !totals.disputed_keys.is_empty() && self.to.is_none() {
+            remark(&format!(
+                "Redis 8.8 and Valkey 9.1 crash when they read the stream {} from this file, since they encode one of its lengths differently: use --to for them",
+                totals.disputed_keys.join(" or ")
             ));
         }
         if totals.lost_attributes > 0 && self.is_for_redis() {
@@ -304,11 +316,15 @@ impl Export {
 impl Totals {
     fn add(&mut self, entry: &Entry, outcome: Outcome) {
         match outcome {
-            Outcome::Written { loses_attributes, loses_type, has_field_ttls } => {
+            Outcome::Written { loses_attributes, loses_type, has_field_ttls, is_disputed } => {
                 self.field_ttls += u64::from(has_field_ttls);
-                self.bare_keys.extend(
-                    (loses_attributes && self.bare_keys.len() < REASONS_MAX).then(|| readable(&entry.key)),
-                );
+                for (names, applies) in [
+                    (&mut self.bare_keys, loses_attributes),
+                    (&mut self.field_ttl_keys, has_field_ttls),
+                    (&mut self.disputed_keys, is_disputed),
+                ] {
+                    names.extend((applies && names.len() < REASONS_MAX).then(|| readable(&entry.key)));
+                }
                 self.written += 1;
                 self.lost_attributes += u64::from(loses_attributes);
                 self.collections += u64::from(loses_type);

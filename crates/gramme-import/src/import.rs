@@ -73,9 +73,6 @@ pub struct Import {
     encoding: Option<&'static Encoding>,
     #[command(flatten)]
     redis: redis::Options,
-    /// Run as the child process that parses a dump
-    #[arg(long, hide = true)]
-    parse_dump: bool,
     /// How many rows to store concurrently, at most; below the default, new keys are not sent in batches either
     #[arg(long, default_value_t = CONCURRENCY, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
@@ -88,9 +85,6 @@ pub struct Import {
 
 impl Import {
     pub fn run(self) -> Result<(), Failure> {
-        if self.parse_dump {
-            return redis::parser::parse(&self.file);
-        }
         let address = self.file.to_str().filter(|text| Address::is_redis_url(text));
         if address.is_none() && paths::is_url(&self.file) {
             return Err(Failure::usage(
@@ -199,6 +193,9 @@ impl Import {
         let (mut rows, mut has_collections) = (0, false);
         let error = loop {
             match reader.next() {
+                Ok(Some(Err(bad))) if bad.reason.starts_with(rows::NOT_JSON) => {
+                    break Some(format!("line {}: {}", bad.line, bad.reason));
+                }
                 Ok(Some(row)) => {
                     rows += 1;
                     has_collections |= row.is_ok_and(|row| row.values.iter().any(RowValue::is_collection));

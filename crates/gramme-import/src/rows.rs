@@ -21,6 +21,7 @@ mod write;
 
 pub(crate) use decode::by_label as encoding;
 pub(crate) use entry::entry_values;
+pub(crate) use object::NOT_JSON;
 pub(crate) use read::Reader;
 pub(crate) use write::Writer;
 

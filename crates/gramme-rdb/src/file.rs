@@ -1,6 +1,9 @@
-//! Writes an RDB file, key by key.
+//! Writes an RDB file, key by key. Its modules read one.
 
-use crate::{CRC, write};
+pub(crate) mod reader;
+pub(crate) mod scanner;
+
+use crate::{CRC, Dialect, write};
 use crc::{Digest, Table};
 use gramme_core::Content;
 use std::io::{self, Write};
@@ -24,9 +27,9 @@ impl<W: Write> FileWriter<W> {
         self.buffer.extend(
             expires_ms.into_iter().flat_map(|at_ms| [EXPIRES_MS].into_iter().chain(at_ms.to_le_bytes())),
         );
-        self.buffer.push(write::type_and_version(content).0);
+        self.buffer.push(write::type_and_version(content, Dialect::default()).0);
         write::string(&mut self.buffer, key);
-        write::value(&mut self.buffer, content);
+        write::value(&mut self.buffer, content, Dialect::default());
         self.write_buffer()
     }
 

@@ -1,5 +1,6 @@
-//! The strings in which Redis packs several small elements: listpacks, ziplists and intsets.
+//! The strings in which Redis packs several small elements: listpacks, ziplists, zipmaps and intsets.
 
+use crate::Dialect;
 use crate::Refusal::{self, Malformed};
 use crate::source::Input;
 use bytes::Bytes;
@@ -13,6 +14,7 @@ pub(crate) enum Item {
 pub(crate) enum Packing {
     Listpack,
     Ziplist,
+    Zipmap,
     Intset,
 }
 
@@ -23,6 +25,8 @@ pub(crate) struct Packed {
     packing: Packing,
     /// The size of an intset's items.
     width: u8,
+    /// Whether a zipmap's next item is a value.
+    is_at_value: bool,
 }
 
 impl Packed {
@@ -33,8 +37,12 @@ impl Packed {
             return Err(Malformed);
         }
         let mut input = Input(bytes);
-        let first = u64::from(u32::from_le_bytes(input.array()?));
+        let first = match packing {
+            Packing::Zipmap => input.byte()?.into(),
+            _ => u64::from(u32::from_le_bytes(input.array()?)),
+        };
         let is_sound = match packing {
+            Packing::Zipmap => true,
             Packing::Listpack => input.take(2).is_ok() && first == total,
             Packing::Ziplist => input.take(6).is_ok() && first == total,
             Packing::Intset => {
@@ -42,7 +50,11 @@ impl Packed {
                     && 8 + first * u64::from(u32::from_le_bytes(input.array()?)) == total
             }
         };
-        if is_sound { Ok(Packed { input, packing, width: first as u8 }) } else { Err(Malformed) }
+        if is_sound {
+            Ok(Packed { input, packing, width: first as u8, is_at_value: false })
+        } else {
+            Err(Malformed)
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -67,6 +79,10 @@ impl Packed {
         match self.packing {
             Packing::Listpack => listpack_item(&mut self.input),
             Packing::Ziplist => ziplist_item(&mut self.input),
+            Packing::Zipmap => {
+                self.is_at_value = !self.is_at_value;
+                zipmap_item(&mut self.input, !self.is_at_value).map(Item::Text)
+            }
             Packing::Intset => self.input.signed(self.width).map(Item::Number),
         }
     }
@@ -89,11 +105,9 @@ fn listpack_item(input: &mut Input) -> Result<Item, Refusal> {
         first @ 0xf1..=0xf4 => Item::Number(input.signed([2, 3, 4, 8][usize::from(first - 0xf1)])?),
         _ => return Err(Malformed),
     };
-    // Redis's releases disagree on the size of the back reference at three lengths, so its own bytes must tell.
     let length = before - input.0.len();
-    let width = back_reference_width(length);
-    let is_padded = width < 5 && length == (1 << (7 * width)) - 1 && input.0.first() == Some(&0);
-    input.take(width as u64 + u64::from(is_padded)).map(|_| item)
+    let is_padded = is_disputed(length) && input.0.first() == Some(&0);
+    input.take(back_reference_width(length) as u64 + u64::from(is_padded)).map(|_| item)
 }
 
 fn ziplist_item(input: &mut Input) -> Result<Item, Refusal> {
@@ -115,19 +129,43 @@ fn ziplist_item(input: &mut Input) -> Result<Item, Refusal> {
     input.take(length).map(Item::Text)
 }
 
+/// A value may be followed by free bytes.
+fn zipmap_item(input: &mut Input, is_value: bool) -> Result<Bytes, Refusal> {
+    let length = match input.byte()? {
+        0xfe => u32::from_le_bytes(input.array()?).into(),
+        short => short.into(),
+    };
+    let free = if is_value { input.byte()? } else { 0 };
+    let text = input.take(length)?;
+    input.take(free.into()).map(|_| text)
+}
+
+/// Whether releases disagree on the size of the back reference of an item with this length.
+fn is_disputed(length: usize) -> bool {
+    [(1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1].contains(&length)
+}
+
+pub(crate) fn is_disputed_text(text: &[u8]) -> bool {
+    is_disputed(LONG_HEADER_BYTES + text.len())
+}
+
 /// How many bytes it takes to store an item's length in groups of seven bits.
 fn back_reference_width(length: usize) -> usize {
     (length.ilog2() / 7 + 1) as usize
 }
 
 /// A listpack that is being written.
-#[derive(Default)]
 pub(crate) struct Listpack {
+    dialect: Dialect,
     items: Vec<u8>,
     count: usize,
 }
 
 impl Listpack {
+    pub(crate) fn new(dialect: Dialect) -> Listpack {
+        Listpack { dialect, items: Vec::new(), count: 0 }
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.items.len()
     }
@@ -152,8 +190,8 @@ impl Listpack {
         let length = head.len() + body.len();
         self.items.extend_from_slice(head);
         self.items.extend_from_slice(body);
-        // Redis gives the largest length of each size but the first one more byte.
-        let width = back_reference_width(if length > 127 { length + 1 } else { length });
+        let is_padded = is_disputed(length) && !self.dialect.has_short_back_references;
+        let width = back_reference_width(length) + usize::from(is_padded);
         self.items.extend(
             (0..width)
                 .rev()
@@ -171,3 +209,4 @@ impl Listpack {
 }
 
 const END: u8 = 0xff;
+const LONG_HEADER_BYTES: usize = 5;

@@ -1,26 +1,28 @@
-//! Reads a value in any encoding since Redis 2.6.
+//! Reads a value in any encoding of Redis and Valkey.
 
 use crate::Refusal::{self, Malformed};
 use crate::packed::Packed;
-use crate::packed::Packing::{self, Intset, Listpack, Ziplist};
+use crate::packed::Packing::{self, Intset, Listpack, Ziplist, Zipmap};
 use crate::source::Source;
-use crate::streams;
 use crate::tag::*;
+use crate::{VALKEY_VERSION, streams};
 use bytes::Bytes;
 use gramme_core::Content;
 use gramme_core::collection::{Edit, EditOp, Elements, Kind, items};
 use std::sync::Arc;
 
-pub(crate) fn value(source: &mut Source, version: u16, now_ms: u64) -> Result<Content, Refusal> {
-    let tag = source.input.byte()?;
+pub(crate) fn value(source: &mut Source, tag: u8, version: u16, now_ms: u64) -> Result<Content, Refusal> {
+    let is_valkey = version >= VALKEY_VERSION;
     let kind = match tag {
         STRING => return Ok(Content::Value(Bytes::copy_from_slice(&source.string()?))),
-        // Valkey gives its own meanings to the later types.
-        22.. if version >= VALKEY_VERSION => return Err(Refusal::UnknownType(tag)),
+        VALKEY_HASH_TTLS if is_valkey => Kind::Hash,
+        22.. if is_valkey => return Err(Refusal::UnknownType(tag)),
         LIST | LIST_ZIPLIST | QUICKLIST | QUICKLIST_2 => Kind::List,
         SET | SET_INTSET | SET_LISTPACK => Kind::Set,
         ZSET_TEXT | ZSET | ZSET_ZIPLIST | ZSET_LISTPACK => Kind::Sorted,
-        HASH | HASH_ZIPLIST | HASH_LISTPACK | HASH_TTLS | HASH_LISTPACK_TTLS => Kind::Hash,
+        HASH | HASH_ZIPMAP | HASH_ZIPLIST | HASH_LISTPACK | HASH_TTLS_PRERELEASE..=HASH_LISTPACK_TTLS => {
+            Kind::Hash
+        }
         STREAM_1 | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => Kind::Stream,
         _ => return Err(Refusal::UnknownType(tag)),
     };
@@ -28,7 +30,9 @@ pub(crate) fn value(source: &mut Source, version: u16, now_ms: u64) -> Result<Co
         Reader { source, elements: Elements::new(kind), tag, last_item: None, now_ms, has_expired: false };
     match tag {
         _ if kind == Kind::Stream => streams::read(reader.source, tag, &mut reader.elements)?,
-        LIST | SET | ZSET_TEXT | ZSET | HASH | HASH_TTLS => reader.plain()?,
+        VALKEY_HASH_TTLS if is_valkey => reader.valkey_hash()?,
+        LIST | SET | ZSET_TEXT | ZSET | HASH | HASH_TTLS | HASH_TTLS_PRERELEASE => reader.plain()?,
+        HASH_ZIPMAP => reader.packed(Zipmap)?,
         QUICKLIST | QUICKLIST_2 => reader.quicklist()?,
         LIST_ZIPLIST | ZSET_ZIPLIST | HASH_ZIPLIST => reader.packed(Ziplist)?,
         SET_INTSET => reader.packed(Intset)?,
@@ -53,12 +57,13 @@ struct Reader<'s> {
 
 impl Reader<'_> {
     fn plain(&mut self) -> Result<(), Refusal> {
-        let earliest_ms = if self.tag == HASH_TTLS { self.source.time_ms()?.cast_unsigned() } else { 0 };
+        let earliest_ms = if self.tag == HASH_TTLS { self.source.time_ms()?.cast_unsigned() } else { 1 };
+        let has_ttls = matches!(self.tag, HASH_TTLS | HASH_TTLS_PRERELEASE);
         for _ in 0..self.source.length()? {
-            let later_ms = if self.tag == HASH_TTLS { self.source.length()?.checked_sub(1) } else { None };
+            let later_ms = if has_ttls { self.source.length()?.checked_sub(1) } else { None };
             let name = self.source.string()?;
             let value = match self.tag {
-                HASH | HASH_TTLS => self.source.string()?,
+                HASH | HASH_TTLS | HASH_TTLS_PRERELEASE => self.source.string()?,
                 ZSET => score(f64::from_le_bytes(self.source.input.array()?))?,
                 ZSET_TEXT => match self.source.input.byte()? {
                     254 => score(f64::INFINITY)?,
@@ -68,6 +73,14 @@ impl Reader<'_> {
                 _ => Bytes::new(),
             };
             self.add(name, value, later_ms.map(|ms| earliest_ms.saturating_add(ms)))?;
+        }
+        Ok(())
+    }
+
+    fn valkey_hash(&mut self) -> Result<(), Refusal> {
+        for _ in 0..self.source.length()? {
+            let (name, value, at_ms) = (self.source.string()?, self.source.string()?, self.source.time_ms()?);
+            self.add(name, value, at_ms.try_into().ok())?;
         }
         Ok(())
     }
@@ -87,8 +100,8 @@ impl Reader<'_> {
     }
 
     fn packed(&mut self, packing: Packing) -> Result<(), Refusal> {
-        let has_ttls = self.tag == HASH_LISTPACK_TTLS;
-        has_ttls.then(|| self.source.time_ms()).transpose()?;
+        let has_ttls = matches!(self.tag, HASH_LISTPACK_TTLS | HASH_LISTPACK_TTLS_PRERELEASE);
+        (self.tag == HASH_LISTPACK_TTLS).then(|| self.source.time_ms()).transpose()?;
         let mut items = Packed::new(packing, self.source.string()?)?;
         while !items.is_empty() {
             let name = items.text()?;
@@ -141,5 +154,4 @@ fn score(score: f64) -> Result<Bytes, Refusal> {
 
 const PLAIN_NODE: u64 = 1;
 const PACKED_NODE: u64 = 2;
-const VALKEY_VERSION: u16 = 80;
 const FIELD_EXPIRY_MAX_MS: u64 = 1 << 48;

@@ -3,7 +3,20 @@
 use crate::Refusal::{self, Malformed};
 use bytes::{Buf, Bytes};
 use gramme_core::collection::{Edit, EditOp, Elements};
-use gramme_core::limits::COLLECTION_ELEMENTS_MAX;
+use gramme_core::limits::{COLLECTION_BYTES_MAX, COLLECTION_ELEMENTS_MAX, ELEMENT_MEMORY_BYTES};
+
+/// How large a value may be.
+#[derive(Clone, Copy)]
+pub struct Limits {
+    pub bytes_max: usize,
+    /// For a large collection, whose elements take far more memory than bytes.
+    pub memory_max: u64,
+}
+
+impl Limits {
+    pub const NONE: Limits = Limits { bytes_max: usize::MAX, memory_max: u64::MAX };
+    pub const COLLECTION: Limits = Limits { bytes_max: COLLECTION_BYTES_MAX as usize, ..Limits::NONE };
+}
 
 /// Bytes that are read from the front.
 #[derive(Clone)]
@@ -38,7 +51,7 @@ impl Input {
 
 pub(crate) struct Source {
     pub(crate) input: Input,
-    bytes_max: usize,
+    limits: Limits,
     /// How many bytes decompression has produced, and how many bytes and elements the value has so far.
     inflated: usize,
     stored: usize,
@@ -46,8 +59,8 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    pub(crate) fn new(bytes: Bytes, bytes_max: usize) -> Source {
-        Source { input: Input(bytes), bytes_max, inflated: 0, stored: 0, elements: 0 }
+    pub(crate) fn new(bytes: Bytes, limits: Limits) -> Source {
+        Source { input: Input(bytes), limits, inflated: 0, stored: 0, elements: 0 }
     }
 
     pub(crate) fn end(&self) -> Result<(), Refusal> {
@@ -86,8 +99,8 @@ impl Source {
 
     /// Refuses a size that exceeds the budget.
     pub(crate) fn check(&self, bytes: usize) -> Result<(), Refusal> {
-        if bytes > self.bytes_max || self.elements > COLLECTION_ELEMENTS_MAX {
-            Err(Refusal::TooLarge(self.bytes_max))
+        if bytes > self.limits.bytes_max || self.elements > COLLECTION_ELEMENTS_MAX {
+            Err(Refusal::TooLarge(self.limits.bytes_max))
         } else {
             Ok(())
         }
@@ -105,6 +118,10 @@ impl Source {
         self.charge(edit.name.len() + value.len())?;
         let before = elements.len();
         crate::put(elements, &edit);
+        let memory = elements.bytes() + (elements.len() * ELEMENT_MEMORY_BYTES) as u64;
+        if elements.is_large() && memory > self.limits.memory_max {
+            return Err(Refusal::OutOfMemory);
+        }
         if elements.len() > before { Ok(()) } else { Err(Malformed) }
     }
 }

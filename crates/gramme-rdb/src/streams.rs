@@ -1,5 +1,6 @@
 //! Reads and writes a stream: its entries in listpacks, its counters, and its consumer groups.
 
+use crate::Dialect;
 use crate::Refusal::{self, Malformed};
 use crate::packed::{Listpack, Packed, Packing};
 use crate::source::Source;
@@ -132,21 +133,24 @@ fn read_raw_id(source: &mut Source) -> Result<Id, Refusal> {
     Id::from_name(&source.input.array::<16>()?).ok_or(Malformed)
 }
 
-pub(crate) fn write(out: &mut Vec<u8>, stream: &Elements) {
+/// Returns a stream's entries, each with its fields and values in turn.
+pub fn entries(stream: &Elements) -> impl Iterator<Item = (Id, Vec<Bytes>)> {
     let all = stream.iter_from(entries::position(stream, Some(Id::ZERO)));
-    let mut all = all
-        .filter_map(|(name, value)| Some((Id::from_name(name)?, entries::fields_of(&value).ok()?)))
-        .peekable();
+    all.filter_map(|(name, value)| Some((Id::from_name(name)?, entries::fields_of(&value).ok()?)))
+}
+
+pub(crate) fn write(out: &mut Vec<u8>, stream: &Elements, dialect: Dialect) {
+    let mut all = entries(stream).peekable();
     let (first_id, mut nodes, mut node_count) = (all.peek().map_or(Id::ZERO, |(id, _)| *id), Vec::new(), 0);
     while let Some((base, fields)) = all.peek().cloned() {
-        let (mut items, mut count) = (Listpack::default(), 0);
+        let (mut items, mut count) = (Listpack::new(dialect), 0);
         while let Some((id, own)) =
             all.next_if(|_| count < NODE_ENTRIES_MAX && items.bytes() < NODE_BYTES_MAX)
         {
             write_entry(&mut items, (base, &fields), (id, &own));
             count += 1;
         }
-        let mut head = Listpack::default();
+        let mut head = Listpack::new(dialect);
         [count, 0, fields.len() as i64 / 2].into_iter().for_each(|number| head.number(number));
         fields.iter().step_by(2).for_each(|name| head.text(name));
         head.number(0);

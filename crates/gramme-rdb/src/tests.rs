@@ -9,6 +9,7 @@ use gramme_damage::Samples;
 use std::collections::BTreeMap;
 
 const BYTES_MAX: usize = 1 << 20;
+const LIMITS: Limits = Limits { bytes_max: BYTES_MAX, ..Limits::NONE };
 
 fn payloads_of_redis() -> impl Iterator<Item = (&'static str, Bytes)> {
     include_str!("../golden/redis.txt").lines().map(|line| {
@@ -18,7 +19,7 @@ fn payloads_of_redis() -> impl Iterator<Item = (&'static str, Bytes)> {
 }
 
 fn restored(name: &str, now_ms: u64) -> Content {
-    restore(&payloads_of_redis().find(|(other, _)| *other == name).unwrap().1, BYTES_MAX, now_ms).unwrap()
+    restore(&payloads_of_redis().find(|(other, _)| *other == name).unwrap().1, LIMITS, now_ms).unwrap()
 }
 
 fn elements(name: &str, now_ms: u64) -> Arc<Elements> {
@@ -51,8 +52,8 @@ fn sealed(body: &[u8]) -> Bytes {
 fn every_encoding_of_redis_is_read_and_written_back_in_the_same_bytes() {
     let mut own = BTreeMap::new();
     for (name, payload) in payloads_of_redis() {
-        let again = dump(&restore(&payload, BYTES_MAX, 0).unwrap());
-        assert_eq!(dump(&restore(&again, BYTES_MAX, 0).unwrap()), again, "{name}");
+        let again = dump(&restore(&payload, LIMITS, 0).unwrap());
+        assert_eq!(dump(&restore(&again, LIMITS, 0).unwrap()), again, "{name}");
         assert_eq!(own.entry(name).or_insert(again.clone()), &again, "{name} has type {}", payload[0]);
     }
     let lines: String =
@@ -108,11 +109,11 @@ fn a_payload_that_claims_too_much_is_refused_without_the_memory() {
     ] {
         let payload = sealed(&body);
         let allocated =
-            allocation_counter::measure(|| assert_eq!(restore(&payload, BYTES_MAX, 0), Err(refusal)));
+            allocation_counter::measure(|| assert_eq!(restore(&payload, LIMITS, 0), Err(refusal)));
         assert!(allocated.bytes_total < 10_000, "{allocated:?}");
     }
-    assert_eq!(restore(&sealed(&bomb), 2 * BYTES_MAX, 0), Ok(Content::Value(vec![b'a'; 1_056_001].into())));
-    assert_eq!(restore(&Bytes::from("\0\x01a\x0a\0unsealed"), BYTES_MAX, 0), Err(Refusal::Checksum));
+    assert_eq!(restore(&sealed(&bomb), Limits::NONE, 0), Ok(Content::Value(vec![b'a'; 1_056_001].into())));
+    assert_eq!(restore(&Bytes::from("\0\x01a\x0a\0unsealed"), LIMITS, 0), Err(Refusal::Checksum));
 }
 
 #[test]
@@ -123,10 +124,10 @@ fn damaged_payloads() {
         &[&[0xc3], &[0x80, 0xff, 0xff, 0xff, 0xff], &[0x81], &[0xf4], &[0xe0, 0xff, 0], &[0xff]];
     let allocated = |work: &mut dyn FnMut()| allocation_counter::measure(work).bytes_max;
     Samples { words, reseal, allocated, ..Samples::new(&valid) }.damage(|input| {
-        let Ok(content) = restore(&Bytes::copy_from_slice(input), BYTES_MAX, 0) else { return false };
+        let Ok(content) = restore(&Bytes::copy_from_slice(input), LIMITS, 0) else { return false };
         if content != Content::Tombstone {
             let written = dump(&content);
-            assert_eq!(restore(&written, usize::MAX, 0).as_ref().map(dump), Ok(written));
+            assert_eq!(restore(&written, Limits::NONE, 0).as_ref().map(dump), Ok(written));
         }
         true
     });
@@ -140,4 +141,88 @@ fn a_file_keeps_its_bytes() {
     file.finish().unwrap();
     let body = b"REDIS0010\xfe\x02\xfc\x02\x01\0\0\0\0\0\0\0\x01k\x03pen\xff";
     assert_eq!(bytes, [&body[..], &CRC.checksum(body).to_le_bytes()].concat());
+}
+
+#[test]
+fn a_collection_is_refused_before_it_outgrows_its_memory() {
+    let mut body = vec![tag::LIST];
+    write::length(&mut body, 40_000);
+    body.extend([0; 40_000]);
+    let (payload, limits) = (sealed(&body), Limits { memory_max: 1 << 20, ..Limits::NONE });
+    let allocated =
+        allocation_counter::measure(|| assert_eq!(restore(&payload, limits, 0), Err(Refusal::OutOfMemory)));
+    assert!(allocated.bytes_max < 2 << 20, "{allocated:?}");
+}
+
+#[test]
+fn each_dialect_is_read_back_and_its_back_references_are_recognised() {
+    let fields = entries::value_of(&["value".into(), Dialect::PROBE.into()]);
+    let entry = Edit {
+        name: entries::Id { ms: 1, number: 1 }.name(),
+        to: gramme_core::collection::EditOp::Value(fields),
+    };
+    let stream = collection(Kind::Stream, [&entry]);
+    assert!(Dialect::has_disputed_length(&stream) && !Dialect::has_disputed_length(&restored("stream", 0)));
+    for is_new in [false, true] {
+        let dialect = Dialect { has_short_back_references: is_new, is_valkey: is_new };
+        assert_eq!(Dialect::is_short_in(&dump_in(dialect, &stream)), Some(is_new));
+        for content in [&stream, &restored("ttls", 0)] {
+            assert_eq!(dump(&restore(&dump_in(dialect, content), LIMITS, 0).unwrap()), dump(content));
+        }
+    }
+}
+
+#[test]
+fn the_encodings_of_old_releases_are_read() {
+    let zipmap = b"\x09\x0b\x01\x03pen\x02\x01inX\xff";
+    let prerelease = b"\x16\x01\x09\x03pen\x02in";
+    for (body, expires_ms) in [(&zipmap[..], None), (prerelease, Some(9))] {
+        let Ok(Content::Elements(hash)) = restore(&sealed(body), LIMITS, 0) else { panic!("{body:?}") };
+        assert_eq!((hash.get(b"pen"), hash.expires_ms(b"pen")), (Some("in".into()), expires_ms));
+    }
+}
+
+/// Returns a file with every payload of Redis, after a module's value and what a server keeps besides its keys.
+fn file_of_redis() -> Vec<u8> {
+    let mut file = b"REDIS0014\xfa\x01a\xc0\x07\xf5\x01f\xfe\x03\xfb\x01\x00\xf8\x05".to_vec();
+    file.extend(b"\x07\x03doc\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x02{}\x02\x01\x00");
+    for (name, payload) in payloads_of_redis() {
+        file.extend([0xfd, 2, 0, 0, 0, payload[0]]);
+        write::string(&mut file, name.as_bytes());
+        file.extend(&payload[1..payload.len() - 10]);
+    }
+    file.extend([0xff, 0, 0, 0, 0, 0, 0, 0, 0]);
+    reseal(&mut file);
+    file
+}
+
+#[test]
+fn a_file_has_the_values_of_its_payloads() {
+    let file = file_of_redis();
+    let mut reader = FileReader::new(std::io::BufReader::with_capacity(7, &file[..])).unwrap();
+    assert_eq!(reader.next_key().unwrap().unwrap().foreign_type.as_deref(), Some("ReJSON-RL"));
+    for (name, payload) in payloads_of_redis() {
+        let key = reader.next_key().unwrap().unwrap();
+        assert_eq!((key.database, &key.name[..], key.expires_ms), (3, name.as_bytes(), Some(2000)));
+        assert_eq!(key.content(0), restore(&payload, LIMITS, 0));
+    }
+    assert!(reader.next_key().unwrap().is_none() && reader.is_verified && reader.has_functions);
+}
+
+#[test]
+fn damaged_files() {
+    let valid = [file_of_redis(), include_bytes!("../../gramme/tests/all/dumps/redis-7.rdb").to_vec()];
+    let words: &[&[u8]] =
+        &[&[0xc3], &[0x80, 0xff, 0xff, 0xff, 0xff], &[0x81], &[0xf3], &[0xf7], &[28], &[0xff]];
+    let allocated = |work: &mut dyn FnMut()| allocation_counter::measure(work).bytes_max;
+    Samples { words, reseal, allocated, ..Samples::new(&valid) }.damage(|input| {
+        let read_all = || {
+            let mut reader = FileReader::new(input)?;
+            while let Some(key) = reader.next_key()? {
+                _ = key.content(0);
+            }
+            Ok::<_, FileError>(())
+        };
+        read_all().is_ok()
+    });
 }

@@ -1,28 +1,41 @@
 //! Writes a value in the simplest encoding of its type. Redis chooses a compact one when it loads it.
 
-use crate::{streams, tag};
+use crate::{Dialect, VALKEY_VERSION, streams, tag};
 use gramme_core::Content;
 use gramme_core::collection::{Elements, Kind};
 
 /// Returns a value's type, and the first RDB version that has it.
-pub(crate) fn type_and_version(content: &Content) -> (u8, u16) {
+pub(crate) fn type_and_version(content: &Content, dialect: Dialect) -> (u8, u16) {
     let Content::Elements(elements) = content else { return (tag::STRING, 9) };
     match elements.kind() {
         Kind::List => (tag::LIST, 9),
         Kind::Set => (tag::SET, 9),
         Kind::Sorted => (tag::ZSET, 9),
         Kind::Hash if elements.next_expiry_ms().is_none() => (tag::HASH, 9),
+        Kind::Hash if dialect.is_valkey => (tag::VALKEY_HASH_TTLS, VALKEY_VERSION),
         Kind::Hash => (tag::HASH_TTLS, 12),
         Kind::Stream => (tag::STREAM_2, 10),
     }
 }
 
-pub(crate) fn value(out: &mut Vec<u8>, content: &Content) {
+pub(crate) fn value(out: &mut Vec<u8>, content: &Content, dialect: Dialect) {
     match content {
         Content::Value(value) => string(out, value),
         Content::Tombstone => string(out, b""),
-        Content::Elements(stream) if stream.kind() == Kind::Stream => streams::write(out, stream),
+        Content::Elements(stream) if stream.kind() == Kind::Stream => streams::write(out, stream, dialect),
+        Content::Elements(hash) if dialect.is_valkey && hash.next_expiry_ms().is_some() => {
+            valkey_hash(out, hash)
+        }
         Content::Elements(elements) => collection(out, elements),
+    }
+}
+
+fn valkey_hash(out: &mut Vec<u8>, hash: &Elements) {
+    length(out, hash.len() as u64);
+    for (name, value) in hash.iter() {
+        string(out, name);
+        string(out, &value);
+        out.extend(hash.expires_ms(name).map_or(-1, u64::cast_signed).to_le_bytes());
     }
 }
 

@@ -101,8 +101,13 @@ impl<'j> ExactValue<'j> {
 
     /// Decodes and validates the whole value.
     pub fn decode(&self) -> Result<Value, String> {
+        self.decode_with(&|_| true)
+    }
+
+    /// Like [`ExactValue::decode`], but fails as soon as `fits` refuses the number of elements so far.
+    pub fn decode_with(&self, fits: &dyn Fn(usize) -> bool) -> Result<Value, String> {
         let data = match self.kind()? {
-            Some(kind) => Data::Collection(self.edits(kind)?),
+            Some(kind) => Data::Collection(self.edits(kind, fits)?),
             None => Data::String(self.string()?),
         };
         let content_type = match &self.content_type_base64 {
@@ -127,7 +132,7 @@ impl<'j> ExactValue<'j> {
             return Ok(Some(elements.get().to_owned().into()));
         }
         let mut elements = Elements::new(kind);
-        for edit in &self.edits(kind)?.list {
+        for edit in &self.edits(kind, &|_| true)?.list {
             elements.edit(edit, Dot::default(), Stamp::default(), None).map_err(|error| error.to_string())?;
         }
         let view = write::View::new(&elements);
@@ -170,7 +175,7 @@ impl<'j> ExactValue<'j> {
         }
     }
 
-    fn edits(&self, kind: Kind) -> Result<Edits, String> {
+    fn edits(&self, kind: Kind, fits: &dyn Fn(usize) -> bool) -> Result<Edits, String> {
         let elements = self.elements.ok_or_else(|| format!("the {} has no elements", kind.name()))?;
         let is_base64 = match self.encoding.as_deref() {
             None => false,
@@ -179,7 +184,7 @@ impl<'j> ExactValue<'j> {
         };
         let reader = read::Reader { kind, is_base64 };
         let list = reader
-            .edits(elements, self)
+            .edits(elements, self, fits)
             .map_err(|reason| format!("the {} is malformed: {reason}", kind.name()))?;
         Ok(Edits { kind, clears: true, list })
     }

@@ -7,8 +7,8 @@
 use super::{Change, Draft};
 use gramme_core::collection::{Edit, EditOp, Elements};
 use gramme_core::limits::{
-    COMMAND_VISITS_MAX, DRAFT_BYTES_MAX, DRAFT_ELEMENTS_MAX, REPLY_BYTES_MAX, REPLY_ELEMENT_BYTES,
-    RESULT_ELEMENTS_MAX, SCRIPT_MEMORY_BYTES_MAX, VISIT_BYTES,
+    COMMAND_VISITS_MAX, DRAFT_BYTES_MAX, DRAFT_ELEMENTS_MAX, ELEMENT_MEMORY_BYTES, REPLY_BYTES_MAX,
+    REPLY_ELEMENT_BYTES, RESULT_ELEMENTS_MAX, SCRIPT_MEMORY_BYTES_MAX, VISIT_BYTES,
 };
 use gramme_core::record::Content;
 use gramme_wire::resp::Reply;
@@ -19,6 +19,8 @@ pub struct Budget {
     visits_max: usize,
     reply_bytes_max: usize,
     write_bytes_max: usize,
+    /// How many elements the commands may create. Each takes far more memory than bytes.
+    new_elements_max: usize,
     /// The elements that the running command has visited.
     visits: Cell<usize>,
     /// The size of the replies of earlier commands.
@@ -35,6 +37,7 @@ pub enum Exceeded {
     ReplyBytes(usize),
     ResultElements(usize),
     Writes(usize),
+    NewElements(usize),
 }
 
 impl Default for Budget {
@@ -43,6 +46,7 @@ impl Default for Budget {
             visits_max: COMMAND_VISITS_MAX,
             reply_bytes_max: REPLY_BYTES_MAX,
             write_bytes_max: DRAFT_BYTES_MAX,
+            new_elements_max: DRAFT_ELEMENTS_MAX,
             visits: Cell::new(0),
             replied: Cell::new(0),
             gathered: Cell::new(0),
@@ -58,6 +62,8 @@ impl Budget {
         Budget {
             reply_bytes_max: buffer_bytes_max.min(REPLY_BYTES_MAX),
             write_bytes_max: buffer_bytes_max.min(DRAFT_BYTES_MAX),
+            new_elements_max: (buffer_bytes_max / ELEMENT_MEMORY_BYTES * NEW_ELEMENTS_BUFFERS)
+                .min(DRAFT_ELEMENTS_MAX),
             replied: Cell::new(replied),
             ..Budget::default()
         }
@@ -70,7 +76,12 @@ impl Budget {
     /// Returns the budget of one command that a script calls.
     pub(crate) fn for_script_call(&self, visits_max: usize) -> Budget {
         let reply_bytes_max = SCRIPT_MEMORY_BYTES_MAX;
-        Budget { visits_max, reply_bytes_max, write_bytes_max: self.write_bytes_max, ..Budget::default() }
+        let Budget { write_bytes_max, new_elements_max, .. } = *self;
+        Budget { visits_max, reply_bytes_max, write_bytes_max, new_elements_max, ..Budget::default() }
+    }
+
+    pub(super) fn new_elements_memory_max(&self) -> u64 {
+        (self.new_elements_max * ELEMENT_MEMORY_BYTES) as u64
     }
 
     pub fn reply_bytes_max(&self) -> usize {
@@ -154,6 +165,10 @@ impl fmt::Display for Exceeded {
             Exceeded::ResultElements(max) => {
                 write!(f, "the result would have more than {max} elements: ask for fewer at once")
             }
+            Exceeded::NewElements(max) => write!(
+                f,
+                "the writes would create more than {max} elements, for which this node lacks the memory: write less at once"
+            ),
             Exceeded::Writes(max) => write!(
                 f,
                 "the writes would exceed {} MiB or {DRAFT_ELEMENTS_MAX} elements in total: write less at once",
@@ -163,11 +178,15 @@ impl fmt::Display for Exceeded {
     }
 }
 
+/// A buffer is an eighth of the node's memory, so two collections at their cap of a sixth fit.
+const NEW_ELEMENTS_BUFFERS: usize = 3;
+
 /// The size of a draft's pending writes.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Pending {
     bytes: usize,
     elements: usize,
+    new_elements: usize,
 }
 
 impl Draft<'_> {
@@ -184,7 +203,14 @@ impl Draft<'_> {
             EditOp::Remove => 0,
         };
         self.budget.visit(edits.len())?;
-        self.charge(edits.iter().map(bytes).sum(), edits.len())
+        self.charge(edits.iter().map(bytes).sum(), edits.len())?;
+        self.charge_new_elements(edits.iter().filter(|edit| matches!(edit.to, EditOp::Value(_))).count())
+    }
+
+    pub(super) fn charge_new_elements(&mut self, count: usize) -> Result<(), Exceeded> {
+        self.pending.new_elements += count;
+        let max = self.budget.new_elements_max;
+        self.budget.require(self.pending.new_elements <= max, Exceeded::NewElements(max))
     }
 
     /// Charges for copying a collection. The copy shares its elements' bytes with the original.

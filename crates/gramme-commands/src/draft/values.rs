@@ -87,7 +87,8 @@ impl Draft<'_> {
             _ = self
                 .budget
                 .visit(Budget::cost(elements))
-                .and_then(|()| self.charge(elements.bytes() as usize, elements.len()));
+                .and_then(|()| self.charge(elements.bytes() as usize, elements.len()))
+                .and_then(|()| self.charge_new_elements(elements.len()));
         }
         let sibling = new_sibling(content, self.now_ms, expiry.ttl_ms(self.now_ms).unwrap_or(self.ttl_ms));
         self.change(

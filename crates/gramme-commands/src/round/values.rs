@@ -101,6 +101,10 @@ impl Source for &Values<'_> {
         self.locks.get(key).map_or(usize::MAX, |locked| locked.limits.pending_entries_max(stream, name_bytes))
     }
 
+    fn collection_memory_max(&self, key: &Key) -> Option<u64> {
+        self.locks.get(key).map(|locked| locked.limits.collection_bytes_max)
+    }
+
     fn subscribers(&mut self, subject: Subject, channel: &Bytes) -> Option<u64> {
         Some(self.outside.borrow_mut().subscribers(subject, channel))
     }

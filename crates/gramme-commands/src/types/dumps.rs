@@ -4,13 +4,15 @@ use super::collections::change;
 use super::{hashes, streams};
 use crate::action::Action;
 use crate::numbers::{ExpiryOption, integer};
+use crate::round::collection_too_large;
 use crate::{Draft, Expiry, word};
 use bytes::Bytes;
 use gramme_core::Content;
 use gramme_core::collection::entries;
 use gramme_core::limits::COLLECTION_BYTES_MAX;
-use gramme_rdb::Refusal;
+use gramme_rdb::{Limits, Refusal};
 use gramme_wire::resp::Reply;
+use gramme_wire::{Failure, Reason};
 
 /// `DUMP key`.
 pub(crate) fn dump(_: &[Bytes]) -> Result<Action, Reply> {
@@ -70,7 +72,8 @@ pub(crate) fn restore(args: &[Bytes]) -> Result<Action, Reply> {
 fn parse(draft: &Draft<'_>, payload: &Bytes) -> Result<Content, Reply> {
     let bytes_max = draft.budget.reply_bytes_max().min(COLLECTION_BYTES_MAX as usize);
     draft.budget.visit(payload.len() / PAYLOAD_BYTES_PER_VISIT)?;
-    let parsed = gramme_rdb::restore(payload, bytes_max, draft.now_ms());
+    let memory_max = draft.collection_memory_max(0);
+    let parsed = gramme_rdb::restore(payload, Limits { bytes_max, memory_max }, draft.now_ms());
     // A refusal may have cost as much as the largest value, and a transaction may repeat it.
     _ = draft.budget.visit(if parsed.is_ok() {
         0
@@ -80,6 +83,9 @@ fn parse(draft: &Draft<'_>, payload: &Bytes) -> Result<Content, Reply> {
     let content = parsed.map_err(|refusal| match refusal {
         Refusal::Checksum | Refusal::Malformed => Reply::err(refusal),
         Refusal::UnknownType(_) | Refusal::TooLarge(_) => Reply::Unsupported(refusal.to_string()),
+        Refusal::OutOfMemory => Reply::Failed(Box::new(Failure::not_applied(Reason::OutOfMemory(
+            collection_too_large(memory_max),
+        )))),
     })?;
     if let Content::Elements(elements) = &content {
         entries::needs_level_3(elements).then(|| streams::require_level(draft)).transpose()?;

@@ -37,6 +37,7 @@ impl RedisValue {
             loses_attributes: self.has_attributes,
             loses_type: false,
             has_field_ttls: self.field_expiry_ms().is_some(),
+            is_disputed: gramme_rdb::Dialect::has_disputed_length(&self.content),
         }
     }
 }

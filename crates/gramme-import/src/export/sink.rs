@@ -21,6 +21,8 @@ pub(super) enum Outcome {
         loses_attributes: bool,
         loses_type: bool,
         has_field_ttls: bool,
+        /// Whether releases of Redis disagree on how to encode it.
+        is_disputed: bool,
     },
     /// The key has this many siblings, and a row holds one value.
     Siblings(usize),
@@ -42,7 +44,12 @@ impl Sink {
             (Sink::Entries(output), _) => {
                 output.write_all(&entry.line)?;
                 output.write_all(b"\n")?;
-                Ok(Outcome::Written { loses_attributes: false, loses_type: false, has_field_ttls: false })
+                Ok(Outcome::Written {
+                    loses_attributes: false,
+                    loses_type: false,
+                    has_field_ttls: false,
+                    is_disputed: false,
+                })
             }
             (Sink::Rdb(file), values) => Ok(match RedisValue::new(values) {
                 Ok(value) => {
@@ -83,5 +90,6 @@ fn write_row(rows: &mut Writer<Box<dyn Write>>, value: &ExactValue<'_>) -> io::R
         loses_attributes: value.has_expiry() || value.metadata().is_ok_and(|meta| !meta.is_empty()),
         loses_type: value.kind().is_ok_and(|kind| kind.is_some()),
         has_field_ttls: false,
+        is_disputed: false,
     }))
 }

@@ -1,341 +1,282 @@
 //! `gramme export --to`: keeps a Redis server current from the change feed, and verifies the copy in the end.
+//!
+//! Invariant: without `--replace`, the export changes and deletes only keys that it has written itself.
 
+mod ledger;
+mod target;
+mod verify;
+
+use super::Export;
 use super::redis::{RedisValue, database_of};
 use super::sink::Outcome;
-use super::{Export, Totals};
-use crate::feed::consumer::{Consumer, CursorFile};
+use crate::feed::consumer::{Consumer, CursorFile, line_of};
 use crate::import::redis::Address;
-use crate::import::redis::source::{RespReply, Source};
 use crate::rows::entry_values;
 use bytes::Bytes;
-use gramme_cli::clock::now_ms;
 use gramme_cli::failure::Failure;
 use gramme_cli::keys::readable;
-use gramme_cli::output::{counted, remark};
+use gramme_cli::output::remark;
 use gramme_cli::progress::Progress;
-use gramme_client::{Client, Entry, Event, FeedRequest, Listing};
-use gramme_core::Content;
-use std::collections::BTreeSet;
+use gramme_client::{Client, Event, FeedRequest};
+use ledger::Ledger;
+use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::{Duration, Instant};
+use target::{NotWritten, Target, Write};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::sleep;
 
 pub(super) async fn run(export: &Export, client: &Client, server: &str) -> Result<(), Failure> {
     let (began, address) = (Instant::now(), Address::parse(server)?);
-    let mut copy = Copy { export, client, redis: Source::connect(&address).await?, remarks: 0 };
-    copy.refuse_gramme().await?;
     let database = address.database.unwrap_or(database_of(&export.bucket));
-    if !copy.redis.select(database).await? {
-        return Err(Failure::failed(format!(
-            "{} has no database {database}: name another, as in redis://HOST:PORT/0",
-            copy.redis.name
-        )));
-    }
-    let mut cursors = CursorFile::open(export.cursor.as_deref())?;
+    let target = Target::connect(address, database).await?;
+    let cursors = CursorFile::open(export.cursor.as_deref())?;
     // Nothing is deleted before it is certain that the feed can be read.
-    client
-        .feed(&export.bucket, FeedRequest { partitions: Some(Vec::new()), ..FeedRequest::default() })?
-        .next()
-        .await?;
-    // An export that was interrupted before its first cursor may have left keys.
-    if export.replace || !cursors.is_new() && cursors.is_empty() {
-        copy.start_over(&mut cursors).await?;
-    } else if cursors.is_new() && copy.request(&[b"DBSIZE"]).await? != RespReply::Number(0) {
-        let name = &copy.redis.name;
-        return Err(Failure::failed(format!(
-            "the database {database} of {name} has keys: --replace deletes them, and --cursor continues an export"
-        )));
+    let no_partitions = FeedRequest { partitions: Some(Vec::new()), ..FeedRequest::default() };
+    client.feed(&export.bucket, no_partitions)?.next().await?;
+    let ledger = Ledger::open(export.cursor.as_deref())?;
+    let mut copy = Copy { export, client, target, cursors, ledger, remarks: 0 };
+    copy.begin().await?;
+    copy.keep_current(false).await?;
+    if !export.follow {
+        return copy.verify(began).await;
     }
-    cursors = copy.apply_feed(cursors, false).await?;
-    if export.follow {
-        (!export.json).then(|| {
-            remark(
-                "the copy has caught up, and follows: stop the writers, and then press Ctrl-C to verify it",
-            )
-        });
-        cursors = copy.apply_feed(cursors, true).await?;
-        tokio::select! {
-            result = copy.finish(Some(cursors), began) => return result,
-            _ = interrupted() => return Err(Failure::failed("interrupted before the copy was verified")),
-        }
+    let mut first_signal = pin!(interrupted()?);
+    copy.remark("the copy has caught up, and follows: stop the writers, and then press Ctrl-C to verify it");
+    tokio::select! {
+        result = copy.keep_current(true) => result?,
+        () = &mut first_signal => {}
     }
-    copy.finish(None, began).await
+    tokio::select! {
+        result = async { copy.keep_current(false).await?; copy.verify(began).await } => result,
+        () = interrupted()? => Err(Failure::failed("interrupted before the copy was verified")),
+    }
 }
 
-async fn interrupted() -> std::io::Result<()> {
-    let mut terminated = signal(SignalKind::terminate())?;
-    tokio::select! {
-        result = tokio::signal::ctrl_c() => result,
-        _ = terminated.recv() => Ok(()),
-    }
+fn interrupted() -> std::io::Result<impl Future<Output = ()>> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
 }
 
 struct Copy<'c> {
     export: &'c Export,
     client: &'c Client,
-    redis: Source,
+    target: Target,
+    cursors: CursorFile,
+    ledger: Ledger,
     /// How many keys were named as left out so far.
     remarks: usize,
 }
 
+/// Why the export has stopped reading the feed.
+enum FeedEnd {
+    CaughtUp,
+    Gap,
+    TargetEmptied,
+}
+
 impl Copy<'_> {
-    /// Applies the feed until it has caught up or, if it `follows`, until a signal arrives.
-    async fn apply_feed(&mut self, mut cursors: CursorFile, follows: bool) -> Result<CursorFile, Failure> {
-        let request = FeedRequest { follow: follows, whole: true, ..FeedRequest::default() };
-        let (mut progress, mut changes, mut bytes) =
-            (Progress::begin(None, self.export.json || follows), 0, 0);
-        let mut signal = std::pin::pin!(async {
-            if follows { interrupted().await } else { std::future::pending().await }
-        });
-        loop {
-            // The partitions of which the server may have keys. After a restart, that is any.
-            let mut copied: Option<BTreeSet<u16>> = cursors.is_empty().then(BTreeSet::new);
-            let mut consumer =
-                Consumer::new(self.client, &self.export.bucket, request.clone(), cursors, self.export.json)?;
-            let has_gap = loop {
-                let batch = tokio::select! {
-                    batch = consumer.next_batch() => batch?,
-                    result = &mut signal => result.map(|()| None)?,
-                };
-                let Some(batch) = batch else { break false };
-                if has_gap(&batch, &mut copied) {
-                    break true;
-                }
-                self.apply(&batch).await?;
-                consumer.save()?;
-                changes += batch.iter().filter(|event| !matches!(event, Event::Reset { .. })).count() as u64;
-                bytes +=
-                    batch.iter().map(|event| crate::feed::consumer::line_of(event).len() as u64).sum::<u64>();
-                progress.at(changes, bytes);
-            };
-            cursors = consumer.into_cursors();
-            if !has_gap {
-                progress.end();
-                return Ok(cursors);
-            }
-            progress.remark(
-                "the feed lacks some deletes, as after a flush or a long pause: the copy starts over",
-            );
-            self.start_over(&mut cursors).await?;
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-    }
-
-    /// A node of Gramme may belong to the source, or to a region that is linked to it. Emptying its database would destroy the bucket.
-    async fn refuse_gramme(&mut self) -> Result<(), Failure> {
-        match self.request(&[b"COMMAND", b"INFO", b"GRAMME.GET"]).await? {
-            RespReply::List(commands) if matches!(commands[..], [RespReply::List(_)]) => {
-                Err(Failure::failed(format!(
-                    "{} is a node of Gramme: name a Redis server, or copy between clusters with --format entries",
-                    self.redis.name
-                )))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    async fn start_over(&mut self, cursors: &mut CursorFile) -> Result<(), Failure> {
-        cursors.change(|saved| saved.clear())?;
-        self.request(&[b"FLUSHDB"]).await.map(drop)
-    }
-
-    async fn apply(&mut self, batch: &[Event]) -> Result<(), Failure> {
-        let mut commands: Vec<Vec<Bytes>> = Vec::new();
-        for event in batch {
-            match event {
-                Event::Put { key, line, .. } => commands.push(match value_in(line) {
-                    Ok(RedisValue { content, expires_ms, .. }) => {
-                        let (at_ms, payload) =
-                            (expires_ms.unwrap_or(0).to_string(), gramme_rdb::dump(&content));
-                        vec![
-                            "RESTORE".into(),
-                            key.clone(),
-                            at_ms.into(),
-                            payload,
-                            "REPLACE".into(),
-                            "ABSTTL".into(),
-                        ]
-                    }
-                    Err(_) => self.leave_out(key, "it has siblings, or a value that Redis cannot hold"),
-                }),
-                Event::Delete { key, .. } => commands.push(vec!["UNLINK".into(), key.clone()]),
-                _ => {}
-            }
-        }
-        while !commands.is_empty() {
-            let (replies, sent) = (self.pipeline(&commands).await?, std::mem::take(&mut commands));
-            for (command, reply) in sent.iter().zip(replies) {
-                match reply.error() {
-                    // An older server lacks the TTLs of fields.
-                    Some(error) if error.contains("payload") => {
-                        commands.push(self.leave_out(&command[1], error))
-                    }
-                    Some(_) => return Err(self.refusal(&reply, &command[0])),
-                    None => {}
-                }
-            }
+    async fn begin(&mut self) -> Result<(), Failure> {
+        if self.export.replace {
+            self.cursors.change(BTreeMap::clear)?;
+            self.target.request(&[b"FLUSHDB"]).await?;
+        } else if self.cursors.is_new() && !self.target.is_empty().await? {
+            return Err(Failure::failed(format!(
+                "{} has keys: --replace deletes them, and --cursor continues an export",
+                self.target
+            )));
         }
         Ok(())
     }
 
-    /// Names a key that the copy lacks, and returns the command that removes its outdated value.
-    fn leave_out(&mut self, key: &Bytes, reason: &str) -> Vec<Bytes> {
-        self.remarks += 1;
-        if self.export.follow && !self.export.json && self.remarks <= REMARKS_MAX {
-            remark(&format!("{} is left out: {reason}", readable(key)));
-        }
-        vec!["UNLINK".into(), key.clone()]
-    }
-
-    /// Applies the last changes, compares all keys, and reports the result.
-    async fn finish(&mut self, cursors: Option<CursorFile>, began: Instant) -> Result<(), Failure> {
-        if let Some(cursors) = cursors {
-            self.apply_feed(cursors, false).await?;
-        }
-        (!self.export.json).then(|| remark("verifying the copy"));
-        let (mut totals, mut progress, mut present) =
-            (Totals::default(), Progress::begin(None, self.export.json), 0);
-        let (mut list, mut page) =
-            (self.client.list_exact(&self.export.bucket, Listing::default())?, Vec::new());
-        let (mut page_bytes, mut has_more) = (0, true);
-        while has_more {
-            let entry = list.next().await?;
-            has_more = entry.is_some();
-            page_bytes += entry.as_ref().map_or(0, |entry| entry.line.len());
-            page.extend(entry);
-            if page_bytes >= COMPARED_BYTES_MAX || !has_more {
-                totals.bytes += std::mem::take(&mut page_bytes) as u64;
-                present += self.compare(&std::mem::take(&mut page), &mut totals).await?;
-                progress.at(totals.keys, totals.bytes);
-            }
-        }
-        progress.end();
-        let extra = self.count_keys().await?.saturating_sub(present);
-        self.export.report(&totals, began.elapsed());
-        if extra > 0 {
-            let keys = counted(extra, "key", "keys");
-            return Err(Failure::failed(format!(
-                "{} has {keys} that the bucket lacks: stop all writers, and export again with --replace",
-                self.redis.name
-            )));
-        }
-        self.export.check_equal(&totals)
-    }
-
-    /// Compares keys with their copies. Returns how many of them the server has.
-    async fn compare(&mut self, entries: &[Entry], totals: &mut Totals) -> Result<u64, Failure> {
-        let reads = |entry: &Entry| ["DUMP", "PEXPIRETIME"].map(|name| vec![name.into(), entry.key.clone()]);
-        let replies = self.pipeline(&Vec::from_iter(entries.iter().flat_map(reads))).await?;
-        if let Some(refused) = replies.iter().find(|reply| reply.error().is_some()) {
-            return Err(self.refusal(refused, b"DUMP or PEXPIRETIME"));
-        }
-        for (entry, replies) in entries.iter().zip(replies.chunks_exact(2)) {
-            let outcome =
-                value_in(&entry.line).map(|value| match is_equal(&value, &replies[0], &replies[1]) {
-                    true => value.outcome(),
-                    false => Outcome::Refused(
-                        "its copy is missing or differs: stop all writers, and export again".to_owned(),
-                    ),
-                });
-            totals.keys += 1;
-            totals.add(entry, outcome.unwrap_or_else(|outcome| outcome));
-        }
-        Ok(replies.iter().step_by(2).filter(|&payload| *payload != RespReply::Null).count() as u64)
-    }
-
-    /// Unlike DBSIZE, a scan leaves out the keys that have expired.
-    async fn count_keys(&mut self) -> Result<u64, Failure> {
-        let (mut cursor, mut count) = (Bytes::from("0"), 0);
+    /// Applies the feed until it has caught up or, if it `follows`, forever.
+    async fn keep_current(&mut self, follows: bool) -> Result<(), Failure> {
         loop {
-            let reply = self.request(&[b"SCAN", &cursor, b"COUNT", b"10000"]).await?;
-            let RespReply::List(parts) = &reply else { return Err(self.refusal(&reply, b"SCAN")) };
-            let [RespReply::Text(next), RespReply::List(keys)] = &parts[..] else {
-                return Err(self.refusal(&reply, b"SCAN"));
-            };
-            (cursor, count) = (next.clone(), count + keys.len() as u64);
-            if cursor == "0" {
-                return Ok(count);
+            match async {
+                self.resume().await?;
+                self.apply_feed(follows).await
             }
+            .await
+            {
+                Ok(FeedEnd::CaughtUp) => return Ok(()),
+                Ok(FeedEnd::TargetEmptied) => {}
+                Ok(FeedEnd::Gap) if self.ledger.tie().is_none() => return Err(self.untied_refusal()),
+                Ok(FeedEnd::Gap) => {
+                    self.remark(
+                        "the feed lacks some deletes, as after a flush or a long pause: the copy starts over",
+                    );
+                    self.cursors.change(BTreeMap::clear)?;
+                }
+                Err(failure) if self.export.follow && !self.target.is_connected => {
+                    self.remark(&format!("{}: trying again", failure.message()));
+                }
+                Err(failure) => return Err(failure),
+            }
+            sleep(RETRY_PAUSE).await;
         }
     }
 
-    async fn request(&mut self, command: &[&[u8]]) -> Result<RespReply, Failure> {
-        let reply = self
-            .pipeline(&[command.iter().map(|part| Bytes::copy_from_slice(part)).collect()])
-            .await?
-            .remove(0);
-        if reply.error().is_some() { Err(self.refusal(&reply, command[0])) } else { Ok(reply) }
+    /// Makes sure that the target has the copy which the cursors describe, and nothing of the partitions that begin anew.
+    async fn resume(&mut self) -> Result<(), Failure> {
+        self.target.reconnect_if_lost().await?;
+        let tie = self.target.tie(&self.export.bucket).await?;
+        if self.target.is_empty().await? {
+            if self.ledger.tie() == Some(&tie) && self.ledger.is_empty() && !self.cursors.is_new() {
+                return Ok(());
+            }
+            if !self.cursors.is_empty() {
+                self.remark(&format!("{} is empty: the copy starts over", self.target));
+            }
+            self.cursors.change(BTreeMap::clear)?;
+            return self.ledger.begin(tie);
+        }
+        match self.ledger.tie().map(|saved| saved.difference(&tie)) {
+            Some(Some(difference)) => Err(Failure::failed(format!(
+                "{} has keys, and {difference}: --replace deletes them",
+                self.target
+            ))),
+            Some(None) => self.remove_partial_copies().await,
+            None if self.cursors.is_empty() => Err(self.untied_refusal()),
+            None => Ok(()),
+        }
     }
 
-    async fn pipeline(&mut self, commands: &[Vec<Bytes>]) -> Result<Vec<RespReply>, Failure> {
-        let commands =
-            Vec::from_iter(commands.iter().map(|command| command.iter().map(|part| &part[..]).collect()));
-        let replies = self.redis.connection.exchange(&commands).await;
-        replies.map_err(|error| {
-            Failure::failed(format!(
-                "the connection to {} was lost: {error}; export again to continue",
-                self.redis.name
-            ))
-        })
-    }
-
-    fn refusal(&self, reply: &RespReply, command: &[u8]) -> Failure {
-        let what = reply.describe_unexpected(&String::from_utf8_lossy(command));
+    fn untied_refusal(&self) -> Failure {
         Failure::failed(format!(
-            "{}: {what}: the copy needs a single Redis 7.0 or later, and a user who may write all keys",
-            self.redis.name
+            "the copy must start over, but the cursor file does not say which keys of {} are the export's: --replace deletes them all",
+            self.target
         ))
     }
+
+    /// Deletes the export's keys of the partitions that have no cursor.
+    async fn remove_partial_copies(&mut self) -> Result<(), Failure> {
+        let cursors = self.cursors.clone();
+        let is_partial =
+            |partition: Option<u16>| partition.map_or(cursors.is_empty(), |own| !cursors.has(own));
+        if !self.ledger.partitions().any(is_partial) {
+            return Ok(());
+        }
+        let mut position = Some(Bytes::from("0"));
+        while let Some(names) = self.target.scan(&mut position).await? {
+            let is_outdated = |name: &Bytes| self.ledger.partition_of(name).is_some_and(is_partial);
+            self.target.unlink(&Vec::from_iter(names.into_iter().filter(is_outdated))).await?;
+        }
+        self.ledger.remove_partitions(is_partial)
+    }
+
+    async fn apply_feed(&mut self, follows: bool) -> Result<FeedEnd, Failure> {
+        let Export { bucket, json, .. } = self.export;
+        let request = FeedRequest { follow: follows, whole: true, ..FeedRequest::default() };
+        let mut consumer = Consumer::new(self.client, bucket, request, self.cursors.clone(), *json)?;
+        let (mut progress, mut changes, mut bytes) = (Progress::begin(None, *json || follows), 0, 0);
+        let end = loop {
+            let batch = {
+                let mut next_batch = pin!(consumer.next_batch());
+                loop {
+                    // This also keeps an idle connection open.
+                    if !self.ledger.is_empty() && self.target.is_empty().await? {
+                        return Ok(FeedEnd::TargetEmptied);
+                    }
+                    tokio::select! {
+                        batch = &mut next_batch => break batch?,
+                        () = sleep(CHECK_PERIOD) => drop(self.target.request(&[b"PING"]).await?),
+                    }
+                }
+            };
+            let Some(batch) = batch else { break FeedEnd::CaughtUp };
+            let Some(latest) = self.latest_changes(&batch) else { break FeedEnd::Gap };
+            changes += latest.len() as u64;
+            bytes += batch.iter().map(|event| line_of(event).len() as u64).sum::<u64>();
+            self.apply(latest).await?;
+            consumer.save()?;
+            self.cursors = consumer.cursors().clone();
+            progress.at(changes, bytes);
+        };
+        progress.end();
+        Ok(end)
+    }
+
+    /// Returns each key's partition and last line, which a delete lacks. `None` if the batch resets a partition that the target has.
+    fn latest_changes<'b>(&self, batch: &'b [Event]) -> Option<Changes<'b>> {
+        let mut latest = Changes::new();
+        for event in batch {
+            match event {
+                Event::Put { partition, key, line, .. } => _ = latest.insert(key, (*partition, Some(line))),
+                Event::Delete { partition, key, .. } => _ = latest.insert(key, (*partition, None)),
+                Event::Reset { partition, .. } if self.ledger.may_have(*partition, &self.cursors) => {
+                    return None;
+                }
+                Event::Reset { partition, .. } if !latest.is_empty() => {
+                    latest.retain(|_, (other, _)| other != partition)
+                }
+                _ => {}
+            }
+        }
+        Some(latest)
+    }
+
+    async fn apply(&mut self, changes: Changes<'_>) -> Result<(), Failure> {
+        let (mut values, mut removed) = (Vec::new(), Vec::new());
+        for (key, (partition, line)) in changes {
+            match line.map(|line| value_in(line)) {
+                Some(Ok(value)) => values.push((key.clone(), Some(partition), value)),
+                Some(Err(_)) => {
+                    self.name_left_out(key, "it has siblings, or a value that Redis cannot hold");
+                    removed.push(key.clone());
+                }
+                None => removed.push(key.clone()),
+            }
+        }
+        for (key, reason) in self.write(values).await? {
+            self.name_left_out(&key, &reason.to_string());
+            removed.push(key);
+        }
+        removed.retain(|key| self.ledger.owns(key));
+        self.target.unlink(&removed).await?;
+        self.ledger.remove(&removed)
+    }
+
+    /// Writes values, each with its partition if that is known. Returns the keys that the target has not taken.
+    async fn write(
+        &mut self,
+        values: Vec<(Bytes, Option<u16>, RedisValue)>,
+    ) -> Result<Vec<(Bytes, NotWritten)>, Failure> {
+        let writes = Vec::from_iter(values.iter().map(|(key, _, value)| Write {
+            key,
+            value,
+            replaces: self.ledger.owns(key),
+        }));
+        self.ledger.add(values.iter().map(|(key, partition, _)| (key, *partition)))?;
+        let refused = self.target.write(&writes).await?;
+        let never_written = refused.iter().map(|(write, _)| write).filter(|write| !write.replaces);
+        self.ledger.remove(never_written.map(|write| write.key))?;
+        Ok(refused.into_iter().map(|(write, reason)| (write.key.clone(), reason)).collect())
+    }
+
+    fn name_left_out(&mut self, key: &Bytes, reason: &str) {
+        self.remarks += 1;
+        if self.export.follow && self.remarks <= REMARKS_MAX {
+            self.remark(&format!("{} is left out: {reason}", readable(key)));
+        }
+    }
+
+    fn remark(&self, text: &str) {
+        (!self.export.json).then(|| remark(text));
+    }
 }
 
-/// Whether a batch resets a partition of which the server may have keys. `copied` has those partitions; `None` stands for all.
-fn has_gap(batch: &[Event], copied: &mut Option<BTreeSet<u16>>) -> bool {
-    batch.iter().any(|event| match (event, &mut *copied) {
-        (Event::Reset { partition, .. }, copied) => {
-            copied.as_ref().is_none_or(|copied| copied.contains(partition))
-        }
-        (Event::Put { partition, .. }, Some(copied)) => {
-            copied.insert(*partition);
-            false
-        }
-        _ => false,
-    })
-}
+type Changes<'b> = BTreeMap<&'b Bytes, (u16, Option<&'b Bytes>)>;
 
 fn value_in(line: &[u8]) -> Result<RedisValue, Outcome> {
     RedisValue::new(&entry_values(line).map_err(Outcome::Refused)?)
 }
 
-/// Compares a value with the server's replies to DUMP and PEXPIRETIME. What expires at this moment may be gone on either side.
-fn is_equal(value: &RedisValue, payload: &RespReply, expires: &RespReply) -> bool {
-    let soon_ms = now_ms() + CLOCK_ERROR_MS;
-    // Both go through the parser, which leaves out such fields, and stores equal values alike.
-    let canonical = |payload: &Bytes| {
-        Some(match gramme_rdb::restore(payload, usize::MAX, soon_ms).ok()? {
-            Content::Tombstone => None,
-            // Redis's PFCOUNT caches its result in the header of a HyperLogLog.
-            Content::Value(text) if text.starts_with(b"HYLL") && text.len() >= 16 => {
-                Some([&text[..8], &text[16..]].concat().into())
-            }
-            content => Some(gramme_rdb::dump(&content)),
-        })
-    };
-    let own = gramme_rdb::dump(&value.content);
-    match payload {
-        RespReply::Text(theirs) => {
-            let is_same =
-                *theirs == own || canonical(theirs).is_some_and(|theirs| Some(theirs) == canonical(&own));
-            is_same
-                && (expires.number() == Some(value.expires_ms.map_or(-1, u64::cast_signed))
-                    || expires.number() == Some(-2))
-        }
-        RespReply::Null => {
-            value.expires_ms.is_some_and(|at_ms| at_ms <= soon_ms) || canonical(&own) == Some(None)
-        }
-        _ => false,
-    }
-}
-
-const COMPARED_BYTES_MAX: usize = 256 << 10;
-const CLOCK_ERROR_MS: u64 = 1_000;
+const CHECK_PERIOD: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How many keys are named while the export follows. The verification names some again.
 const REMARKS_MAX: usize = 100;

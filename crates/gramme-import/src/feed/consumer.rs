@@ -53,25 +53,31 @@ impl CursorFile {
         self.saved.as_ref().is_none_or(BTreeMap::is_empty)
     }
 
+    pub(crate) fn has(&self, partition: u16) -> bool {
+        self.saved.as_ref().is_some_and(|saved| saved.contains_key(&partition))
+    }
+
     /// Changes the cursors, and replaces the file atomically.
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut BTreeMap<u16, String>)) -> Result<(), Failure> {
         let saved = self.saved.get_or_insert_default();
         change(saved);
         let Some(path) = &self.path else { return Ok(()) };
-        let partial = crate::export::partial_path(path);
-        let replace = || {
-            let mut file = std::fs::File::create(&partial)?;
-            file.write_all(&serde_json::to_vec(saved)?)?;
-            file.sync_data()?;
-            std::fs::rename(&partial, path)?;
-            // After a crash, a cursor that a reset has discarded must not return.
-            std::fs::File::open(
-                path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new(".")),
-            )?
-            .sync_all()
-        };
-        replace().map_err(|error: std::io::Error| Failure::io("cannot write", path, &error))
+        replace_file(path, &serde_json::to_vec(saved).map_err(std::io::Error::from)?)
     }
+}
+
+/// Replaces a file atomically and durably: after a crash, a cursor that a reset has discarded must not return.
+pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+    let partial = crate::export::partial_path(path);
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let replace = || {
+        let mut file = std::fs::File::create(&partial)?;
+        file.write_all(bytes)?;
+        file.sync_data()?;
+        std::fs::rename(&partial, path)?;
+        std::fs::File::open(directory)?.sync_all()
+    };
+    replace().map_err(|error| Failure::io("cannot write", path, &error))
 }
 
 impl Consumer {
@@ -138,9 +144,7 @@ impl Consumer {
         let resets = batch.iter().filter_map(|event| {
             if let Event::Reset { partition, .. } = event { Some(partition) } else { None }
         });
-        let outdated = Vec::from_iter(
-            resets.filter(|partition| self.cursors.saved.iter().any(|saved| saved.contains_key(partition))),
-        );
+        let outdated = Vec::from_iter(resets.filter(|&&partition| self.cursors.has(partition)));
         if outdated.is_empty() {
             Ok(())
         } else {
@@ -156,8 +160,8 @@ impl Consumer {
         }
     }
 
-    pub(crate) fn into_cursors(self) -> CursorFile {
-        self.cursors
+    pub(crate) fn cursors(&self) -> &CursorFile {
+        &self.cursors
     }
 
     fn report_lag(&mut self, behind: u64, lag: Duration) {

@@ -10,7 +10,6 @@ pub(super) mod dump;
 mod fetch;
 mod keyspace;
 pub(super) mod live;
-pub(super) mod parser;
 mod report;
 mod servers;
 pub(crate) mod source;

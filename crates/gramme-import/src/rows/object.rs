@@ -3,6 +3,9 @@
 use indexmap::IndexMap;
 use serde_json::value::RawValue;
 
+/// How the reason begins why a line makes its whole file malformed.
+pub(crate) const NOT_JSON: &str = "it is not JSON";
+
 /// The columns, in the object's order. For a duplicate name the last value wins, as is usual in JSON.
 pub(super) type Object<'t> = IndexMap<String, &'t RawValue>;
 
@@ -14,7 +17,7 @@ pub(super) fn object(text: &str) -> Result<Object<'_>, String> {
         }
         let message = error.to_string();
         let cause = message.rsplit_once(" at line ").map_or(&*message, |(cause, _)| cause);
-        format!("it is not JSON: {cause} at character {}", error.column())
+        format!("{NOT_JSON}: {cause} at character {}", error.column())
     })
 }
 
@@ -67,7 +70,7 @@ fn unwrapped(value: &RawValue) -> &RawValue {
 }
 
 pub(super) fn text(value: &RawValue) -> Result<String, String> {
-    serde_json::from_str(value.get()).map_err(|error| format!("it is not JSON: {error}"))
+    serde_json::from_str(value.get()).map_err(|error| format!("{NOT_JSON}: {error}"))
 }
 
 /// Rejects an empty key.

@@ -20,11 +20,19 @@ pub(super) struct Reader {
 
 impl Reader {
     /// Returns one edit for each element.
-    pub(super) fn edits(&self, json: &RawValue, value: &ExactValue<'_>) -> Result<Vec<Edit>, String> {
+    pub(super) fn edits(
+        &self,
+        json: &RawValue,
+        value: &ExactValue<'_>,
+        fits: &dyn Fn(usize) -> bool,
+    ) -> Result<Vec<Edit>, String> {
         let (mut edits, mut name_bytes) = (Vec::new(), 0);
         let mut add_edit = |edit: Edit| {
             if edits.len() == COLLECTION_ELEMENTS_MAX {
                 return Err(format!("a collection may have at most {COLLECTION_ELEMENTS_MAX} elements"));
+            }
+            if !fits(edits.len() + 1) {
+                return Err("it has too many elements".to_owned());
             }
             // A group's name appears once in the JSON, but is stored in each of its elements.
             name_bytes += edit.name.len() as u64;

@@ -122,6 +122,25 @@ fn the_fields_of_a_hash_keep_their_ttls() {
 }
 
 #[test]
+fn a_repeated_import_updates_a_hash_whose_field_has_expired() {
+    let (gramme, source) = (Local::start(1), Scripted::new());
+    let serve = |fields, ttls| {
+        source
+            .serve(&[&ONE_KEY[..], &[("TYPE", "+hash"), ("HGETALL", fields), ("PTTL", ":-1"), ttls]].concat())
+    };
+    let mut redis = connect(&gramme, 0);
+    redis.run("CONFIG SET notify-keyspace-events Ehx");
+    let ttls = format!("*2|:-1|:{}", gramme_cli::clock::now_ms() + 3_000).leak();
+    import(&gramme, &[&serve("*4|+a|+old|+b|+2", ("HPEXPIRETIME k FIELDS 2 a b", ttls))], 0);
+    let context = || gramme.ok(0, &["get", "default", "k", "--json"], b"");
+    let context = || serde_json::from_str::<Json>(&context()).unwrap()["context"].clone();
+    let imported = context();
+    gramme_testing::until(|| redis.call("HLEN k") == 1 && context() != imported).unwrap();
+    import(&gramme, &[&serve("*2|+a|+new", ("HPEXPIRETIME k FIELDS 1 a", "*1|:-1"))], 0);
+    assert_eq!(redis.call("HGET k a"), "new");
+}
+
+#[test]
 fn keys_that_are_too_large_are_named_and_the_others_come() {
     if skips_without_redis_server() {
         return;

@@ -49,10 +49,7 @@ pub(super) fn content(kind: &[u8], reply: RespReply, info: &RespReply) -> Result
         b"string" => {
             return match reply {
                 RespReply::Null => Ok(None),
-                RespReply::Text(value) if value.len() > VALUE_BYTES_MAX => {
-                    Err(format!("it has {} bytes, and a value may have {VALUE_BYTES_MAX}", value.len()))
-                }
-                RespReply::Text(value) => Ok(Some(Content::Value(value))),
+                RespReply::Text(value) => string(value).map(Some),
                 _ => Err(malformed()),
             };
         }
@@ -74,6 +71,13 @@ pub(super) fn content(kind: &[u8], reply: RespReply, info: &RespReply) -> Result
     }
     elements.check_size()?;
     Ok((!elements.is_empty()).then(|| Content::Elements(Arc::new(elements))))
+}
+
+pub(super) fn string(value: Bytes) -> Result<Content, String> {
+    match value.len() {
+        ..=VALUE_BYTES_MAX => Ok(Content::Value(value)),
+        length => Err(format!("it has {length} bytes, and a value may have {VALUE_BYTES_MAX}")),
+    }
 }
 
 /// Gives fields of a hash their expiry times, in Unix milliseconds.

@@ -5,7 +5,6 @@ use gramme_cli::failure::Failure;
 pub(crate) use gramme_cli::resp_client::{Command, RespReply};
 use gramme_cli::resp_client::{Connection, Stream};
 use rustls::pki_types::ServerName;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -19,12 +18,9 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    pub(super) fn from_stream(stream: Box<dyn Stream>, name: String) -> Source {
-        Source { connection: Connection::new(stream), name, database: 0 }
-    }
-
     pub(crate) async fn connect(address: &Address) -> Result<Source, Failure> {
-        let mut source = Source::from_stream(dial(address).await?, address.host_port());
+        let connection = Connection::new(dial(address).await?);
+        let mut source = Source { connection, name: address.host_port(), database: 0 };
         source.log_in(&address.logins).await?;
         match source.request(&[b"PING"]).await? {
             RespReply::Error(error) => Err(Failure::failed(format!("{} answers: {error}", source.name))),
@@ -84,10 +80,6 @@ impl Source {
                 self.name
             ))
         })
-    }
-
-    pub(super) async fn read_reply(&mut self) -> io::Result<RespReply> {
-        self.connection.read_reply().await
     }
 }
 

@@ -6,6 +6,7 @@ use gramme_core::collection::entries::{self, Header, Id};
 use gramme_core::collection::groups::{Consumer, Group, Pending};
 use gramme_core::collection::{Edit, EditOp, Elements, Kind};
 use gramme_core::{Dot, Stamp};
+use std::sync::Arc;
 
 /// Returns the elements of a stream with these entries. Servers before Redis 7 omit the counters.
 pub(super) fn edits(info: &RespReply, entries: RespReply) -> Option<Vec<Edit>> {
@@ -26,6 +27,14 @@ pub(super) fn edits(info: &RespReply, entries: RespReply) -> Option<Vec<Edit>> {
     }
     groups.iter().try_for_each(|group| add_group(group, &mut edits))?;
     Some(edits)
+}
+
+/// Leaves out a stream's header where [`edits`] does, so that a dump and its server give equal values.
+pub(super) fn without_needless_header(mut stream: Arc<Elements>) -> Arc<Elements> {
+    if stream.kind() == Kind::Stream && !entries::needs_level_3(&stream) {
+        stream = without_groups(&stream).into();
+    }
+    stream
 }
 
 /// Returns whether a reply without FULL says that the stream has groups.

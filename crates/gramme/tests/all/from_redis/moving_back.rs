@@ -70,7 +70,68 @@ fn a_copy_follows_the_bucket_and_is_verified_at_ctrl_c() {
     redis.client.run("SET number 9");
     assert!(export(&gramme, &arguments, 1).contains("number: its copy is missing or differs"));
     redis.client.run("SET number 8; SET foreign 1");
-    assert!(export(&gramme, &arguments, 1).contains("1 key that the bucket lacks"));
+    assert!(export(&gramme, &arguments, 1).contains("1 key that the bucket lacks, such as foreign"));
+
+    redis.client.run("DEL foreign text");
+    assert!(export(&gramme, &arguments, 1).contains("text: its copy was missing"));
+    export(&gramme, &arguments, 0);
+    redis.client.run("FLUSHDB");
+    assert!(export(&gramme, &arguments, 0).contains("is empty: the copy starts over"));
+    assert_eq!(read_all(&mut redis.client), read_all(&mut source));
+}
+
+#[test]
+fn a_cursor_file_destroys_no_key_that_its_export_has_not_written() {
+    if skips_without_redis_server() {
+        return;
+    }
+    let (gramme, mut first, mut other) = (Local::start(1), RedisServer::start(&[]), RedisServer::start(&[]));
+    let (mut source, cursor) = (connect(&gramme, 0), gramme.dir.path().join("cursor"));
+    let export_to = |url: &str, code| {
+        export(&gramme, &["default", "--to", url, "--cursor", cursor.to_str().unwrap()], code)
+    };
+    gramme.ok(0, &["bucket", "set", "default", "feed=3600"], b"");
+    source.run("SET old 1");
+    export_to(&first.url(), 0);
+    other.client.run("SET old theirs");
+    assert!(export_to(&other.url(), 1).contains("the cursor file belongs to the copy of default in"));
+
+    // An interrupted copy starts over, beside keys that an application has written too early.
+    std::fs::write(&cursor, "{}").unwrap();
+    source.run("DEL old; SET both ours; SET new 1");
+    first.client.run("SET both theirs; SET foreign 1");
+    assert!(export_to(&first.url(), 1).contains("both: the server has a key of this name"));
+    assert_eq!(first.client.call("MGET old new both foreign"), json!([null, "1", "theirs", "1"]));
+
+    // Release 0.3.0 wrote only the cursors.
+    std::fs::remove_file(gramme.dir.path().join("cursor.keys")).unwrap();
+    first.client.run("DEL foreign; SET both ours");
+    source.run("SET new 2");
+    export_to(&first.url(), 0);
+    std::fs::write(&cursor, "{}").unwrap();
+    assert!(export_to(&other.url(), 1).contains("--replace deletes them all"));
+    assert_eq!(other.client.call("GET old"), "theirs");
+}
+
+#[test]
+fn a_follower_reconnects_and_copies_a_stream_that_releases_encode_differently() {
+    if skips_without_redis_server() {
+        return;
+    }
+    let (gramme, mut redis) = (Local::start(1), RedisServer::start(&[]));
+    let mut source = connect(&gramme, 0);
+    gramme.ok(0, &["bucket", "set", "default", "feed=3600"], b"");
+    let mut follower = gramme.begin(0, &["export", "default", "--follow", "--to", &redis.url()]);
+    let mut remarks = std::io::BufRead::lines(std::io::BufReader::new(follower.stderr.take().unwrap()));
+    assert!(remarks.any(|line| line.unwrap().contains("has caught up")));
+    redis.client.run("CLIENT KILL TYPE normal");
+    source.run(&format!("XADD events 1-1 body {}; XADD events 1-2 body y", "x".repeat(16_378)));
+    until(|| redis.client.call("XLEN events") == 2).unwrap();
+    kill_process(Pid::from_child(&follower), Signal::INT).unwrap();
+    assert!(follower.wait().unwrap().success(), "{:?}", Vec::from_iter(remarks));
+    assert_eq!(redis.client.call("XRANGE events - +"), source.call("XRANGE events - +"));
+    let file = gramme.dir.path().join("dump.rdb");
+    assert!(export(&gramme, &["default", "--out", file.to_str().unwrap()], 0).contains("the stream events"));
 }
 
 #[test]

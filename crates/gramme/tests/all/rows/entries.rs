@@ -79,6 +79,17 @@ fn a_bucket_that_cannot_hold_collections_gets_nothing_of_the_file() {
     assert!(url.status.code() == Some(2) && output_text(&url).contains("URL"), "{}", output_text(&url));
 }
 
+#[test]
+fn nothing_of_a_file_with_a_line_that_is_not_json_is_stored() {
+    let cluster = Local::start(1);
+    let file = cluster.dir.path().join("cut.jsonl");
+    std::fs::write(&file, "{\"id\":1}\n{\"id\":\n{\"id\":3}\n").unwrap();
+    let refused = cluster.run(0, &["import", file.to_str().unwrap(), "--key", "id", "--bucket", "copy"], b"");
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(output_text(&refused).contains("line 2: it is not JSON"), "{}", output_text(&refused));
+    assert_eq!(cluster.ok(0, &["ls", "copy"], b""), "");
+}
+
 /// Connects a client that keeps every byte of a reply.
 fn connect(cluster: &Local, node: u16, database: u8) -> Redis {
     let mut redis = cluster.redis(node).escaping();

@@ -9,15 +9,16 @@ use crate::keys;
 use crate::service::Service;
 use axum::body::Body;
 use axum::http::{HeaderMap, Response};
+use gramme_commands::round::collection_too_large;
 use gramme_core::bucket::Mode;
 use gramme_core::collection::{self, Kind, elements_of, entries};
 use gramme_core::gossip::level::{FIELD_TTLS_FROM, GROUPS_FROM};
-use gramme_core::limits::{COLLECTION_ROW_BYTES_MAX, REQUEST_MS_MAX};
+use gramme_core::limits::{COLLECTION_ROW_BYTES_MAX, ELEMENT_MEMORY_BYTES, REQUEST_MS_MAX};
 use gramme_core::{Record, Sibling};
 use gramme_text::exact::groups::StreamState;
 use gramme_text::exact::write::{FieldExpiries, View};
 use gramme_text::exact::{BASE64, Data, ExactValue, JSON_BYTES_MAX, STRING};
-use gramme_wire::Op;
+use gramme_wire::{Failure, Op, Reason};
 use serde::Serialize;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -90,15 +91,24 @@ pub(crate) async fn put(
     }
     let (body, _permit) = input::body_up_to(JSON_BYTES_MAX, service, headers, body).await?;
     let is_large = body.len() as u64 > COLLECTION_ROW_BYTES_MAX;
+    let memory_max = service.memory.limits().collection_bytes();
     let decode = move || {
-        let exact = ExactValue::parse(&body)?;
-        Ok::<_, String>((exact.decode()?, exact.needs_groups()))
+        let exact = ExactValue::parse(&body).map_err(Problem::bad_request)?;
+        let has_room = Cell::new(true);
+        let value = exact.decode_with(&|elements| {
+            has_room.set((elements * ELEMENT_MEMORY_BYTES) as u64 <= memory_max);
+            has_room.get()
+        });
+        if !has_room.get() {
+            return Err(Failure::not_applied(Reason::OutOfMemory(collection_too_large(memory_max))).into());
+        }
+        Ok::<_, Problem>((value.map_err(Problem::bad_request)?, exact.needs_groups()))
     };
     let value = match is_large {
         true => tokio::task::spawn_blocking(decode).await.map_err(|_| Problem::overloaded())?,
         false => decode(),
     };
-    let (value, needs_groups) = value.map_err(Problem::bad_request)?;
+    let (value, needs_groups) = value?;
     if needs_groups {
         require_groups(service).await?;
     }
