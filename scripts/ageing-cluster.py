@@ -2,7 +2,7 @@
 """Takes one cluster of real processes through a random sequence of the manual's recipes, while its clients keep writing.
 
 After each step, it may kill a node as soon as the verdict allows that, and change the ring as soon as `doctor` does. Then it compares the
-data, settings, users and feeds with a model. No request may fail, except where the manual says so.
+data, settings, users, feeds and an export to Redis with a model. No request may fail, except where the manual says so.
 
     scripts/ageing-cluster.py --seed 7                      one sequence of 20 steps
     scripts/ageing-cluster.py --sequences 20 --jobs 3       fresh seeds, three at a time
@@ -12,7 +12,8 @@ data, settings, users and feeds with a model. No request may fail, except where 
 The seed decides the engine, the number of shards and the steps. A step's number decides all its choices. Timing differs from run to run.
 
 Each sequence runs in a network namespace of its own, so it needs Linux, `unshare`, `ip`, and root or user namespaces. GRAMME names the
-program to test. A failed sequence leaves its directory behind, with the logs of the nodes and of the operator's commands.
+program to test, and REDIS_SERVER a Redis 7.4 or later, by default the one of `.ci/install`. A failed sequence leaves its directory behind,
+with the logs of the nodes and of the operator's commands.
 """
 
 import argparse
@@ -28,6 +29,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from ageing.exports import SERVER
 from ageing.machines import NETWORK
 from ageing.sequence import STEPS, Outcome, Step, draw_steps, run_sequence
 from local import program
@@ -94,6 +96,8 @@ def main() -> int:
         os._exit(0)
     if missing := [tool for tool in ("unshare", "ip") if not shutil.which(tool)]:
         sys.exit(f"{' and '.join(missing)} must be on PATH: install util-linux and iproute2")
+    if not shutil.which(SERVER):
+        sys.exit(f"{SERVER} is missing: run .ci/install, or set REDIS_SERVER to a Redis 7.4 or later")
     began = time.monotonic()
     sequences = {seed: options.steps or draw_steps(seed, options.length) for seed in range(options.seed, options.seed + options.sequences)}
     if options.shorten:

@@ -83,7 +83,7 @@ def parts(first, scale):
         + [["scripts/queues.py", "--jobs", runs(1000), "--fault", fault] for fault in ["kill", "ring"]],
         "backups": [build, ["scripts/backups.py", "--keys", str(max(4000, round(1_000_000 * scale)))]],
         "dashboard": [build, ["scripts/ui.py"]],
-        "ageing": [build, ["env", "GRAMME_SERVER__TIMEOUT_FACTOR=3", "GRAMME_TIMEOUT_FACTOR=3", "scripts/ageing-cluster.py", "--seed", str(first), "--sequences", runs(20), "--jobs", "3"]],
+        "ageing": [[".ci/install"], build, ["env", "GRAMME_SERVER__TIMEOUT_FACTOR=3", "GRAMME_TIMEOUT_FACTOR=3", "scripts/ageing-cluster.py", "--seed", str(first), "--sequences", runs(20), "--jobs", "3"]],
         "caches": [build, ["scripts/caches.py"]],
         "soak": [build, ["scripts/soak.py", "--minutes", str(max(10, 30 * scale))]],
         "region-seeds": [[SIM, "scenario", "regions", "--first", str(first), "--seeds", runs(1000)]],

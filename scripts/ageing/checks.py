@@ -1,4 +1,4 @@
-"""What is checked after each step: the claims of `status` and `doctor`, and then data, settings, users and feeds against the model."""
+"""What is checked after each step: the claims of `status` and `doctor`, and then data, settings, users, feeds and exports against the model."""
 
 import collections
 import json
@@ -10,6 +10,7 @@ from datetime import datetime
 from typing import Any
 
 from .cluster import Cluster
+from .exports import Export
 from .feeds import FeedConsumer
 from .machines import Finding, Region, wait_until
 from .model import BUCKETS, CARTS, Item, now_ms
@@ -77,6 +78,8 @@ def compare_with_model(cluster: Cluster) -> None:
     cluster.recent.values, cluster.recent.written_in = dict(cluster.model.possible), {}
     for feed in cluster.feeds:
         await_feed(feed)
+    for redis_export in cluster.exports:
+        await_export(redis_export)
 
 
 def export(region: Region, bucket: str) -> Entries:
@@ -106,9 +109,13 @@ def items(bucket: str, key: str, values: list[dict[str, Any]]) -> Iterator[tuple
 
 
 def with_expiry(text: str, expires: str | None) -> str:
-    """A value names its own expiry. Returns one that the model rejects if the stored expiry is another."""
-    expiry = str(round(datetime.fromisoformat(expires).timestamp() * 1000)) if expires else ""
-    return text if text.partition("@")[2] == expiry else f"{text}, expiring {expires or 'never'}"
+    return with_expiry_ms(text, round(datetime.fromisoformat(expires).timestamp() * 1000) if expires else -1)
+
+
+def with_expiry_ms(text: str, expires_ms: int) -> str:
+    """A value names its own expiry. Returns one that the model rejects if the stored expiry, or -1, is another."""
+    expiry = str(expires_ms) if expires_ms > 0 else ""
+    return text if text.partition("@")[2] == expiry else f"{text}, expiring at {expiry or 'no time'}"
 
 
 def data_differences(cluster: Cluster, contents: dict[Item, str], asked_ms: int) -> Iterator[str]:
@@ -150,6 +157,16 @@ def await_feed(feed: FeedConsumer) -> None:
         return f"{len(stale)} keys differ, such as {', '.join(stale[:5])}" if stale else ""
 
     wait_until(f"the feed's consumer has a copy of {feed.bucket}", differences, CATCH_UP_S)
+
+
+def await_export(redis_export: Export) -> None:
+    def differences() -> str:
+        bucket = redis_export.bucket
+        copy = {(item, with_expiry_ms(text, at)) for item, (text, at) in redis_export.read_copy().items() if item.field != "nonce"}
+        stale = sorted({str(item) for item, _ in copy ^ lasting_items({bucket: export(redis_export.region, bucket)})})
+        return f"{len(stale)} items differ, such as {', '.join(stale[:5])}\n{redis_export.log_file.read_text()}" if stale else ""
+
+    wait_until(f"Redis has a copy of {redis_export.bucket}", differences, CATCH_UP_S)
 
 
 def is_current(bucket: str, key: str, event: dict[str, Any] | None, values: list[dict[str, Any]]) -> bool:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from .clients import APP_USER, LARGE_HASH, Clients, TlsRedis
+from .exports import Export, start_redis
 from .feeds import FeedConsumer
 from .machines import Finding, Machine, Region, Site
 from .model import (
@@ -51,6 +52,7 @@ class Cluster:
         self.regions: list[Region] = []
         self.regions_founded = 0
         self.feeds: list[FeedConsumer] = []
+        self.exports: list[Export] = []
         self.backups: list[Backup] = []
         #: Counts the conversions and recoveries. A plain restore from before one may revive deleted keys of a strict bucket.
         self.strict_epoch = 0
@@ -71,6 +73,10 @@ class Cluster:
         return [(region, machine) for region in self.regions for machine in region.members]
 
     @property
+    def consumers(self) -> list[FeedConsumer | Export]:
+        return [*self.feeds, *self.exports]
+
+    @property
     def backup_directory(self) -> Path:
         return self.site.directory / "backups"
 
@@ -89,6 +95,7 @@ class Cluster:
         for bucket in LASTING:
             self.fill(bucket, dice)
         self.set_bucket(LOCKS, "consistency=strict")
+        start_redis(self.site)
         self.start_feeds()
 
     def adopt_credentials(self) -> None:
@@ -97,9 +104,10 @@ class Cluster:
         self.clients.admin_token = (self.home.shop / "operator/token").read_text().strip()
 
     def start_feeds(self) -> None:
-        """Starts consumers without cursors."""
-        for feed in self.feeds:
-            feed.stop()
+        """Starts consumers and exports without cursors."""
+        for consumer in self.consumers:
+            consumer.stop()
+        self.exports = [Export(self.home, bucket) for bucket in LASTING]
         self.feeds = [FeedConsumer(self.home, bucket) for bucket in LASTING]
 
     def await_healthy(self) -> None:

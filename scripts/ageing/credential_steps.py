@@ -58,8 +58,8 @@ def recover_from_operator_theft(cluster: Cluster, dice: random.Random) -> None:
         machine.install(theft / "both.pem", "ca.pem")
     with cluster.clients.paused():
         cluster.clients.trust(theft / "both.pem")
-    for feed in cluster.feeds:
-        feed.restart()
+    for consumer in cluster.consumers:
+        consumer.restart()
     await_reload(cluster)
     distribute(cluster, "node.key", "node.pem")
     await_reload(cluster)

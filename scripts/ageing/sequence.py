@@ -99,6 +99,9 @@ def run_sequence(program: str, directory: Path, seed: int, steps: list[Step]) ->
             passed += 1
             shape = " and ".join(f"{len(region.members)} nodes with N={region.copies}" for region in cluster.regions)
             print(f"seed {seed}, {doing}: {time.monotonic() - began:.0f} s, {shape}", file=sys.stderr, flush=True)
+        doing = "the end"
+        for export in cluster.exports:
+            export.verify()
     except (Finding, Refused, OSError, http.client.HTTPException) as error:
         return Outcome(passed, f"in {doing}: {error}" if isinstance(error, Finding) else f"in {doing}, a request has failed: {error!r}")
     return Outcome(passed)
