@@ -239,7 +239,7 @@ impl TestCluster {
     }
 
     fn launch(&mut self, node: usize) -> Result<(), Failure> {
-        self.nodes[node] = Some(Process::start(&self.node_dir(node), node, self.nodes.len())?);
+        self.nodes[node] = Some(Process::start(&self.node_dir(node), node, self.nodes.len(), None)?);
         Ok(())
     }
 

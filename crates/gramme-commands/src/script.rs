@@ -13,6 +13,7 @@ mod libraries;
 mod lua;
 mod native;
 mod shebang;
+pub mod tracking;
 mod watchdog;
 
 use crate::numbers::integer;
@@ -77,7 +78,8 @@ pub fn parse(
         declared_only: declared_only.then(|| declared.clone()),
     };
     let script = Script { text: body, name: text.name, keys, arguments };
-    let run = Box::new(move |draft: &mut Draft<'_>| run(&script, &rules, draft));
+    let keys = declared.clone();
+    let run = Box::new(move |draft: &mut Draft<'_>| run(&script, &rules, &keys, draft));
     let access = if reads_only { Access::Read } else { Access::Write };
     Ok(KeyCommand::new(declared, Action::Run { read_mode: ReadMode::Anything, access, run }))
 }
@@ -98,7 +100,7 @@ pub fn compile(text: &Text, timer: Timer) -> Option<Result<(), Reply>> {
 }
 
 /// Runs a script once. If it is aborted, the draft is left as it was.
-fn run(script: &Script, rules: &Rules, draft: &mut Draft<'_>) -> Reply {
+fn run(script: &Script, rules: &Rules, declared: &[Option<Key>], draft: &mut Draft<'_>) -> Reply {
     let (limits, seed) = (draft.script_limits, draft.random());
     let pending_max = draft.pending_bytes() + limits.memory_bytes;
     draft.begin_undo();
@@ -111,10 +113,14 @@ fn run(script: &Script, rules: &Rules, draft: &mut Draft<'_>) -> Reply {
         if draft.pending_bytes() > pending_max { Err(Abort::Memory) } else { Ok(reply) }
     };
     let result = lua::run(script, seed, (limits.meter)(limits.time_ms), limits.memory_bytes, &mut call);
-    match &result {
-        Ok(_) => draft.keep_changes(),
-        Err(_) => draft.undo(),
+    let query =
+        result.as_ref().ok().and_then(|_| tracking::query(draft, rules.bucket, calls.reads, declared));
+    if result.is_ok() && query.is_none() {
+        draft.keep_changes();
+    } else {
+        draft.undo();
     }
+    query.into_iter().for_each(|query| draft.interrupt(Interrupt::NeedsQuery(query.encode())));
     if result == Err(Abort::Time)
         || result == Err(Abort::Memory) && limits.memory_bytes < SCRIPT_MEMORY_BYTES_MAX
     {

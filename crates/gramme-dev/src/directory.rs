@@ -37,6 +37,7 @@ pub(super) struct DevCluster {
     pub(super) region_delay: Duration,
     /// The bandwidth into each region.
     pub(super) region_bytes_per_s: Option<u64>,
+    pub(super) redis_role: Option<String>,
 }
 
 /// The contents of `dev.toml`: how the cluster was created, and which nodes were added and removed since.
@@ -117,7 +118,14 @@ fn read(start: &Start) -> Result<DevCluster, Failure> {
         )));
     }
     let region_delay = Duration::from_millis(start.region_delay.or(spec.region_delay_ms).unwrap_or(0).into());
-    Ok(DevCluster { dir, spec, is_new, region_delay, region_bytes_per_s: start.region_bandwidth })
+    Ok(DevCluster {
+        dir,
+        spec,
+        is_new,
+        region_delay,
+        region_bytes_per_s: start.region_bandwidth,
+        redis_role: start.redis_role.as_deref().map(str::to_ascii_lowercase),
+    })
 }
 
 /// Locks the directory until this process exits.
@@ -387,6 +395,7 @@ pub(super) mod tests {
             nodes,
             port,
             engine: None,
+            redis_role: None,
             regions: Vec::new(),
             region_delay: None,
             region_bandwidth: None,

@@ -22,6 +22,7 @@ mod supervisor;
 use clap::{Args, Subcommand, ValueEnum};
 use gramme_cli::failure::Failure;
 use gramme_cli::nodes::runtime;
+use gramme_server::settings::RedisRole;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -47,6 +48,9 @@ struct Start {
     /// The storage engine [default: log]
     #[arg(long, ignore_case = true)]
     engine: Option<Engine>,
+    /// What the nodes claim to be to Redis clients, until the cluster is stopped; redis-py's cache needs standalone [default: both]
+    #[arg(long, value_name = "ROLE", value_parser = RedisRole::NAMES, ignore_case = true)]
+    redis_role: Option<String>,
     /// Run a cluster for each of these regions, and link them
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     regions: Vec<String>,
@@ -151,7 +155,7 @@ impl Dev {
         let Some(command) = self.order else { return self.start.run() };
         if self.start.has_creation_flags() {
             return Err(Failure::usage(
-                "--nodes, --port, --engine, --regions, --region-delay and --region-bandwidth only apply when starting a cluster: leave them out of a command to a running one",
+                "--nodes, --port, --engine, --redis-role, --regions, --region-delay and --region-bandwidth only apply when starting a cluster: leave them out of a command to a running one",
             ));
         }
         let options = &self.start.place;
@@ -175,6 +179,7 @@ impl Start {
         self.nodes.is_some()
             || self.port.is_some()
             || self.engine.is_some()
+            || self.redis_role.is_some()
             || !self.regions.is_empty()
             || self.region_delay.is_some()
             || self.region_bandwidth.is_some()

@@ -25,7 +25,12 @@ pub struct Process {
 impl Process {
     /// Starts the node whose settings and log are in `dir`, as one of `nodes` that share this machine's memory. The caller waits on the
     /// returned [`Child`] to learn when it exits.
-    pub fn start(dir: &Path, node: usize, nodes: usize) -> Result<(Process, Child), Failure> {
+    pub fn start(
+        dir: &Path,
+        node: usize,
+        nodes: usize,
+        redis_role: Option<&str>,
+    ) -> Result<(Process, Child), Failure> {
         let log = open_log(&dir.join(LOG))?;
         let errors = log.try_clone().map_err(|e| Failure::io("cannot write", &dir.join(LOG), &e))?;
         let binary = own_binary()?;
@@ -34,6 +39,7 @@ impl Process {
             .args(["server", "--with-parent", "--config"])
             .arg(dir.join(SETTINGS_FILE))
             .args(["--nodes-on-machine", &nodes.to_string()])
+            .envs(redis_role.map(|role| ("GRAMME_SERVER__REDIS_ROLE", role)))
             .stdin(Stdio::piped())
             .stdout(log)
             .stderr(errors)

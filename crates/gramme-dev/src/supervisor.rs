@@ -127,7 +127,12 @@ pub(super) async fn supervise(cluster: DevCluster, json: bool, lock: DirectoryLo
 
 impl Supervisor {
     fn start(&mut self, node: usize) -> Result<(), Failure> {
-        let (process, mut child) = Process::start(&self.cluster.node_dir(node), node, self.nodes.len())?;
+        let (process, mut child) = Process::start(
+            &self.cluster.node_dir(node),
+            node,
+            self.nodes.len(),
+            self.cluster.redis_role.as_deref(),
+        )?;
         if let Some(link) = &self.link {
             link.admit(self.cluster.peer(node), self.cluster.spec.region_of(node).unwrap_or_default());
         }

@@ -27,7 +27,7 @@ mod time_slice;
 mod unread;
 
 pub(crate) use arrivals::{AwaitedType, QueueEntry};
-pub(crate) use call::{ShardHandle, expiring_at, get, put, put_in_regions, unless_condition_failed};
+pub(crate) use call::{Route, ShardHandle, expiring_at, get, put, put_in_regions, unless_condition_failed};
 pub(crate) use client::{KeyClient, require_format_2};
 pub(crate) use current::{current, etag, unchanged, written_at};
 pub(crate) use cursor::Cursor;

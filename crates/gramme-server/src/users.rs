@@ -78,6 +78,18 @@ impl Principal {
         }
     }
 
+    /// Returns the prefixes in a bucket for which the client has a permission, as text.
+    pub(crate) fn prefixes_in(&self, bucket: &str, right: Right) -> Vec<String> {
+        let Principal::User(entry, _) = self else { return Vec::new() };
+        let prefixes = entry.user.grants.iter().filter_map(|grant| match &grant.scope {
+            Scope::Keys(granted, prefix) if granted == bucket && grant.right == right => {
+                Some(format!("{:?}", String::from_utf8_lossy(prefix.as_ref())))
+            }
+            _ => None,
+        });
+        prefixes.collect()
+    }
+
     /// Returns why the client may not run scripts, as words that follow its name, or `None` if it may.
     pub(crate) fn script_obstacle(&self) -> Option<&'static str> {
         match self {

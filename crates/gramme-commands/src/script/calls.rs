@@ -15,6 +15,7 @@ use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 pub use queries::{Query, scan_page};
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// What a script may do.
@@ -34,11 +35,19 @@ pub(super) struct Calls<'r> {
     random_keys: usize,
     /// Whether the script may look at the reply to PUBLISH.
     uses_publish_reply: OnceCell<bool>,
+    /// The names of the keys that the script has read, if its client tracks them.
+    pub(super) reads: BTreeSet<Bytes>,
 }
 
 impl<'r> Calls<'r> {
     pub(super) fn new(rules: &'r Rules) -> Calls<'r> {
-        Calls { rules, bucket: rules.bucket, random_keys: 0, uses_publish_reply: OnceCell::new() }
+        Calls {
+            rules,
+            bucket: rules.bucket,
+            random_keys: 0,
+            uses_publish_reply: OnceCell::new(),
+            reads: BTreeSet::new(),
+        }
     }
 
     pub(super) fn call(&mut self, draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Reply, Abort> {
@@ -66,7 +75,12 @@ impl<'r> Calls<'r> {
             return Ok(Reply::err(READS_ONLY));
         }
         let reply = match KeyCommand::parse(entry, self.bucket, words) {
-            Some(Ok(command)) => self.run(draft, entry.name, &command)?,
+            Some(Ok(command)) => {
+                if !entry.writes() && super::tracking::is_requested(draft) {
+                    self.reads.extend(command.keys().map(|key| Bytes::copy_from_slice(key.key())));
+                }
+                self.run(draft, entry.name, &command)?
+            }
             Some(Err(refusal)) => refusal,
             None => return refuse(entry.name),
         };

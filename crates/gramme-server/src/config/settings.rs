@@ -26,6 +26,8 @@ pub enum RedisRole {
 }
 
 impl RedisRole {
+    pub const NAMES: [&str; 3] = ["both", "standalone", "cluster"];
+
     /// Returns the mode that INFO and HELLO report.
     pub(crate) fn mode(self) -> &'static str {
         if self == RedisRole::Cluster { "cluster" } else { "standalone" }

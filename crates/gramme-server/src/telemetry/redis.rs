@@ -57,8 +57,8 @@ impl RedisCounts {
         if let Some(code) = code {
             self.add(Count::Errors, 1);
             // Scripts can invent codes.
-            let is_plain =
-                code.len() <= CODE_BYTES_MAX && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
+            let is_plain = code.len() <= CODE_BYTES_MAX
+                && code.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte));
             let mut errors = self.errors();
             let has_room = errors.len() < CODES_MAX || errors.contains_key(code);
             *errors.entry(if is_plain && has_room { code } else { "ERR" }.to_owned()).or_default() += 1;

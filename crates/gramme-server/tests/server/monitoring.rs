@@ -102,3 +102,23 @@ fn the_load_names_the_hottest_key() {
     let [hot] = &load["hot_keys"].as_array().unwrap()[..] else { panic!("{load}") };
     assert!(hot["key"] == "hot" && (600..1400).contains(&hot["requests"].as_u64().unwrap()), "{hot}");
 }
+
+#[test]
+fn a_monitor_sees_the_commands_of_a_transaction_only_if_they_run() {
+    let cluster = Cluster::start(&ONE);
+    let [mut monitor, mut redis] = [0, 0].map(|node| Redis::connect(cluster.resp(node)));
+    assert_eq!(monitor.call("MONITOR"), "+OK");
+    let commands = "MULTI; SET discarded 1; DISCARD; WATCH k; INCR k; MULTI; SET aborted 1; EXEC; MULTI; SET run 1; EXEC; GET end";
+    commands.split("; ").for_each(|command| _ = redis.call(command));
+    let lines = std::iter::repeat_with(|| monitor.read_reply().split_once("] ").unwrap().1.replace('"', ""));
+    let seen = Vec::from_iter(lines.take_while(|command| command != "GET end")).join("; ");
+    assert_eq!(seen, "MULTI; DISCARD; WATCH k; INCR k; MULTI; EXEC; MULTI; SET run 1; EXEC");
+}
+
+#[test]
+fn an_error_code_with_an_underscore_is_counted_under_its_name() {
+    let cluster = Cluster::start(&ONE);
+    let mut redis = Redis::connect(cluster.resp(0));
+    redis.call_words(&["EVAL", "return redis.error_reply('OUT_OF_STOCK no pens')", "0"]);
+    assert!(redis.call("INFO errorstats").contains("errorstat_OUT_OF_STOCK:count=1"));
+}

@@ -248,3 +248,12 @@ fn an_explicit_role_gives_every_way_of_detecting_the_mode_the_same_answer() {
         }
     }
 }
+
+#[test]
+fn rueidis_takes_a_node_in_the_default_role_for_a_single_server() {
+    let cluster = Cluster::start(&ONE);
+    let mut redis = Redis::connect(cluster.resp(0));
+    until(|| redis.call("CLUSTER SLOTS").starts_with("[[:0 :16383 ")).unwrap();
+    assert_eq!(redis.call("CLIENT SETINFO LIB-NAME rueidis"), "+OK");
+    assert!(redis.call("CLUSTER SLOTS").starts_with("-ERR This instance has cluster support disabled"));
+}

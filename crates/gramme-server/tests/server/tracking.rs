@@ -167,3 +167,18 @@ fn a_broadcast_names_only_keys_that_the_user_may_read() {
     );
     assert_eq!(messages_before(&mut reader, "shop1"), [""; 0]);
 }
+
+#[test]
+fn a_key_that_a_script_reads_without_declaring_it_is_tracked() {
+    let cluster = Cluster::start(&THREE);
+    let (mut reader, mut writer) = (tracking(&cluster, 0, ""), Redis::connect(cluster.resp(1)));
+    assert_eq!(writer.call("MSET pointer price price 5"), "+OK");
+    let script = "redis.call('INCR', 'reads') return redis.call('GET', redis.call('GET', KEYS[1]))";
+    let mut reply = reader.call_words(&["EVAL", script, "1", "pointer"]);
+    while reply.starts_with("[invalidate ") {
+        reply = reader.read_reply();
+    }
+    assert_eq!(reply, "5");
+    transcript(&mut writer, &[("GET reads", "1"), ("SET price 6", "+OK")]);
+    messages_before(&mut reader, "price");
+}

@@ -306,3 +306,19 @@ pub(crate) fn watch_ignores_a_command_that_changes_nothing() {
     }
     assert!(!format!("{:?}", cluster.get(2, "/v1/kv/default/b").is(200).headers).contains("same"));
 }
+
+#[test]
+fn watch_notices_a_key_that_was_created_and_then_flushed() {
+    let cluster = Cluster::start(&THREE);
+    let [mut redis, mut other] = [0, 1].map(|node| Redis::connect(cluster.resp(node)));
+    // So many keys are flushed without tombstones.
+    let pairs: String = (0..1000).map(|number| format!(" key:{number} 1")).collect();
+    for (watched, expected) in [("untouched", "[+OK]"), ("created", "(nil)")] {
+        assert_eq!(redis.call(&format!("WATCH {watched}")), "+OK");
+        transcript(
+            &mut other,
+            &[("SET created 1", "+OK"), (&format!("MSET{pairs}"), "+OK"), ("FLUSHDB", "+OK")],
+        );
+        transcript(&mut redis, &[("MULTI", "+OK"), ("SET seen 1", "+QUEUED"), ("EXEC", expected)]);
+    }
+}

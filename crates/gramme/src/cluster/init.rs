@@ -26,6 +26,7 @@ use gramme_core::limits::MEMBERS_MAX;
 use gramme_core::{Layout, NodeId};
 use gramme_server::cluster_file::ClusterFile;
 use gramme_server::partitions::ClusterSize;
+use gramme_server::settings::RedisRole;
 use list::{NodeSpec, check_reachable, from_hosts, host_of, read_list, shares_a_machine};
 use operator::{OPERATOR, Operator, add_to_profile};
 use rebuild::LostCluster;
@@ -69,6 +70,9 @@ pub(super) struct Init {
     /// How many partitions the ring has, a power of two; cannot be changed later [default: 256, or more for a large cluster]
     #[arg(long, value_name = "Q")]
     partitions: Option<usize>,
+    /// What the nodes claim to be to Redis clients; redis-py's cache needs standalone or cluster [default: both]
+    #[arg(long, value_name = "ROLE", value_parser = RedisRole::NAMES, ignore_case = true)]
+    redis_role: Option<String>,
     #[command(flatten)]
     region: RegionFlags,
     /// Where to write a directory for each node
@@ -239,14 +243,22 @@ impl Init {
     }
 
     fn directory<'a>(
-        &self,
+        &'a self,
         node: &'a NodeSpec,
         id: NodeId,
         file: &'a ClusterFile,
         seeds: &'a [String],
         hosts: &'a [String],
     ) -> Directory<'a> {
-        Directory { path: self.out.join(&node.name), node, id, file, seeds, hosts }
+        Directory {
+            path: self.out.join(&node.name),
+            node,
+            id,
+            file,
+            seeds,
+            hosts,
+            redis_role: self.redis_role.as_deref(),
+        }
     }
 
     /// Fails if any directory to be written already exists.

@@ -147,11 +147,20 @@ fn authorize(service: &Service, who: &Principal, method: &Method, uri: &Uri) -> 
     Err(forbidden(who, right, keys.as_deref(), route.needs))
 }
 
-fn forbidden(who: &Principal, right: Right, bucket: Option<&str>, needs: Needs) -> Problem {
-    let (name, right) = (who.name(), right.as_str());
+fn forbidden(who: &Principal, permission: Right, bucket: Option<&str>, needs: Needs) -> Problem {
+    let (name, right) = (who.name(), permission.as_str());
     let grant = bucket.map_or_else(|| right.to_owned(), |bucket| format!("{right}:{bucket}"));
     let alternative =
         if matches!(needs, Needs::OrBackup(_)) { "; to create backups, `backup` is enough" } else { "" };
+    if let Some(bucket) = bucket
+        && let prefixes @ [_, ..] = &who.prefixes_in(bucket, permission)[..]
+    {
+        let detail = format!(
+            "{name} has the permission {grant} only for keys that begin with {}: an administrator can add a prefix with `gramme user grant {name} {grant}/PREFIX`",
+            prefixes.join(" or ")
+        );
+        return Problem::refused(StatusCode::FORBIDDEN, "forbidden", detail);
+    }
     Problem::refused(
         StatusCode::FORBIDDEN,
         "forbidden",

@@ -12,7 +12,7 @@ mod pushes;
 pub(super) mod sentinel;
 pub(super) mod server;
 pub(super) mod subscribe;
-mod tracking;
+pub(super) mod tracking;
 
 use super::commands::transaction;
 use super::commands::transaction::{Queue, Watched};
@@ -46,6 +46,7 @@ use gramme_wire::resp::Version;
 use std::cell::Cell;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Instant;
 use subscribe::{SUBJECTS, Subscriptions};
 
@@ -72,6 +73,8 @@ pub(crate) struct Session {
     /// While clients track keys, those that this one's commands may have written since its last replies.
     written: Vec<Key>,
     monitoring: Option<monitor::Monitoring>,
+    /// During EXEC, the lines for monitors. WATCH may yet abort their commands.
+    deferred_lines: Option<Vec<Arc<str>>>,
     is_closing: bool,
 }
 
@@ -99,7 +102,7 @@ impl Session {
             revision: service.cluster.users.revision(),
             who: None,
             queue: None,
-            watched: Watched::new(),
+            watched: Watched::default(),
             waiting: None,
             muted: Cell::new(Muted::No),
             deliveries: Vec::new(),
@@ -107,6 +110,7 @@ impl Session {
             tracker: None,
             written: Vec::new(),
             monitoring: None,
+            deferred_lines: None,
             is_closing: false,
         };
         session.set_who(service.cluster.users.anonymous(service.token.as_ref()));
@@ -256,7 +260,9 @@ impl Session {
             && self.who.as_ref().is_some_and(|who| {
                 !who.is_admin() && !who.may_with(Right::Write, permissions::CHANNELS, b"")
             });
-        match Command::parse(entry, args, shard, Scope { has_limits, has_closed_channels, ..self.scope }) {
+        let tracks_script = matches!(entry.run, Run::Script) && self.tracks_reads();
+        let scope = Scope { has_limits, has_closed_channels, tracks_script, ..self.scope };
+        match Command::parse(entry, args, shard, scope) {
             Some(Ok(command)) if explain => Dispatched::Data(command.explained()),
             Some(Ok(command)) => Dispatched::Data(command),
             Some(Err(error)) => Dispatched::Replied(error),

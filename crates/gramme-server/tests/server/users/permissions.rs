@@ -111,6 +111,9 @@ fn elements_and_expiries_follow_the_permissions_on_their_key() {
         send("POST", format!("/v1/kv/default?key={key}&ttl=60"), &Value::Null).is(written);
         send("GET", format!("/v1/elements/default?search=cart:&key={key}"), &Value::Null).is(read);
     }
+    let refusal =
+        request_as(&cluster, 0, &clerk, "GET", "/v1/kv/default/secret", &Value::Null).is(403).text();
+    assert!(refusal.contains("gramme user grant clerk read:default/PREFIX"), "{refusal}");
 }
 
 fn log_in(cluster: &Cluster, token: &str) -> Redis {

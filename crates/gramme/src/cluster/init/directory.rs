@@ -22,6 +22,7 @@ pub(super) struct Directory<'a> {
     pub(super) seeds: &'a [String],
     /// Additional names by which clients reach every node.
     pub(super) hosts: &'a [String],
+    pub(super) redis_role: Option<&'a str>,
 }
 
 impl Directory<'_> {
@@ -29,14 +30,17 @@ impl Directory<'_> {
     pub(super) fn write(&self, operator: Option<&Operator>) -> Result<(), Failure> {
         std::fs::create_dir_all(&self.path).map_err(|e| Failure::io("cannot make", &self.path, &e))?;
         self.file.write(&self.path.join(CLUSTER_FILE)).map_err(|e| Failure::failed(e.to_string()))?;
+        let role = self.redis_role.map(|role| format!("redis_role = \"{}\"\n", role.to_ascii_lowercase()));
         let settings = match operator {
-            None => self.local_settings(),
+            None => {
+                self.local_settings() + &role.map(|line| format!("\n[server]\n{line}")).unwrap_or_default()
+            }
             Some(operator) => {
                 let hosts = merge_hosts(&self.node.hosts(), self.hosts);
                 operator.authority.issue(&self.path, &hosts, NODE_DAYS)?;
                 write_new(&self.path.join(TOKEN), operator.token.as_bytes(), Secrecy::OwnerOnly)?;
                 write_new(&self.path.join("gramme.service"), UNIT.as_bytes(), Secrecy::Public)?;
-                self.secure_settings()
+                self.secure_settings() + &role.unwrap_or_default()
             }
         };
         write_new(&self.path.join(SETTINGS_FILE), settings.as_bytes(), Secrecy::Public)

@@ -2,6 +2,7 @@
 //! that its client watches.
 
 mod exec;
+mod watched;
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::dispatch::handlers::ReplyFuture;
@@ -12,11 +13,7 @@ use gramme_commands::table::{self, Entry};
 use gramme_core::Key;
 use gramme_core::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX, WATCHED_KEYS_MAX};
 use gramme_wire::resp::Reply;
-use gramme_wire::transact;
-use std::collections::BTreeMap;
-
-/// The keys that a client watches, and their state at WATCH.
-pub(crate) type Watched = BTreeMap<Key, transact::Watched>;
+pub(crate) use watched::Watched;
 
 /// The commands that a connection has queued since MULTI.
 #[derive(Default)]
@@ -100,7 +97,7 @@ impl Session {
 
     /// Ends the transaction because EXEC itself was refused, for example for a wrong number of arguments.
     pub(crate) fn abort(&mut self, refusal: Reply) -> Reply {
-        (self.queue, self.watched) = (None, Watched::new());
+        (self.queue, self.watched) = (None, Watched::default());
         match refusal {
             Reply::Error(text) => {
                 let reason = text.strip_prefix("ERR ").unwrap_or(&text);
@@ -133,13 +130,13 @@ pub(crate) fn watch<'a>(
                 Err(bad) => return Reply::err(bad),
             }
         }
-        keys.retain(|key| !session.watched.contains_key(key));
+        keys.retain(|key| !session.watched.contains(key));
         if session.watched.len() + keys.len() > WATCHED_KEYS_MAX {
             return Reply::err(format_args!("a client may watch at most {WATCHED_KEYS_MAX} keys"));
         }
         match rounds::watch(shard, session.scope, &keys).await {
             Ok(seen) => {
-                session.watched.extend(seen.into_iter().map(|seen| (seen.key.clone(), seen)));
+                session.watched.add(shard, seen);
                 Reply::Ok
             }
             Err(failure) => Reply::Failed(failure),
@@ -151,12 +148,15 @@ pub(crate) fn watch<'a>(
 pub(crate) fn exec<'a>(session: &'a mut Session, shard: &'a RespShard, _: &'a [Bytes]) -> ReplyFuture<'a> {
     Box::pin(async move {
         let Some(queue) = session.queue.take() else { return Reply::err("EXEC without MULTI") };
-        let watched: Vec<_> = std::mem::take(&mut session.watched).into_values().collect();
+        let watched = std::mem::take(&mut session.watched).into_states();
         if queue.is_refused {
             return Reply::Error("EXECABORT Transaction discarded because of previous errors.".into());
         }
+        let Some(watched) = watched else { return Reply::NoArray };
         let before = session.scope;
+        session.defer_monitor_lines();
         let result = exec::run(session, shard, queue.commands, watched).await;
+        session.end_deferred_lines(shard, result != Err(Reply::NoArray));
         if result.is_err() {
             session.scope = before;
         }

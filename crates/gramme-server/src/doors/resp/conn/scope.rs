@@ -23,6 +23,8 @@ pub(crate) struct Scope {
     /// Whether the user may read every bucket, so that its scripts may see the sizes of databases and the keys in channel names.
     pub(crate) may_read_all: bool,
     pub(crate) is_admin: bool,
+    /// Whether the command is a script whose reads the client tracks.
+    pub(crate) tracks_script: bool,
     /// R and W for commands that do not specify them. With `None`, the bucket's settings apply.
     pub(crate) r: Option<Level>,
     pub(crate) w: Option<Level>,

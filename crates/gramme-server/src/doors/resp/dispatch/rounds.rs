@@ -25,6 +25,7 @@ pub(crate) fn command(entry: &Entry, args: &[Bytes], text: Option<Text>, scope: 
     let mut command = Command::sharing(scope.database as u8, words);
     (command.script, command.declared_only, command.may_publish) =
         (Some(source), scope.has_limits, !scope.has_closed_channels);
+    command.query_replies.extend(scope.tracks_script.then(gramme_commands::script::tracking::request));
     command
 }
 

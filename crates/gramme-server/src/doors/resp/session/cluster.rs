@@ -21,7 +21,7 @@ use md5::{Digest, Md5};
 /// `CLUSTER subcommand [argument]`.
 pub(in crate::doors::resp) async fn cluster(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Reply {
     let service = &shard.service;
-    if let Some(refusal) = refusal(service) {
+    if let Some(refusal) = refusal(service).or_else(|| refusal_for_library(shard, scope)) {
         return refusal;
     }
     let subcommand = &*word(&args[1]);
@@ -151,6 +151,16 @@ fn all_slots() -> [Reply; 2] {
 pub(in crate::doors::resp) fn refusal(service: &Service) -> Option<Reply> {
     (service.redis_role == RedisRole::Standalone)
         .then(|| Reply::err("This instance has cluster support disabled"))
+}
+
+/// rueidis and its port valkey-go choose cluster mode whenever CLUSTER SLOTS works, and then panic on keys in several slots.
+fn refusal_for_library(shard: &RespShard, scope: Scope) -> Option<Reply> {
+    let client =
+        shard.redis.clients.find(scope.client_id).filter(|_| shard.service.redis_role == RedisRole::Both)?;
+    let is_affected = matches!(&client.state().library[..], b"rueidis" | b"valkey");
+    is_affected.then(|| {
+        Reply::err("This instance has cluster support disabled for this client: give it one address, or set server.redis_role to cluster")
+    })
 }
 
 const SUBCOMMANDS: [&str; 11] = [

@@ -23,6 +23,13 @@ impl Monitors {
         self.has_any.store(!clients.is_empty(), Relaxed);
     }
 
+    /// A monitor that has fallen behind is disconnected, so that it knows.
+    fn show(&self, line: &Arc<str>) {
+        self.change(|clients| {
+            clients.extract_if(.., |client| !client.inbox.monitor(line)).for_each(|client| client.kill())
+        });
+    }
+
     fn lock(&self) -> MutexGuard<'_, Vec<Arc<Client>>> {
         self.clients.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -53,19 +60,27 @@ impl Session {
         Reply::Ok
     }
 
-    /// Shows the monitors a command that is about to run. One that has fallen behind is disconnected, so that it knows.
-    pub(super) fn show_monitors(&self, shard: &RespShard, entry: &Entry, args: &[Bytes]) {
+    /// Shows the monitors a command that is about to run.
+    pub(super) fn show_monitors(&mut self, shard: &RespShard, entry: &Entry, args: &[Bytes]) {
         if !shard.redis.monitors.has_any.load(Relaxed) {
             return;
         }
         let (now_ms, address) = (shard.service.cluster.time_ms(), self.client_entry.client().address);
         let head = format!("{}.{:03}000 [{} {address}]", now_ms / 1000, now_ms % 1000, self.scope.database);
         let line = Arc::from(line(head, entry, args));
-        shard.redis.monitors.change(|clients| {
-            for client in clients.extract_if(.., |client| !client.inbox.monitor(&line)) {
-                client.kill();
-            }
-        });
+        match &mut self.deferred_lines {
+            Some(lines) => lines.push(line),
+            None => shard.redis.monitors.show(&line),
+        }
+    }
+
+    pub(in crate::doors::resp) fn defer_monitor_lines(&mut self) {
+        self.deferred_lines = Some(Vec::new());
+    }
+
+    pub(in crate::doors::resp) fn end_deferred_lines(&mut self, shard: &RespShard, has_run: bool) {
+        let lines = self.deferred_lines.take().filter(|_| has_run);
+        lines.iter().flatten().for_each(|line| shard.redis.monitors.show(line));
     }
 }
 

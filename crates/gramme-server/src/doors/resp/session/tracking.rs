@@ -227,18 +227,18 @@ impl Session {
     /// Notes the keys of a command that is about to run.
     pub(super) fn track(&mut self, shard: &RespShard, command: &Command) {
         if command.writes() {
-            return self.written.extend(command.keys().cloned());
+            self.written.extend(command.keys().cloned());
         }
-        let Some(Tracker { id, options, caching: [caching, _], .. }) = self.tracker.as_deref() else {
-            return;
-        };
-        if !options.is_broadcast && if *caching { !options.is_opt_out } else { !options.is_opt_in } {
-            let bytes_max =
-                (shard.service.memory.limits().limit_bytes as usize / MEMORY_SHARE).min(TABLE_BYTES_MAX);
-            command
-                .keys()
-                .for_each(|key| shard.redis.tracking.track(*id, key.key(), bytes_max, shard.random.word()));
+        if command.scope.tracks_script || !command.writes() && self.tracks_reads() {
+            command.keys().for_each(|key| track_key(shard, command.scope.client_id, key.key()));
         }
+    }
+
+    /// Whether the client wants to hear of changes to the keys that its running command reads.
+    pub(super) fn tracks_reads(&self) -> bool {
+        self.tracker.as_deref().is_some_and(|Tracker { options, caching: [caching, _], .. }| {
+            !options.is_broadcast && if *caching { !options.is_opt_out } else { !options.is_opt_in }
+        })
     }
 
     /// Invalidates the keys that the last commands have written, for the clients of this node.
@@ -313,6 +313,11 @@ impl Session {
         };
         bodies.into_iter().filter_map(message).collect()
     }
+}
+
+pub(in crate::doors::resp) fn track_key(shard: &RespShard, client_id: i64, key: &[u8]) {
+    let bytes_max = (shard.service.memory.limits().limit_bytes as usize / MEMORY_SHARE).min(TABLE_BYTES_MAX);
+    shard.redis.tracking.track(client_id, key, bytes_max, shard.random.word());
 }
 
 const PREFIXES_MAX: usize = 256;

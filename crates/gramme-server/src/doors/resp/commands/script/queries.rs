@@ -3,12 +3,14 @@
 use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::{keyspace, publish, scan};
 use crate::doors::resp::conn::scope::Scope;
+use crate::doors::resp::session::tracking::track_key;
 use crate::doors::resp::session::{cluster, command, help, server};
 use crate::doors::resp::word;
 use crate::keys::databases::{self, Closed};
 use crate::telemetry::audit;
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
+use gramme_commands::script::tracking;
 use gramme_commands::script::{Query, scan_page};
 use gramme_core::bucket::Mode;
 use gramme_core::limits::{DATABASES, SCRIPT_MEMORY_BYTES_MAX};
@@ -26,6 +28,10 @@ pub(in crate::doors::resp) async fn answer(
     let Some(mut query) = Query::decode(encoded.clone()) else {
         return replies.push((encoded, unknown()));
     };
+    if query.words[0] == tracking::QUERY {
+        query.words[1..].iter().for_each(|key| track_key(shard, scope.client_id, key));
+        return replies.push((encoded, Reply::Ok));
+    }
     // A script that loops over SCAN would rerun for every page. To avoid that, use larger pages, and prefetch as many as it has already
     // read.
     let pages = replies.iter().filter(|(earlier, _)| query.is_same_scan(earlier)).count();
