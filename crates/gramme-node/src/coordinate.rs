@@ -48,12 +48,40 @@ pub(crate) use watch::{watch, watch_here};
 
 use crate::env::Mono;
 use crate::peers::Arrival;
-use crate::shard::Node;
+use crate::shard::Layer;
 use gramme_core::limits::FALLBACK_AFTER_MS_MAX;
 use gramme_core::{PartitionId, Quorum};
 use gramme_wire::{Acks, Done, Failure, Put, Reason};
 use std::time::Duration;
 use tokio::sync::oneshot;
+
+use crate::shard::state::{FastPath, Repairs};
+use crate::shard::{Shard, layer};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+layer! {
+    /// A shard that runs gets, puts and listings across the replicas.
+    pub struct Coordinator(CoordinatorState {
+        below: Shard,
+        fast_path: FastPath,
+        /// The budget for hedged reads.
+        hedges: Cell<u64>,
+        repairs: RefCell<Repairs>,
+    });
+}
+
+impl Coordinator {
+    pub(crate) fn new(below: Shard) -> Coordinator {
+        let fast_path = FastPath::new(below.options.shard, below.env.random());
+        Coordinator(Rc::new(CoordinatorState {
+            below,
+            fast_path,
+            hedges: Cell::new(0),
+            repairs: RefCell::default(),
+        }))
+    }
+}
 
 /// If a replica has not replied after this time, the coordinator also asks the next one.
 const OVERDUE: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MAX);
@@ -65,7 +93,7 @@ fn acks(quorum: &Quorum) -> Acks {
 
 /// Writes a key. Off the fast path, the put has its own task, so it finishes even if the caller drops the future.
 pub(crate) async fn put(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     put: Put,
     arrival: Arrival,

@@ -15,7 +15,7 @@ pub(crate) use door::{read, read_strict};
 pub(crate) use home::serve;
 pub use reader::{Batch, Reader};
 
-use crate::shard::Node;
+use crate::strict::Strict;
 use std::time::Duration;
 
 /// Returns the refusal for a bucket without a feed.
@@ -26,9 +26,9 @@ pub fn no_feed(bucket: &str) -> String {
 }
 
 /// Sleeps until the next tick. All partitions of a shard wake together, so that their messages share system calls.
-async fn next_tick(node: &Node) {
-    let now = node.0.env.now();
-    node.0.env.sleep_until(now + Duration::from_nanos(TICK_NS - now.0 % TICK_NS)).await;
+async fn next_tick(node: &Strict) {
+    let now = node.env.now();
+    node.env.sleep_until(now + Duration::from_nanos(TICK_NS - now.0 % TICK_NS)).await;
 }
 
 /// The timeout of a call, which includes its wait for changes.

@@ -23,38 +23,56 @@ mod sizes;
 mod status;
 mod strict;
 
-use crate::coordinate;
+use crate::coordinate::{self, Coordinator};
 use crate::data_state::DataState;
 use crate::env::{Env, Mono};
+use crate::heal::Healer;
 use crate::heal::regions::requests;
 use crate::heal::trees;
 use crate::heal::{closing, exchange, handoff, hint_holders, merge_siblings, reclaim, repair_row};
-use crate::peers::Arrival;
+use crate::peers::{Arrival, Once};
 use crate::request::{Call, ClientState, Request, Response};
+use crate::ring::Membership;
 use crate::ring::{cluster_gossip, install, leave, lost_votes, startup, steps, strict_buckets};
 use crate::ring::{notifications, upgrade, users, votes};
-use crate::shard::{Node, Options};
-use crate::transact::{self, Popped};
+use crate::shard::Layer;
+use crate::shard::Options;
+use crate::shard::{Shard, layer};
+use crate::strict::Strict;
+use crate::transact::{self, Popped, Transactor};
 use gramme_core::bucket::Level;
 use gramme_core::{Key, PartitionId};
 use gramme_storage::EngineError;
 use gramme_wire::transact::{Ran, Run};
 use gramme_wire::{Failure, PeerReply, Put};
+use std::cell::RefCell;
 use std::pin::Pin;
+use std::rc::Rc;
 use strict::Route;
 
 /// A boxed future. Boxing ensures that the code behind it is compiled once with this crate, not again in every crate that awaits it.
 pub(crate) type Pending<T> = Pin<Box<dyn Future<Output = T>>>;
+
+layer! {
+    /// A handle to one shard, with all its layers; clones share it.
+    pub struct Node(NodeState {
+        below: Membership,
+        /// The requests of peers that must not run twice.
+        once: RefCell<Once>,
+    });
+}
 
 impl Node {
     /// Opens the shard: loads its seen clocks and bucket settings, and gives every replica a new incarnation in one batch, which is durable
     /// before this resolves. On a full disk the shard opens read-only, and accepts no writes until that batch is durable.
     pub fn open(env: Env, options: Options) -> Pending<Result<Node, EngineError>> {
         Box::pin(async move {
-            let node = Node::open_shard(env, options).await?;
-            node.0.startup.began.set(node.0.env.now());
-            if node.0.options.shard == 0 {
-                if node.0.options.directory == DataState::Refilling {
+            let (shard, acceptor) = Shard::open_shard(env, options).await?;
+            let strict = Strict::new(Transactor::new(Coordinator::new(shard)));
+            let below = Membership::new(Healer::new(strict), acceptor);
+            let node = Node(Rc::new(NodeState { below, once: RefCell::default() }));
+            if node.options.shard == 0 {
+                if node.options.directory == DataState::Refilling {
                     votes::forget(&node);
                 }
                 steps::update_runtime(&node);
@@ -72,33 +90,35 @@ impl Node {
     }
 
     async fn serve_loop(self) {
-        self.0.env.spawn("pulse", self.clone().heartbeat_loop());
-        self.0.env.spawn("plain requests", coordinate::timeout_loop(self.clone()));
-        self.0.env.spawn("rounds", transact::tick_loop(self.clone()));
-        self.0.env.spawn("put back", transact::put_back_loop(self.clone(), strict::submit_put_back));
-        self.0.env.spawn("handoff", handoff::run_loop(self.clone()));
-        self.0.env.spawn("layouts", install::run_loop(self.clone()));
-        self.0.env.spawn("hand over", leave::run_loop(self.clone()));
-        self.0.env.spawn("repair rows", repair_row::run_loop(self.clone()));
-        self.0.env.spawn("name what is damaged", repair_row::locate::run_loop(self.clone()));
-        if self.0.options.exchange {
-            self.0.env.spawn("exchange", exchange::run_loop(self.clone()));
+        let (healer, membership, node): (&Healer, &Membership, _) = (&self, &self, self.clone());
+        self.spawn("pulse", Node::heartbeat_loop);
+        Coordinator::spawn(&self, "plain requests", coordinate::timeout_loop);
+        Transactor::spawn(&self, "rounds", transact::tick_loop);
+        let submit = async move |run| strict::submit_put_back(&node, run).await;
+        Transactor::spawn(&self, "put back", async |node| transact::put_back_loop(node, submit).await);
+        healer.spawn("handoff", handoff::run_loop);
+        membership.spawn("layouts", install::run_loop);
+        membership.spawn("hand over", leave::run_loop);
+        healer.spawn("repair rows", repair_row::run_loop);
+        healer.spawn("name what is damaged", repair_row::locate::run_loop);
+        if self.options.exchange {
+            healer.spawn("exchange", exchange::run_loop);
         }
-        self.0.env.spawn("reclaim", reclaim::run_loop(self.clone()));
-        self.0.env.spawn("merge siblings", merge_siblings::run_loop(self.clone()));
-        self.0.env.spawn("hint holders", hint_holders::run_loop(self.clone()));
-        self.0.env.spawn("closing", closing::run_loop(self.clone()));
-        if self.0.options.shard == 0 {
-            self.0.env.spawn("cluster gossip", cluster_gossip::run_loop(self.clone()));
-            self.0.env.spawn("cluster news", cluster_gossip::apply_loop(self.clone()));
+        healer.spawn("reclaim", reclaim::run_loop);
+        healer.spawn("merge siblings", merge_siblings::run_loop);
+        healer.spawn("hint holders", hint_holders::run_loop);
+        healer.spawn("closing", closing::run_loop);
+        if self.options.shard == 0 {
+            membership.spawn("cluster gossip", cluster_gossip::run_loop);
+            membership.spawn("cluster news", cluster_gossip::apply_loop);
             startup::check_for_total_loss(&self);
-            self.0.env.spawn("vote again", lost_votes::recover_loop(self.clone()));
+            membership.spawn("vote again", lost_votes::recover_loop);
         }
         strict_buckets::follow_layouts(&self);
         trees::begin(&self);
         let mut events = Vec::new();
         loop {
-            self.0.env.recv_many(&mut events, EVENTS_MAX).await;
+            self.env.recv_many(&mut events, EVENTS_MAX).await;
             self.beat();
             for event in events.drain(..) {
                 self.handle_event(event);
@@ -125,7 +145,7 @@ impl Node {
             call.request,
             Request::Put(_) | Request::SetString(_) | Request::Restore(_) | Request::RestoreNew(_)
         );
-        if is_write && self.0.eviction.is_enabled() {
+        if is_write && self.eviction.is_enabled() {
             let key = if let Request::Put(put) | Request::SetString(put) = &call.request {
                 Some(&put.key)
             } else {
@@ -235,7 +255,7 @@ impl Node {
     }
 
     fn note_restore(&self, key: &Key) {
-        self.0.holes.note_restore(self.partition_of(key), self.0.env.now());
+        self.holes.note_restore(self.partition_of(key), self.env.now());
     }
 
     /// Submits a run of Redis commands for a client of this shard.
@@ -297,7 +317,7 @@ impl Node {
         self.finish_calls().await;
         trees::checkpoint_all(self);
         // A broken store has nothing left to make durable, and has already reported that it is broken.
-        let _ = self.0.store.wait_all().await;
+        let _ = self.store.wait_all().await;
     }
 }
 

@@ -30,3 +30,43 @@ mod retention;
 mod runner;
 mod scrub;
 pub(crate) mod trees;
+
+use crate::request::Verify;
+use crate::shard::layer;
+use crate::shard::state::{Audits, Exchange, Holes, Outcomes, Transfers};
+use crate::strict::Strict;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+layer! {
+    /// A shard that repairs and cleans up in the background.
+    pub struct Healer(HealerState {
+        below: Strict,
+        pub(crate) exchange: Exchange,
+        /// The partitions that wait to be compared with peers.
+        audits: Audits,
+        /// The running verification, or else the most recent one.
+        verify: RefCell<Option<Verify>>,
+        pub(crate) holes: Holes,
+        outcomes: Outcomes,
+        pub(crate) transfers: Transfers,
+        /// Whether the shard is switching to new layouts. Meanwhile it may be neither a home nor a former home of a partition.
+        pub(crate) opens_homes: Cell<bool>,
+    });
+}
+
+impl Healer {
+    pub(crate) fn new(below: Strict) -> Healer {
+        let (exchange, audits, verify, holes, outcomes, transfers, opens_homes) = Default::default();
+        Healer(Rc::new(HealerState {
+            below,
+            exchange,
+            audits,
+            verify,
+            holes,
+            outcomes,
+            transfers,
+            opens_homes,
+        }))
+    }
+}

@@ -49,3 +49,28 @@ pub(crate) mod transfers;
 pub(crate) mod upgrade;
 pub(crate) mod users;
 pub(crate) mod votes;
+
+use crate::heal::Healer;
+use crate::live::LiveLayouts;
+use crate::shard::layer;
+use crate::shard::state::{LayoutSwitch, RingChange, Startup};
+use gramme_core::paxos::Acceptor;
+use std::rc::Rc;
+
+layer! {
+    /// A shard that follows the ring, and takes part in its changes.
+    pub struct Membership(MembershipState {
+        below: Healer,
+        ring_change: RingChange,
+        pub(crate) startup: Startup,
+        pub(crate) layout_switch: LayoutSwitch,
+    });
+}
+
+impl Membership {
+    pub(crate) fn new(below: Healer, acceptor: Option<Acceptor>) -> Membership {
+        let ring_change = RingChange::new(acceptor, LiveLayouts::clone(&below.live.borrow()));
+        let (startup, layout_switch) = Default::default();
+        Membership(Rc::new(MembershipState { below, ring_change, startup, layout_switch }))
+    }
+}

@@ -85,7 +85,8 @@ pub(crate) use status::{best_survivor, locate, own_replica, statuses};
 use crate::env::Mono;
 use crate::peers::refused;
 use crate::request::Findings;
-use crate::shard::{Node, now_or_later};
+use crate::shard::Layer;
+use crate::shard::now_or_later;
 use crate::signal::Signal;
 use disk::Disk;
 use futures_util::future::{Either, join_all, select};
@@ -95,12 +96,56 @@ use gramme_wire::strict::{Description, StrictCall, StrictReply, StrictRequest};
 use gramme_wire::{PeerReply, PeerRequest, Reason};
 use raft::{Scope, Scoped};
 use replica::Replica;
-use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Mutex;
+
+use crate::env::{Fact, ShardTask};
+use crate::shard::layer;
+use crate::transact::Transactor;
+use std::collections::BTreeMap;
+use std::rc::Weak;
+use tokio::sync::oneshot;
+
+layer! {
+    /// A shard that serves strict buckets.
+    pub struct Strict(StrictState {
+        below: Transactor,
+        /// By partition. Their own tasks keep them alive.
+        groups: RefCell<BTreeMap<PartitionId, Weak<Group>>>,
+        pub(crate) opened_at: Mono,
+    });
+}
+
+impl Strict {
+    pub(crate) fn new(below: Transactor) -> Strict {
+        Strict(Rc::new(StrictState { opened_at: below.env.now(), below, groups: RefCell::default() }))
+    }
+
+    /// Runs work on a shard of this node, which may be this one. Returns `None` if that shard stops first.
+    async fn on_shard<T: Send + 'static>(
+        &self,
+        shard: usize,
+        work: impl AsyncFnOnce(Strict) -> T + Send + 'static,
+    ) -> Option<T> {
+        if shard == self.options.shard {
+            return Some(work(self.clone()).await);
+        }
+        let (sender, receiver) = oneshot::channel();
+        let start = |node: &Strict| {
+            now_or_later(node, "for another shard", async |node| _ = sender.send(work(node).await))
+        };
+        self.env.notify_shard(shard, Fact::Task(ShardTask::new(start)));
+        receiver.await.ok()
+    }
+
+    /// Starts the work that another shard has passed to [`Strict::on_shard`].
+    pub(crate) fn start_task(&self, task: &ShardTask) {
+        task.start(self);
+    }
+}
 
 /// A strict bucket at one shard. Every shard has a door, and the one that owns the bucket's partition may have a replica.
 struct Group {
@@ -118,20 +163,20 @@ struct Group {
 }
 
 impl Group {
-    fn find(node: &Node, id: GroupId) -> Option<Rc<Group>> {
+    fn find(node: &Strict, id: GroupId) -> Option<Rc<Group>> {
         Group::last_in(node, id.partition).filter(|group| group.bucket.group == id && !group.is_retired.get())
     }
 
-    fn named(node: &Node, name: &str) -> Option<Rc<Group>> {
+    fn named(node: &Strict, name: &str) -> Option<Rc<Group>> {
         Group::find(node, node.strict_buckets().get(name)?.group)
     }
 
-    fn last_in(node: &Node, partition: PartitionId) -> Option<Rc<Group>> {
-        node.0.strict_groups.borrow().get(&partition)?.upgrade()?.downcast().ok()
+    fn last_in(node: &Strict, partition: PartitionId) -> Option<Rc<Group>> {
+        node.groups.borrow().get(&partition)?.upgrade()
     }
 
-    fn all(node: &Node) -> Vec<Rc<Group>> {
-        let partitions = Vec::from_iter(node.0.strict_groups.borrow().keys().copied());
+    fn all(node: &Strict) -> Vec<Rc<Group>> {
+        let partitions = Vec::from_iter(node.groups.borrow().keys().copied());
         partitions.into_iter().filter_map(|partition| Group::last_in(node, partition)).collect()
     }
 
@@ -150,7 +195,7 @@ impl Group {
 }
 
 /// Makes this shard's groups those of the layout, and removes the rows of former strict buckets.
-pub(crate) fn follow_layouts(node: &Node) {
+pub(crate) fn follow_layouts(node: &Strict) {
     let strict = node.strict_buckets();
     for group in Group::all(node).iter().filter(|group| !strict.all().contains(&group.bucket)) {
         group.is_retired.set(true);
@@ -168,8 +213,8 @@ pub(crate) fn follow_layouts(node: &Node) {
     }
 }
 
-fn start(node: &Node, bucket: StrictBucket) {
-    let (scope, partition) = (Scope::new(node.0.env.clone(), node.timeouts()), bucket.group.partition);
+fn start(node: &Strict, bucket: StrictBucket) {
+    let (scope, partition) = (Scope::new(node.env.clone(), node.timeouts()), bucket.group.partition);
     let (has_rows, rows_lock) = (Cell::new(is_own(node, partition)), rows_lock(node, partition));
     let (door, replica, is_retired, retired) = Default::default();
     let group = Rc::new(Group {
@@ -182,7 +227,7 @@ fn start(node: &Node, bucket: StrictBucket) {
         is_retired,
         retired,
     });
-    node.0.strict_groups.borrow_mut().insert(partition, Rc::downgrade(&(group.clone() as Rc<dyn Any>)));
+    node.groups.borrow_mut().insert(partition, Rc::downgrade(&group));
     let node = node.clone();
     let keep = async move {
         if is_own(&node, partition) {
@@ -195,16 +240,16 @@ fn start(node: &Node, bucket: StrictBucket) {
     scope.env.spawn("strict bucket", Scoped::new(&scope, keep));
 }
 
-fn is_own(node: &Node, partition: PartitionId) -> bool {
-    node.shard_of(partition) == node.0.options.shard
+fn is_own(node: &Strict, partition: PartitionId) -> bool {
+    node.shard_of(partition) == node.options.shard
 }
 
-fn rows_lock(node: &Node, partition: PartitionId) -> Rc<Mutex<()>> {
+fn rows_lock(node: &Strict, partition: PartitionId) -> Rc<Mutex<()>> {
     Group::last_in(node, partition).map(|last| last.rows_lock.clone()).unwrap_or_default()
 }
 
 /// Hands over the groups that this shard leads, before it stops.
-pub(crate) async fn hand_over_all(node: &Node) {
+pub(crate) async fn hand_over_all(node: &Strict) {
     let hand_over = |group: Rc<Group>| {
         let (node, replica) = (node.clone(), group.replica()?);
         Some(Scoped::new(&group.scope, async move { handover::hand_over(&node, &replica).await }))
@@ -213,7 +258,7 @@ pub(crate) async fn hand_over_all(node: &Node) {
 }
 
 /// Returns the names of the buckets of which this shard has a running replica.
-pub(crate) fn replicated_here(node: &Node) -> Vec<String> {
+pub(crate) fn replicated_here(node: &Strict) -> Vec<String> {
     Group::all(node)
         .iter()
         .filter(|group| group.replica().is_some())
@@ -222,7 +267,7 @@ pub(crate) fn replicated_here(node: &Node) -> Vec<String> {
 }
 
 /// Rereads this shard's replica of a bucket, and repairs it. Also returns whether it got to the end.
-pub(crate) async fn verify(node: &Node, name: &str) -> (Findings, bool) {
+pub(crate) async fn verify(node: &Strict, name: &str) -> (Findings, bool) {
     let Some(group) = Group::named(node, name) else { return Default::default() };
     let node = node.clone();
     let scrub = Scoped::new(&group.scope.clone(), async move {
@@ -240,7 +285,7 @@ pub(crate) async fn verify(node: &Node, name: &str) -> (Findings, bool) {
 
 /// Serves a peer's request.
 pub(crate) fn receive(
-    node: &Node,
+    node: &Strict,
     partition: PartitionId,
     StrictCall { incarnation, request }: StrictCall,
     deadline: Mono,
@@ -254,7 +299,12 @@ pub(crate) fn receive(
     });
 }
 
-async fn serve_here(node: Node, id: GroupId, request: StrictRequest, deadline: Mono) -> Option<StrictReply> {
+async fn serve_here(
+    node: Strict,
+    id: GroupId,
+    request: StrictRequest,
+    deadline: Mono,
+) -> Option<StrictReply> {
     if request == StrictRequest::Prepare {
         return found::prepare_here(&node, id).await;
     }
@@ -266,7 +316,7 @@ async fn serve_here(node: Node, id: GroupId, request: StrictRequest, deadline: M
 /// Whether this shard votes in every group of which its node is a home, together with the other homes. A ring change waits for that,
 /// unless it declares members lost: a group may then have lost its majority, and must not hold up the ordinary buckets. Nor must a group in
 /// another region.
-pub(crate) fn has_joined_all(node: &Node) -> bool {
+pub(crate) fn has_joined_all(node: &Strict) -> bool {
     let has_joined = |group: &Rc<Group>| {
         group.bucket.remote.is_some()
             || !is_home(node, group)
@@ -276,34 +326,34 @@ pub(crate) fn has_joined_all(node: &Node) -> bool {
 }
 
 /// Whether this shard has no replica of a strict bucket at a node that is not its home.
-pub(crate) fn has_left_all(node: &Node) -> bool {
+pub(crate) fn has_left_all(node: &Strict) -> bool {
     own_groups(node).iter().all(|group| !group.has_rows.get() || is_home(node, group))
 }
 
-fn own_groups(node: &Node) -> Vec<Rc<Group>> {
+fn own_groups(node: &Strict) -> Vec<Rc<Group>> {
     let is_current =
         |group: &Rc<Group>| !group.is_retired.get() && is_own(node, group.bucket.group.partition);
     Group::all(node).into_iter().filter(is_current).collect()
 }
 
-fn is_home(node: &Node, group: &Group) -> bool {
+fn is_home(node: &Strict, group: &Group) -> bool {
     node.strict_homes(&group.bucket.name).contains(&node.id())
 }
 
-fn is_responsive(node: &Node, peer: NodeId) -> bool {
+fn is_responsive(node: &Strict, peer: NodeId) -> bool {
     node.reaches(peer) && !node.is_silent(peer)
 }
 
 /// Asks a peer, or this node itself. Returns `None` after a refusal or a timeout.
 async fn ask(
-    node: &Node,
+    node: &Strict,
     peer: NodeId,
     id: GroupId,
     request: StrictRequest,
     timeout: Duration,
 ) -> Option<StrictReply> {
     if peer == node.id() {
-        let deadline = node.0.env.now() + timeout;
+        let deadline = node.env.now() + timeout;
         let serve = async move |node| serve_here(node, id, request, deadline).await;
         return node.on_shard(node.shard_of(id.partition), serve).await?;
     }
@@ -311,27 +361,27 @@ async fn ask(
 }
 
 async fn ask_peer(
-    node: &Node,
+    node: &Strict,
     peer: NodeId,
     id: GroupId,
     request: StrictRequest,
     timeout: Duration,
 ) -> Option<StrictReply> {
     let call = Box::new(StrictCall { incarnation: id.incarnation, request });
-    match node.0.routes.ask(peer, id.partition, PeerRequest::Strict(call), timeout).await? {
+    match node.routes.ask(peer, id.partition, PeerRequest::Strict(call), timeout).await? {
         PeerReply::Strict(reply) => Some(*reply),
         _ => None,
     }
 }
 
 /// Returns `None` if the node does not reply or its replica is not running, and `Some(None)` if it has none.
-async fn describe(node: &Node, peer: NodeId, id: GroupId) -> Option<Option<Description>> {
+async fn describe(node: &Strict, peer: NodeId, id: GroupId) -> Option<Option<Description>> {
     match ask(node, peer, id, StrictRequest::Describe, describe_timeout(node)).await? {
         StrictReply::Described(description) => Some(description),
         _ => None,
     }
 }
 
-fn describe_timeout(node: &Node) -> Duration {
+fn describe_timeout(node: &Strict) -> Duration {
     node.timeouts().silence()
 }

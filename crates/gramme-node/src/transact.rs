@@ -72,8 +72,8 @@ pub(crate) use watch::{
 };
 
 use crate::env::{Envelope, Fact, Mono};
+use crate::shard::now_or_later;
 use crate::shard::state::Mail;
-use crate::shard::{Node, now_or_later};
 use gramme_core::limits::{BUSY_FROM_MS, REQUEST_MS_MAX};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{NodeId, PartitionId};
@@ -82,9 +82,40 @@ use gramme_wire::transact::Transact;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::coordinate::Coordinator;
+use crate::shard::layer;
+use crate::shard::state::{Deliveries, Expiring, Mailbox, Rounds};
+use std::rc::Rc;
+
+layer! {
+    /// A shard that runs Redis commands.
+    pub struct Transactor(TransactorState {
+        below: Coordinator,
+        rounds: Rounds,
+        deliveries: Deliveries,
+        expiring: Expiring,
+    });
+}
+
+impl Transactor {
+    pub(crate) fn new(below: Coordinator) -> Transactor {
+        below.locks.start_numbers(below.env.random());
+        let (rounds, (deliveries, expiring)) = (Rounds::new(below.env.now()), Default::default());
+        Transactor(Rc::new(TransactorState { below, rounds, deliveries, expiring }))
+    }
+
+    /// Registers a mailbox, which gets ticks until it is removed. Also returns its number.
+    fn open_mailbox(&self) -> (u64, Rc<Mailbox>) {
+        let (number, mailbox) = (self.locks.next_number(), Rc::<Mailbox>::default());
+        self.rounds.mailboxes.borrow_mut().insert(number, mailbox.clone());
+        self.locks.keep_ticking();
+        (number, mailbox)
+    }
+}
+
 /// Dispatches a message from any shard in the cluster, including this one.
-pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: Mono) {
-    node.0.rounds.keep_ticking();
+pub(crate) fn receive(node: &Transactor, from: Address, message: Transact, deadline: Mono) {
+    node.locks.keep_ticking();
     match message {
         _ if names_unknown_partition(node, &message) => {}
         Transact::Run { id, queue, run, door_copy, first_attempt } => {
@@ -107,8 +138,8 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
         }
         Transact::Capacity(capacity) => refusals::record_capacity(node, from, capacity),
         Transact::Delivery(message) => delivery::receive(node, from, message),
-        Transact::Release { owner } => node.0.locks.release(owner),
-        Transact::Abandon { owner } => node.0.locks.abandon(owner),
+        Transact::Release { owner } => node.locks.release(owner),
+        Transact::Abandon { owner } => node.locks.abandon(owner),
         Transact::Commit(commit) => {
             now_or_later(node, "commit", async move |node| apply::apply(&node, from, commit, deadline).await);
         }
@@ -136,9 +167,8 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
 }
 
 /// Releases the locks of an attempt that has ended.
-fn abandon(node: &Node, primary: Address, owner: Owner) {
+fn abandon(node: &Transactor, primary: Address, owner: Owner) {
     let has_restarted = node
-        .0
         .rounds
         .mailboxes
         .borrow()
@@ -152,8 +182,8 @@ fn abandon(node: &Node, primary: Address, owner: Owner) {
     );
 }
 
-fn names_unknown_partition(node: &Node, message: &Transact) -> bool {
-    let is_unknown = |partition: PartitionId| usize::from(partition.0) >= node.0.options.layout.partitions();
+fn names_unknown_partition(node: &Transactor, message: &Transact) -> bool {
+    let is_unknown = |partition: PartitionId| usize::from(partition.0) >= node.options.layout.partitions();
     match message {
         Transact::Lock(lock) => lock.keys.iter().any(|wanted| is_unknown(wanted.partition)),
         Transact::Commit(commit) => commit.changes.iter().any(|change| is_unknown(change.partition)),
@@ -164,34 +194,40 @@ fn names_unknown_partition(node: &Node, message: &Transact) -> bool {
     }
 }
 
-fn is_running(node: &Node, owner: Owner) -> bool {
-    let mailboxes = node.0.rounds.mailboxes.borrow();
+fn is_running(node: &Transactor, owner: Owner) -> bool {
+    let mailboxes = node.rounds.mailboxes.borrow();
     let is_current_attempt =
         mailboxes.get(&owner.round).is_some_and(|mailbox| mailbox.attempt.get() == owner.attempt);
     is_current_attempt && owner.executor == node.address()
 }
 
 /// Delivers a message to a round on this shard. Returns `false` if the round, or this owner's attempt, has ended.
-fn deliver_to_round(node: &Node, round: u64, owner: Option<Owner>, from: Address, message: Transact) -> bool {
-    let mailbox = node.0.rounds.mailboxes.borrow().get(&round).cloned();
+fn deliver_to_round(
+    node: &Transactor,
+    round: u64,
+    owner: Option<Owner>,
+    from: Address,
+    message: Transact,
+) -> bool {
+    let mailbox = node.rounds.mailboxes.borrow().get(&round).cloned();
     let mailbox = mailbox.filter(|_| owner.is_none_or(|owner| is_running(node, owner)));
     mailbox.map(|mailbox| mailbox.push(Mail::Message(from, message))).is_some()
 }
 
 /// Sends a message to a shard. Returns `false` if it definitely will not arrive.
-fn send(node: &Node, to: Address, message: Transact) -> bool {
+fn send(node: &Transactor, to: Address, message: Transact) -> bool {
     send_to_partition(
         node,
         to.node,
         PartitionId(to.shard.into()),
         message,
-        node.0.env.now() + node.timeouts().request(),
+        node.env.now() + node.timeouts().request(),
     )
 }
 
 /// Sends a message to the shard of a node that owns a partition.
 fn send_to_partition(
-    node: &Node,
+    node: &Transactor,
     to: NodeId,
     partition: PartitionId,
     mut message: Transact,
@@ -207,28 +243,28 @@ fn send_to_partition(
         change_id::strip(&mut commit.changes);
     }
     let request = PeerRequest::Transact { shard: node.address().shard, message: Box::new(message) };
-    node.0.routes.send_once(to, partition, request, deadline)
+    node.routes.send_once(to, partition, request, deadline)
 }
 
 /// Delivers a message to a shard of this process.
-fn send_local(node: &Node, shard: usize, from: Address, message: Transact, deadline: Mono) {
-    if shard == node.0.options.shard {
+fn send_local(node: &Transactor, shard: usize, from: Address, message: Transact, deadline: Mono) {
+    if shard == node.options.shard {
         receive(node, from, message, deadline);
     } else {
-        node.0.env.notify_shard(shard, Fact::Transact(Box::new(Envelope { from, message, deadline })));
+        node.env.notify_shard(shard, Fact::Transact(Box::new(Envelope { from, message, deadline })));
     }
 }
 
 /// Keeps the items that belong to this shard's partitions, and returns the others by shard. There are others only if the sender has a
 /// different number of shards.
 fn split_by_shard<T>(
-    node: &Node,
+    node: &Transactor,
     items: &mut Vec<T>,
     partition_of: impl Fn(&T) -> PartitionId,
 ) -> BTreeMap<usize, Vec<T>> {
     let mut others: BTreeMap<usize, Vec<T>> = BTreeMap::new();
-    if node.0.options.shards > 1 {
-        for item in items.extract_if(.., |item| node.shard_of(partition_of(item)) != node.0.options.shard) {
+    if node.options.shards > 1 {
+        for item in items.extract_if(.., |item| node.shard_of(partition_of(item)) != node.options.shard) {
             others.entry(node.shard_of(partition_of(&item))).or_default().push(item);
         }
     }
@@ -237,40 +273,40 @@ fn split_by_shard<T>(
 
 /// Warns all shards of all nodes that a command may block some of them for `ms`, so that they extend their timeouts. Does nothing if the
 /// delay is too short to look like a failure.
-pub(crate) async fn announce_work(node: &Node, ms: u64) {
+pub(crate) async fn announce_work(node: &Transactor, ms: u64) {
     if ms < BUSY_FROM_MS {
         return;
     }
     let busy = Transact::Busy { ms: ms.min(REQUEST_MS_MAX) as u32 };
     for member in node.peers().chain([node.id()]) {
-        (0..node.0.options.shards)
+        (0..node.options.shards)
             .for_each(|shard| _ = send(node, Address { node: member, shard: shard as u8 }, busy.clone()));
     }
     // Let the messages go out before the work starts.
-    node.0.env.yield_now().await;
+    node.env.yield_now().await;
 }
 
 /// Whether a commit with this much work may outlast the usual deadlines of its doors and locks.
-fn is_long_work(node: &Node, ms: u64) -> bool {
+fn is_long_work(node: &Transactor, ms: u64) -> bool {
     Duration::from_millis(WORK_FACTOR * ms) > node.timeouts().commit_wait()
 }
 
 /// A short command, such as COPY or a script, can have a large commit. Its door cannot know that in advance.
-fn extend_timeouts(node: &Node, executor: NodeId, ms: u64) {
-    let (now, ms) = (node.0.env.now(), ms.min(REQUEST_MS_MAX));
-    node.0.reach.borrow_mut().mark_busy(now + Duration::from_millis(ms));
+fn extend_timeouts(node: &Transactor, executor: NodeId, ms: u64) {
+    let (now, ms) = (node.env.now(), ms.min(REQUEST_MS_MAX));
+    node.reach.borrow_mut().mark_busy(now + Duration::from_millis(ms));
     if !is_long_work(node, ms) {
         return;
     }
     let until = now + node.timeouts().commit_wait() + Duration::from_millis(WORK_FACTOR * ms);
-    for run in node.0.rounds.submitted.borrow_mut().values_mut() {
+    for run in node.rounds.submitted.borrow_mut().values_mut() {
         // Other commits of that executor must not keep a run waiting forever.
         if run.claim.is_some_and(|(holder, _)| holder.node == executor) {
             run.deadline = run.deadline.max(until.min(run.sent_at + COMMIT_WAIT_MAX));
         }
     }
     for (_, tenure) in
-        node.0.locks.tenures.borrow_mut().iter_mut().filter(|(owner, _)| owner.executor.node == executor)
+        node.locks.tenures.borrow_mut().iter_mut().filter(|(owner, _)| owner.executor.node == executor)
     {
         tenure.ends_at = tenure.ends_at.max(until);
     }

@@ -4,31 +4,31 @@
 //! [spreads](super::spread) each record alone. That is safe because merging a record twice changes nothing.
 
 use super::OVERDUE;
+use crate::coordinate::Coordinator;
 use crate::env::Mono;
 use crate::peers::{Gather, PeerOutcome, Step};
 use crate::probe::Probe;
-use crate::shard::Node;
 use crate::shard::merge_batch::merge_batch;
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::{PeerReply, PeerRequest, Replicated};
 use std::collections::BTreeMap;
 
 /// Whether this shard's partitions belong to several shards at some peer.
-pub(super) fn must_split(node: &Node) -> bool {
-    !node.0.options.shards.is_multiple_of(node.0.env.shard_stride())
+pub(super) fn must_split(node: &Coordinator) -> bool {
+    !node.options.shards.is_multiple_of(node.env.shard_stride())
 }
 
 /// Splits items of this shard into groups that belong to one shard at every peer too. There is only one, unless some peer has another
 /// number of shards.
 pub(super) fn split_for_peers<T>(
-    node: &Node,
+    node: &Coordinator,
     items: Vec<T>,
     partition_of: impl Fn(&T) -> PartitionId,
 ) -> Vec<Vec<T>> {
     if !must_split(node) {
         return Vec::from_iter((!items.is_empty()).then_some(items));
     }
-    let stride = node.0.env.shard_stride();
+    let stride = node.env.shard_stride();
     let mut groups: BTreeMap<usize, Vec<T>> = BTreeMap::new();
     for item in items {
         groups.entry(usize::from(partition_of(&item).0) % stride).or_default().push(item);
@@ -38,7 +38,7 @@ pub(super) fn split_for_peers<T>(
 
 /// Records that have been sent to their homes.
 pub(super) struct Batch {
-    node: Node,
+    node: Coordinator,
     pub(super) gather: Gather,
     /// The most records that one home has got.
     records_max: usize,
@@ -48,7 +48,7 @@ impl Batch {
     /// Sends each record to the home that it is paired with, which may be this node. The records must be one group of
     /// [`split_for_peers`], and `partition` that of one of them.
     pub(super) fn send(
-        node: &Node,
+        node: &Coordinator,
         (partition, fence): (PartitionId, u64),
         records: impl Iterator<Item = (NodeId, Replicated)>,
         deadline: Mono,
@@ -56,21 +56,21 @@ impl Batch {
         let mut messages: BTreeMap<NodeId, Vec<Replicated>> = BTreeMap::new();
         records.for_each(|(home, record)| messages.entry(home).or_default().push(record));
         let records_max = messages.values().map(Vec::len).max().unwrap_or(0);
-        let (gather, own) = (node.0.routes.open(partition, deadline), messages.remove(&node.id()));
+        let (gather, own) = (node.routes.open(partition, deadline), messages.remove(&node.id()));
         for (peer, records) in messages {
             gather.ask(peer, PeerRequest::MergeBatch { fence, records });
         }
         if let Some(own) = own {
             merge_batch(node, node.id(), fence, own, gather.ask_here(node.id()));
         }
-        node.0.env.probe(Probe::BatchSent);
+        node.env.probe(Probe::BatchSent);
         Batch { node: node.clone(), gather, records_max }
     }
 
     /// Waits for the next home that has stored all its records. Returns `None` if the batch must dissolve.
     pub(super) async fn next_ack(&mut self, mut until: Mono) -> Option<NodeId> {
         loop {
-            let (step, now) = (self.gather.next(until).await, self.node.0.env.now());
+            let (step, now) = (self.gather.next(until).await, self.node.env.now());
             match step {
                 Step::Outcome(home, PeerOutcome::Replied(PeerReply::Merge)) => return Some(home),
                 // Busy homes would get every record twice.
@@ -78,7 +78,7 @@ impl Batch {
                 _ => break,
             }
         }
-        self.node.0.env.probe(Probe::BatchDissolved);
+        self.node.env.probe(Probe::BatchDissolved);
         None
     }
 

@@ -7,17 +7,17 @@
 //! those of the homes. A silent home comes after the healthy fallbacks, since it is unlikely to reply. Only a strict read (`pr`) still
 //! needs it.
 
+use crate::coordinate::Coordinator;
 use crate::request::Health;
-use crate::shard::Node;
 use gramme_core::limits::N_MAX;
 use gramme_core::{NodeId, PartitionId};
 use std::collections::VecDeque;
 
 /// Returns the homes and the first [`FALLBACKS_UP_MAX`] healthy fallbacks, in the order in which a read asks them. Unhealthy fallbacks that
 /// precede those on the preference list are included.
-pub(crate) fn readers(node: &Node, partition: PartitionId) -> VecDeque<NodeId> {
-    let now = node.0.env.now();
-    let detector = node.0.detector.borrow();
+pub(crate) fn readers(node: &Coordinator, partition: PartitionId) -> VecDeque<NodeId> {
+    let now = node.env.now();
+    let detector = node.detector.borrow();
     let me = node.id();
     let live = node.live();
     let read_homes = live.reads().homes(partition);
@@ -47,7 +47,7 @@ pub(crate) fn readers(node: &Node, partition: PartitionId) -> VecDeque<NodeId> {
     let mut order = VecDeque::with_capacity(all.len());
     for members in all.chunk_by_mut(|one, next| one.class == next.class) {
         if matches!(members[0].class, HOME_UP | HOME_SLOW) {
-            by_two_choices(members, me, &mut order, || node.0.env.random());
+            by_two_choices(members, me, &mut order, || node.env.random());
         } else {
             members.sort_unstable();
             order.extend(members.iter().map(|member| member.id));

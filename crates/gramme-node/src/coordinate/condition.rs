@@ -4,10 +4,10 @@
 //! the same condition is applied. While nodes disagree about which home that is (during a failure or a network partition), the condition
 //! may hold for two writers at two coordinators. Both writes are then kept, as siblings.
 
+use crate::coordinate::Coordinator;
 use crate::coordinate::get;
 use crate::env::Mono;
 use crate::request::{Get, Got, Health};
-use crate::shard::Node;
 use gramme_core::bucket::Level;
 use gramme_core::{Outcome, PartitionId};
 use gramme_wire::{Expect, Failure, Put, Reason};
@@ -15,7 +15,7 @@ use gramme_wire::{Expect, Failure, Put, Reason};
 /// Reads the key and checks the put's condition, if it has one. If enough homes are reachable, only their replies count. If the read finds
 /// an earlier attempt at this put, the check passes, and the coordinator adopts that attempt.
 pub(crate) async fn check(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     put: &Put,
     deadline: Mono,
@@ -37,7 +37,7 @@ pub(crate) async fn check(
     let got = get(node, partition, read, deadline)
         .await
         .map_err(|failure| Failure { outcome: Outcome::NotApplied, ..failure })?;
-    let holds = put.find_in(&got.record).is_some() || is_met(put, &got, node.0.env.level());
+    let holds = put.find_in(&got.record).is_some() || is_met(put, &got, node.env.level());
     if holds { Ok(got) } else { Err(Failure::not_applied(Reason::Unexpected)) }
 }
 

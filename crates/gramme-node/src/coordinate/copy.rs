@@ -1,10 +1,10 @@
 //! Reads one page of a partition for a backup: complete records of all buckets, tombstones included. They are merged from a quorum of
 //! homes, so a backup contains what a quorum read would have returned.
 
+use crate::coordinate::Coordinator;
 use crate::coordinate::list::gather_page;
 use crate::env::Mono;
 use crate::request::{Copied, CopyPage};
-use crate::shard::Node;
 use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::bucket::Level;
@@ -13,7 +13,7 @@ use gramme_wire::{Failure, PeerRequest};
 
 /// Reads one page of everything in a partition, from as many homes as `need` says.
 pub(crate) async fn copy(
-    node: &Node,
+    node: &Coordinator,
     page: CopyPage,
     need: Level,
     deadline: Mono,

@@ -4,13 +4,13 @@
 //! A batch handles only the case where all homes are up, and have no record of the key, not even a tombstone. The caller sends the other
 //! puts one by one, as [conditional writes](super::condition) with the same request ids.
 
+use crate::coordinate::Coordinator;
 use crate::coordinate::batch::split_for_peers;
 use crate::coordinate::latest::are_absent;
 use crate::coordinate::{BatchBuilder, Origin, WriteBatch};
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::request::Health;
-use crate::shard::Node;
 use futures_util::future::join_all;
 use gramme_core::gossip::level::BULK_WRITES_FROM;
 use gramme_core::limits::CREATE_PUTS_MAX;
@@ -19,10 +19,15 @@ use gramme_wire::{Expect, PeerReply, PeerRequest, Put};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Sends each put to its key's first home. Returns the outcome of each.
-pub(crate) async fn create(node: &Node, puts: Vec<Put>, arrival: Arrival, deadline: Mono) -> Vec<Outcome> {
+pub(crate) async fn create(
+    node: &Coordinator,
+    puts: Vec<Put>,
+    arrival: Arrival,
+    deadline: Mono,
+) -> Vec<Outcome> {
     let mut outcomes = vec![Outcome::NotApplied; puts.len()];
     node.confirm_time(deadline).await;
-    if node.0.env.level() < BULK_WRITES_FROM || node.may_have_waited(arrival) {
+    if node.env.level() < BULK_WRITES_FROM || node.may_have_waited(arrival) {
         return outcomes;
     }
     let mut by_home: BTreeMap<NodeId, Vec<(usize, Put)>> = BTreeMap::new();
@@ -48,7 +53,7 @@ pub(crate) async fn create(node: &Node, puts: Vec<Put>, arrival: Arrival, deadli
 }
 
 async fn create_at(
-    node: &Node,
+    node: &Coordinator,
     home: NodeId,
     puts: Vec<Put>,
     arrival: Arrival,
@@ -58,8 +63,8 @@ async fn create_at(
         return create_here(node, &puts, arrival, deadline).await;
     }
     let (count, partition, timeout) =
-        (puts.len(), node.partition_of(&puts[0].key), deadline.since(node.0.env.now()));
-    match node.0.routes.ask(home, partition, PeerRequest::Create { puts }, timeout).await {
+        (puts.len(), node.partition_of(&puts[0].key), deadline.since(node.env.now()));
+    match node.routes.ask(home, partition, PeerRequest::Create { puts }, timeout).await {
         Some(PeerReply::Created { outcomes }) if outcomes.len() == count => outcomes,
         Some(PeerReply::Refused { failure }) if failure.outcome == Outcome::NotApplied => {
             vec![Outcome::NotApplied; count]
@@ -69,19 +74,24 @@ async fn create_at(
 }
 
 /// Coordinates the puts of keys whose first home is this shard. Returns the outcome of each.
-pub(crate) async fn create_here(node: &Node, puts: &[Put], arrival: Arrival, deadline: Mono) -> Vec<Outcome> {
+pub(crate) async fn create_here(
+    node: &Coordinator,
+    puts: &[Put],
+    arrival: Arrival,
+    deadline: Mono,
+) -> Vec<Outcome> {
     // A ring change waits for the requests that read from the old layout.
     let (_in_flight, live) = (node.track_in_flight(), node.live());
     let all = puts.iter().take(CREATE_PUTS_MAX).enumerate();
     let all = all.map(|(position, put)| Candidate { position, partition: node.partition_of(&put.key), put });
     let mut candidates: Vec<Candidate<'_>> = all.collect();
-    node.0.store.preload(candidates.iter().map(|candidate| (candidate.partition, &candidate.put.key))).await;
+    node.store.preload(candidates.iter().map(|candidate| (candidate.partition, &candidate.put.key))).await;
     candidates.retain(|candidate| candidate.is_new_here(node));
     let candidates = absent_at_other_homes(node, candidates).await;
     let mut outcomes = vec![Outcome::NotApplied; puts.len()];
-    let builder = BatchBuilder::new(node, candidates.len(), deadline.since(node.0.env.now()));
+    let builder = BatchBuilder::new(node, candidates.len(), deadline.since(node.env.now()));
     let Some(mut builder) = builder.filter(|_| node.live().fence() == live.fence()) else { return outcomes };
-    node.0.env.with_one_clock_reading(|| {
+    node.env.with_one_clock_reading(|| {
         for candidate @ Candidate { position, partition, put } in &candidates {
             if candidate.is_new_here(node) && builder.add(*partition, put, Origin::NewKey(arrival)) {
                 outcomes[*position] = Outcome::MaybeApplied;
@@ -108,26 +118,26 @@ struct Candidate<'p> {
 
 impl Candidate<'_> {
     /// Whether this shard is the key's first home, has no record of it, and has nothing to wait for before or after the write.
-    fn is_new_here(&self, node: &Node) -> bool {
+    fn is_new_here(&self, node: &Coordinator) -> bool {
         let (key, partition) = (&self.put.key, self.partition);
         let home = node.home(partition).filter(|home| node.is_complete(home));
         self.put.expect == Some(Expect::Absent)
             && home
-                .and_then(|home| node.0.store.cached_for_write(&home.row(key)))
+                .and_then(|home| node.store.cached_for_write(&home.row(key)))
                 .is_some_and(|own| own.is_empty())
             && first_home(node, partition) == Some(node.id())
-            && !node.0.locks.table.borrow().is_locked(partition, key)
+            && !node.locks.table.borrow().is_locked(partition, key)
             && node.regions_needed(key, None) == 0
             && !node.must_wait_for_eviction(node.is_cache(key.bucket()), Some(key))
     }
 }
 
-fn first_home(node: &Node, partition: PartitionId) -> Option<NodeId> {
-    node.0.live.borrow().fast_path_homes(partition)?.first().copied()
+fn first_home(node: &Coordinator, partition: PartitionId) -> Option<NodeId> {
+    node.live.borrow().fast_path_homes(partition)?.first().copied()
 }
 
 /// Returns the candidates of whose keys all other homes say that they have no record.
-async fn absent_at_other_homes<'p>(node: &Node, candidates: Vec<Candidate<'p>>) -> Vec<Candidate<'p>> {
+async fn absent_at_other_homes<'p>(node: &Coordinator, candidates: Vec<Candidate<'p>>) -> Vec<Candidate<'p>> {
     let keys: Vec<_> = candidates.iter().map(|candidate| (candidate.partition, &candidate.put.key)).collect();
     let are_absent = are_absent(node, &keys, |partition| node.co_homes(partition)).await;
     candidates

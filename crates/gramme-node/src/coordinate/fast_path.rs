@@ -20,13 +20,14 @@ pub(crate) use put::put;
 pub(super) use put::{FastPut, begin_put};
 pub(crate) use write_batch::{BatchBuilder, WriteBatch};
 
+use crate::coordinate::Coordinator;
 use crate::coordinate::OVERDUE;
 use crate::coordinate::get::HEDGE_BURST;
 use crate::coordinate::spread::FILL_SEATS;
 use crate::env::Mono;
 use crate::peers::{Detector, Gather, PeerOutcome, RequestKind, is_peer_failure, request_kind};
 use crate::request::Health;
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::shard::state::{AskedPeer, FastOp, FastRequest, PEERS_MAX, Stage};
 use gramme_core::limits::HEDGE_AFTER_MS_MIN;
 use gramme_core::{NodeId, PartitionId};
@@ -45,7 +46,7 @@ pub(super) struct Handover {
 
 /// The client's handle to a fast-path request. Dropping it early cancels a get, while a put continues.
 struct Client<'n> {
-    node: &'n Node,
+    node: &'n Coordinator,
     number: u64,
 }
 
@@ -56,7 +57,7 @@ impl Client<'_> {
         &self,
         mut on_quorum: impl FnMut(&mut FastRequest, Acks) -> T,
     ) -> Result<T, Box<Handover>> {
-        let requests = &self.node.0.fast_path;
+        let requests = &self.node.fast_path;
         poll_fn(|cx| {
             let poll = |request: &mut FastRequest| match request.stage {
                 Stage::Waiting if request.has_quorum() => {
@@ -86,7 +87,7 @@ impl Drop for Client<'_> {
             if let Stage::Waiting = request.stage {
                 request.stage = Stage::Responded;
                 if let FastOp::Get(_) = request.op {
-                    let (now, mut detector) = (node.0.env.now(), node.0.detector.borrow_mut());
+                    let (now, mut detector) = (node.env.now(), node.detector.borrow_mut());
                     request.awaited().for_each(|peer| {
                         detector.unanswered(peer, RequestKind::Read, now, now.since(request.began))
                     });
@@ -94,8 +95,8 @@ impl Drop for Client<'_> {
             }
             matches!(request.stage, Stage::General(_))
         };
-        if node.0.fast_path.with(self.number, hang_up) == Some(true) {
-            finish(node, into_handover(node.0.fast_path.take(self.number)));
+        if node.fast_path.with(self.number, hang_up) == Some(true) {
+            finish(node, into_handover(node.fast_path.take(self.number)));
         }
     }
 }
@@ -109,7 +110,7 @@ fn into_handover(taken: Option<FastRequest>) -> Option<Handover> {
 }
 
 /// Finishes a put in the background, once its client has its reply or has gone.
-fn finish(node: &Node, handover: Option<Handover>) {
+fn finish(node: &Coordinator, handover: Option<Handover>) {
     if let Some(handover) = handover.filter(|handover| matches!(handover.request.op, FastOp::Put(_))) {
         node.spawn("late answers of a put", async move |node| {
             crate::coordinate::put::finish(&node, handover).await
@@ -118,8 +119,8 @@ fn finish(node: &Node, handover: Option<Handover>) {
 }
 
 /// Returns the other homes, if all of them are healthy.
-fn other_homes(node: &Node, homes: &[NodeId], now: Mono) -> Option<[Option<AskedPeer>; PEERS_MAX]> {
-    let detector = node.0.detector.borrow();
+fn other_homes(node: &Coordinator, homes: &[NodeId], now: Mono) -> Option<[Option<AskedPeer>; PEERS_MAX]> {
+    let detector = node.detector.borrow();
     let mut asked = [None; PEERS_MAX];
     let others = homes.iter().filter(|&&home| home != node.id());
     for (slot, &peer) in asked.iter_mut().zip(others) {
@@ -132,8 +133,8 @@ fn other_homes(node: &Node, homes: &[NodeId], now: Mono) -> Option<[Option<Asked
 }
 
 /// Whether to force a request onto the general path, at random, for testing; see [`crate::shard::Options::mixes_paths`].
-pub(super) fn forces_slow_path(node: &Node) -> bool {
-    node.0.options.mixes_paths && node.0.env.random().is_multiple_of(8)
+pub(super) fn forces_slow_path(node: &Coordinator) -> bool {
+    node.options.mixes_paths && node.env.random().is_multiple_of(8)
 }
 
 /// Polls `work` once, and returns `None` if it would have to wait. Most work finishes immediately.
@@ -146,7 +147,7 @@ fn poll_once<T>(work: impl Future<Output = T>) -> Option<T> {
 
 /// Sends a request to these peers.
 fn send_to_peers(
-    node: &Node,
+    node: &Coordinator,
     number: u64,
     (partition, now, deadline): (PartitionId, Mono, Mono),
     asked: [Option<AskedPeer>; PEERS_MAX],
@@ -159,8 +160,8 @@ fn send_to_peers(
         let kind = request_kind(&body);
         let message =
             Message { correlation: number, partition, remaining_us, sent_ns: now.0, body: body.into() };
-        if node.0.env.send(peer, message) {
-            node.0.detector.borrow_mut().asked(peer, kind, now);
+        if node.env.send(peer, message) {
+            node.detector.borrow_mut().asked(peer, kind, now);
         } else {
             unsent.push((peer, PeerOutcome::Unsent));
         }
@@ -172,7 +173,7 @@ fn send_to_peers(
 
 /// Handles a peer's reply if it belongs to a fast-path request. Otherwise hands the reply back to the caller.
 pub(crate) fn on_reply(
-    node: &Node,
+    node: &Coordinator,
     from: NodeId,
     number: u64,
     reply: PeerReply,
@@ -192,9 +193,9 @@ pub(crate) fn on_reply(
             }
             (FastOp::Get(_), _) => (RequestKind::Read, false),
         };
-        let mut detector = node.0.detector.borrow_mut();
+        let mut detector = node.detector.borrow_mut();
         detector.replied(from, kind, now, now.since(request.began));
-        node.0.env.paths().to(from).acknowledged(request.began);
+        node.env.paths().to(from).acknowledged(request.began);
         if is_peer_failure(&reply) {
             detector.failed(from);
         }
@@ -204,7 +205,7 @@ pub(crate) fn on_reply(
         }
         Some((is_expected, request.waker_if_ready()))
     };
-    match node.0.fast_path.with(number, take).flatten() {
+    match node.fast_path.with(number, take).flatten() {
         None => return Some(reply),
         Some((true, client)) => {
             if forces_slow_path(node) {
@@ -218,11 +219,11 @@ pub(crate) fn on_reply(
 }
 
 /// Called when this node's own copy has become durable, or when writing it has failed.
-fn on_own_durable(node: &Node, number: u64, result: Result<(), EngineError>) {
+fn on_own_durable(node: &Coordinator, number: u64, result: Result<(), EngineError>) {
     if result.is_err() {
         return leave(node, number, &[]);
     }
-    let client = node.0.fast_path.with(number, |request| {
+    let client = node.fast_path.with(number, |request| {
         request.is_local_done = true;
         request.waker_if_ready()
     });
@@ -230,8 +231,8 @@ fn on_own_durable(node: &Node, number: u64, result: Result<(), EngineError>) {
 }
 
 /// Moves a request to the general path, along with any unexpected replies.
-fn leave(node: &Node, number: u64, unexpected: &[(NodeId, PeerOutcome)]) {
-    let client = node.0.fast_path.with(number, |request| {
+fn leave(node: &Coordinator, number: u64, unexpected: &[(NodeId, PeerOutcome)]) {
+    let client = node.fast_path.with(number, |request| {
         if let Stage::General(_) = request.stage {
             return None;
         }
@@ -239,7 +240,7 @@ fn leave(node: &Node, number: u64, unexpected: &[(NodeId, PeerOutcome)]) {
             FastOp::Get(_) => (RequestKind::Read, request.deadline),
             FastOp::Put(_) => (RequestKind::Merge, request.deadline + FILL_SEATS),
         };
-        let gather = node.0.routes.take_over(number, request.partition, end);
+        let gather = node.routes.take_over(number, request.partition, end);
         for peer in request.awaited() {
             let reply = unexpected.iter().find(|(from, _)| *from == peer).map(|(_, reply)| reply.clone());
             gather.add_asked(peer, kind, request.began, reply);
@@ -249,27 +250,27 @@ fn leave(node: &Node, number: u64, unexpected: &[(NodeId, PeerOutcome)]) {
     });
     match client.flatten() {
         Some(Some(client)) => client.into_iter().for_each(Waker::wake),
-        Some(None) => finish(node, into_handover(node.0.fast_path.take(number))),
+        Some(None) => finish(node, into_handover(node.fast_path.take(number))),
         None => {}
     }
 }
 
 /// Moves all requests that wait for a peer to the general path. Called when the last connection to it has closed.
-pub(crate) fn on_peer_lost(node: &Node, peer: NodeId) {
+pub(crate) fn on_peer_lost(node: &Coordinator, peer: NodeId) {
     let waits = |request: &FastRequest| request.awaited().any(|awaited| awaited == peer);
-    node.0.fast_path.find(Mono(u64::MAX), waits).into_iter().for_each(|number| leave(node, number, &[]));
+    node.fast_path.find(Mono(u64::MAX), waits).into_iter().for_each(|number| leave(node, number, &[]));
 }
 
 /// Every millisecond, moves requests whose replies are late to the general path.
-pub(crate) async fn timeout_loop(node: Node) {
-    let (env, requests) = (&node.0.env, &node.0.fast_path);
+pub(crate) async fn timeout_loop(node: Coordinator) {
+    let (env, requests) = (&node.env, &node.fast_path);
     loop {
         requests.begun.wait_for(|| (requests.len() > 0).then_some(())).await;
         env.sleep_until(env.now() + TICK).await;
         let now = env.now();
         let late = {
-            let detector = node.0.detector.borrow();
-            let may_hedge = node.0.hedges.get() < HEDGE_BURST;
+            let detector = node.detector.borrow();
+            let may_hedge = node.hedges.get() < HEDGE_BURST;
             requests.find(now - TIMEOUT_MIN, |request| is_late(request, &detector, may_hedge, now))
         };
         if !late.is_empty() {

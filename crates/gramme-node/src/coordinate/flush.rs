@@ -2,11 +2,11 @@
 //!
 //! That covers only what all homes have seen, and only while all of them reply. The caller deletes the remaining keys one by one.
 
+use crate::coordinate::Coordinator;
 use crate::coordinate::within;
 use crate::peers::Arrival;
 use crate::replica::Flush;
 use crate::request::{Flushed, Health};
-use crate::shard::Node;
 use crate::store::disk;
 use futures_util::future::join_all;
 use gramme_core::gossip::level::BULK_WRITES_FROM;
@@ -18,7 +18,7 @@ use gramme_wire::{Acks, Failure, PeerReply, PeerRequest, Reason};
 
 /// Flushes a partition at one home after another. Returns `None`, without removing anything, unless all homes take part.
 pub(crate) async fn flush(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     bucket: &str,
     arrival: Arrival,
@@ -39,14 +39,14 @@ pub(crate) struct Bound {
 }
 
 /// Returns `None` unless all homes take part.
-pub(crate) async fn flush_bound(node: &Node, partition: PartitionId) -> Option<Bound> {
+pub(crate) async fn flush_bound(node: &Coordinator, partition: PartitionId) -> Option<Bound> {
     let homes = homes_in_order(node, partition)?;
     Some(Bound { below: seen_by_all(node, partition, &homes).await?, homes })
 }
 
 /// Removes the bucket's values that the bound covers.
 pub(crate) async fn flush_below(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     bucket: &str,
     Bound { homes, below }: Bound,
@@ -69,7 +69,7 @@ pub(crate) async fn flush_below(
 /// Has the primary replace a strict bucket's former values `below` a frontier with tombstones. Unlike a flush, this works across holes.
 /// Returns how many keys it had.
 pub(crate) async fn delete_below(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     bucket: &str,
     below: &Frontier,
@@ -80,9 +80,9 @@ pub(crate) async fn delete_below(
 
 /// Returns the homes of a partition, if they hold its only copies and all are up. The primary comes first: every Redis command reads its
 /// copy, so a key that a client has seen vanish stays away.
-fn homes_in_order(node: &Node, partition: PartitionId) -> Option<Vec<NodeId>> {
+fn homes_in_order(node: &Coordinator, partition: PartitionId) -> Option<Vec<NodeId>> {
     let live = node.live();
-    let is_possible = node.0.env.level() >= BULK_WRITES_FROM
+    let is_possible = node.env.level() >= BULK_WRITES_FROM
         && usize::from(partition.0) < live.partitions()
         && live.is_stable()
         && node.current_regions().is_empty();
@@ -93,7 +93,7 @@ fn homes_in_order(node: &Node, partition: PartitionId) -> Option<Vec<NodeId>> {
 }
 
 /// Returns the writes that all these homes have seen, or `None` if one of them does not say.
-async fn seen_by_all(node: &Node, partition: PartitionId, homes: &[NodeId]) -> Option<Frontier> {
+async fn seen_by_all(node: &Coordinator, partition: PartitionId, homes: &[NodeId]) -> Option<Frontier> {
     let replies = join_all(homes.iter().map(|&home| ask(node, home, partition, PeerRequest::Seen))).await;
     let reports = replies.iter().map(|reply| match reply {
         Ok(PeerReply::Seen { writes }) => Some(writes),
@@ -104,7 +104,7 @@ async fn seen_by_all(node: &Node, partition: PartitionId, homes: &[NodeId]) -> O
 
 /// Flushes a partition at one home, page by page. Returns how many keys it had.
 async fn flush_at(
-    node: &Node,
+    node: &Coordinator,
     home: NodeId,
     partition: PartitionId,
     bucket: &str,
@@ -127,17 +127,17 @@ async fn flush_at(
 }
 
 async fn ask(
-    node: &Node,
+    node: &Coordinator,
     home: NodeId,
     partition: PartitionId,
     request: PeerRequest,
 ) -> Result<PeerReply, Reason> {
     let timeout = node.timeouts().request() * TIMEOUT_IN_REQUESTS;
     let reply = match home == node.id() {
-        true => within(node, node.0.env.now() + timeout, flush_here(node, partition, request))
-            .await
-            .transpose()?,
-        false => node.0.routes.ask(home, partition, request, timeout).await,
+        true => {
+            within(node, node.env.now() + timeout, flush_here(node, partition, request)).await.transpose()?
+        }
+        false => node.routes.ask(home, partition, request, timeout).await,
     };
     match reply {
         Some(PeerReply::Refused { failure }) => Err(failure.reason),
@@ -147,7 +147,7 @@ async fn ask(
 
 /// Serves a [`PeerRequest::Seen`] or a [`PeerRequest::Flush`].
 pub(crate) async fn flush_here(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     request: PeerRequest,
 ) -> Result<PeerReply, Reason> {
@@ -158,12 +158,12 @@ pub(crate) async fn flush_here(
     }
     let PeerRequest::Flush { bucket, below, after } = request else {
         // A home that could not take part must not let the others begin.
-        node.0.store.check().map_err(disk)?;
+        node.store.check().map_err(disk)?;
         let writes = home.bases_of(&home.seen());
         return if writes.is_crowded() { Err(Reason::Unsuitable) } else { Ok(PeerReply::Seen { writes }) };
     };
     check_bucket(&bucket).map_err(|error| Reason::Invalid(error.to_string()))?;
-    let rows_max = FLUSH_PAGE_KEYS_MAX.min(node.0.options.upkeep.page_records_max);
+    let rows_max = FLUSH_PAGE_KEYS_MAX.min(node.options.upkeep.page_records_max);
     let is_converted = node.strict_buckets().get(&bucket).is_some();
     let page = home
         .flush_page(Flush { bucket: &bucket, below: &below, is_converted }, after.as_ref(), rows_max)

@@ -9,13 +9,13 @@
 //! A node that was frozen refuses the puts that waited in its sockets instead of forwarding them, because a home could not know that they
 //! are late.
 
+use crate::coordinate::Coordinator;
 use crate::coordinate::explain::Explain;
 use crate::coordinate::put::{Remainder, put_here};
 use crate::env::Mono;
 use crate::peers::{Arrival, PeerOutcome, Step};
 use crate::probe::Probe;
 use crate::request::Health;
-use crate::shard::Node;
 use crate::store::disk;
 use gramme_core::limits::FALLBACK_AFTER_MS_MAX;
 use gramme_core::{NodeId, Outcome, PartitionId};
@@ -35,7 +35,7 @@ enum Attempt {
 
 /// Coordinates a put here or forwards it. Returns the result, and the work that remains on this node after the reply.
 pub(crate) async fn put_or_forward(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     mut put: Put,
     arrival: Arrival,
@@ -45,7 +45,7 @@ pub(crate) async fn put_or_forward(
     let mut tried = Vec::new();
     let (mut asked, mut silent) = (0, 0);
     // If there is no other candidate, the client gets this node's own problem as the reason.
-    let mut reason = node.0.store.check().map_or_else(disk, |()| Reason::Unavailable);
+    let mut reason = node.store.check().map_or_else(disk, |()| Reason::Unavailable);
     let mut outcome = Outcome::NotApplied;
     while asked < ATTEMPTS_MAX {
         let Some(candidate) = next_candidate(node, partition, &put, &tried) else { break };
@@ -63,7 +63,7 @@ pub(crate) async fn put_or_forward(
             continue;
         }
         tried.push(candidate);
-        if node.0.env.now() >= deadline {
+        if node.env.now() >= deadline {
             break;
         }
         if node.may_have_waited(arrival) {
@@ -71,11 +71,11 @@ pub(crate) async fn put_or_forward(
             break;
         }
         if asked + silent > 0 {
-            node.0.env.probe(Probe::ForwardedAgain);
+            node.env.probe(Probe::ForwardedAgain);
         }
         // The last candidate may take until the deadline.
         let is_last = asked + 1 == ATTEMPTS_MAX || !put.op.is_repeatable();
-        let now = node.0.env.now();
+        let now = node.env.now();
         let work = work_time(node, &put, deadline.since(now));
         let attempt_deadline = if is_last {
             deadline
@@ -123,7 +123,7 @@ pub(crate) async fn put_or_forward(
 /// Returns how long a coordinator may be too busy with a put's elements to reply. The put must not go to a second coordinator in that time,
 /// or the collection would get each element twice. A put that clears a collection does not state the collection's size, so the estimate
 /// comes from the extra time that its client has allowed.
-fn work_time(node: &Node, put: &Put, remaining: Duration) -> Duration {
+fn work_time(node: &Coordinator, put: &Put, remaining: Duration) -> Duration {
     let clears = put.op.clears_collection();
     let allowed =
         if clears { remaining.saturating_sub(node.timeouts().request()) / 2 } else { Duration::ZERO };
@@ -132,7 +132,7 @@ fn work_time(node: &Node, put: &Put, remaining: Duration) -> Duration {
 
 /// Corrects the reason if a coordinator refused a put because of the key's siblings. The coordinator reports only how many siblings there
 /// are. If the bucket allows more than that, the limit on their total size must have been the cause.
-fn correct_sibling_reason(node: &Node, put: &Put, failure: Failure) -> Failure {
+fn correct_sibling_reason(node: &Coordinator, put: &Put, failure: Failure) -> Failure {
     match failure.reason {
         Reason::TooManySiblings(count) if u64::from(count) < node.settings(put.key.bucket()).siblings_max => {
             Failure { reason: Reason::SiblingsTooLarge(count), ..failure }
@@ -166,9 +166,9 @@ fn with_earlier_attempts(
 ///
 /// Conditional puts, increments and changes of collections go to the key's first home, whichever door their clients use. That home checks
 /// them one at a time, so only one of several puts with the same condition is applied.
-fn next_candidate(node: &Node, partition: PartitionId, put: &Put, tried: &[NodeId]) -> Option<NodeId> {
+fn next_candidate(node: &Coordinator, partition: PartitionId, put: &Put, tried: &[NodeId]) -> Option<NodeId> {
     let me = node.id();
-    let can_write = node.0.store.check().is_ok();
+    let can_write = node.store.check().is_ok();
     let needs_first_home = put.needs_first_home();
     if !needs_first_home && node.home(partition).is_some() && can_write && !tried.contains(&me) {
         return Some(me);
@@ -183,8 +183,8 @@ fn next_candidate(node: &Node, partition: PartitionId, put: &Put, tried: &[NodeI
     let fallbacks = if needs_fallbacks { live.fallbacks(partition) } else { &[] };
     let list = homes.iter().chain(fallbacks).copied().enumerate();
     let candidates = list.filter(|(_, id)| is_candidate(id));
-    let detector = node.0.detector.borrow();
-    let now = node.0.env.now();
+    let detector = node.detector.borrow();
+    let now = node.env.now();
     // Nodes that are homes in all live layouts come first. One that is a home in only some counts as a fallback in the others.
     let kind = |rank: usize, id: NodeId| match rank < n {
         true if live.is_home_in_all(partition, id) => 0,
@@ -205,18 +205,18 @@ fn next_candidate(node: &Node, partition: PartitionId, put: &Put, tried: &[NodeI
 }
 
 async fn attempt(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     to: NodeId,
     put: &Put,
     work: Duration,
     deadline: Mono,
 ) -> Attempt {
-    node.0.env.probe(Probe::Forwarded);
+    node.env.probe(Probe::Forwarded);
     let body = PeerRequest::Forward { put: Box::new(put.clone()) };
     // The request carries this attempt's deadline, so that the candidate does not start the put after this node has stopped waiting. A late
     // put without a context would overwrite writes that were acknowledged in the meantime.
-    let mut gather = node.0.routes.fan_out(&[to], partition, body, deadline);
+    let mut gather = node.routes.fan_out(&[to], partition, body, deadline);
     // A put may be slow, so a ping shows sooner whether the candidate responds at all. If it was already silent when it was chosen, there
     // is no better candidate, and this node just waits for it. All homes are pinged together, so that if several are frozen, this node
     // notices them at once instead of waiting for each.
@@ -236,7 +236,7 @@ async fn attempt(
             Attempt::NotApplied(failure.reason)
         }
         Step::Outcome(_, PeerOutcome::Unsent) => Attempt::NotApplied(Reason::Unavailable),
-        Step::Timeout if node.0.env.now() < deadline => Attempt::Silent,
+        Step::Timeout if node.env.now() < deadline => Attempt::Silent,
         Step::Outcome(..) | Step::Timeout | Step::Exhausted => Attempt::TimedOut,
     }
 }

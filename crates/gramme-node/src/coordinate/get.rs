@@ -12,6 +12,7 @@ mod replies;
 
 pub(super) use ahead::get_as_primary;
 
+use crate::coordinate::Coordinator;
 use crate::coordinate::choose::readers;
 use crate::coordinate::explain::Explain;
 use crate::coordinate::fast_path::Handover;
@@ -22,8 +23,8 @@ use crate::live::LiveLayouts;
 use crate::peers::{Gather, PeerOutcome, Step};
 use crate::probe::{Operation, Probe};
 use crate::request::{Get, Got};
+use crate::shard::local;
 use crate::shard::state::{AskedPeer, FastOp};
-use crate::shard::{Node, local};
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
 use gramme_core::bucket::Mode;
@@ -36,7 +37,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 pub(crate) async fn get(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     get: Get,
     deadline: Mono,
@@ -46,19 +47,19 @@ pub(crate) async fn get(
 
 /// Like [`get`], but always waits for the reply of `primary`.
 pub(super) async fn get_with(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     get: Get,
     primary: Option<NodeId>,
     deadline: Mono,
 ) -> Result<Got, Failure> {
-    let began = node.0.env.now();
+    let began = node.env.now();
     Reading::begin(node, partition, get, primary, deadline)?.finish(began).await
 }
 
 /// Continues a get that has left the fast path.
 pub(super) async fn resume(
-    node: &Node,
+    node: &Coordinator,
     get: Get,
     primary: Option<NodeId>,
     handover: Handover,
@@ -76,7 +77,7 @@ pub(super) async fn resume(
 }
 
 struct Reading {
-    node: Node,
+    node: Coordinator,
     live: Rc<LiveLayouts>,
     get: Get,
     partition: PartitionId,
@@ -122,13 +123,13 @@ struct Reading {
 impl Reading {
     /// Asks as many replicas as the read needs.
     fn begin(
-        node: &Node,
+        node: &Coordinator,
         partition: PartitionId,
         get: Get,
         primary: Option<NodeId>,
         deadline: Mono,
     ) -> Result<Reading, Failure> {
-        let mut reading = Reading::new(node, partition, get, node.0.routes.open(partition, deadline))?;
+        let mut reading = Reading::new(node, partition, get, node.routes.open(partition, deadline))?;
         if let Some(primary) = primary {
             reading.primary = Some(Primary::Awaited(primary));
             reading.not_asked.retain(|&id| id != primary);
@@ -141,7 +142,7 @@ impl Reading {
     }
 
     /// Creates a read that has sent no requests yet. Fails if its options are invalid.
-    fn new(node: &Node, partition: PartitionId, get: Get, gather: Gather) -> Result<Reading, Failure> {
+    fn new(node: &Coordinator, partition: PartitionId, get: Get, gather: Gather) -> Result<Reading, Failure> {
         let settings = node.settings(get.key.bucket());
         let n = node.live().reads().n();
         let need = get.r.unwrap_or(settings.r).resolve(n).map_err(|e| Failure::invalid(format!("r: {e}")))?;
@@ -149,7 +150,7 @@ impl Reading {
             return Err(Failure::invalid(format!("pr is {}, but this cluster keeps N={n} copies", get.pr)));
         }
         gather.watch_silence(true);
-        let (now, deadline) = (node.0.env.now(), gather.deadline());
+        let (now, deadline) = (node.env.now(), gather.deadline());
         let row = rows::key_row(partition, KIND_DATA, &get.key);
         Ok(Reading {
             not_asked: readers(node, partition),
@@ -197,7 +198,7 @@ impl Reading {
     async fn finish(mut self, began: Mono) -> Result<Got, Failure> {
         let node = self.node.clone();
         let result = self.until_complete().await;
-        node.coordinated(Operation::Get, node.0.env.now().since(began), result.is_ok());
+        node.coordinated(Operation::Get, node.env.now().since(began), result.is_ok());
         let got = result.map(|fastest| Got {
             context: Context::with_removed(&self.merged, &self.flushed_values(), fastest),
             record: self.merged.clone(),
@@ -282,7 +283,7 @@ impl Reading {
                 .await
             {
                 Step::Outcome(peer, reply) => self.take(peer, reply),
-                Step::Timeout if self.node.0.env.now() < self.gather.deadline() => self.on_timeout(),
+                Step::Timeout if self.node.env.now() < self.gather.deadline() => self.on_timeout(),
                 Step::Timeout | Step::Exhausted => return Err(self.failure()),
             }
         }
@@ -303,7 +304,7 @@ impl Reading {
         let is_awaited = |&home: &NodeId| self.quorum.is_pending(home) && !self.node.is_silent(home);
         !self.complete_home
             && self.live.reads().homes(self.partition).iter().any(is_awaited)
-            && self.node.0.env.now() < self.hints_suffice_at
+            && self.node.env.now() < self.hints_suffice_at
     }
 
     /// Whether the primary has refused, or has gone silent.
@@ -342,7 +343,7 @@ impl Reading {
             Verdict::Pending => false,
             Verdict::Reached => {
                 if !self.session_holds() {
-                    self.node.0.env.probe(Probe::SessionWaited);
+                    self.node.env.probe(Probe::SessionWaited);
                 }
                 !self.gather.is_waiting()
             }
@@ -352,7 +353,7 @@ impl Reading {
     /// Asks the next best replica; `false` if there is none.
     fn ask_next(&mut self) -> bool {
         let Some(next) = self.not_asked.pop_front() else { return false };
-        self.expect(next, self.node.0.env.now());
+        self.expect(next, self.node.env.now());
         self.asked_peers += usize::from(next != self.node.id());
         self.ask(next);
         true
@@ -362,7 +363,7 @@ impl Reading {
         if replica == self.node.id() {
             local::read_here(&self.node, self.partition, &self.get.key, self.gather.ask_here(replica));
         } else {
-            let base = self.node.0.store.base(&self.row).map(|elements| elements.checksum());
+            let base = self.node.store.base(&self.row).map(|elements| elements.checksum());
             let (key, have) = (self.get.key.clone(), None);
             self.gather.ask(
                 replica,
@@ -377,14 +378,14 @@ impl Reading {
     /// Records that a replica was asked at `began`, and sets the timers for asking another one.
     fn expect(&mut self, replica: NodeId, began: Mono) {
         self.quorum.asked(replica, self.live.reads().is_home(self.partition, replica));
-        let detector = self.node.0.detector.borrow();
+        let detector = self.node.detector.borrow();
         self.hedge_at = self.overdue_at.min(began + detector.hedge_after(replica));
         self.listen_at = self.listen_at.min(began + detector.fallback_after(replica));
     }
 
     /// Called when no reply has arrived for some time. Replaces each silent replica with another, and hedges if a replica is merely slow.
     fn on_timeout(&mut self) {
-        let now = self.node.0.env.now();
+        let now = self.node.env.now();
         if now >= self.listen_at {
             self.listen_at = self.gather.deadline();
             self.node.detect_silence();
@@ -403,12 +404,12 @@ impl Reading {
     /// Asks one more replica if the hedging budget allows, so that clients do not notice a slow one. If a reply is overdue, its replica
     /// counts as lost, and another is asked regardless of that budget. Under overload, [`Node::may_resend`] limits both.
     fn hedge(&mut self) {
-        let now = self.node.0.env.now();
+        let now = self.node.env.now();
         let overdue = now >= self.overdue_at;
         if overdue {
             self.overdue_at = now + OVERDUE;
         }
-        let spent = self.node.0.hedges.get();
+        let spent = self.node.hedges.get();
         let is_unanswered = |peer: &NodeId| {
             self.replies.iter().all(|reply| reply.node != *peer) && !self.not_asked.contains(peer)
         };
@@ -424,9 +425,9 @@ impl Reading {
         if overdue {
             self.hedge_at = self.overdue_at;
         } else {
-            self.node.0.hedges.set(spent + 100 / HEDGE_PERCENT_MAX);
+            self.node.hedges.set(spent + 100 / HEDGE_PERCENT_MAX);
         }
-        self.node.0.env.probe(Probe::Hedged);
+        self.node.env.probe(Probe::Hedged);
         self.explain.line(|| "one replica is slow: another was asked".to_string());
     }
 

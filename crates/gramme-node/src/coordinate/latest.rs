@@ -1,8 +1,8 @@
 //! Asks homes for their latest writes of some keys, with one message to each home, and replies to such a `Check`.
 
 use super::batch::{must_split, split_for_peers};
+use crate::coordinate::Coordinator;
 use crate::request::Health;
-use crate::shard::Node;
 use futures_util::future::join_all;
 use gramme_core::codec::mark_of;
 use gramme_core::{Key, NodeId, PartitionId};
@@ -12,22 +12,22 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Replies to a primary's `Check`.
-pub(crate) async fn latest(node: &Node, primary: NodeId, keys: &[Key]) -> Vec<Latest> {
+pub(crate) async fn latest(node: &Coordinator, primary: NodeId, keys: &[Key]) -> Vec<Latest> {
     let keys: Vec<(PartitionId, &Key)> = keys.iter().map(|key| (node.partition_of(key), key)).collect();
-    node.0.store.prefetch(keys.iter().copied());
+    node.store.prefetch(keys.iter().copied());
     let from_memory = |&(partition, key): &(PartitionId, &Key)| latest_in(node, primary, partition, key);
     let latest: Vec<Latest> = keys.iter().map(from_memory).collect();
     if !latest.contains(&Latest::Unknown) {
         return latest;
     }
-    Box::pin(node.0.store.preload(keys.iter().copied())).await;
+    Box::pin(node.store.preload(keys.iter().copied())).await;
     keys.iter().map(from_memory).collect()
 }
 
 /// A primary that may have stale values of a cache must read the key, since only this home's frontier reveals them.
-pub(crate) fn latest_in(node: &Node, primary: NodeId, partition: PartitionId, key: &Key) -> Latest {
+pub(crate) fn latest_in(node: &Coordinator, primary: NodeId, partition: PartitionId, key: &Key) -> Latest {
     let home = node.home(partition).filter(|home| node.is_complete(home) && !home.suspects(primary, key));
-    match home.and_then(|_| node.0.store.cached_bytes_for_read(partition, key)) {
+    match home.and_then(|_| node.store.cached_bytes_for_read(partition, key)) {
         Some((encoded, _)) if encoded.is_empty() => Latest::Nothing,
         Some((encoded, _)) => mark_of(&encoded).map_or(Latest::Unknown, |mark| Latest::Write(mark.dot)),
         None => Latest::Unknown,
@@ -36,7 +36,7 @@ pub(crate) fn latest_in(node: &Node, primary: NodeId, partition: PartitionId, ke
 
 /// Returns for each key whether all of `homes` say that they have no record of it, not even a tombstone. The keys must belong to one shard.
 pub(super) async fn are_absent(
-    node: &Node,
+    node: &Coordinator,
     keys: &[(PartitionId, &Key)],
     homes: impl Fn(PartitionId) -> Vec<NodeId>,
 ) -> Vec<bool> {
@@ -58,7 +58,7 @@ pub(super) async fn are_absent(
 }
 
 /// Returns a home's latest write of each key, or nothing if it does not reply.
-async fn latest_at(node: &Node, home: NodeId, partition: PartitionId, keys: Vec<Key>) -> Vec<Latest> {
+async fn latest_at(node: &Coordinator, home: NodeId, partition: PartitionId, keys: Vec<Key>) -> Vec<Latest> {
     if home == node.id() {
         return latest(node, home, &keys).await;
     }
@@ -70,14 +70,13 @@ async fn latest_at(node: &Node, home: NodeId, partition: PartitionId, keys: Vec<
 
 /// Sends another home a `Check`, or one to each of its shards that owns some of the keys. The list is empty or `Unknown` after a timeout.
 pub(crate) async fn ask_latest(
-    node: &Node,
+    node: &Coordinator,
     home: NodeId,
     partition: PartitionId,
     keys: Vec<Key>,
     timeout: Duration,
 ) -> Vec<Latest> {
     let ask = async |partition, keys| match node
-        .0
         .routes
         .ask(home, partition, PeerRequest::Check { keys }, timeout)
         .await

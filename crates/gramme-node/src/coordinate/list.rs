@@ -1,6 +1,7 @@
 //! Lists one page of a partition's keys, merged from the pages of R replicas. If any of those pages were truncated, the merged page ends at
 //! the smallest of their last keys, because later keys would not have been read from all R replicas. The next page starts after that key.
 
+use crate::coordinate::Coordinator;
 use crate::coordinate::outdated::{is_outdated, may_repeat};
 use crate::coordinate::{OVERDUE, acks};
 use crate::env::Mono;
@@ -8,7 +9,7 @@ use crate::live::LiveLayouts;
 use crate::peers::{PeerOutcome, Step};
 use crate::probe::Operation;
 use crate::request::{ListPage, Listed};
-use crate::shard::{Node, fetch, local};
+use crate::shard::{fetch, local};
 use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::cache::CacheFrontiers;
@@ -21,10 +22,10 @@ use gramme_wire::{Entry, Failure, PeerReply, PeerRequest, Reason};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Lists one page of a partition's keys.
-pub(crate) async fn list(node: &Node, page: ListPage, deadline: Mono) -> Result<Listed, Failure> {
-    let began = node.0.env.now();
+pub(crate) async fn list(node: &Coordinator, page: ListPage, deadline: Mono) -> Result<Listed, Failure> {
+    let began = node.env.now();
     let result = list_page(node, &page, deadline).await;
-    let elapsed = node.0.env.now().since(began);
+    let elapsed = node.env.now().since(began);
     node.coordinated(Operation::List, elapsed, result.is_ok());
     let settings = node.settings(&page.bucket);
     let ((mut joined, next_after), stored_keys) = result?;
@@ -38,7 +39,7 @@ type RecordPage = (BTreeMap<Bytes, Record>, Option<Bytes>);
 
 /// Returns a page, and [`Listed::stored_keys`].
 async fn list_page(
-    node: &Node,
+    node: &Coordinator,
     page: &ListPage,
     deadline: Mono,
 ) -> Result<(RecordPage, Option<u64>), Failure> {
@@ -61,7 +62,7 @@ async fn list_page(
 
 /// Requests a page of a partition's rows from its homes, until `need` of them have replied.
 pub(super) async fn gather_page(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     request: &PeerRequest,
     need: Level,
@@ -85,7 +86,7 @@ pub(super) async fn gather_page(
 }
 
 async fn ask_homes(
-    node: &Node,
+    node: &Coordinator,
     (live, partition): (&LiveLayouts, PartitionId),
     request: &PeerRequest,
     need: Level,
@@ -94,14 +95,14 @@ async fn ask_homes(
 ) -> Result<(), Failure> {
     let need = need.count(live.reads().n());
     let mut quorum = Quorum::new(need, 0);
-    let mut gather = node.0.routes.open(partition, deadline);
+    let mut gather = node.routes.open(partition, deadline);
     gather.watch_silence(true);
     let mut not_asked: VecDeque<NodeId> = best_homes(node, live, partition);
     let mut overdue = false;
     // Two homes that were away can form a quorum, although a fallback has acknowledged writes in their place.
     let mut asks_all = 2 * need > live.reads().n()
         && live.members().len() > live.reads().n()
-        && node.0.reach.borrow().has_recent_return(node.0.env.now());
+        && node.reach.borrow().has_recent_return(node.env.now());
     loop {
         while (overdue
             || asks_all && not_asked.front().is_some_and(|&home| node.reaches(home) && !node.is_silent(home))
@@ -119,11 +120,11 @@ async fn ask_homes(
         if quorum.verdict() == Verdict::Reached && !(asks_all && gather.is_waiting()) {
             return Ok(());
         }
-        let wait_until = if not_asked.is_empty() { deadline } else { node.0.env.now() + OVERDUE };
+        let wait_until = if not_asked.is_empty() { deadline } else { node.env.now() + OVERDUE };
         match gather.next(wait_until).await {
             Step::Outcome(peer, reply) => joined.take(&mut quorum, peer, reply),
             Step::Timeout if quorum.verdict() == Verdict::Reached => asks_all = false,
-            Step::Timeout if node.0.env.now() < deadline => overdue = true,
+            Step::Timeout if node.env.now() < deadline => overdue = true,
             Step::Timeout | Step::Exhausted => {
                 let acks = acks(&quorum);
                 let reason = match joined.incomplete {
@@ -137,7 +138,7 @@ async fn ask_homes(
     }
 }
 
-fn best_homes(node: &Node, live: &LiveLayouts, partition: PartitionId) -> VecDeque<NodeId> {
+fn best_homes(node: &Coordinator, live: &LiveLayouts, partition: PartitionId) -> VecDeque<NodeId> {
     let mut homes = live.reads().homes(partition).to_vec();
     homes.sort_by_key(|&home| (node.health(home), node.is_silent(home), home != node.id()));
     homes.into()
@@ -217,7 +218,7 @@ impl MergedPages {
     }
 
     /// Merges the pages' records of one key. The key must not be past the end of a truncated page.
-    fn merge_key(&self, node: &Node, key: &Bytes) -> Record {
+    fn merge_key(&self, node: &Coordinator, key: &Bytes) -> Record {
         let frontier_of = |(_, home, frontier): &(_, NodeId, Frontier)| {
             let in_cache =
                 self.caches.get(home).and_then(|caches| Some((caches, Key::from_joined(key).ok()?)));
@@ -235,7 +236,7 @@ impl MergedPages {
     /// are fetched without a deadline. That work is bounded, since a home's page holds little more than one such collection.
     pub(super) async fn finish(
         mut self,
-        node: &Node,
+        node: &Coordinator,
         partition: PartitionId,
         keys_max: usize,
         key_of: impl Fn(&Bytes) -> Result<Key, BadKey>,

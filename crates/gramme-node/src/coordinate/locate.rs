@@ -1,20 +1,21 @@
 //! Finds a key's homes and each one's record, for operators and tests.
 
+use crate::coordinate::Coordinator;
 use crate::env::Mono;
 use crate::peers::{PeerOutcome, Step};
 use crate::request::Located;
-use crate::shard::{Node, local};
+use crate::shard::local;
 use gramme_core::codec::decode_record;
 use gramme_core::reclaim::reclaimable;
 use gramme_core::{Key, NodeId, Record};
 use gramme_wire::{PeerReply, PeerRequest};
 
 /// Requests a key's record from every home, and waits for the replies until the deadline.
-pub(crate) async fn locate(node: &Node, key: Key, deadline: Mono) -> Located {
+pub(crate) async fn locate(node: &Coordinator, key: Key, deadline: Mono) -> Located {
     let partition = node.partition_of(&key);
     let homes = node.live().homes(partition);
     let others: Vec<NodeId> = homes.iter().copied().filter(|&home| home != node.id()).collect();
-    let mut gather = node.0.routes.fan_out(&others, partition, PeerRequest::read(key.clone()), deadline);
+    let mut gather = node.routes.fan_out(&others, partition, PeerRequest::read(key.clone()), deadline);
     let mut found: Vec<(NodeId, Result<Option<Record>, String>)> =
         homes.iter().map(|&home| (home, Err("it did not answer in time".to_string()))).collect();
     if homes.contains(&node.id()) {

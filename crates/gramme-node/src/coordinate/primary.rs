@@ -4,9 +4,9 @@ use super::fast_path::{FastPut, begin_put};
 use super::get::get_as_primary;
 use super::put::{self, Origin, check_reachable};
 use super::within;
+use crate::coordinate::Coordinator;
 use crate::env::Mono;
 use crate::request::{Get, Health};
-use crate::shard::Node;
 use crate::shard::state::Unconfirmed;
 use crate::store::Standing::Requested;
 use crate::store::{BatchId, StoredRecord};
@@ -48,17 +48,17 @@ impl PendingWrite<'_> {
 /// Appends a write locally and sends it to the other homes. If this fails, nothing was written. For a client's SET, the key must not be
 /// locked.
 pub(crate) async fn begin_as_primary<'n>(
-    node: &'n Node,
+    node: &'n Coordinator,
     partition: PartitionId,
     put: &Put,
     origin: Origin,
     deadline: Mono,
 ) -> Result<PendingWrite<'n>, Failure> {
-    let unconfirmed = node.0.locks.count_write(partition);
+    let unconfirmed = node.locks.count_write(partition);
     if let Some(fast_put) = begin_put(node, partition, put, origin, deadline) {
         return Ok(PendingWrite { path: WritePath::Fast(fast_put), unconfirmed });
     }
-    let began = node.0.env.now();
+    let began = node.env.now();
     let general = async {
         let mut _lock = None;
         if let Origin::Client(_) = origin {
@@ -74,12 +74,12 @@ pub(crate) async fn begin_as_primary<'n>(
 /// Appends a tombstone in place of the expired values of a locked key, and sends it to the other homes. Returns `None` if no value has
 /// expired.
 pub(crate) async fn tombstone_expired_as_primary<'n>(
-    node: &'n Node,
+    node: &'n Coordinator,
     key: &Key,
     now_ms: u64,
     deadline: Mono,
 ) -> Result<Option<PendingWrite<'n>>, Failure> {
-    let (began, unconfirmed) = (node.0.env.now(), node.0.locks.count_write(node.partition_of(key)));
+    let (began, unconfirmed) = (node.env.now(), node.locks.count_write(node.partition_of(key)));
     let writing = put::begin_burial(node, key, now_ms, deadline).await?;
     Ok(writing.map(|writing| PendingWrite {
         path: WritePath::General(Box::pin(put::spawn(node, writing, began))),
@@ -88,10 +88,10 @@ pub(crate) async fn tombstone_expired_as_primary<'n>(
 }
 
 /// Refuses a write if fewer than W nodes are reachable.
-pub(crate) fn can_reach_w(node: &Node, partition: PartitionId, w: Level) -> Result<(), Reason> {
-    let need = w.resolve(node.0.live.borrow().reads().n()).map_err(|e| Reason::Invalid(format!("w: {e}")))?;
+pub(crate) fn can_reach_w(node: &Coordinator, partition: PartitionId, w: Level) -> Result<(), Reason> {
+    let need = w.resolve(node.live.borrow().reads().n()).map_err(|e| Reason::Invalid(format!("w: {e}")))?;
     let is_up = |home: &&NodeId| node.reaches(**home) && node.health(**home) != Health::Down;
-    let homes = node.0.live.borrow().reads().homes(partition).iter().filter(is_up).count();
+    let homes = node.live.borrow().reads().homes(partition).iter().filter(is_up).count();
     if homes >= need {
         return Ok(());
     }
@@ -103,7 +103,7 @@ pub(crate) fn can_reach_w(node: &Node, partition: PartitionId, w: Level) -> Resu
 }
 
 /// Counts the homes of a partition that are reachable and respond to pings.
-pub(crate) fn responsive_homes(node: &Node, partition: PartitionId) -> usize {
+pub(crate) fn responsive_homes(node: &Coordinator, partition: PartitionId) -> usize {
     let is_responsive = |home: &&NodeId| node.reaches(**home) && !node.is_silent(**home);
     node.live().reads().homes(partition).iter().filter(is_responsive).count()
 }
@@ -111,7 +111,7 @@ pub(crate) fn responsive_homes(node: &Node, partition: PartitionId) -> usize {
 /// Reads a key from `need` nodes, including this one, and from the members that are ahead of it. Merges the result into the local
 /// replica, and also returns the batch that has the merged record.
 pub(crate) async fn read_into_own_copy(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     key: &Key,
     need: usize,

@@ -9,6 +9,7 @@
 
 mod writing;
 
+use crate::coordinate::Coordinator;
 use crate::coordinate::explain::Explain;
 use crate::coordinate::fast_path::Handover;
 use crate::coordinate::get::get;
@@ -19,7 +20,7 @@ use crate::peers::Arrival;
 use crate::probe::Operation;
 use crate::replica::{Decided, HintGuard, Minted, Replica};
 use crate::request::{Get, Health};
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::store::{Standing, StoredRecord};
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Evict, Level, Mode};
 use gramme_core::limits::{CONTENT_TYPE_BYTES_MAX, HINT_OVERHEAD_BYTES, META_BYTES_MAX, META_ENTRIES_MAX};
@@ -33,18 +34,18 @@ pub(super) use writing::Writing;
 
 /// Coordinates a put on this node. Returns the result, and the work that remains after the reply.
 pub(crate) async fn put_here(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     put: &Put,
     arrival: Arrival,
     deadline: Mono,
 ) -> (Result<Done, Failure>, Remainder) {
-    let began = node.0.env.now();
+    let began = node.env.now();
     let (result, remainder) = match begin(node, partition, put, Origin::Client(arrival), deadline).await {
         Ok(mut writing) => (writing.until_reached().await, Remainder(Some(writing))),
         Err(failure) => (Err(failure), Remainder::default()),
     };
-    let elapsed = node.0.env.now().since(began);
+    let elapsed = node.env.now().since(began);
     node.coordinated(Operation::Put, elapsed, result.is_ok());
     (result, remainder)
 }
@@ -64,13 +65,13 @@ impl Origin {
         if let Origin::Round(decided) = self { Some(decided) } else { None }
     }
 
-    pub(super) fn settings(self, node: &Node, put: &Put) -> BucketSettings {
+    pub(super) fn settings(self, node: &Coordinator, put: &Put) -> BucketSettings {
         let current = node.settings(put.key.bucket());
         if self.decided().is_some() { Decided::settings(current, &put.op) } else { current }
     }
 
     /// See [`in_time`]. A round's change already has its stamp, so it cannot hide a newer write however late it is.
-    pub(super) fn in_time(self, node: &Node, deadline: Mono) -> Result<(), Reason> {
+    pub(super) fn in_time(self, node: &Coordinator, deadline: Mono) -> Result<(), Reason> {
         match self {
             Origin::Client(arrival) | Origin::NewKey(arrival) => in_time(node, arrival, deadline),
             Origin::Round(_) => Ok(()),
@@ -92,7 +93,11 @@ impl Remainder {
 }
 
 /// Continues a put that has left the fast path. The put finishes even if the client disconnects.
-pub(super) async fn resume(node: &Node, handover: Handover, is_primary: bool) -> Result<Done, Failure> {
+pub(super) async fn resume(
+    node: &Coordinator,
+    handover: Handover,
+    is_primary: bool,
+) -> Result<Done, Failure> {
     let began = handover.request.began;
     let writing = Writing::resume(node, handover);
     spawn(node, if is_primary { writing.at_primary() } else { writing }, began).await
@@ -100,14 +105,14 @@ pub(super) async fn resume(node: &Node, handover: Handover, is_primary: bool) ->
 
 /// Finishes a put in its own task, and returns a future of the result.
 pub(super) fn spawn(
-    node: &Node,
+    node: &Coordinator,
     mut writing: Writing,
     began: Mono,
 ) -> impl Future<Output = Result<Done, Failure>> + use<> {
     let (sender, receiver) = oneshot::channel();
     node.spawn("put", async move |node| {
         let result = writing.until_reached().await;
-        node.coordinated(Operation::Put, node.0.env.now().since(began), result.is_ok());
+        node.coordinated(Operation::Put, node.env.now().since(began), result.is_ok());
         // Fails if the client has disconnected.
         let _ = sender.send(result);
         writing.collect_late().await;
@@ -116,13 +121,13 @@ pub(super) fn spawn(
 }
 
 /// Collects the late replies to a put that has left the fast path.
-pub(super) async fn finish(node: &Node, handover: Handover) {
+pub(super) async fn finish(node: &Coordinator, handover: Handover) {
     Writing::resume(node, handover).collect_late().await;
 }
 
 /// Checks a put, appends its record here and sends it to the other homes. If this fails, nothing was written.
 pub(super) async fn begin(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     put: &Put,
     origin: Origin,
@@ -177,7 +182,7 @@ struct OwnCopy {
 
 impl OwnCopy {
     async fn open(
-        node: &Node,
+        node: &Coordinator,
         partition: PartitionId,
         put: &Put,
         standing: Standing,
@@ -186,14 +191,20 @@ impl OwnCopy {
             return Ok(OwnCopy { replica, hint_for: Vec::new(), _kept: None, standing });
         }
         let bytes = put.key.as_bytes().len() + put.op.value_len() + HINT_OVERHEAD_BYTES;
-        let keeping = node.0.hints.reserve(partition, bytes, standing).await?;
+        let keeping = node.hints.reserve(partition, bytes, standing).await?;
         let hint_for = node.live().homes(partition);
         keeping.wanted_by(hint_for.iter().copied());
         Ok(OwnCopy { replica: keeping.replica().clone(), hint_for, _kept: Some(keeping), standing })
     }
 
     /// Merges the record that a read of the key has found into this replica.
-    async fn merge(&self, node: &Node, put: &Put, found: &Record, deadline: Mono) -> Result<(), Failure> {
+    async fn merge(
+        &self,
+        node: &Coordinator,
+        put: &Put,
+        found: &Record,
+        deadline: Mono,
+    ) -> Result<(), Failure> {
         let (found, stamp) = (StoredRecord::new(found), Frontier::none());
         let merging = self.replica.merge(self.standing, &put.key, found, &stamp, &self.hint_for, || Ok(()));
         let merged = within(node, deadline, merging).await.unwrap_or(Err(Reason::TooLate));
@@ -203,7 +214,7 @@ impl OwnCopy {
 
 /// Replaces the expired values of a key with a tombstone; `false` if nothing has expired.
 pub(crate) async fn tombstone_expired(
-    node: &Node,
+    node: &Coordinator,
     key: &Key,
     now_ms: u64,
     deadline: Mono,
@@ -213,12 +224,12 @@ pub(crate) async fn tombstone_expired(
 
 /// Appends the tombstone of [`tombstone_expired`] here, and sends it to the other homes.
 pub(super) async fn begin_burial(
-    node: &Node,
+    node: &Coordinator,
     key: &Key,
     now_ms: u64,
     deadline: Mono,
 ) -> Result<Option<Writing>, Failure> {
-    let (began, mode) = (Arrival::from_here(node.0.env.now()), node.settings(key.bucket()).mode);
+    let (began, mode) = (Arrival::from_here(node.env.now()), node.settings(key.bucket()).mode);
     let check_in_time = || in_time(node, began, deadline);
     begin_own(node, key, deadline, async |replica, request| {
         replica.tombstone_expired(key, mode, now_ms, request, check_in_time).await
@@ -227,7 +238,7 @@ pub(super) async fn begin_burial(
 }
 
 /// Replaces the siblings of a collection with one; `false` if there is nothing to merge.
-pub(crate) async fn merge_siblings(node: &Node, key: &Key, deadline: Mono) -> Result<bool, Failure> {
+pub(crate) async fn merge_siblings(node: &Coordinator, key: &Key, deadline: Mono) -> Result<bool, Failure> {
     finish_own(
         begin_own(node, key, deadline, async |replica, request| replica.merge_siblings(key, request).await)
             .await?,
@@ -238,7 +249,7 @@ pub(crate) async fn merge_siblings(node: &Node, key: &Key, deadline: Mono) -> Re
 /// Starts a write that this home makes on its own initiative. It is replicated like a client's put, with the W of the key's bucket. `mint`
 /// assigns the dot and appends the record. Returns `None` if `mint` writes nothing.
 async fn begin_own(
-    node: &Node,
+    node: &Coordinator,
     key: &Key,
     deadline: Mono,
     mint: impl AsyncFnOnce(&Replica, RequestId) -> Result<Option<Minted>, Reason>,
@@ -246,7 +257,7 @@ async fn begin_own(
     let refuse = Failure::not_applied;
     let partition = node.partition_of(key);
     let Some(replica) = node.home(partition) else { return Err(refuse(Reason::Unsuitable)) };
-    let request = node.0.env.new_request_id();
+    let request = node.env.new_request_id();
     let minted = within(node, deadline, mint(&replica, request)).await;
     let Some(minted) = minted.unwrap_or(Err(Reason::TooLate)).map_err(refuse)? else { return Ok(None) };
     let explain = Explain::new(node, false);
@@ -263,10 +274,10 @@ async fn finish_own(writing: Option<Writing>) -> Result<bool, Failure> {
 
 /// Refuses a write that is past its deadline, or may have waited while this node was frozen. Applying it now could overwrite what its
 /// client has since written through another node.
-pub(super) fn in_time(node: &Node, arrival: Arrival, deadline: Mono) -> Result<(), Reason> {
+pub(super) fn in_time(node: &Coordinator, arrival: Arrival, deadline: Mono) -> Result<(), Reason> {
     if node.may_have_waited(arrival) {
         Err(Reason::Frozen)
-    } else if node.0.env.now() >= deadline {
+    } else if node.env.now() >= deadline {
         Err(Reason::TooLate)
     } else {
         Ok(())
@@ -274,7 +285,7 @@ pub(super) fn in_time(node: &Node, arrival: Arrival, deadline: Mono) -> Result<(
 }
 
 /// Checks a put regardless of the key's record. Returns how many nodes must acknowledge it.
-pub(crate) fn check(node: &Node, put: &Put, settings: &BucketSettings) -> Result<usize, Reason> {
+pub(crate) fn check(node: &Coordinator, put: &Put, settings: &BucketSettings) -> Result<usize, Reason> {
     let n = node.layout().n();
     let need = put.w.unwrap_or(settings.w).resolve(n).map_err(|e| Reason::Invalid(format!("w: {e}")))?;
     if put.pw as usize > n {
@@ -310,7 +321,7 @@ pub(crate) fn check(node: &Node, put: &Put, settings: &BucketSettings) -> Result
 /// Refuses a write if too few nodes are reachable. Otherwise this node alone would store it while the client retries at another node. After
 /// the network partition heals, this second copy would appear as a sibling of whatever has replaced the write.
 pub(super) fn check_reachable(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     need: usize,
     homes: usize,
@@ -342,7 +353,7 @@ pub(super) fn builds_on(put: &Put, mode: Mode, is_home: bool) -> Option<&Context
 /// - A write that [builds on](builds_on) what its client has read: fetches whatever the client has read and this node lacks. If the write
 ///   removes elements and has no context, a read at R takes the place of the client's read.
 async fn prepare(
-    node: &Node,
+    node: &Coordinator,
     own: &OwnCopy,
     put: &Put,
     mode: Mode,
@@ -359,8 +370,8 @@ async fn prepare(
         return Ok(None);
     }
     // A retry must not spend all its time looking for its earlier attempt.
-    let remaining = deadline.since(node.0.env.now());
-    let read_deadline = if blind_delete { deadline } else { node.0.env.now() + remaining / 2 };
+    let remaining = deadline.since(node.env.now());
+    let read_deadline = if blind_delete { deadline } else { node.env.now() + remaining / 2 };
     let read = match blind_delete || put.retry {
         true => Get::new(put.key.clone()),
         // Any home that has what the client has seen will do.
@@ -389,7 +400,7 @@ async fn prepare(
 /// Checks the put's condition, if it has one, and returns the context of what was read. The record is merged locally, so that a retry finds
 /// its first attempt, and an increment finds all earlier increments.
 async fn read_and_check(
-    node: &Node,
+    node: &Coordinator,
     own: &OwnCopy,
     put: &Put,
     deadline: Mono,

@@ -3,9 +3,11 @@
 //! A shard runs one repair per key at a time, so a hundred readers of a stale key cause only one. It also limits its repairs overall, so
 //! that they cannot crowd out client requests. If it skips a repair, the next read or anti-entropy repairs the home.
 
+use crate::coordinate::Coordinator;
 use crate::peers::Step;
 use crate::probe::Probe;
-use crate::shard::{Node, fetch, local};
+use crate::shard::Layer;
+use crate::shard::{fetch, local};
 use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record};
@@ -18,7 +20,7 @@ use std::rc::Rc;
 /// read has omitted every value that a replying home has reclaimed. If the read finished without the elements of a large collection, the
 /// repair first fetches them from the nodes whose `replies` had that collection.
 pub(crate) fn repair(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     key: &Key,
     mut merged: Record,
@@ -26,8 +28,8 @@ pub(crate) fn repair(
     stale: Vec<(NodeId, Frontier)>,
 ) {
     let bytes = (merged.content_bytes() + RECORD_BYTES) * stale.len();
-    if !node.0.repairs.borrow_mut().begin(key, bytes) {
-        return node.0.env.probe(Probe::RepairSpared);
+    if !node.repairs.borrow_mut().begin(key, bytes) {
+        return node.env.probe(Probe::RepairSpared);
     }
     let key = key.clone();
     node.spawn("read repair", async move |node| {
@@ -36,26 +38,26 @@ pub(crate) fn repair(
         if fetch::complete_joined(&node, partition, &key, &mut merged, replies).await.is_ok() {
             send(&node, partition, &key, &merged, stale).await;
         }
-        node.0.repairs.borrow_mut().end(&key, bytes);
+        node.repairs.borrow_mut().end(&key, bytes);
     });
 }
 
 async fn send(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     key: &Key,
     merged: &Record,
     stale: Vec<(NodeId, Frontier)>,
 ) {
     for elements in merged.large_collections() {
-        node.0.store.keep_state(&rows::key_row(partition, KIND_DATA, key), elements);
+        node.store.keep_state(&rows::key_row(partition, KIND_DATA, key), elements);
     }
     let record = StoredRecord::new(merged).encoded;
-    let deadline = node.0.env.now() + node.timeouts().request();
-    let mut gather = node.0.routes.open(partition, deadline);
+    let deadline = node.env.now() + node.timeouts().request();
+    let mut gather = node.routes.open(partition, deadline);
     for (home, stamp) in stale {
         let body = PeerRequest::merge(key.clone(), record.clone(), None, stamp);
-        node.0.env.probe(Probe::ReadRepair);
+        node.env.probe(Probe::ReadRepair);
         if home == node.id() {
             local::merge_here(node, home, partition, body, gather.ask_here(home));
         } else {

@@ -5,6 +5,7 @@
 //! the dots of its writes, so restoring a backup twice changes nothing. A write that the homes have declared lost gets the
 //! [same new dot](crate::saved) in every restore.
 
+use crate::coordinate::Coordinator;
 use crate::coordinate::batch::{Batch, split_for_peers};
 use crate::coordinate::explain::Explain;
 use crate::coordinate::fast_path::forces_slow_path;
@@ -16,7 +17,7 @@ use crate::env::Mono;
 use crate::replica::Sent;
 use crate::request::{Get, Health, Restore};
 use crate::saved::{dots_of, partly_reclaimed, with_valid_dots};
-use crate::shard::{Node, local};
+use crate::shard::local;
 use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
@@ -33,7 +34,7 @@ use std::collections::BTreeSet;
 /// by default the bucket's W. `sender_frontier` is the frontier that the record is sent with, and `changes` the delta of a large
 /// collection, if it came with one.
 pub(crate) async fn restore(
-    node: &Node,
+    node: &Coordinator,
     restore: Restore,
     w: Option<Level>,
     (sender_frontier, changes): (&Frontier, Bytes),
@@ -42,10 +43,10 @@ pub(crate) async fn restore(
     let w = w.unwrap_or_else(|| node.settings(restore.key.bucket()).w);
     let live = node.live();
     let partition = node.partition_of(&restore.key);
-    let gather = node.0.routes.open(partition, deadline);
+    let gather = node.routes.open(partition, deadline);
     let quorum = Quorums::new(&live, partition, Need { nodes: w, homes: 0 });
     for elements in restore.record.large_collections().filter(|elements| !elements.is_summary()) {
-        node.0.store.borrow(&rows::key_row(partition, KIND_DATA, &restore.key), elements);
+        node.store.borrow(&rows::key_row(partition, KIND_DATA, &restore.key), elements);
     }
     let inline_bytes_max = if changes.is_empty() { FETCH_PAGE_BYTES_MAX } else { 0 };
     let record = StoredRecord::new(&restore.record).encode_with_elements(inline_bytes_max);
@@ -76,9 +77,13 @@ pub(crate) async fn restore(
 }
 
 /// [Restores](restore) a backup's record. Its lost writes come back too, unless the key's record shows that they were overwritten.
-pub(crate) async fn restore_saved(node: &Node, mut saved: Restore, deadline: Mono) -> Result<Acks, Failure> {
+pub(crate) async fn restore_saved(
+    node: &Coordinator,
+    mut saved: Restore,
+    deadline: Mono,
+) -> Result<Acks, Failure> {
     let partition = node.partition_of(&saved.key);
-    if let Some(ended) = node.0.ended.get(&partition).filter(|ended| ended.has_void_sibling(&saved.record)) {
+    if let Some(ended) = node.ended.get(&partition).filter(|ended| ended.has_void_sibling(&saved.record)) {
         let read = Get { r: Some(Level::Quorum), ..Get::new(saved.key.clone()) };
         let got = get(node, partition, read, deadline).await?;
         let is_overwritten = |dot: &Dot| ended.closed().is_void(*dot) && got.record.clock.covers(*dot);
@@ -93,7 +98,7 @@ pub(crate) async fn restore_saved(node: &Node, mut saved: Restore, deadline: Mon
     // No home reclaims a tombstone that stands beside a value, so the replies show for good which homes have kept one.
     let homes = read_homes(node, partition, &saved.key, deadline).await;
     let replies = Vec::from_iter(homes.iter().map(|(record, frontier)| Reply { record, frontier }));
-    let tombstones = partly_reclaimed(&saved.record, &replies, node.0.env.time_ms());
+    let tombstones = partly_reclaimed(&saved.record, &replies, node.env.time_ms());
     if tombstones.is_empty() {
         return Ok(acks);
     }
@@ -102,16 +107,16 @@ pub(crate) async fn restore_saved(node: &Node, mut saved: Restore, deadline: Mon
 
 /// Returns the record and the frontier of each complete home that replies.
 async fn read_homes(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     key: &Key,
     deadline: Mono,
 ) -> Vec<(Record, Frontier)> {
-    let timeout = deadline.since(node.0.env.now()).min(node.timeouts().request());
+    let timeout = deadline.since(node.env.now()).min(node.timeouts().request());
     let read = async |home| {
         let reply = match home == node.id() {
             true => local::read(node, partition, key, None).await.ok()?,
-            false => node.0.routes.ask(home, partition, PeerRequest::read(key.clone()), timeout).await?,
+            false => node.routes.ask(home, partition, PeerRequest::read(key.clone()), timeout).await?,
         };
         let PeerReply::Read { complete: true, record, frontier } = reply else { return None };
         Some((record.map_or(Ok(Record::new()), |encoded| decode_record(&encoded)).ok()?, frontier))
@@ -126,7 +131,7 @@ async fn read_homes(
 
 /// Restores records in batches. Returns those that the caller must still [`restore`] one by one; the others are durable at all their homes.
 pub(crate) async fn restore_batch<'r>(
-    node: &Node,
+    node: &Coordinator,
     records: &'r [Pulled],
     sender_frontier: &Frontier,
     deadline: Mono,
@@ -134,7 +139,7 @@ pub(crate) async fn restore_batch<'r>(
     if records.len() < 2 || forces_slow_path(node) {
         return records.iter().collect();
     }
-    let (live, until) = (node.live(), deadline.min(node.0.env.now() + OVERDUE));
+    let (live, until) = (node.live(), deadline.min(node.env.now() + OVERDUE));
     let is_eligible = |&(partition, pulled): &(PartitionId, &Pulled)| {
         let is_ready = |&home: &NodeId| match home == node.id() {
             true => node.home(partition).is_some(),
@@ -167,7 +172,7 @@ pub(crate) async fn restore_batch<'r>(
 
 /// Restores a backup's records in a batch, as far as no home has a record of their keys. The caller [restores](restore) those that
 /// are not `Applied` one by one. `MaybeApplied` means that the key was new, but some homes may have its record by now.
-pub(crate) async fn restore_new(node: &Node, records: Vec<Pulled>, deadline: Mono) -> Vec<Outcome> {
+pub(crate) async fn restore_new(node: &Coordinator, records: Vec<Pulled>, deadline: Mono) -> Vec<Outcome> {
     let records: Vec<Pulled> = records.into_iter().map(|pulled| with_lost_writes(node, pulled)).collect();
     let new: Vec<Pulled> = with_absence(node, &records)
         .await
@@ -191,8 +196,8 @@ pub(crate) async fn restore_new(node: &Node, records: Vec<Pulled>, deadline: Mon
 }
 
 /// Gives the writes of a record that were declared lost their new dots.
-fn with_lost_writes(node: &Node, pulled: Pulled) -> Pulled {
-    let ended = node.0.ended.get(&node.partition_of(&pulled.key)).filter(|ended| !ended.closed().is_empty());
+fn with_lost_writes(node: &Coordinator, pulled: Pulled) -> Pulled {
+    let ended = node.ended.get(&node.partition_of(&pulled.key)).filter(|ended| !ended.closed().is_empty());
     let revived = ended.and_then(|ended| {
         let record = decode_record(&pulled.record).ok().filter(|record| ended.has_void_sibling(record))?;
         Some(encode_record(&with_valid_dots(&record, &ended.closed())))
@@ -201,7 +206,10 @@ fn with_lost_writes(node: &Node, pulled: Pulled) -> Pulled {
 }
 
 /// Pairs each record with whether all homes say that they have no record of its key.
-async fn with_absence<'r>(node: &Node, records: &'r [Pulled]) -> impl Iterator<Item = (&'r Pulled, bool)> {
+async fn with_absence<'r>(
+    node: &Coordinator,
+    records: &'r [Pulled],
+) -> impl Iterator<Item = (&'r Pulled, bool)> {
     let keys: Vec<_> = records.iter().map(|pulled| (node.partition_of(&pulled.key), &pulled.key)).collect();
     records.iter().zip(are_absent(node, &keys, |partition| node.live().homes(partition)).await)
 }

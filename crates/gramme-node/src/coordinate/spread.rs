@@ -9,6 +9,7 @@
 
 mod reserve;
 
+use crate::coordinate::Coordinator;
 use crate::coordinate::explain::Explain;
 use crate::coordinate::quorums::Quorums;
 use crate::coordinate::seats::{Need, Seats};
@@ -18,7 +19,6 @@ use crate::peers::{Gather, PeerOutcome, Step};
 use crate::probe::Probe;
 use crate::replica::Sent;
 use crate::request::Health;
-use crate::shard::Node;
 use crate::shard::state::AskedPeer;
 use gramme_core::limits::{COLLECTION_HINT_BYTES_MAX, FALLBACK_AFTER_MS_MAX};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Verdict};
@@ -28,7 +28,7 @@ use std::time::Duration;
 
 /// The replication of one record to the homes of its partition.
 pub(super) struct Spread {
-    pub(super) node: Node,
+    pub(super) node: Coordinator,
     partition: PartitionId,
     key: Key,
     sent: Sent,
@@ -63,7 +63,7 @@ pub(super) struct Spread {
 impl Spread {
     /// Creates the state without sending anything. The caller must supply this node's own reply, with [`Gather::ask_here`].
     pub(super) fn new(
-        node: &Node,
+        node: &Coordinator,
         (partition, key, sent): (PartitionId, Key, Sent),
         gather: Gather,
         (live, quorum): (Rc<LiveLayouts>, Quorums),
@@ -115,7 +115,7 @@ impl Spread {
             && !homes.contains(&me)
             && let Some(&home) = homes.iter().rev().max_by_key(|&&home| self.node.health(home))
         {
-            self.node.0.env.probe(Probe::FallbackCoordinated);
+            self.node.env.probe(Probe::FallbackCoordinated);
             self.seats.ask_fallback(home, me, Mono(u64::MAX));
             self.explain.line(|| "no home was reachable: this fallback coordinates".to_string());
         }
@@ -133,7 +133,7 @@ impl Spread {
         self.quorum.asked(me);
         self.seats.ask_home(me, Mono(u64::MAX));
         for AskedPeer { peer, has_record: has_it } in asked {
-            self.seats.ask_home(peer, began + self.node.0.detector.borrow().fallback_after(peer));
+            self.seats.ask_home(peer, began + self.node.detector.borrow().fallback_after(peer));
             self.quorum.asked(peer);
             if has_it {
                 self.quorum.ack(peer);
@@ -193,17 +193,17 @@ impl Spread {
 
     /// Returns the time at which a fallback takes the place of node `id` if it has not replied. If that node is down, the time is now.
     fn fallback_deadline(&self, id: NodeId) -> Mono {
-        let now = self.node.0.env.now();
+        let now = self.node.env.now();
         match self.node.health(id) {
             Health::Down => now,
-            _ => now + self.node.0.detector.borrow().fallback_after(id),
+            _ => now + self.node.detector.borrow().fallback_after(id),
         }
     }
 
     /// Waits for the next reply or timeout, until `end` at most, and handles it. Returns `false` at `end`, or if no more replies can
     /// arrive.
     pub(super) async fn step(&mut self, end: Mono) -> bool {
-        let now = self.node.0.env.now();
+        let now = self.node.env.now();
         if !self.stale.is_empty() && now >= self.retry_at {
             self.resend();
             // The caller must recount before it waits: in the new layouts, enough nodes may already have the record.
@@ -214,19 +214,19 @@ impl Spread {
             until = until.min(self.retry_at);
             // If no reply is outstanding, just wait out the pause.
             if !self.gather.is_waiting() {
-                self.node.0.env.sleep_until(until).await;
-                return self.node.0.env.now() < end;
+                self.node.env.sleep_until(until).await;
+                return self.node.env.now() < end;
             }
         }
         match self.gather.next(until).await {
             Step::Outcome(from, reply) => {
                 if self.replied_to_client {
-                    self.node.0.env.probe(Probe::LateAnswer);
+                    self.node.env.probe(Probe::LateAnswer);
                 }
                 self.take(from, reply);
                 true
             }
-            Step::Timeout if self.node.0.env.now() >= end => false,
+            Step::Timeout if self.node.env.now() >= end => false,
             Step::Timeout => {
                 if !self.replied_to_client {
                     self.notice_silence();
@@ -249,9 +249,9 @@ impl Spread {
         if self.is_stale(from, &reply) {
             self.explain
                 .line(|| format!("{} uses a different layout", describe(&self.node, self.partition, from)));
-            self.node.0.env.probe(Probe::WriteFenced);
+            self.node.env.probe(Probe::WriteFenced);
             self.stale.push(from);
-            self.retry_at = self.node.0.env.now() + FENCE_PAUSE;
+            self.retry_at = self.node.env.now() + FENCE_PAUSE;
             return;
         }
         self.explain
@@ -282,7 +282,7 @@ impl Spread {
     /// Called when a node has not replied in time. Finds out which of the asked nodes are silent. If the others are too few for the quorum,
     /// stops waiting for the silent ones. Otherwise keeps waiting, since a silent node may soon recover.
     fn notice_silence(&mut self) {
-        let now = self.node.0.env.now();
+        let now = self.node.env.now();
         self.node.detect_silence();
         let asked: Vec<NodeId> = self.seats.asked().collect();
         let may_ack = |&id: &NodeId| {
@@ -314,7 +314,7 @@ impl Spread {
             Verdict::Impossible => Need::Unmet,
         };
         let me = self.node.id();
-        for home in self.seats.vacant(self.node.0.env.now(), need) {
+        for home in self.seats.vacant(self.node.env.now(), need) {
             // If this node is a home in one live layout but not in another, it first stands in for a home of the other layout, since it
             // already has the record.
             if self.seats.was_asked(me) && !self.quorum.is_seated(me, home) {
@@ -334,7 +334,7 @@ impl Spread {
             let responsive = candidates.clone().find(|id| state(id) == (Health::Up, false));
             let best = responsive.or_else(|| candidates.min_by_key(state));
             let Some(fallback) = best else { return };
-            self.node.0.env.probe(Probe::HintAsked);
+            self.node.env.probe(Probe::HintAsked);
             if let Some(replica) = self.node.home(self.partition) {
                 replica.note_hint_holders(&[fallback]);
             }
@@ -352,7 +352,7 @@ impl Spread {
     }
 }
 
-fn describe(node: &Node, partition: PartitionId, id: NodeId) -> String {
+fn describe(node: &Coordinator, partition: PartitionId, id: NodeId) -> String {
     let kind = if node.live().is_home(partition, id) { "home" } else { "fallback" };
     format!("{} ({kind})", node.name_of(id))
 }

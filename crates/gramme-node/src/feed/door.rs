@@ -3,8 +3,8 @@
 use super::{Changes, Fed, FeedCall, WAIT_TICKS, home, next_tick};
 use crate::coordinate::{responsive_homes, within};
 use crate::env::Mono;
-use crate::shard::Node;
 use crate::strict;
+use crate::strict::Strict;
 use gramme_core::codec::decode_record;
 use gramme_core::feed::Cursor;
 use gramme_core::paxos::majority;
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Asks one home after another. A new or refilled home knows fewer deletes than the others, so it takes a majority to make a gap.
 pub(crate) async fn read(
-    node: &Node,
+    node: &Strict,
     FeedCall { partition, mut page, catches_up }: FeedCall,
 ) -> Result<Fed, Failure> {
     check(node, partition, &page.bucket)?;
@@ -51,7 +51,7 @@ pub(crate) async fn read(
 
 /// All keys of a strict bucket are in partition 0. The other partitions only wait for the bucket to become an ordinary one again.
 pub(crate) async fn read_strict(
-    node: &Node,
+    node: &Strict,
     FeedCall { partition, mut page, .. }: FeedCall,
     deadline: Mono,
 ) -> Result<Fed, Failure> {
@@ -77,7 +77,7 @@ pub(crate) async fn read_strict(
     }
 }
 
-fn check(node: &Node, partition: PartitionId, bucket: &str) -> Result<(), Failure> {
+fn check(node: &Strict, partition: PartitionId, bucket: &str) -> Result<(), Failure> {
     if usize::from(partition.0) >= node.layout().partitions() {
         return Err(Failure::invalid(format!("there is no partition {partition}")));
     }
@@ -87,19 +87,19 @@ fn check(node: &Node, partition: PartitionId, bucket: &str) -> Result<(), Failur
     Ok(())
 }
 
-fn changes(node: &Node, bucket: &str, FeedPage { entries, cursor }: FeedPage) -> Result<Fed, Failure> {
+fn changes(node: &Strict, bucket: &str, FeedPage { entries, cursor }: FeedPage) -> Result<Fed, Failure> {
     let decoded = entries.into_iter().map(|(key, record)| Some((key, decode_record(&record).ok()?)));
     let entries = decoded.collect::<Option<_>>().ok_or_else(unavailable)?;
     Ok(Fed::Page(Changes { entries, cursor, mode: node.settings(bucket).mode, now_ms: node.reading_ms() }))
 }
 
-fn homes_in_order(node: &Node, partition: PartitionId) -> Vec<NodeId> {
+fn homes_in_order(node: &Strict, partition: PartitionId) -> Vec<NodeId> {
     let mut homes = node.live().reads().homes(partition).to_vec();
     homes.sort_by_key(|&home| (node.health(home), node.is_silent(home), home != node.id()));
     homes
 }
 
-async fn seen_by_majority(node: &Node, partition: PartitionId, homes: &[NodeId]) -> Result<Seen, Failure> {
+async fn seen_by_majority(node: &Strict, partition: PartitionId, homes: &[NodeId]) -> Result<Seen, Failure> {
     let (mut all, mut needed) = (Seen::new(), majority(homes.len()));
     for &home in homes {
         if let Some(FeedReply::Seen(seen)) = ask(node, home, partition, FeedRequest::Seen).await {
@@ -114,7 +114,7 @@ async fn seen_by_majority(node: &Node, partition: PartitionId, homes: &[NodeId])
 }
 
 /// Whether a majority of the homes has durably seen what one of them has `shown`. Then no single loss can undo it.
-async fn is_confirmed(node: &Node, partition: PartitionId, source: NodeId, shown: &Seen) -> bool {
+async fn is_confirmed(node: &Strict, partition: PartitionId, source: NodeId, shown: &Seen) -> bool {
     let homes = homes_in_order(node, partition);
     let mut needed = majority(homes.len()) - usize::from(homes.contains(&source));
     for home in homes.into_iter().filter(|&home| home != source) {
@@ -128,14 +128,14 @@ async fn is_confirmed(node: &Node, partition: PartitionId, source: NodeId, shown
     needed == 0
 }
 
-async fn ask(node: &Node, home: NodeId, partition: PartitionId, request: FeedRequest) -> Option<FeedReply> {
+async fn ask(node: &Strict, home: NodeId, partition: PartitionId, request: FeedRequest) -> Option<FeedReply> {
     let waits = matches!(request, FeedRequest::Page(PageRequest { start: Start::AfterChanges, .. }));
     let timeout =
         node.timeouts().request() + Duration::from_nanos(super::TICK_NS) * if waits { WAIT_TICKS } else { 0 };
     if home == node.id() {
-        return within(node, node.0.env.now() + timeout, home::serve(node, partition, request)).await?.ok();
+        return within(node, node.env.now() + timeout, home::serve(node, partition, request)).await?.ok();
     }
-    match node.0.routes.ask(home, partition, PeerRequest::Feed(Box::new(request)), timeout).await? {
+    match node.routes.ask(home, partition, PeerRequest::Feed(Box::new(request)), timeout).await? {
         PeerReply::Feed(reply) => Some(*reply),
         _ => None,
     }

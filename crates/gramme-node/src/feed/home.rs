@@ -2,8 +2,8 @@
 
 use super::{WAIT_TICKS, next_tick};
 use crate::replica::Replica;
-use crate::shard::Node;
 use crate::store::{disk, rows};
+use crate::strict::Strict;
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
 use gramme_core::feed::Cursor;
@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub(crate) async fn serve(
-    node: &Node,
+    node: &Strict,
     partition: PartitionId,
     request: FeedRequest,
 ) -> Result<FeedReply, Reason> {
@@ -36,7 +36,7 @@ pub(crate) async fn serve(
 }
 
 async fn page(
-    node: &Node,
+    node: &Strict,
     partition: PartitionId,
     PageRequest { bucket, cursor, start }: PageRequest,
 ) -> Result<FeedReply, Reason> {
@@ -86,39 +86,36 @@ async fn page(
     Ok(FeedReply::Page(FeedPage { entries, cursor: cursor.advance(target, next, after) }))
 }
 
-fn complete_home(node: &Node, partition: PartitionId) -> Result<Rc<Replica>, Reason> {
+fn complete_home(node: &Strict, partition: PartitionId) -> Result<Rc<Replica>, Reason> {
     node.home(partition).filter(|home| node.is_complete(home)).ok_or(Reason::Unsuitable)
 }
 
-async fn durably_seen(node: &Node, home: &Replica) -> Result<Seen, Reason> {
-    Ok(home.durably_seen(node.0.directory.get()).await.map_err(disk)?.1)
+async fn durably_seen(node: &Strict, home: &Replica) -> Result<Seen, Reason> {
+    Ok(home.durably_seen(node.directory.get()).await.map_err(disk)?.1)
 }
 
 /// Waits briefly for writes that may be on their way, and returns whether the home has them.
-async fn has_soon(node: &Node, home: &Replica, writes: &Seen) -> bool {
+async fn has_soon(node: &Strict, home: &Replica, writes: &Seen) -> bool {
     for pause_ms in [2, 8, 30, 100] {
         if home.seen().contains(writes) {
             return true;
         }
-        node.0.env.sleep_until(node.0.env.now() + Duration::from_millis(pause_ms)).await;
+        node.env.sleep_until(node.env.now() + Duration::from_millis(pause_ms)).await;
     }
     home.seen().contains(writes)
 }
 
 /// Returns the remaining rows of the pass, if the shard's log of recent writes has them all.
 fn recent_rows(
-    node: &Node,
+    node: &Strict,
     home: &Replica,
     bucket: &str,
     cursor: &Cursor,
     target: &Seen,
 ) -> Option<BTreeSet<Bytes>> {
     let (partition, lacking) = (home.partition(), cursor.done.as_ref()?.lacking(target));
-    let mut found = node.0.store.recent().rows_of(
-        lacking,
-        &rows::row(partition.0, rows::KIND_DATA, &[]),
-        PULL_KEYS_MAX,
-    )?;
+    let mut found =
+        node.store.recent().rows_of(lacking, &rows::row(partition.0, rows::KIND_DATA, &[]), PULL_KEYS_MAX)?;
     let (prefix, after) =
         (rows::bucket_row(partition, bucket), cursor.pass.as_ref().map(|pass| home.row(&pass.after)));
     found.retain(|row| row.starts_with(&prefix) && Some(row) > after.as_ref());
@@ -129,7 +126,7 @@ fn recent_rows(
 type Page = (Vec<(Bytes, Bytes)>, Option<Key>);
 
 async fn read_rows(
-    node: &Node,
+    node: &Strict,
     home: &Replica,
     cursor: &Cursor,
     mut rows: BTreeSet<Bytes>,
@@ -150,7 +147,7 @@ async fn read_rows(
     Ok((entries, None))
 }
 
-async fn scan(node: &Node, home: &Replica, bucket: &str, cursor: &Cursor) -> Result<Page, Reason> {
+async fn scan(node: &Strict, home: &Replica, bucket: &str, cursor: &Cursor) -> Result<Page, Reason> {
     let (prefix, after) =
         (rows::bucket_row(home.partition(), bucket), cursor.pass.as_ref().map(|pass| home.row(&pass.after)));
     let scan = Scan { prefix, after, rows_max: records_max(node), bytes_max: LIST_PAGE_BYTES_MAX };
@@ -168,8 +165,8 @@ async fn scan(node: &Node, home: &Replica, bucket: &str, cursor: &Cursor) -> Res
     Ok((entries, next))
 }
 
-fn records_max(node: &Node) -> usize {
-    LIST_PAGE_KEYS_MAX.min(node.0.options.upkeep.page_records_max)
+fn records_max(node: &Strict) -> usize {
+    LIST_PAGE_KEYS_MAX.min(node.options.upkeep.page_records_max)
 }
 
 fn bytes_of(entries: &[(Bytes, Bytes)]) -> usize {

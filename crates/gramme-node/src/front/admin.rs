@@ -1,6 +1,7 @@
 //! Dispatches the calls that concern the cluster, and not its keys.
 
 use crate::env::Mono;
+use crate::front::Node;
 use crate::heal::exchange;
 use crate::heal::trees::repair;
 use crate::request::{Request, Response};
@@ -8,7 +9,7 @@ use crate::ring::{
     self, bucket_gossip, commit, notifications, stage, strict_buckets, strict_regions, transfers, upgrade,
     users,
 };
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::strict;
 use gramme_wire::Failure;
 
@@ -104,7 +105,7 @@ impl Node {
             }
             Request::Transfers => Response::Transfers(Box::new(transfers::status(self))),
             Request::PauseTransfers(paused) => {
-                self.0.transfers.paused.set(paused);
+                self.transfers.paused.set(paused);
                 if !paused {
                     exchange::fill(self);
                 }

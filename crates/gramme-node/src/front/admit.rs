@@ -1,10 +1,11 @@
 //! Makes the requests of clients wait for the node's startup, and for their turn in the shard's intake.
 
 use crate::env::Mono;
+use crate::front::Node;
 use crate::peers::Arrival;
 use crate::request::{Call, ClientState, Request};
 use crate::ring::startup;
-use crate::shard::{Applicant, Node, Permit};
+use crate::shard::{Applicant, Permit};
 use gramme_wire::Reason;
 use gramme_wire::transact::Run;
 
@@ -20,7 +21,7 @@ impl Node {
             if request.accesses_data() && !matches!(request, Request::Run(_)) {
                 self.admit()?;
             }
-            let arrival = Arrival::from_client(self.0.env.now(), call.client.emptied);
+            let arrival = Arrival::from_client(self.env.now(), call.client.emptied);
             return Ok((None, arrival, arrival.at + timeout));
         };
         match request {
@@ -54,7 +55,7 @@ impl Node {
     }
 
     async fn wait_for_startup(&self) {
-        if !self.0.startup.is_over.get() {
+        if !self.startup.is_over.get() {
             Box::pin(startup::wait(self)).await;
         }
     }

@@ -3,11 +3,11 @@
 use crate::coordinate;
 use crate::data_state::DataState;
 use crate::env::{Event, Fact};
+use crate::front::Node;
 use crate::front::{regions, relay, serve};
 use crate::heal::exchange::{self, refill};
 use crate::heal::{evict, handoff, trees};
 use crate::ring::{bucket_gossip, cluster_gossip, greetings, install, startup, steps, votes};
-use crate::shard::Node;
 use crate::transact;
 use gramme_core::NodeId;
 use gramme_core::limits::FREEZE_MS;
@@ -24,18 +24,18 @@ impl Node {
             Event::PeerUp(peer) => relay::connected(self, peer),
             Event::PeerDown(peer) => relay::disconnected(self, peer),
             Event::Fact(Fact::Buckets(buckets)) => {
-                self.0.buckets.borrow_mut().merge(&buckets);
+                self.buckets.borrow_mut().merge(&buckets);
             }
             Event::Fact(Fact::Roots { from, reply, roots }) => {
                 trees::roots::compare(self, from, reply, &roots);
             }
             Event::Fact(Fact::Directory(state)) => set_directory_state(self, state),
-            Event::Fact(Fact::Level(level)) => self.0.env.raise_level(level),
-            Event::Fact(Fact::Layouts(installing)) => self.0.layout_switch.enqueue(installing),
+            Event::Fact(Fact::Level(level)) => self.env.raise_level(level),
+            Event::Fact(Fact::Layouts(installing)) => self.layout_switch.enqueue(installing),
             Event::Fact(Fact::NewestLayout(newest)) => startup::on_newest_layout(self, newest),
-            Event::Fact(Fact::StrictBucketsLost) => self.0.startup.are_strict_buckets_lost.set(true),
+            Event::Fact(Fact::StrictBucketsLost) => self.startup.are_strict_buckets_lost.set(true),
             Event::Fact(Fact::Report(report)) => steps::on_report(self, report),
-            Event::Fact(Fact::Differs(peer)) if self.0.options.shard == 0 => {
+            Event::Fact(Fact::Differs(peer)) if self.options.shard == 0 => {
                 cluster_gossip::send_digest(self, peer)
             }
             Event::Fact(Fact::Differs(_)) => {}
@@ -47,9 +47,9 @@ impl Node {
             Event::Fact(Fact::Observations(observations)) => self.follow(&observations),
             Event::Region(message) => regions::handle_message(self, message),
             Event::Fact(Fact::Regions(contacts)) => greetings::set_contacts(self, contacts),
-            Event::Fact(Fact::Task(task)) => task.start(self),
+            Event::Fact(Fact::Task(task)) => self.start_task(&task),
             Event::Fact(Fact::Removed) => {
-                self.0.rejected.set(!self.sees_majority());
+                self.cluster.rejected.set(!self.sees_majority());
             }
             Event::Fact(Fact::Digests { from, correlation, digests }) => {
                 exchange::on_digests(self, from, correlation, &digests);
@@ -59,46 +59,46 @@ impl Node {
 
     /// Called when a peer can be reached, directly or through a relay.
     pub(super) fn peer_up(&self, peer: NodeId) {
-        self.0.detector.borrow_mut().connected(peer, self.0.env.now());
+        self.detector.borrow_mut().connected(peer, self.env.now());
         self.choose_monitored();
         transact::connected(self, peer);
-        self.0.env.clocks().connected(peer);
+        self.env.clocks().connected(peer);
         self.ask_clock(peer);
         if self.sees_majority() {
-            self.0.rejected.set(false);
+            self.cluster.rejected.set(false);
         }
-        self.0.capacities.borrow_mut().newcomers.insert(peer);
+        self.capacities.borrow_mut().newcomers.insert(peer);
         transact::report_capacity(self);
         handoff::on_reconnect(self);
-        if self.0.options.shard == 0 {
+        if self.options.shard == 0 {
             bucket_gossip::send_digest(self, peer);
             cluster_gossip::send_digest(self, peer);
         }
-        if self.0.options.exchange {
+        if self.options.exchange {
             exchange::connected(self, peer);
         }
     }
 
     /// Called when no path to a peer is left.
     pub(super) fn peer_down(&self, peer: NodeId) {
-        self.0.detector.borrow_mut().disconnected(peer);
+        self.detector.borrow_mut().disconnected(peer);
         self.choose_monitored();
-        self.0.env.clocks().disconnected(peer);
+        self.env.clocks().disconnected(peer);
         coordinate::on_peer_lost(self, peer);
-        self.0.routes.on_disconnect(peer);
+        self.routes.on_disconnect(peer);
         transact::disconnected(self, peer);
-        self.0.capacities.borrow_mut().forget(peer);
+        self.capacities.borrow_mut().forget(peer);
         exchange::disconnected(self, peer);
-        self.0.cluster.agreeing.borrow_mut().remove(&peer);
+        self.cluster.agreeing.borrow_mut().remove(&peer);
     }
 
     pub(crate) fn handle_message(&self, from: NodeId, connection: Option<u64>, message: Message) {
         self.heard_time(from, connection, &message);
         let Message { correlation, partition, remaining_us, sent_ns, body } = message;
-        let now = self.0.env.now();
+        let now = self.env.now();
         match body {
             Body::Reply(PeerReply::Digests { compared }) => {
-                self.0.detector.borrow_mut().heard(from, now);
+                self.detector.borrow_mut().heard(from, now);
                 exchange::on_reply(self, from, correlation, compared);
             }
             Body::Reply(mut reply) => {
@@ -106,29 +106,29 @@ impl Node {
                     transact::handle_deposed(self, Address { node: from, shard }, terms);
                     reply = *inner;
                 }
-                self.0.env.paths().to(from).replied(now);
+                self.env.paths().to(from).replied(now);
                 transact::replied(self, from);
                 if let Some(reply) = coordinate::on_reply(self, from, correlation, reply, now) {
-                    self.0.routes.on_reply(from, correlation, reply);
+                    self.routes.on_reply(from, correlation, reply);
                 }
             }
             Body::Request(request) => {
-                self.0.detector.borrow_mut().heard(from, now);
-                let deadline = self.0.transit.borrow().deadline(from, sent_ns, remaining_us, now);
+                self.detector.borrow_mut().heard(from, now);
+                let deadline = self.transit.borrow().deadline(from, sent_ns, remaining_us, now);
                 serve::serve(self, from, correlation, partition, request, deadline);
             }
         }
     }
 
     pub(crate) async fn heartbeat_loop(self) {
-        let env = &self.0.env;
+        let env = &self.env;
         // The first pull may begin before the first beat, and must know which buckets are caches.
         evict::start_if_needed(&self);
         loop {
             let due = env.now() + BEAT;
             env.sleep_until(due).await;
             self.beat();
-            self.0.pulse.borrow_mut().tick();
+            self.pulse.borrow_mut().tick();
             self.check_health(env.now().since(due));
             self.admission().beat(self.queues_percent());
             self.ping_quiet_peers();
@@ -147,11 +147,11 @@ impl Node {
 
 /// Handles a new state of the data directory. After data loss, the shard refills all its replicas.
 fn set_directory_state(node: &Node, state: DataState) {
-    let before = node.0.directory.replace(state);
+    let before = node.directory.replace(state);
     if state != DataState::Refilling || before == DataState::Refilling {
         return;
     }
-    if node.0.options.shard == 0 {
+    if node.options.shard == 0 {
         votes::forget(node);
     }
     for (_, replica) in node.homes() {

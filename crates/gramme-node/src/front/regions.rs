@@ -2,13 +2,17 @@
 
 use super::strict::{Route, route};
 use crate::env::Mono;
+use crate::front::Node;
+use crate::heal::Healer;
 use crate::heal::regions::{audit, compare, fill, push, requests, verify};
 use crate::heal::{closing, evict, exchange};
 use crate::peers::refused;
 use crate::request::Get;
+use crate::ring::Membership;
 use crate::ring::greetings;
+use crate::shard::Layer;
 use crate::shard::state::Remote;
-use crate::shard::{Node, fetch, now_or_later};
+use crate::shard::{fetch, now_or_later};
 use crate::strict;
 use crate::transact::{self, regions as commands};
 use gramme_core::limits::{REGION_REQUEST_MS, SERVED_MAX};
@@ -21,16 +25,16 @@ use std::time::Duration;
 
 /// Starts the background tasks once a layout names a region, or a region asks to be linked.
 pub(super) fn start_if_needed(node: &Node) {
-    let is_needed = || node.has_regions() || node.0.cluster.known().has_regions();
-    if node.0.regions.is_started() || !is_needed() {
+    let is_needed = || node.has_regions() || node.cluster.known().has_regions();
+    if node.regions.is_started() || !is_needed() {
         return;
     }
-    node.0.regions.start();
-    node.0.env.spawn("compare with regions", compare::run_loop(node.clone()));
-    node.0.env.spawn("push to regions", push::run_loop(node.clone()));
-    node.0.env.spawn("audit regions", audit::run_loop(node.clone()));
-    if node.0.options.shard == 0 {
-        node.0.env.spawn("greet regions", greetings::run_loop(node.clone()));
+    node.regions.start();
+    Healer::spawn(node, "compare with regions", compare::run_loop);
+    Healer::spawn(node, "push to regions", push::run_loop);
+    Healer::spawn(node, "audit regions", audit::run_loop);
+    if node.options.shard == 0 {
+        Membership::spawn(node, "greet regions", greetings::run_loop);
     }
 }
 
@@ -54,20 +58,19 @@ pub(super) fn handle_message(node: &Node, message: Message) {
     let call = match body {
         Body::Request(PeerRequest::Region(call)) => call,
         Body::Request(_) => return,
-        Body::Reply(reply) => return node.0.regions.remotes.deliver(correlation, reply),
+        Body::Reply(reply) => return node.regions.remotes.deliver(correlation, reply),
     };
     if matches!(call.request, RegionRequest::Run { id, expires_ms, .. } if commands::is_duplicate(node, id, expires_ms))
     {
         return;
     }
     let remaining = Duration::from_micros(remaining_us.into()).min(Duration::from_millis(REGION_REQUEST_MS));
-    let deadline = node.0.env.now() + remaining;
+    let deadline = node.env.now() + remaining;
     now_or_later(node, "serve a region", async move |node| {
         let reply_to = call.reply_to.clone();
         let body = serve(&node, partition, *call, deadline).await.unwrap_or_else(refused).into();
         // If the reply cannot be sent, the request times out.
-        node.0
-            .env
+        node.env
             .send_to_region(&reply_to, Message { correlation, partition, remaining_us: 0, sent_ns: 0, body });
     });
 }
@@ -87,12 +90,12 @@ async fn serve(
         return Err(Reason::Unsuitable);
     }
     match request {
-        RegionRequest::Greet { known, description } if node.0.options.shard == 0 => {
+        RegionRequest::Greet { known, description } if node.options.shard == 0 => {
             greetings::answer(node, from, known, description)
         }
         _ if !node.is_linked(from) => Err(Reason::StaleLayout),
-        _ if node.0.served.get() >= SERVED_MAX => Err(Reason::Overloaded),
-        RegionRequest::Settings { buckets, users } if node.0.options.shard == 0 => {
+        _ if node.waiting_peer_requests() >= SERVED_MAX => Err(Reason::Overloaded),
+        RegionRequest::Settings { buckets, users } if node.options.shard == 0 => {
             Ok(greetings::merge_settings(node, buckets, users))
         }
         RegionRequest::Greet { .. }

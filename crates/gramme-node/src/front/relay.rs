@@ -1,9 +1,10 @@
 //! Forwards messages around a broken link, and switches between [paths](crate::paths). The rest of the node sees a peer as connected for
 //! as long as some path to it works.
 
+use crate::front::Node;
 use crate::paths::{Interruption, envelope};
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::timeouts::REDIAL;
 use crate::transact;
 use gramme_core::{NodeId, PartitionId};
@@ -23,7 +24,7 @@ pub(super) fn receive(node: &Node, hop: NodeId, partition: PartitionId, relay: R
     match content {
         Relayed::Message(message) => deliver(node, hop, from, message),
         Relayed::Probe { is_suspicious } => {
-            let boot = node.0.env.paths().boot;
+            let boot = node.env.paths().boot;
             node.send_envelope(hop, from, shard, Relayed::Echo { boot });
             if is_suspicious {
                 node.spread_suspicion(from);
@@ -35,7 +36,7 @@ pub(super) fn receive(node: &Node, hop: NodeId, partition: PartitionId, relay: R
 }
 
 fn forward(node: &Node, hop: NodeId, partition: PartitionId, relay: Relay) {
-    let (env, &Relay { from, shard, to, .. }) = (&node.0.env, &relay);
+    let (env, &Relay { from, shard, to, .. }) = (&node.env, &relay);
     if from != hop {
         return;
     }
@@ -50,7 +51,7 @@ fn forward(node: &Node, hop: NodeId, partition: PartitionId, relay: Relay) {
 
 fn deliver(node: &Node, relay: NodeId, from: NodeId, message: Message) {
     // The peer has found the direct link broken, so a reply on it would probably be lost.
-    let follows = node.0.env.paths().to(from).follows_peer(node.0.env.now());
+    let follows = node.env.paths().to(from).follows_peer(node.env.now());
     if follows && relay != from {
         switch(node, from, Some(relay));
         node.test_path(relay, from);
@@ -59,42 +60,42 @@ fn deliver(node: &Node, relay: NodeId, from: NodeId, message: Message) {
 }
 
 fn handle_echo(node: &Node, hop: NodeId, peer: NodeId, boot: u64) {
-    let has_restarted = node.0.env.paths().to(peer).note_boot(boot);
-    if has_restarted && node.0.detector.borrow().is_connected(peer) {
+    let has_restarted = node.env.paths().to(peer).note_boot(boot);
+    if has_restarted && node.detector.borrow().is_connected(peer) {
         node.peer_down(peer);
     }
-    let (mut paths, now) = (node.0.env.paths(), node.0.env.now());
+    let (mut paths, now) = (node.env.paths(), node.env.now());
     let path = paths.to(peer);
     let is_wanted = if hop == peer { path.is_connected } else { path.is_searching || has_restarted };
     if hop == peer && path.relayed_for(now) >= STALL_MIN {
-        node.0.reach.borrow_mut().link_recovered(now);
+        node.reach.borrow_mut().link_recovered(now);
     }
     drop(paths);
     if is_wanted {
         switch(node, peer, Some(hop).filter(|&hop| hop != peer));
-        node.0.detector.borrow_mut().heard(peer, now);
+        node.detector.borrow_mut().heard(peer, now);
         transact::replied(node, peer);
     }
 }
 
 fn switch(node: &Node, peer: NodeId, relay: Option<NodeId>) {
-    let env = &node.0.env;
+    let env = &node.env;
     if relay.is_some() && env.paths().relay(peer) != relay {
         env.probe(Probe::RelayChosen);
     }
     let retained = env.paths().to(peer).switch(relay, env.now());
     retained.into_iter().for_each(|message| _ = env.send(peer, message));
-    if !node.0.detector.borrow().is_connected(peer) {
-        node.0.transit.borrow_mut().forget(peer);
+    if !node.detector.borrow().is_connected(peer) {
+        node.transit.borrow_mut().forget(peer);
         node.peer_up(peer);
     }
 }
 
 fn handle_unreachable(node: &Node, relay: NodeId, peer: NodeId) {
-    if node.0.env.paths().relay(peer) == Some(relay) {
+    if node.env.paths().relay(peer) == Some(relay) {
         return replace_path(node, peer);
     }
-    let is_last = node.0.env.paths().to(peer).interruption.as_mut().is_some_and(|interruption| {
+    let is_last = node.env.paths().to(peer).interruption.as_mut().is_some_and(|interruption| {
         interruption.awaited.retain(|&awaited| awaited != relay);
         interruption.awaited.is_empty()
     });
@@ -107,12 +108,12 @@ fn handle_unreachable(node: &Node, relay: NodeId, peer: NodeId) {
 pub(super) fn connected(node: &Node, peer: NodeId) {
     // The peer may be a new process, which knows nothing of the requests in flight.
     give_up(node, peer);
-    let has_failover = node.0.env.has_failover(peer);
-    let mut paths = node.0.env.paths();
+    let has_failover = node.env.has_failover(peer);
+    let mut paths = node.env.paths();
     paths.to(peer).is_connected = true;
     paths.to(peer).has_failover = has_failover;
     paths.to(peer).boot = None;
-    paths.to(peer).switch(None, node.0.env.now());
+    paths.to(peer).switch(None, node.env.now());
     drop(paths);
     node.peer_up(peer);
     node.test_path(peer, peer);
@@ -120,9 +121,9 @@ pub(super) fn connected(node: &Node, peer: NodeId) {
 
 /// Called when the direct link has lost its last connection.
 pub(super) fn disconnected(node: &Node, peer: NodeId) {
-    node.0.env.paths().to(peer).is_connected = false;
-    let relayed = node.0.env.paths().relayed();
-    if !node.0.env.paths().is_indirect(peer) {
+    node.env.paths().to(peer).is_connected = false;
+    let relayed = node.env.paths().relayed();
+    if !node.env.paths().is_indirect(peer) {
         replace_path(node, peer);
     }
     relayed
@@ -133,7 +134,7 @@ pub(super) fn disconnected(node: &Node, peer: NodeId) {
 
 /// Called when a peer's port refuses connections. Its process has exited, unless a relay still reaches it.
 pub(super) fn refused(node: &Node, peer: NodeId) {
-    if let Some(interruption) = &mut node.0.env.paths().to(peer).interruption {
+    if let Some(interruption) = &mut node.env.paths().to(peer).interruption {
         interruption.is_refused = true;
     }
     transact::stopped(node, peer);
@@ -142,24 +143,24 @@ pub(super) fn refused(node: &Node, peer: NodeId) {
 /// Searches for another path to a peer. Without a direct connection, the peer is down once all relays have lost it too, which after a
 /// crash takes one round trip.
 fn replace_path(node: &Node, peer: NodeId) {
-    node.0.env.paths().to(peer).drop_relay();
-    if node.0.env.paths().to(peer).is_connected {
+    node.env.paths().to(peer).drop_relay();
+    if node.env.paths().to(peer).is_connected {
         return node.suspect(peer);
     }
-    let began = node.0.env.now();
-    let previous = node.0.env.paths().to(peer).interrupted_at.replace(began);
+    let began = node.env.now();
+    let previous = node.env.paths().to(peer).interrupted_at.replace(began);
     // A path that fails as soon as it is chosen must not make the nodes send probes as fast as they can.
     let awaited = match previous.is_some_and(|at| began.since(at) < PROBE_INTERVAL) {
         true => node.choose_relays(peer),
         false => node.search_path(peer, false),
     };
     let has_relays = !awaited.is_empty();
-    node.0.env.paths().to(peer).interruption = Some(Interruption { awaited, is_refused: false });
+    node.env.paths().to(peer).interruption = Some(Interruption { awaited, is_refused: false });
     if !has_relays {
         return give_up(node, peer);
     }
     node.spawn("search a path", async move |node| {
-        let (env, end) = (&node.0.env, began + REDIAL);
+        let (env, end) = (&node.env, began + REDIAL);
         while env.now() < end {
             // A relay that had not noticed the crash yet has forwarded the probe, and says nothing.
             env.sleep_until(env.now() + PROBE_INTERVAL).await;
@@ -179,8 +180,8 @@ fn replace_path(node: &Node, peer: NodeId) {
 
 /// Reports a peer as down, if the path to it is interrupted.
 fn give_up(node: &Node, peer: NodeId) {
-    let Some(interruption) = node.0.env.paths().to(peer).interruption.take() else { return };
-    node.0.env.paths().forget(peer);
+    let Some(interruption) = node.env.paths().to(peer).interruption.take() else { return };
+    node.env.paths().forget(peer);
     node.peer_down(peer);
     if interruption.is_refused {
         transact::stopped(node, peer);

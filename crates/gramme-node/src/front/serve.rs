@@ -5,15 +5,17 @@
 
 use crate::coordinate::{confirm_here, create_here, flush_here, latest, watch_here, within};
 use crate::env::{Fact, Mono};
+use crate::front::Node;
 use crate::heal::regions::{fill, overwritten};
 use crate::heal::trees::roots;
 use crate::heal::{closing, evict, exchange, handoff};
 use crate::peers::{Arrival, refused};
 use crate::probe::Probe;
 use crate::ring::{bucket_gossip, cluster_gossip, lost_votes, notifications, steps, votes};
+use crate::shard::Layer;
 use crate::shard::local::{acknowledge_merge, holds, merge_here, read, rows_here, take_over};
 use crate::shard::merge_batch::merge_batch;
-use crate::shard::{Node, fetch, now_or_later};
+use crate::shard::{fetch, now_or_later};
 use crate::{strict, transact};
 use gramme_core::limits::SERVED_MAX;
 use gramme_core::locks::Address;
@@ -34,7 +36,7 @@ pub(crate) fn serve(
     request: PeerRequest,
     deadline: Mono,
 ) {
-    let late = node.0.env.now() >= deadline;
+    let late = node.env.now() >= deadline;
     let respond = {
         let node = node.clone();
         move |body: PeerReply| reply(&node, from, correlation, partition, body)
@@ -50,7 +52,7 @@ pub(crate) fn serve(
     }
     match request {
         // Ignore a duplicate request. The first copy gets the reply.
-        _ if needs_dedup(&request) && !node.0.once.borrow_mut().is_first(from, correlation) => {}
+        _ if needs_dedup(&request) && !node.once.borrow_mut().is_first(from, correlation) => {}
         _ if super::strict::takes_for_ordinary(node, &request) => {
             steps::differs(node, from);
             if !matches!(request, PeerRequest::Transact { .. }) {
@@ -65,9 +67,9 @@ pub(crate) fn serve(
         | PeerRequest::Check { .. }
         | PeerRequest::List { .. }
         | PeerRequest::Copy { .. }
-            if node.0.live.borrow().is_fenced_out(from) =>
+            if node.live.borrow().is_fenced_out(from) =>
         {
-            node.0.env.probe(Probe::ReadFenced);
+            node.env.probe(Probe::ReadFenced);
             steps::differs(node, from);
             respond(refused(Reason::StaleLayout))
         }
@@ -94,7 +96,7 @@ pub(crate) fn serve(
             if let Some(batch) = holds(node, partition, key, have) =>
         {
             let (node, key) = (node.clone(), key.clone());
-            node.clone().0.store.when_durable(batch, move |fate| match fate {
+            node.clone().store.when_durable(batch, move |fate| match fate {
                 Ok(()) => respond(PeerReply::Same),
                 Err(_) => serve_read(&node, partition, key, base, deadline, respond),
             });
@@ -175,7 +177,7 @@ pub(crate) fn serve(
             serve_async(node, "list", respond, async move |node| rows_here(node, partition, &request).await)
         }
         PeerRequest::Ping => {
-            let time = node.0.env.clocks().report(node.0.env.wall_ms(), node.0.env.now());
+            let time = node.env.clocks().report(node.env.wall_ms(), node.env.now());
             respond(PeerReply::Ping { time });
         }
         PeerRequest::BucketsDigest { digest } => bucket_gossip::compare(node, from, digest),
@@ -185,7 +187,7 @@ pub(crate) fn serve(
         PeerRequest::Reconcile(step) => cluster_gossip::reconcile(node, from, step),
         PeerRequest::Digests { digests } => {
             let digests: Arc<[Digest]> = digests.into();
-            node.0.env.notify_shards(Fact::Digests { from, correlation, digests: digests.clone() });
+            node.env.notify_shards(Fact::Digests { from, correlation, digests: digests.clone() });
             exchange::on_digests(node, from, correlation, &digests);
         }
         PeerRequest::Pull { .. } => serve_async(node, "serve a pull", respond, async move |node| {
@@ -228,7 +230,7 @@ pub(crate) fn serve(
         PeerRequest::Acceptor => respond(lost_votes::report(node)),
         PeerRequest::TreeRoots { reply, roots, .. } => {
             let roots: Arc<[TreeRoot]> = roots.into();
-            node.0.env.notify_shards(Fact::Roots { from, reply, roots: roots.clone() });
+            node.env.notify_shards(Fact::Roots { from, reply, roots: roots.clone() });
             roots::compare(node, from, reply, &roots);
         }
         PeerRequest::TreeNodes { level, nodes } => {
@@ -263,7 +265,7 @@ pub(crate) fn serve(
 }
 
 fn arrival_from(node: &Node, from: NodeId) -> Arrival {
-    Arrival { at: node.0.env.now(), sent_after: node.0.transit.borrow().sent_after(from), ticket: 0 }
+    Arrival { at: node.env.now(), sent_after: node.transit.borrow().sent_after(from), ticket: 0 }
 }
 
 /// Whether a client waits for this request, and this shard does not coordinate it.
@@ -314,7 +316,7 @@ fn serve_read(
     serve_async(node, "read", respond, async move |node| {
         let reading = read(node, partition, &key, base);
         // The disk skips a read that is dropped. Without a backlog it goes on, since a large collection may take longer than any one request.
-        match node.0.store.has_read_backlog() {
+        match node.store.has_read_backlog() {
             true => within(node, deadline, reading).await.unwrap_or(Err(Reason::TooLate)),
             false => reading.await,
         }
@@ -335,9 +337,9 @@ fn serve_async(
 }
 
 fn is_overloaded(node: &Node) -> bool {
-    let is_full = node.0.served.get() >= SERVED_MAX;
+    let is_full = node.waiting_peer_requests() >= SERVED_MAX;
     if is_full {
-        node.0.env.probe(Probe::Shed);
+        node.env.probe(Probe::Shed);
     }
     is_full
 }
@@ -369,7 +371,7 @@ fn forward(
 }
 
 fn reply(node: &Node, to: NodeId, correlation: u64, partition: PartitionId, reply: PeerReply) {
-    let (sent_ns, body) = (node.0.env.now().0, transact::fence_reply(node, to, reply).into());
+    let (sent_ns, body) = (node.env.now().0, transact::fence_reply(node, to, reply).into());
     // If the reply cannot be sent, the peer's request times out.
-    let _ = node.0.env.send(to, Message { correlation, partition, remaining_us: 0, sent_ns, body });
+    let _ = node.env.send(to, Message { correlation, partition, remaining_us: 0, sent_ns, body });
 }

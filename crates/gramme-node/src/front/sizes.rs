@@ -1,9 +1,9 @@
 //! Reports the sizes of a partition's buckets, which the home keeps up to date together with its Merkle tree, and picks random
 //! keys with their help.
 
+use crate::front::Node;
 use crate::replica::{Replica, TreeState};
 use crate::request::{BucketSize, Health, PartitionSizes};
-use crate::shard::Node;
 use crate::store::rows;
 use gramme_core::bucket::Mode;
 use gramme_core::size::{BucketSizes, Size};
@@ -14,7 +14,7 @@ impl Node {
     /// The sizes of the buckets in this node's own rows of a partition, including writes that are not yet durable. `None` if this shard is
     /// not a home of the partition, or has yet to count its rows.
     pub fn stored_sizes(&self, partition: PartitionId) -> Option<BucketSizes> {
-        self.0.trees.with(partition, |state| state.sizes().cloned()).flatten()
+        self.trees.with(partition, |state| state.sizes().cloned()).flatten()
     }
 
     /// The sizes of a partition's buckets, if this node's replica can stand for the partition.
@@ -44,7 +44,7 @@ impl Node {
         for (partition, _) in
             homes.into_iter().filter(|(partition, _)| self.first_usable_home(*partition) == Some(self.id()))
         {
-            self.0.trees.with(partition, |state| {
+            self.trees.with(partition, |state| {
                 for (bucket, size) in state.sizes().into_iter().flat_map(BucketSizes::iter) {
                     let keys = size.visible_keys(Mode::Lww);
                     if keys > 0 && strict.get(bucket).is_some() {
@@ -61,14 +61,14 @@ impl Node {
         let size = |state: &mut TreeState| {
             state.sizes()?.iter().find(|(name, _)| *name == bucket).map(|(_, size)| size.keys)
         };
-        let position = self.0.env.random().checked_rem(self.0.trees.with(partition, size)??)?;
-        let row = self.0.env.engine().key_at(&rows::bucket_row(partition, bucket), position as usize)?;
+        let position = self.env.random().checked_rem(self.trees.with(partition, size)??)?;
+        let row = self.env.engine().key_at(&rows::bucket_row(partition, bucket), position as usize)?;
         Key::from_joined(rows::rest(&row)).ok()
     }
 
     /// Whether a replica lacks writes that a reachable home had at their last comparison.
     fn is_behind(&self, replica: &Replica) -> bool {
-        let (partition, behind) = (replica.partition(), self.0.exchange.behind.borrow());
+        let (partition, behind) = (replica.partition(), self.exchange.behind.borrow());
         self.co_homes(partition).into_iter().filter(|&peer| self.health(peer) != Health::Down).any(|peer| {
             behind.get(&(partition, peer)).is_some_and(|behind| !replica.seen().contains(&behind.theirs))
         })
@@ -77,7 +77,7 @@ impl Node {
     /// The first of a partition's homes that is neither down nor known to be without a complete replica.
     fn first_usable_home(&self, partition: PartitionId) -> Option<NodeId> {
         let is_usable =
-            |home: &NodeId| self.health(*home) != Health::Down && !self.0.exchange.is_incomplete(*home);
+            |home: &NodeId| self.health(*home) != Health::Down && !self.exchange.is_incomplete(*home);
         self.live().reads().homes(partition).iter().copied().find(is_usable)
     }
 }

@@ -1,10 +1,10 @@
 //! Reports the state of a shard and its peers to administrators.
 
+use crate::front::Node;
 use crate::heal::trees::repair;
 use crate::heal::{exchange, reclaim};
 use crate::request::{BucketConflicts, BusyCollection, Health, PeerStatus, Status};
 use crate::ring::upgrade;
-use crate::shard::Node;
 use crate::store::rows;
 use gramme_core::bucket::Mode;
 use gramme_core::{Key, NodeId};
@@ -13,47 +13,46 @@ use std::collections::BTreeMap;
 impl Node {
     /// What this shard knows of itself and its peers.
     pub fn status(&self) -> Status {
-        let inner = &self.0;
-        let now = inner.env.now();
-        let detector = inner.detector.borrow();
+        let now = self.env.now();
+        let detector = self.detector.borrow();
         let peer = |id: NodeId| {
             let (p50_us, p99_us) = detector.latency_us(id);
             let connected = detector.is_connected(id);
             let health = detector.health(id, now);
             let degraded = detector.is_degraded(id);
-            let incomplete = inner.exchange.is_incomplete(id);
-            let relayed_by = inner.env.paths().relay(id);
+            let incomplete = self.exchange.is_incomplete(id);
+            let relayed_by = self.env.paths().relay(id);
             PeerStatus { node: id, connected, relayed_by, health, incomplete, degraded, p50_us, p99_us }
         };
         Status {
-            node: inner.options.id,
-            store: inner.options.store,
+            node: self.options.id,
+            store: self.options.store,
             complete: self.all_complete(),
-            directory: inner.directory.get(),
+            directory: self.directory.get(),
             is_first_upgrade_pending: upgrade::is_first_upgrade_pending(self),
             refilling: exchange::refilling(self),
-            filling: inner.homes.borrow().values().filter(|replica| replica.is_filling()).count(),
+            filling: self.homes.borrow().values().filter(|replica| replica.is_filling()).count(),
             behind: exchange::behind(self),
             unseen: exchange::unseen(self),
             layout: self.live().reads().hash(),
             peers: self.peers().map(peer).collect(),
-            homes: inner.homes.borrow().values().count(),
+            homes: self.homes.borrow().values().count(),
             clock: self.clock(),
-            hints: inner.hints.status(),
-            in_flight: inner.in_flight.get(),
+            hints: self.hints.status(),
+            in_flight: self.requests_in_flight(),
             queueing_delay: self.queueing_delay().unwrap_or_default(),
             overload: self.overload(),
-            broken: inner.store.broken().map(|cause| cause.to_string()),
-            disk_stalls: inner.disk_stalls.get(),
-            disk_stall: inner.store.stalls_for(),
+            broken: self.store.broken().map(|cause| cause.to_string()),
+            disk_stalls: self.pulse.borrow().disk_stalls,
+            disk_stall: self.store.stalls_for(),
             admission: self.admission().status(),
-            full: inner.store.is_full(),
-            damaged: inner.store.damaged_count(),
-            damaged_partitions: inner.store.partitions_with_damage().len(),
-            tombstones: inner.homes.borrow().values().map(|replica| replica.due().tombstones()).sum(),
+            full: self.store.is_full(),
+            damaged: self.store.damaged_count(),
+            damaged_partitions: self.store.partitions_with_damage().len(),
+            tombstones: self.homes.borrow().values().map(|replica| replica.due().tombstones()).sum(),
             reclaim_blocked_by: reclaim::all_blocked_by(self),
-            holes: inner.holes.count(),
-            locks: inner.locks.table.borrow().len(),
+            holes: self.holes.count(),
+            locks: self.locks.table.borrow().len(),
             conflicts: conflicts(self),
             busy: busy(self),
             audits: repair::audits(self),
@@ -68,7 +67,7 @@ impl Node {
 /// their readers always see one value.
 fn conflicts(node: &Node) -> Vec<BucketConflicts> {
     let mut by_bucket: BTreeMap<String, BucketConflicts> = BTreeMap::new();
-    for (row, values) in node.0.store.conflicts().rows() {
+    for (row, values) in node.store.conflicts().rows() {
         let Ok(key) = Key::from_joined(rows::rest(row)) else { continue };
         let settings = node.settings(key.bucket());
         if settings.mode == Mode::Lww || !is_first_home(node, &key) {
@@ -85,7 +84,7 @@ fn conflicts(node: &Node) -> Vec<BucketConflicts> {
 
 /// Returns the busiest large collections for which this node is the first reachable home.
 fn busy(node: &Node) -> Vec<BusyCollection> {
-    let mut busy = node.0.store.busy_collections();
+    let mut busy = node.store.busy_collections();
     busy.retain(|collection| is_first_home(node, &collection.key));
     busy.truncate(BUSY_MAX);
     busy

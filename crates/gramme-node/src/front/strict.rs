@@ -2,10 +2,11 @@
 
 use crate::coordinate;
 use crate::env::Mono;
+use crate::front::Node;
 use crate::peers::Arrival;
 use crate::request::{BucketSize, Call, PartitionSizes, Request, Response};
 use crate::ring::startup;
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::{strict, transact};
 use futures_util::stream::{self, StreamExt};
 use gramme_commands::script::Query;
@@ -18,7 +19,7 @@ use std::rc::Rc;
 
 /// Whether a call needs [`dispatch`]. Runs have their own [`route`].
 pub(super) fn is_concerned(node: &Node, request: &Request) -> bool {
-    let strict = node.0.strict_buckets.borrow();
+    let strict = node.strict_buckets.borrow();
     let is_strict = |key: &Key| strict.get(key.bucket()).is_some();
     !strict.is_empty()
         && match request {
@@ -167,7 +168,7 @@ pub(super) fn buckets_of(run: &Run) -> impl Iterator<Item = &'static str> {
 }
 
 pub(super) async fn submit_put_back(node: &Node, run: Run) -> Result<Ran, Failure> {
-    let arrival = Arrival::from_here(node.0.env.now());
+    let arrival = Arrival::from_here(node.env.now());
     match route(node, &run) {
         Route::Strict(bucket) => Ok(Box::pin(strict::run(node, bucket, run, arrival)).await?.0),
         Route::Ordinary(_ordinary) => transact::submit_here(node, run, arrival, None).await,
@@ -177,7 +178,7 @@ pub(super) async fn submit_put_back(node: &Node, run: Run) -> Result<Ran, Failur
 /// Whether a peer serves a client as if a strict bucket were an ordinary one. It has then started on an empty or old directory, and has yet
 /// to learn the layouts.
 pub(super) fn takes_for_ordinary(node: &Node, request: &PeerRequest) -> bool {
-    let live = node.0.live.borrow();
+    let live = node.live.borrow();
     let is_strict_bucket =
         |bucket: &str| live.is_strict_everywhere(bucket) || startup::has_forgotten(node, bucket);
     let is_strict = |key: &Key| is_strict_bucket(key.bucket());

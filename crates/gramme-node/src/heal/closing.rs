@@ -32,44 +32,44 @@ pub(crate) use answer::{freeze, learn_all, report, send_closed, send_closed_on_v
 pub(crate) use lead::learn_from;
 pub(crate) use regions::{ends_for_region, freeze_for_region, learn_from_region, survey_for_region};
 
+use crate::heal::Healer;
 use crate::replica::Replica;
-use crate::shard::Node;
 use gramme_core::closed::holds_back;
 use gramme_core::limits::{CLOSING_MS, REGION_COMPARE_MS};
 use gramme_core::{Incarnation, NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Finds and closes holes in all partitions of which this node is a home, forever.
-pub(crate) async fn run_loop(node: Node) {
+pub(crate) async fn run_loop(node: Healer) {
     loop {
         node.sleep_with_jitter(CLOSING_MS).await;
         for (partition, replica) in node.homes() {
             let persistent =
-                node.0.holes.update(partition, holes_of(&replica), rounds_before_leading(&node, partition));
+                node.holes.update(partition, holes_of(&replica), rounds_before_leading(&node, partition));
             let mut waits_for = BTreeSet::new();
             if !persistent.is_empty() && regions::participants(&node).is_some() {
                 waits_for = lead::round(&node, partition, persistent).await;
             }
-            node.0.holes.set_waits_for(partition, waits_for);
+            node.holes.set_waits_for(partition, waits_for);
         }
     }
 }
 
 /// How many rounds a hole must persist before this home leads: one, plus two for each home ahead of it in the preference list. With regions
 /// it takes longer, because most holes are then writes that the next pull brings.
-fn rounds_before_leading(node: &Node, partition: PartitionId) -> u32 {
+fn rounds_before_leading(node: &Healer, partition: PartitionId) -> u32 {
     let before = node.live().homes(partition).into_iter().take_while(|&home| home != node.id()).count();
     1 + 2 * before as u32 + if node.current_regions().is_empty() { 0 } else { REGION_ROUNDS }
 }
 
 /// The nodes whose missing replies keep a partition's holes open, as far as this node knows.
-pub(crate) fn waits_for(node: &Node, partition: PartitionId) -> BTreeSet<NodeId> {
-    if !node.0.holes.are_in(partition) {
+pub(crate) fn waits_for(node: &Healer, partition: PartitionId) -> BTreeSet<NodeId> {
+    if !node.holes.are_in(partition) {
         return BTreeSet::new();
     }
     let mut silent: BTreeSet<NodeId> =
-        node.peers().filter(|&peer| !node.0.detector.borrow().is_connected(peer)).collect();
-    silent.extend(node.0.holes.waits_for(partition));
+        node.peers().filter(|&peer| !node.detector.borrow().is_connected(peer)).collect();
+    silent.extend(node.holes.waits_for(partition));
     silent
 }
 

@@ -14,9 +14,10 @@ pub(crate) use uses::{last_used, last_used_in_region};
 
 use crate::caches::{self, CacheUsage, Space};
 use crate::env::Mono;
+use crate::heal::Healer;
 use crate::probe::Probe;
 use crate::replica::Policies;
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::transact;
 use futures_util::future::join_all;
 use gramme_core::bucket::Evict;
@@ -28,15 +29,15 @@ use std::time::Duration;
 use survey::{Candidates, Survey};
 
 /// Starts the task that evicts, if a bucket allows eviction and the task is not running. Called ten times a second.
-pub(crate) fn start_if_needed(node: &Node) {
-    if !node.0.eviction.is_enabled() && follow_settings(node) {
+pub(crate) fn start_if_needed(node: &Healer) {
+    if !node.eviction.is_enabled() && follow_settings(node) {
         node.spawn("evict", async |node| run(&node).await);
     }
 }
 
 /// Checks the node's usage and evicts as needed, until no bucket allows eviction any more.
-async fn run(node: &Node) {
-    let (env, mut evictor) = (&node.0.env, Evictor::default());
+async fn run(node: &Healer) {
+    let (env, mut evictor) = (&node.env, Evictor::default());
     while follow_settings(node) {
         match evictor.step(node).await {
             Duration::ZERO => env.yield_now().await,
@@ -44,7 +45,7 @@ async fn run(node: &Node) {
         }
     }
     env.share_cache_usage(CacheUsage::default());
-    node.0.store.set_collections_displace_keys(false);
+    node.store.set_collections_displace_keys(false);
 }
 
 #[derive(Default)]
@@ -62,8 +63,8 @@ struct Evictor {
 
 impl Evictor {
     /// Evicts a little if the node is short. Returns how long to pause.
-    async fn step(&mut self, node: &Node) -> Duration {
-        let (env, state) = (&node.0.env, &node.0.eviction);
+    async fn step(&mut self, node: &Healer) -> Duration {
+        let (env, state) = (&node.env, &node.eviction);
         let mut survey = Survey::take(node);
         let (all, memory) = (env.share_cache_usage(survey.usage), env.memory());
         let memory_excess = self.level.excess(&all, &memory, env.now());
@@ -73,7 +74,7 @@ impl Evictor {
         }
         state.has_evictable_keys.set(!all.evictable.is_empty());
         let has_keys = !all.evictable.is_empty() || all.is_catching_up;
-        node.0.store.set_collections_displace_keys(has_keys && caches::is_half_full(&memory));
+        node.store.set_collections_displace_keys(has_keys && caches::is_half_full(&memory));
         state.is_short.set(!wanted.is_empty() || caches::excess_memory(&all, &memory) > 0);
         // The other homes must learn quickly that their writes must wait.
         transact::report_capacity(node);
@@ -108,25 +109,25 @@ impl Evictor {
     }
 
     /// Returns whether any key may have been evicted.
-    async fn evict(&mut self, node: &Node, survey: Survey, wanted: Space) -> bool {
+    async fn evict(&mut self, node: &Healer, survey: Survey, wanted: Space) -> bool {
         let candidates = survey.candidates(node, wanted, self.next);
         self.next =
             candidates.last().map_or(self.next, |last| survey::turn(last.home.partition()).wrapping_add(1));
         let results = join_all(candidates.iter().map(|candidates| evict_unused(node, candidates))).await;
         for (candidates, _) in candidates.iter().zip(&results).filter(|(_, result)| result.is_none()) {
-            self.failed.insert(candidates.home.partition(), node.0.env.now() + FAILURE_PAUSE);
+            self.failed.insert(candidates.home.partition(), node.env.now() + FAILURE_PAUSE);
         }
         // The memory of the evicted values is free once their tombstones are committed.
-        node.0.store.wait_all().await.is_ok() && results.contains(&Some(true))
+        node.store.wait_all().await.is_ok() && results.contains(&Some(true))
     }
 }
 
 /// Makes the homes' LRU indexes follow the buckets' settings. Returns whether any bucket allows eviction.
-fn follow_settings(node: &Node) -> bool {
-    let state = &node.0.eviction;
+fn follow_settings(node: &Healer) -> bool {
+    let state = &node.eviction;
     let was_enabled = state.is_enabled();
     let policies = {
-        let buckets = node.0.buckets.borrow();
+        let buckets = node.buckets.borrow();
         let all = || buckets.facts().map(|(name, fact)| (name, fact.settings.evict));
         let caches = || all().filter(|(_, evict)| *evict != Evict::None);
         let mut policies = state.policies.borrow_mut();
@@ -136,7 +137,7 @@ fn follow_settings(node: &Node) -> bool {
         Policies::clone(&policies)
     };
     if was_enabled || state.is_enabled() {
-        node.0.homes.borrow().values().for_each(|home| home.set_eviction_policies(&policies));
+        node.homes.borrow().values().for_each(|home| home.set_eviction_policies(&policies));
         scan::start_if_needed(node);
     }
     state.is_enabled()
@@ -144,20 +145,20 @@ fn follow_settings(node: &Node) -> bool {
 
 /// Has the primary evict those candidates that no home has seen used since the cutoff. Returns whether that may have freed anything, or
 /// `None` if the primary has failed.
-async fn evict_unused(node: &Node, Candidates { home, keys, cutoff_ms }: &Candidates) -> Option<bool> {
+async fn evict_unused(node: &Healer, Candidates { home, keys, cutoff_ms }: &Candidates) -> Option<bool> {
     let (partition, cutoff_ms) = (home.partition(), *cutoff_ms);
     let last_used_ms = |key: &Key| home.with_lru(|lru| lru.last_used_ms(key)).flatten();
     let mut unknown = uses::learn(node, home, keys).await;
     // If this home was absent, the others may have evicted these keys long ago. A read then purges them.
-    let is_behind = node.0.exchange.behind.borrow().keys().any(|(lagging, _)| *lagging == partition);
+    let is_behind = node.exchange.behind.borrow().keys().any(|(lagging, _)| *lagging == partition);
     unknown.retain(|key| is_behind && last_used_ms(key).is_some());
-    let deadline = node.0.env.now() + FAILURE_PAUSE;
+    let deadline = node.env.now() + FAILURE_PAUSE;
     join_all(unknown.iter().map(|key| transact::read_majority(node, partition, key, deadline))).await;
     let (unused, used): (Vec<&Key>, Vec<&Key>) = keys
         .iter()
         .filter(|key| last_used_ms(key).is_some())
         .partition(|key| last_used_ms(key) <= Some(cutoff_ms));
-    used.iter().for_each(|_| node.0.env.probe(Probe::EvictionAverted));
+    used.iter().for_each(|_| node.env.probe(Probe::EvictionAverted));
     if unused.is_empty() {
         return Some(unknown.iter().any(|key| last_used_ms(key).is_none()));
     }
@@ -167,7 +168,7 @@ async fn evict_unused(node: &Node, Candidates { home, keys, cutoff_ms }: &Candid
         transact::evict(node, partition, &keys, cutoff_ms).await.ok()?;
     } else {
         let (request, timeout) = (PeerRequest::Evict { keys, cutoff_ms }, node.timeouts().request());
-        let reply = node.0.routes.ask(primary, partition, request, timeout).await;
+        let reply = node.routes.ask(primary, partition, request, timeout).await;
         reply.filter(|reply| *reply == PeerReply::Evicted)?;
     }
     // A key that is still here was locked, is unreadable, or differs at the primary. It must not keep its place as the oldest.
@@ -179,8 +180,8 @@ async fn evict_unused(node: &Node, Candidates { home, keys, cutoff_ms }: &Candid
 }
 
 /// Returns the home that last became the partition's primary if it is reachable, or else the first reachable home.
-fn primary(node: &Node, partition: PartitionId) -> Option<NodeId> {
-    let (layout, last) = (node.layout(), node.0.locks.primary_state(partition).primacy.term());
+fn primary(node: &Healer, partition: PartitionId) -> Option<NodeId> {
+    let (layout, last) = (node.layout(), node.locks.primary_state(partition).primacy.term());
     let is_usable = |home: &NodeId| node.reaches(*home) && !node.live().is_lost(*home);
     let mut homes = layout.homes(partition).iter().copied().filter(is_usable);
     homes

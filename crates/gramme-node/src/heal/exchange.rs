@@ -30,9 +30,10 @@ pub(crate) use receive::pull;
 pub(super) use receive::waits_for_memory;
 pub(crate) use send::{begin, begin_for_region, more};
 
+use crate::heal::Healer;
 use crate::replica::Replica;
 use crate::request::{Lag, Refilling};
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::shard::state::{Behind, Purpose};
 use gramme_core::limits::EXCHANGE_MS;
 use gramme_core::{NodeId, PartitionId, Seen};
@@ -40,7 +41,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Compares seen clocks with every peer now.
-pub(crate) fn compare_now(node: &Node) {
+pub(crate) fn compare_now(node: &Healer) {
     node.spawn("compare", async |node| {
         let peers: Vec<NodeId> = node.peers().collect();
         compare::compare(&node, &peers, Purpose::Regular).await;
@@ -49,13 +50,13 @@ pub(crate) fn compare_now(node: &Node) {
 
 /// Asks the other homes what they have seen, between the regular rounds. Skips peers that have yet to reply, since a new round would make
 /// their reply void.
-pub(crate) async fn request_reports(node: &Node) {
-    let peers: Vec<NodeId> = node.peers().filter(|&peer| !node.0.exchange.awaits_reply(peer)).collect();
+pub(crate) async fn request_reports(node: &Healer) {
+    let peers: Vec<NodeId> = node.peers().filter(|&peer| !node.exchange.awaits_reply(peer)).collect();
     compare::compare(node, &peers, Purpose::Reclaim).await;
 }
 
 /// Compares seen clocks with every peer every few seconds, forever.
-pub(crate) async fn run_loop(node: Node) {
+pub(crate) async fn run_loop(node: Healer) {
     loop {
         node.sleep_with_jitter(EXCHANGE_MS).await;
         let peers: Vec<NodeId> = node.peers().collect();
@@ -67,14 +68,14 @@ pub(crate) async fn run_loop(node: Node) {
 }
 
 /// Starts pulling the partitions of which this node has become a home, without waiting for the next round.
-pub(crate) fn fill(node: &Node) {
-    if node.0.options.exchange {
+pub(crate) fn fill(node: &Healer) {
+    if node.options.exchange {
         refill::continue_all(node);
     }
 }
 
 /// Compares seen clocks with a peer that has just connected, and pulls what this shard has missed.
-pub(crate) fn connected(node: &Node, peer: NodeId) {
+pub(crate) fn connected(node: &Healer, peer: NodeId) {
     node.spawn("compare", async move |node| {
         compare::compare(&node, &[peer], Purpose::First).await;
         refill::continue_all(&node);
@@ -82,13 +83,13 @@ pub(crate) fn connected(node: &Node, peer: NodeId) {
 }
 
 /// Ends the pull sessions with a peer that has disconnected.
-pub(crate) fn disconnected(node: &Node, peer: NodeId) {
-    node.0.exchange.disconnected(peer);
+pub(crate) fn disconnected(node: &Healer, peer: NodeId) {
+    node.exchange.disconnected(peer);
 }
 
 /// Returns the partitions of this shard whose copies are being refilled after a loss, each with the peers from which it
 /// still has to pull.
-pub(crate) fn refilling(node: &Node) -> Vec<Refilling> {
+pub(crate) fn refilling(node: &Healer) -> Vec<Refilling> {
     let status = |(partition, replica): (PartitionId, Rc<Replica>)| {
         let from = replica.awaited(&node.co_homes(partition));
         let has_lost = replica.is_incomplete() && !replica.is_filling();
@@ -99,9 +100,9 @@ pub(crate) fn refilling(node: &Node) -> Vec<Refilling> {
 
 /// For each partition and peer, returns how many of the writes that the peer had seen at the last comparison are still missing at this
 /// home.
-pub(crate) fn behind(node: &Node) -> Vec<Lag> {
-    let (now, live) = (node.0.env.now(), node.live());
-    let behind = node.0.exchange.behind.borrow();
+pub(crate) fn behind(node: &Healer) -> Vec<Lag> {
+    let (now, live) = (node.env.now(), node.live());
+    let behind = node.exchange.behind.borrow();
     let lag = |(&(partition, peer), behind): (&(PartitionId, NodeId), &Behind)| {
         let replica = node.home(partition).filter(|_| live.is_counted_home(partition, peer))?;
         let unseen = replica.seen().count_lacking(&behind.theirs);
@@ -112,9 +113,9 @@ pub(crate) fn behind(node: &Node) -> Vec<Lag> {
 }
 
 /// Counts the writes that this shard is [`behind`] by. One that several peers have counts once.
-pub(crate) fn unseen(node: &Node) -> u64 {
+pub(crate) fn unseen(node: &Healer) -> u64 {
     let (live, mut all) = (node.live(), BTreeMap::<PartitionId, Seen>::new());
-    for (&(partition, peer), behind) in node.0.exchange.behind.borrow().iter() {
+    for (&(partition, peer), behind) in node.exchange.behind.borrow().iter() {
         if live.is_counted_home(partition, peer) {
             all.entry(partition).or_default().join(&behind.theirs);
         }
@@ -124,13 +125,13 @@ pub(crate) fn unseen(node: &Node) -> u64 {
 }
 
 /// Periodically persists what the other homes have reported as durably seen. If a crash loses recent reports, tombstones just stay longer.
-fn save_reports(node: &Node) {
-    if !node.0.exchange.is_save_due(node.0.env.now()) {
+fn save_reports(node: &Healer) {
+    if !node.exchange.is_save_due(node.env.now()) {
         return;
     }
     let rows: Vec<_> = node.homes().iter().filter_map(|(_, replica)| replica.members_to_save()).collect();
     if !rows.is_empty() {
         // The store reports errors itself.
-        let _ = node.0.store.append_raw(rows);
+        let _ = node.store.append_raw(rows);
     }
 }

@@ -9,10 +9,10 @@
 
 use crate::caches;
 use crate::coordinate;
+use crate::heal::Healer;
 use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::request::Health;
-use crate::shard::Node;
 use crate::store::Pages;
 use crate::store::rows::{self, KIND_DUE};
 use bytes::Bytes;
@@ -24,7 +24,7 @@ use gramme_storage::EngineError;
 /// Replaces a key's expired values with a tombstone, if it is this home's turn by now. Otherwise reschedules the key's entry in the reclaim
 /// queue for that time. `is_dead` means that the record can be reclaimed as it is, once all homes have seen it.
 pub(crate) async fn replace(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     replica: &Replica,
     entry: &Bytes,
@@ -32,8 +32,8 @@ pub(crate) async fn replace(
     expired_ms: u64,
     is_dead: bool,
 ) -> Result<(), EngineError> {
-    let env = &node.0.env;
-    let after_ms = node.0.options.upkeep.expiry_after_ms;
+    let env = &node.env;
+    let after_ms = node.options.upkeep.expiry_after_ms;
     // Adds a delay that depends on the key, so that keys that expired together are not all replaced at once.
     let spread = u64::from(merkle::leaf_of(key.as_bytes(), merkle::DEPTH_MAX));
     let spread_ms = (5 * after_ms).saturating_mul(spread) >> 16;
@@ -65,35 +65,35 @@ pub(crate) async fn replace(
 
 /// Whether a home may have expired values that are not due yet, and needs their space. With the notification `expired`, primaries replace
 /// them at once anyway.
-pub(super) fn is_wanted_early(node: &Node, replica: &Replica) -> bool {
-    let env = &node.0.env;
+pub(super) fn is_wanted_early(node: &Healer, replica: &Replica) -> bool {
+    let env = &node.env;
     (caches::is_half_full(&env.memory()) || node.is_short_of_space())
-        && replica.due().has_entries_until(due_s(node, env.past_ms(node.0.options.upkeep.expiry_early_ms)))
+        && replica.due().has_entries_until(due_s(node, env.past_ms(node.options.upkeep.expiry_early_ms)))
         && !env.notifications().flags.wants(Event::Expired)
 }
 
 /// Returns the latest time in the reclaim queue whose values have all expired by `expired_ms`.
-fn due_s(node: &Node, expired_ms: u64) -> u32 {
-    (expired_ms.saturating_add(node.0.options.upkeep.expiry_after_ms) / 1000) as u32
+fn due_s(node: &Healer, expired_ms: u64) -> u32 {
+    (expired_ms.saturating_add(node.options.upkeep.expiry_after_ms) / 1000) as u32
 }
 
 /// Removes the values that expired a few seconds ago, and that all homes have seen. It looks at each entry of the queue only once, so a
 /// value that must stay for longer keeps its usual time.
-pub(super) async fn remove_early(node: &Node, replica: &Replica) -> Result<(), EngineError> {
-    let (env, partition, checked) = (&node.0.env, replica.partition(), &replica.due().checked_early);
-    let past_ms = env.past_ms(node.0.options.upkeep.expiry_early_ms);
+pub(super) async fn remove_early(node: &Healer, replica: &Replica) -> Result<(), EngineError> {
+    let (env, partition, checked) = (&node.env, replica.partition(), &replica.due().checked_early);
+    let past_ms = env.past_ms(node.options.upkeep.expiry_early_ms);
     let not_yet_due = rows::due_row(partition, (env.time_ms() / 1000) as u32 + 1, &[]);
     let after = checked.borrow().clone().max(Some(not_yet_due));
     let mut pages =
         Pages::new(rows::row(partition.0, KIND_DUE, &[]), 256, RECLAIM_SLICE_BYTES as usize).after(after);
-    while let Some(page) = pages.next(|scan| node.0.store.scan(scan)).await? {
+    while let Some(page) = pages.next(|scan| node.store.scan(scan)).await? {
         for (entry, _) in &page.rows {
             let Some((at_s, key)) = rows::parse_due_row(entry) else { continue };
             if at_s > due_s(node, past_ms) {
                 return Ok(());
             }
             // A command that has read the key before it expired may still extend its TTL.
-            let is_locked = node.0.locks.table.borrow().is_locked(partition, &key);
+            let is_locked = node.locks.table.borrow().is_locked(partition, &key);
             let must_wait = !is_locked && replica.remove_expired(entry, &key, past_ms).await == Ok(false);
             if must_wait && at_s > due_s(node, env.past_ms(FRONTIER_WAIT_MS)) {
                 return Ok(());
@@ -106,7 +106,7 @@ pub(super) async fn remove_early(node: &Node, replica: &Replica) -> Result<(), E
 }
 
 /// How many healthy homes come before this one in the partition's preference list.
-fn homes_ahead(node: &Node, partition: PartitionId) -> u64 {
+fn homes_ahead(node: &Healer, partition: PartitionId) -> u64 {
     let homes = node.live().homes(partition);
     let before = homes.iter().take_while(|&&home| home != node.id());
     before.filter(|&&home| node.health(home) == Health::Up).count() as u64

@@ -13,12 +13,14 @@
 //!
 //! Handoff does not wait until the node is idle, and a fallback never drops a store before all homes have confirmed.
 
+use crate::heal::Healer;
 use crate::heal::{closing, exchange};
 use crate::probe::{Probe, Work};
 use crate::replica::HintStore;
 use crate::request::Health;
+use crate::shard::Layer;
+use crate::shard::fetch;
 use crate::shard::former::{next_page, pages_of, remove_rows};
-use crate::shard::{Node, fetch};
 use crate::store::Standing::Requested;
 use crate::store::disk;
 use crate::store::rows::{self, KIND_HINT, KIND_HINT_ELEMENT, KIND_HINT_STORE, KIND_HINTS_SINCE};
@@ -30,30 +32,30 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Offers hints to the homes in rounds, forever.
-pub(crate) async fn run_loop(node: Node) {
+pub(crate) async fn run_loop(node: Healer) {
     loop {
         // Waits until the next round is due, or until a peer has connected again.
-        let (hints, next_at) = (&node.0.hints, node.0.env.now() + Duration::from_millis(HANDOFF_MS));
+        let (hints, next_at) = (&node.hints, node.env.now() + Duration::from_millis(HANDOFF_MS));
         node.wait_until(next_at, &hints.hurried, || hints.hurry.take().then_some(())).await;
-        let now = node.0.env.now();
+        let now = node.env.now();
         // Ends abandoned pull sessions, because an open session keeps its hint store from being destroyed.
-        node.0.exchange.expire_sessions(now);
-        for (partition, store) in node.0.hints.all() {
+        node.exchange.expire_sessions(now);
+        for (partition, store) in node.hints.all() {
             offer_or_destroy(&node, partition, &store);
         }
     }
 }
 
 /// Starts a round of handoff immediately, because a peer has reconnected.
-pub(crate) fn on_reconnect(node: &Node) {
-    if !node.0.hints.is_empty() {
-        node.0.hints.hurry();
+pub(crate) fn on_reconnect(node: &Healer) {
+    if !node.hints.is_empty() {
+        node.hints.hurry();
     }
 }
 
 /// Offers a store to the homes that should pull it next, or destroys the store if all homes have durably seen
 /// everything in it.
-fn offer_or_destroy(node: &Node, partition: PartitionId, store: &Rc<HintStore>) {
+fn offer_or_destroy(node: &Healer, partition: PartitionId, store: &Rc<HintStore>) {
     if store.is_doomed() {
         // An earlier removal has failed, perhaps because the disk was full.
         if store.removal_error().is_some() {
@@ -74,11 +76,11 @@ fn offer_or_destroy(node: &Node, partition: PartitionId, store: &Rc<HintStore>) 
     let wanted: Vec<NodeId> = lacking.iter().copied().filter(is_wanted).collect();
     for home in if wanted.is_empty() { lacking } else { wanted } {
         let is_reachable = home == node.id() || node.health(home) != Health::Down && !node.is_silent(home);
-        if is_reachable && node.0.hints.begin_offer(store, home, OFFERS_MAX) {
+        if is_reachable && node.hints.begin_offer(store, home, OFFERS_MAX) {
             let store = store.clone();
             node.spawn("offer hints", async move |node| {
                 let covered = offer(&node, partition, &store, home).await;
-                node.0.hints.end_offer(&store, home);
+                node.hints.end_offer(&store, home);
                 if covered {
                     offer_or_destroy(&node, partition, &store);
                 }
@@ -89,17 +91,17 @@ fn offer_or_destroy(node: &Node, partition: PartitionId, store: &Rc<HintStore>) 
 
 /// Offers a store to a home. Returns whether the home has durably seen everything that was in the store when the offer
 /// began.
-async fn offer(node: &Node, partition: PartitionId, store: &Rc<HintStore>, home: NodeId) -> bool {
+async fn offer(node: &Healer, partition: PartitionId, store: &Rc<HintStore>, home: NodeId) -> bool {
     node.admission().slice(Work::Handoff, OFFER_BYTES).await;
     let changes = store.usage().changes;
     let seen = store.replica().seen().clone();
     let is_covered = if home == node.id() {
         merge_own_hints(node, partition, &seen).await.unwrap_or(false)
     } else {
-        node.0.env.probe(Probe::HintsOffered);
+        node.env.probe(Probe::HintsOffered);
         let (offer, timeout) =
             (PeerRequest::Offer { seen, former_home: false }, Duration::from_millis(OFFER_MS));
-        let reply = node.0.routes.ask(home, partition, offer, timeout).await;
+        let reply = node.routes.ask(home, partition, offer, timeout).await;
         reply == Some(PeerReply::Offer { covered: true })
     };
     if is_covered {
@@ -110,9 +112,9 @@ async fn offer(node: &Node, partition: PartitionId, store: &Rc<HintStore>, home:
 
 /// Merges the hints that this node kept as a fallback into its home data, since it has become a home of the partition.
 /// Returns whether the home has durably seen the whole store.
-async fn merge_own_hints(node: &Node, partition: PartitionId, theirs: &Seen) -> Result<bool, Reason> {
+async fn merge_own_hints(node: &Healer, partition: PartitionId, theirs: &Seen) -> Result<bool, Reason> {
     let replica = node.home(partition).ok_or(Reason::Unsuitable)?;
-    let (generation, seen) = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?;
+    let (generation, seen) = replica.durably_seen(node.directory.get()).await.map_err(disk)?;
     if seen.contains(theirs) {
         return Ok(true);
     }
@@ -130,14 +132,14 @@ async fn merge_own_hints(node: &Node, partition: PartitionId, theirs: &Seen) -> 
             let hint = fetch::receive(Requested, node, node.id(), partition, &key, &record, &[]).await?;
             replica.merge(Requested, &key, hint, &Frontier::none(), &[], || Ok(())).await?;
         }
-        node.0.store.wait_all().await.map_err(disk)?;
+        node.store.wait_all().await.map_err(disk)?;
     }
     Ok(is_intact && replica.join_seen(theirs, generation.number).await.map_err(disk)?)
 }
 
 /// Handles an offer of hints from a fallback, or of remaining data from a former home. Pulls what this home lacks before it replies.
 pub(crate) async fn on_offer(
-    node: &Node,
+    node: &Healer,
     from: NodeId,
     partition: PartitionId,
     theirs: &Seen,
@@ -147,21 +149,21 @@ pub(crate) async fn on_offer(
     if source == PullSource::Hints {
         replica.note_hint_holders(&[from]);
     }
-    if replica.durably_seen(node.0.directory.get()).await.map_err(disk)?.1.contains(theirs) {
+    if replica.durably_seen(node.directory.get()).await.map_err(disk)?.1.contains(theirs) {
         return Ok(PeerReply::Offer { covered: true });
     }
-    if node.0.exchange.hint_pulls() >= HINT_PULLS_MAX {
+    if node.exchange.hint_pulls() >= HINT_PULLS_MAX {
         return Err(Reason::Overloaded);
     }
     exchange::pull(node, partition, from, source).await?;
-    let covered = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?.1.contains(theirs);
+    let covered = replica.durably_seen(node.directory.get()).await.map_err(disk)?.1.contains(theirs);
     if !covered && replica.ended().has_void(theirs) {
         closing::send_closed(node, from, partition);
     }
     Ok(PeerReply::Offer { covered })
 }
 
-fn spawn_destroy(node: &Node, partition: PartitionId, store: &Rc<HintStore>) {
+fn spawn_destroy(node: &Healer, partition: PartitionId, store: &Rc<HintStore>) {
     // From here on no writer adds to the store, and no home begins to pull from it.
     store.doom();
     let store = store.clone();
@@ -169,16 +171,16 @@ fn spawn_destroy(node: &Node, partition: PartitionId, store: &Rc<HintStore>) {
         let removed = destroy(&node, partition).await;
         if removed.is_ok() {
             let hints = store.usage().rows;
-            node.0.env.probe(Probe::HintStoreDestroyed { hints });
+            node.env.probe(Probe::HintStoreDestroyed { hints });
         }
-        node.0.hints.end_removal(partition, &store, removed.err());
+        node.hints.end_removal(partition, &store, removed.err());
     });
 }
 
 /// Removes a store's rows: first its incarnation, then the hints. If the node crashes in between, it opens the store
 /// again from the remaining hints, and the store's seen clock covers only those.
-async fn destroy(node: &Node, partition: PartitionId) -> Result<(), EngineError> {
-    let store = &node.0.store;
+async fn destroy(node: &Healer, partition: PartitionId) -> Result<(), EngineError> {
+    let store = &node.store;
     let row = |kind| rows::row(partition.0, kind, &[]);
     store.change_raw([(row(KIND_HINT_STORE), None), (row(KIND_HINTS_SINCE), None)])?;
     // The engine shows all rows of the store only once they are durable.

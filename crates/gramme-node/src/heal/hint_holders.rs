@@ -1,8 +1,8 @@
 //! A home asks the fallbacks that may have hints whether they still do, since its frontier waits for them (`docs/protocol.md#hints`).
 
 use crate::env::Mono;
+use crate::heal::Healer;
 use crate::replica::Replica;
-use crate::shard::Node;
 use futures_util::future::join_all;
 use gramme_core::NodeId;
 use gramme_core::limits::HANDOFF_MS;
@@ -10,7 +10,7 @@ use gramme_wire::{PeerReply, PeerRequest};
 use std::time::Duration;
 
 /// Releases the holders that have handed off their hints, forever.
-pub(crate) async fn run_loop(node: Node) {
+pub(crate) async fn run_loop(node: Healer) {
     loop {
         node.sleep_with_jitter(HANDOFF_MS).await;
         let mut homes = node.homes();
@@ -28,20 +28,20 @@ pub(crate) async fn run_loop(node: Node) {
     }
 }
 
-async fn release_if_empty(node: &Node, home: &Replica, holder: NodeId, noted_at: Mono) {
+async fn release_if_empty(node: &Healer, home: &Replica, holder: NodeId, noted_at: Mono) {
     // A node that has become a home reports for itself, and one that has left coordinates nothing.
     let is_fallback = node.live().fallbacks(home.partition()).contains(&holder);
-    let may_ask = node.reaches(holder) && node.0.env.now().since(noted_at) >= HINT_IN_FLIGHT;
+    let may_ask = node.reaches(holder) && node.env.now().since(noted_at) >= HINT_IN_FLIGHT;
     if !is_fallback || may_ask && is_empty(node, home, holder).await {
         home.release_hint_holder(holder, noted_at);
     }
 }
 
 /// Whether a fallback replies that it has no hint store, and so no incarnation, for the partition.
-async fn is_empty(node: &Node, home: &Replica, fallback: NodeId) -> bool {
+async fn is_empty(node: &Healer, home: &Replica, fallback: NodeId) -> bool {
     let (survey, timeout) =
         (PeerRequest::Survey { about: Vec::new(), fence: 0 }, Duration::from_millis(HANDOFF_MS));
-    let reply = node.0.routes.ask(fallback, home.partition(), survey, timeout).await;
+    let reply = node.routes.ask(fallback, home.partition(), survey, timeout).await;
     matches!(reply, Some(PeerReply::Survey { live: None, .. }))
 }
 

@@ -4,14 +4,14 @@
 //! a long network partition or a DEL there are many such elements.
 
 use crate::coordinate;
-use crate::shard::Node;
+use crate::heal::Healer;
 use crate::store::rows;
 use gramme_core::Key;
 use gramme_core::limits::{MERGE_SIBLINGS_MS, REQUEST_MS_MAX};
 use std::time::Duration;
 
 /// Merges the siblings of large collections, forever.
-pub(crate) async fn run_loop(node: Node) {
+pub(crate) async fn run_loop(node: Healer) {
     loop {
         node.sleep_with_jitter(MERGE_SIBLINGS_MS).await;
         round(&node).await;
@@ -20,12 +20,12 @@ pub(crate) async fn run_loop(node: Node) {
 
 /// Merges the collections that are due at this home. Homes act one after another, in preference list order, because two concurrent writes
 /// would create siblings again. For the same reason, regions act in order of id.
-async fn round(node: &Node) {
-    let divided = node.0.store.conflicts().next_round();
+async fn round(node: &Healer) {
+    let divided = node.store.conflicts().next_round();
     for (row, rounds) in divided {
         let replica = rows::partition_of_home_data(&row).and_then(|partition| node.home(partition));
         let (Some(replica), Ok(key)) = (replica, Key::from_joined(rows::rest(&row))) else {
-            node.0.store.conflicts().clear_divided(&row);
+            node.store.conflicts().clear_divided(&row);
             continue;
         };
         let homes = node.live().homes(replica.partition());
@@ -33,10 +33,10 @@ async fn round(node: &Node) {
         let regions_before =
             node.connected_regions().iter().filter(|&&region| region < node.region_id()).count();
         if rounds > (before + regions_before * HOMES_PER_REGION) * ROUNDS_PER_HOME {
-            let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS_MAX);
+            let deadline = node.env.now() + Duration::from_millis(REQUEST_MS_MAX);
             // After a failure the next round tries again, unless this home has stored the write.
             if let Ok(false) = coordinate::merge_siblings(node, &key, deadline).await {
-                node.0.store.conflicts().clear_divided(&row);
+                node.store.conflicts().clear_divided(&row);
             }
         }
     }

@@ -19,10 +19,10 @@
 //! would miss a removed record, but still count its writes as seen.
 
 use crate::caches;
+use crate::heal::Healer;
 use crate::heal::{closing, exchange, expiry, regions, retention};
 use crate::probe::{Probe, Work};
 use crate::replica::{EntryOutcome, Replica};
-use crate::shard::Node;
 use crate::store::Pages;
 use crate::store::rows::{self, KIND_DATA, KIND_DUE};
 use crate::transact;
@@ -40,18 +40,18 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// Reclaims tombstones and expired values, forever. The same rounds evict idle large collections from memory.
-pub(crate) async fn run_loop(node: Node) {
+pub(crate) async fn run_loop(node: Healer) {
     let mut round = 0;
     loop {
-        match node.0.eviction.is_enabled() || caches::is_half_full(&node.0.env.memory()) {
+        match node.eviction.is_enabled() || caches::is_half_full(&node.env.memory()) {
             true => hurry_while_needed(&node).await,
             false => node.sleep_with_jitter(RECLAIM_MS).await,
         }
         round += 1;
         retention::follow_feeds(&node, round).await;
-        node.0.store.expire_states();
+        node.store.expire_states();
         if round % (COLLECTION_IDLE_MS / RECLAIM_MS) as u32 == 0 {
-            node.0.store.age_collections();
+            node.store.age_collections();
         }
         for (partition, replica) in node.homes().into_iter().take_while(|_| !is_urgent(&node)) {
             // If the store refuses a change, the next round tries again. The store reports the cause itself.
@@ -61,14 +61,14 @@ pub(crate) async fn run_loop(node: Node) {
 }
 
 /// Whether the node needs the memory of its tombstones or expired values for new keys.
-pub(super) fn is_urgent(node: &Node) -> bool {
+pub(super) fn is_urgent(node: &Healer) -> bool {
     let has_garbage = |home: &Rc<Replica>| home.tombstones() > 0 || expiry::is_wanted_early(node, home);
-    caches::is_near_target(&node.0.env.memory()) && node.0.homes.borrow().values().any(has_garbage)
+    caches::is_near_target(&node.env.memory()) && node.homes.borrow().values().any(has_garbage)
 }
 
 /// Spends the time between two rounds. While reclaiming is urgent, asks for the other homes' reports and checks all partitions several
 /// times a second.
-async fn hurry_while_needed(node: &Node) {
+async fn hurry_while_needed(node: &Healer) {
     for _ in 0..RECLAIM_MS / RECLAIM_URGENT_MS {
         node.sleep_with_jitter(RECLAIM_URGENT_MS).await;
         if is_urgent(node) {
@@ -91,26 +91,26 @@ async fn hurry_while_needed(node: &Node) {
 /// - this node, while its replica is incomplete;
 /// - a disconnected fallback that may have hints;
 /// - a node that must reply before a hole can be closed.
-pub(crate) fn blocked_by(node: &Node, partition: PartitionId, replica: &Replica) -> Vec<NodeId> {
+pub(crate) fn blocked_by(node: &Healer, partition: PartitionId, replica: &Replica) -> Vec<NodeId> {
     if replica.due().tombstones() == 0 {
         return Vec::new();
     }
     let silent = |home: &NodeId| {
         replica.members().get(*home).is_none_or(|known| known.bases.is_none())
-            || !node.0.detector.borrow().is_connected(*home)
+            || !node.detector.borrow().is_connected(*home)
     };
     let mut blocking: Vec<NodeId> = node.co_homes(partition).into_iter().filter(silent).collect();
     if !node.is_complete(replica) {
         blocking.push(node.id());
     }
     let holders = replica.hint_holders().into_iter().map(|(holder, _)| holder);
-    blocking.extend(holders.filter(|&holder| !node.0.detector.borrow().is_connected(holder)));
+    blocking.extend(holders.filter(|&holder| !node.detector.borrow().is_connected(holder)));
     blocking.extend(closing::waits_for(node, partition));
     blocking
 }
 
 /// Returns the distinct nodes that block the frontier of any partition of this shard.
-pub(crate) fn all_blocked_by(node: &Node) -> Vec<NodeId> {
+pub(crate) fn all_blocked_by(node: &Healer) -> Vec<NodeId> {
     let blockers = |(partition, replica): (PartitionId, Rc<Replica>)| blocked_by(node, partition, &replica);
     let members: BTreeSet<NodeId> = node.homes().into_iter().flat_map(blockers).collect();
     members.into_iter().collect()
@@ -119,12 +119,12 @@ pub(crate) fn all_blocked_by(node: &Node) -> Vec<NodeId> {
 /// Computes the frontier up to which all homes have durably seen every write, from their reports and this home's seen clock. Returns an
 /// earlier such frontier whose delay is over ([`gramme_core::reclaim::Settling`]). The result is empty if there is none, or if this home's
 /// copy is incomplete.
-async fn settled(node: &Node, partition: PartitionId, replica: &Replica) -> Result<Frontier, EngineError> {
-    let (generation, seen) = replica.durably_seen(node.0.directory.get()).await?;
+async fn settled(node: &Healer, partition: PartitionId, replica: &Replica) -> Result<Frontier, EngineError> {
+    let (generation, seen) = replica.durably_seen(node.directory.get()).await?;
     if !generation.complete {
         return Ok(Frontier::none());
     }
-    if node.0.eviction.is_enabled() && node.0.env.level() >= CACHE_FRONTIERS_FROM {
+    if node.eviction.is_enabled() && node.env.level() >= CACHE_FRONTIERS_FROM {
         update_absence(node, replica, &seen);
     }
     let Report { all, any } = regions::with_regions(node, partition, report_of_homes(node, replica, &seen));
@@ -132,7 +132,7 @@ async fn settled(node: &Node, partition: PartitionId, replica: &Replica) -> Resu
 }
 
 /// Finds out which homes and regions are absent. Their purge costs a scan, so a brief absence or a few tombstones do not justify it.
-fn update_absence(node: &Node, replica: &Replica, seen: &Seen) {
+fn update_absence(node: &Healer, replica: &Replica, seen: &Seen) {
     let partition = replica.partition();
     let report_of = |home: NodeId| {
         let bases = replica.members().get(home).filter(|_| node.reaches(home))?.bases.clone();
@@ -151,7 +151,7 @@ fn update_absence(node: &Node, replica: &Replica, seen: &Seen) {
 }
 
 /// Combines what this home has `seen` with the reports of the partition's other homes in this region.
-pub(super) fn report_of_homes(node: &Node, replica: &Replica, seen: &Seen) -> Report {
+pub(super) fn report_of_homes(node: &Healer, replica: &Replica, seen: &Seen) -> Report {
     let (own, partition) = (replica.bases_of(seen), replica.partition());
     if !replica.awaits_handoff() {
         replica.members_mut().release_own(node.id(), own.clone());
@@ -166,7 +166,7 @@ pub(super) fn report_of_homes(node: &Node, replica: &Replica, seen: &Seen) -> Re
 
 /// Checks a partition's records that are due for reclaiming. If none is due, the frontier advances only if `even_if_quiet` is set.
 async fn pass(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     replica: &Rc<Replica>,
     even_if_quiet: bool,
@@ -174,9 +174,9 @@ async fn pass(
     if !replica.due().is_complete() {
         rebuild_queue(node, partition, replica).await?;
     }
-    let now_s = (node.0.env.time_ms() / 1000) as u32;
+    let now_s = (node.env.time_ms() / 1000) as u32;
     let due = replica.due();
-    let is_paused = || !node.is_complete(replica) || replica.is_serving_session(node.0.env.now());
+    let is_paused = || !node.is_complete(replica) || replica.is_serving_session(node.env.now());
     let removes_early = expiry::is_wanted_early(node, replica);
     if is_paused() || !(due.has_due(now_s) || removes_early || even_if_quiet) {
         return Ok(());
@@ -188,14 +188,14 @@ async fn pass(
     }
     replica.advance_frontier(&all)?;
     if replica.frontier().is_crowded() {
-        node.0.env.probe(Probe::FrontierCrowded);
+        node.env.probe(Probe::FrontierCrowded);
     }
     if removes_early {
         expiry::remove_early(node, replica).await?;
     }
-    let Some(after) = due.begin(node.0.env.now(), now_s, &replica.frontier()) else { return Ok(()) };
+    let Some(after) = due.begin(node.env.now(), now_s, &replica.frontier()) else { return Ok(()) };
     // Wait until all pending entries are durable, so that a scan of the engine returns them.
-    let next_s = match node.0.store.wait_all().await {
+    let next_s = match node.store.wait_all().await {
         Ok(()) => check_due(node, partition, replica, after, now_s).await,
         Err(cause) => Err(cause),
     };
@@ -205,7 +205,7 @@ async fn pass(
 
 /// Checks the queue entries after `after`, up to the time `until_s`. Returns the time of the next entry.
 async fn check_due(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     replica: &Replica,
     after: Option<bytes::Bytes>,
@@ -213,7 +213,7 @@ async fn check_due(
 ) -> Result<u32, EngineError> {
     let mut pages =
         Pages::new(rows::row(partition.0, KIND_DUE, &[]), 256, RECLAIM_SLICE_BYTES as usize).after(after);
-    while let Some(page) = pages.next(|scan| node.0.store.scan(scan)).await? {
+    while let Some(page) = pages.next(|scan| node.store.scan(scan)).await? {
         let (mut cost, mut hashes, mut next_s) = (0, Vec::new(), None);
         for (entry, _) in &page.rows {
             let Some((at_s, key)) = rows::parse_due_row(entry) else { continue };
@@ -235,7 +235,7 @@ async fn check_due(
             return Ok(next_s);
         }
         match is_urgent(node) {
-            true => node.0.env.yield_now().await,
+            true => node.env.yield_now().await,
             false => node.admission().slice(Work::Reclaim, cost).await,
         }
     }
@@ -245,21 +245,21 @@ async fn check_due(
 /// Rebuilds the reclaim queue by scanning all records of a partition. A home does this once after data loss, or if its directory comes from
 /// a release that kept no queue.
 async fn rebuild_queue(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     replica: &Rc<Replica>,
 ) -> Result<(), EngineError> {
-    let generation = replica.generation(node.0.directory.get());
+    let generation = replica.generation(node.directory.get());
     let mut pages = Pages::new(rows::row(partition.0, KIND_DATA, &[]), 256, RECLAIM_SLICE_BYTES as usize);
-    node.0.store.wait_all().await?;
-    while let Some(page) = pages.next(|scan| node.0.store.scan(scan)).await? {
+    node.store.wait_all().await?;
+    while let Some(page) = pages.next(|scan| node.store.scan(scan)).await? {
         replica.enqueue_all(&page.rows)?;
         if page.more {
             node.admission().slice(Work::Reclaim, RECLAIM_SLICE_BYTES).await;
         }
     }
     // If the replica has lost data in the meantime, the next round starts over.
-    if replica.generation(node.0.directory.get()) == generation {
+    if replica.generation(node.directory.get()) == generation {
         replica.mark_queue_complete()
     } else {
         Ok(())

@@ -29,37 +29,37 @@ pub(crate) mod status;
 mod third;
 pub(crate) mod verify;
 
+use crate::heal::Healer;
 use crate::replica::Replica;
 use crate::request::Health;
-use crate::shard::Node;
 use gramme_core::region::rules::Report;
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::{PeerReply, RegionReply};
 use std::rc::Rc;
 
 /// Adds the last reports of all linked regions to the report of a partition's homes here.
-pub(crate) fn with_regions(node: &Node, partition: PartitionId, here: Report) -> Report {
-    let links = node.0.regions.links();
+pub(crate) fn with_regions(node: &Healer, partition: PartitionId, here: Report) -> Report {
+    let links = node.regions.links();
     let report_of = |region| links.get(&(region, partition)).and_then(|link| link.homes.as_ref());
     node.awaited_regions().into_iter().fold(here, |report, region| report.with_region(report_of(region)))
 }
 
 /// Returns the last report of each linked region, or `None` for one that cannot be reached.
-pub(crate) fn current_reports(node: &Node, partition: PartitionId) -> Vec<Option<Report>> {
-    let (links, connected) = (node.0.regions.links(), node.connected_regions());
+pub(crate) fn current_reports(node: &Healer, partition: PartitionId) -> Vec<Option<Report>> {
+    let (links, connected) = (node.regions.links(), node.connected_regions());
     let report_of =
         |region| links.get(&(region, partition)).filter(|_| connected.contains(&region))?.homes.clone();
     node.awaited_regions().into_iter().map(report_of).collect()
 }
 
 /// The homes that come before this one in the partition's preference list, and are up. The first of them pulls for all.
-fn healthy_homes_ahead(node: &Node, partition: PartitionId) -> Vec<NodeId> {
+fn healthy_homes_ahead(node: &Healer, partition: PartitionId) -> Vec<NodeId> {
     let before = node.live().homes(partition).into_iter().take_while(|&home| home != node.id());
     before.filter(|&home| node.health(home) != Health::Down).collect()
 }
 
 /// This shard's replica of a partition, if it is complete. Only such a replica speaks for its region.
-fn complete_home(node: &Node, partition: PartitionId) -> Option<Rc<Replica>> {
+fn complete_home(node: &Healer, partition: PartitionId) -> Option<Rc<Replica>> {
     node.home(partition).filter(|replica| node.is_complete(replica))
 }
 

@@ -16,11 +16,12 @@
 pub(crate) mod locate;
 mod one_home;
 
+use crate::heal::Healer;
 use crate::peers::{PeerOutcome, Step};
 use crate::probe::Probe;
 use crate::replica::Replica;
+use crate::shard::fetch;
 use crate::shard::state::Source;
-use crate::shard::{Node, fetch};
 use crate::store::{Standing, is_hint, rows};
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
@@ -33,17 +34,17 @@ use std::time::Duration;
 
 /// Repairs damaged rows one at a time, forever. If a row cannot be repaired yet, pauses, and tries all other damaged rows before retrying
 /// it.
-pub(crate) async fn run_loop(node: Node) {
+pub(crate) async fn run_loop(node: Healer) {
     let mut last = Bytes::new();
     let mut reported = false;
     loop {
-        let row = node.0.store.next_damaged(&last).await;
+        let row = node.store.next_damaged(&last).await;
         if !reported && is_only_copy(&node, &row) {
             reported = true;
-            node.0.env.probe(Probe::OnlyCopyDamaged);
+            node.env.probe(Probe::OnlyCopyDamaged);
         }
         if repair_row(&node, &row).await.is_none() {
-            let env = &node.0.env;
+            let env = &node.env;
             env.sleep_until(env.now() + Duration::from_millis(ROW_REPAIR_RETRY_MS)).await;
         }
         last = row;
@@ -51,19 +52,19 @@ pub(crate) async fn run_loop(node: Node) {
 }
 
 /// Whether no other node has a copy from which the row could be repaired.
-fn is_only_copy(node: &Node, row: &Bytes) -> bool {
+fn is_only_copy(node: &Healer, row: &Bytes) -> bool {
     parse_row(row).is_some_and(|(partition, _)| node.co_homes(partition).is_empty())
 }
 
 /// Repairs a row. Returns `None` if it stays damaged.
-async fn repair_row(node: &Node, row: &Bytes) -> Option<()> {
+async fn repair_row(node: &Healer, row: &Bytes) -> Option<()> {
     let (partition, key) = parse_row(row)?;
     if is_hint(row) {
         return repair_hint(node, partition, &key).await;
     }
     let Some(replica) = own_replica(node, partition) else {
         // The row is removed with the rest of its partition.
-        node.0.store.repaired(row);
+        node.store.repaired(row);
         return Some(());
     };
     if replica.rewrite(&key).await.ok()? {
@@ -77,8 +78,8 @@ async fn repair_row(node: &Node, row: &Bytes) -> Option<()> {
 }
 
 /// A hint cannot simply be dropped: the homes that pull from its store would count its writes as seen.
-async fn repair_hint(node: &Node, partition: PartitionId, key: &Key) -> Option<()> {
-    let hints = node.0.hints.reserve(partition, 0, Standing::Committed).await.ok()?;
+async fn repair_hint(node: &Healer, partition: PartitionId, key: &Key) -> Option<()> {
+    let hints = node.hints.reserve(partition, 0, Standing::Committed).await.ok()?;
     if hints.replica().rewrite(key).await.ok()? {
         return Some(());
     }
@@ -91,15 +92,15 @@ async fn repair_hint(node: &Node, partition: PartitionId, key: &Key) -> Option<(
 }
 
 /// A former home repairs its rows too, because the current homes cannot finish pulling a partition that has an unreadable row.
-fn own_replica(node: &Node, partition: PartitionId) -> Option<Rc<Replica>> {
+fn own_replica(node: &Healer, partition: PartitionId) -> Option<Rc<Replica>> {
     node.home(partition).or_else(|| {
-        let all = node.0.former_homes.borrow();
+        let all = node.former_homes.borrow();
         all.get(&partition).filter(|former| !former.wiping.get()).map(|former| former.replica().clone())
     })
 }
 
 /// Joins the records of several nodes, as a read does.
-fn join(node: &Node, records: &[(Record, Frontier)]) -> Record {
+fn join(node: &Healer, records: &[(Record, Frontier)]) -> Record {
     let replies: Vec<Reply<'_>> =
         records.iter().map(|(record, frontier)| Reply { record, frontier }).collect();
     fill(&replies, node.past_ms()).record
@@ -110,7 +111,11 @@ fn join(node: &Node, records: &[(Record, Frontier)]) -> Record {
 ///
 /// Fallbacks must reply too, because the only other copy of an acknowledged write may be a hint. They are asked before the homes, so that
 /// a hint that is handed off in the meantime shows up in the home's reply.
-async fn read_from_others(node: &Node, partition: PartitionId, key: &Key) -> Option<Vec<(Record, Frontier)>> {
+async fn read_from_others(
+    node: &Healer,
+    partition: PartitionId,
+    key: &Key,
+) -> Option<Vec<(Record, Frontier)>> {
     let (homes, fallbacks): (Vec<NodeId>, Vec<NodeId>) =
         node.peers().partition(|&peer| node.layout().is_home(partition, peer));
     let mut records = read_from(node, partition, key, &fallbacks, false).await?;
@@ -127,7 +132,7 @@ async fn read_from_others(node: &Node, partition: PartitionId, key: &Key) -> Opt
 
 /// Reads a key from all its homes in another region.
 async fn read_from_region(
-    node: &Node,
+    node: &Healer,
     region: RegionId,
     partition: PartitionId,
     key: &Key,
@@ -141,7 +146,7 @@ async fn read_from_region(
 }
 
 /// Reads a key from its homes that were declared lost. Returns `None` if none of them replies from a complete replica.
-async fn read_from_lost(node: &Node, partition: PartitionId, key: &Key) -> Option<Vec<(Record, Frontier)>> {
+async fn read_from_lost(node: &Healer, partition: PartitionId, key: &Key) -> Option<Vec<(Record, Frontier)>> {
     let mut all = None;
     for lost in node.live().lost_homes(partition) {
         if let Some(records) = read_from(node, partition, key, &[lost], true).await {
@@ -154,14 +159,14 @@ async fn read_from_lost(node: &Node, partition: PartitionId, key: &Key) -> Optio
 /// Reads a key from these peers, and returns their records and frontiers. Returns `None` unless all reply and, if `needs_complete` is
 /// set, one of them has a complete replica.
 async fn read_from(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     key: &Key,
     peers: &[NodeId],
     mut needs_complete: bool,
 ) -> Option<Vec<(Record, Frontier)>> {
-    let deadline = node.0.env.now() + node.timeouts().request();
-    let mut gather = node.0.routes.fan_out(peers, partition, PeerRequest::read(key.clone()), deadline);
+    let deadline = node.env.now() + node.timeouts().request();
+    let mut gather = node.routes.fan_out(peers, partition, PeerRequest::read(key.clone()), deadline);
     let mut all = Vec::with_capacity(peers.len());
     for _ in peers {
         let Step::Outcome(from, PeerOutcome::Replied(reply)) = gather.next(deadline).await else {
@@ -176,7 +181,7 @@ async fn read_from(
 
 /// Decodes the record in a reply, and fetches its large collections. Returns `None` if it is damaged too.
 async fn decode(
-    node: &Node,
+    node: &Healer,
     from: Source,
     partition: PartitionId,
     key: &Key,

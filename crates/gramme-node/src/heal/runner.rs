@@ -1,24 +1,24 @@
 //! Runs the steps of recurring background tasks: retries them with backoff, and keeps their errors for `gramme repair status`.
 
+use crate::heal::Healer;
 use crate::probe::Probe;
 use crate::request::TaskStatus;
-use crate::shard::Node;
 use gramme_core::PartitionId;
 use std::time::Duration;
 
 /// Runs a task for one partition. Retries it while the pauses add up to less than `retry_for`. Returns whether it has succeeded.
 pub(super) async fn run(
-    node: &Node,
+    node: &Healer,
     task: &'static str,
     partition: PartitionId,
     mut retry_for: Duration,
     step: impl AsyncFn() -> Result<(), String>,
 ) -> bool {
-    let (env, mut pause) = (&node.0.env, FIRST_PAUSE);
+    let (env, mut pause) = (&node.env, FIRST_PAUSE);
     loop {
         let result = step().await;
         let has_succeeded = result.is_ok();
-        node.0.outcomes.record(task, partition, result, env.now());
+        node.outcomes.record(task, partition, result, env.now());
         if has_succeeded {
             return true;
         }
@@ -30,8 +30,8 @@ pub(super) async fn run(
 }
 
 /// Reports the tasks that have run. Errors count only for partitions that this shard still has.
-pub(super) fn status(node: &Node) -> Vec<TaskStatus> {
-    let (now, all) = (node.0.env.now(), node.0.outcomes.all());
+pub(super) fn status(node: &Healer) -> Vec<TaskStatus> {
+    let (now, all) = (node.env.now(), node.outcomes.all());
     let status = all.iter().map(|(&name, outcomes)| {
         let current = outcomes.errors.iter().filter(|(partition, _)| node.home(**partition).is_some());
         TaskStatus {

@@ -3,11 +3,11 @@
 //!
 //! Strict buckets scrub their own rows.
 
+use crate::heal::Healer;
 use crate::heal::runner;
 use crate::heal::trees::scan::{self, Scanned};
 use crate::probe::Work;
 use crate::request::Findings;
-use crate::shard::Node;
 use crate::store::rows::{self, KIND_DATA, KIND_ELEMENT, KIND_HINT, KIND_HINT_ELEMENT};
 use crate::store::{Pages, page_cost};
 use bytes::Bytes;
@@ -19,13 +19,13 @@ use std::time::Duration;
 
 /// Scrubs one partition after another, forever. Each has its turn at a fixed time of the period, by the wall clock, so that restarts do not
 /// keep the scrub from the last partitions. The times differ from node to node.
-pub(crate) async fn run_loop(node: Node) {
-    let (env, options) = (&node.0.env, &node.0.options);
+pub(crate) async fn run_loop(node: Healer) {
+    let (env, options) = (&node.env, &node.options);
     let partitions = options.layout.partitions() as u64;
     let turn_ms = (options.upkeep.scrub_ms / partitions).max(1);
     let clock_ms = || env.wall_ms() + node.id().0 % (turn_ms * partitions);
     let mut last_turn = clock_ms() / turn_ms;
-    while node.0.store.broken().is_none() {
+    while node.store.broken().is_none() {
         let now_ms = clock_ms();
         let current_turn = now_ms / turn_ms;
         // The clock may jump either way, and a slow scrub may fall behind.
@@ -46,30 +46,30 @@ pub(crate) async fn run_loop(node: Node) {
 }
 
 /// Whether this shard is a home of the partition, or has hints of it.
-pub(super) fn has_data(node: &Node, partition: PartitionId) -> bool {
-    node.0.trees.with(partition, |_| ()).is_some() || node.0.hints.get(partition).is_some()
+pub(super) fn has_data(node: &Healer, partition: PartitionId) -> bool {
+    node.trees.with(partition, |_| ()).is_some() || node.hints.get(partition).is_some()
 }
 
 /// Rereads a partition's rows, or only those of one bucket.
 pub(super) async fn scrub(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     bucket: Option<&str>,
     work: Work,
 ) -> Result<Findings, EngineError> {
     let scrub = Scrub { node, partition, bucket, work };
     let mut findings = Findings::default();
-    if node.0.trees.with(partition, |_| ()).is_some() {
+    if node.trees.with(partition, |_| ()).is_some() {
         findings = scrub.elements(KIND_DATA, scrub.records().await?).await?;
     }
-    if let Some(_reading) = node.0.hints.read(partition) {
+    if let Some(_reading) = node.hints.read(partition) {
         findings.corrupt += scrub.elements(KIND_HINT, scrub.hints().await?).await?.corrupt;
     }
     Ok(findings)
 }
 
 struct Scrub<'a> {
-    node: &'a Node,
+    node: &'a Healer,
     partition: PartitionId,
     bucket: Option<&'a str>,
     work: Work,
@@ -93,7 +93,7 @@ impl Scrub<'_> {
     }
 
     async fn hints(&self) -> Result<Scanned, EngineError> {
-        let (store, mut scanned) = (&self.node.0.store, Scanned::default());
+        let (store, mut scanned) = (&self.node.store, Scanned::default());
         let mut pages = Pages::new(self.prefix(KIND_HINT), TREE_PAGE_ROWS, TREE_PAGE_BYTES);
         while let Some(page) = pages.next(|scan| store.scan(scan)).await? {
             scanned.findings.corrupt += page.damaged_keys.len().max(page.damaged.into()) as u64;
@@ -124,7 +124,7 @@ impl Scrub<'_> {
             records.extend(self.records_with_elements(kind).await?);
         }
         for row in records {
-            match self.node.0.store.check_elements(&row, self.work).await {
+            match self.node.store.check_elements(&row, self.work).await {
                 Ok(is_intact) => findings.corrupt += u64::from(!is_intact),
                 // The record itself is damaged, which its scan has counted.
                 Err(EngineError::Corrupt(_)) => {}
@@ -140,7 +140,7 @@ impl Scrub<'_> {
         let mut scan = Scan { prefix, after: None, rows_max: FIRST_ELEMENTS, bytes_max: FIRST_ELEMENT_BYTES };
         let mut records = BTreeSet::new();
         loop {
-            let page = self.node.0.env.engine().scan(scan.clone()).await?;
+            let page = self.node.env.engine().scan(scan.clone()).await?;
             let elements = page.rows.iter().map(|(row, _)| row).chain(&page.damaged_keys);
             records.extend(elements.filter_map(|element| rows::record_row(element)));
             let Some((last, _)) = page.rows.last().filter(|_| page.more) else { return Ok(records) };

@@ -19,36 +19,36 @@ pub(crate) mod repair;
 pub(crate) mod roots;
 pub(crate) mod scan;
 
+use crate::heal::Healer;
 use crate::heal::scrub;
-use crate::shard::Node;
 use futures_util::future::{FutureExt, join};
 use gramme_core::limits::TREE_CHECKPOINT_MS;
 use std::time::Duration;
 
 /// Starts the tasks of a shard that build, scrub, checkpoint and compare Merkle trees.
-pub(crate) fn begin(node: &Node) {
-    let env = &node.0.env;
+pub(crate) fn begin(node: &Healer) {
+    let env = &node.env;
     env.spawn("trees", join(scan::run_loop(node.clone()), scrub::run_loop(node.clone())).map(drop));
     env.spawn("checkpoints", checkpoint_loop(node.clone()));
     env.spawn("audits", audit::run_loop(node.clone()));
 }
 
 /// Checkpoints all trees on a clean shutdown, so that the next start need not scan the partitions.
-pub(crate) fn checkpoint_all(node: &Node) {
-    let rows = node.0.trees.checkpoints(true, usize::MAX);
+pub(crate) fn checkpoint_all(node: &Healer) {
+    let rows = node.trees.checkpoints(true, usize::MAX);
     // If the store refuses, the next start builds the trees again.
-    let _ = node.0.store.append_raw(rows);
+    let _ = node.store.append_raw(rows);
 }
 
-async fn checkpoint_loop(node: Node) {
-    let env = node.0.env.clone();
-    while node.0.store.broken().is_none() {
+async fn checkpoint_loop(node: Healer) {
+    let env = node.env.clone();
+    while node.store.broken().is_none() {
         env.sleep_until(env.now() + Duration::from_millis(TREE_CHECKPOINT_MS)).await;
         // Stores only a few checkpoints at a time, since they share a batch with writes that clients wait for.
-        let rows = node.0.trees.checkpoints(false, CHECKPOINTS_MAX);
+        let rows = node.trees.checkpoints(false, CHECKPOINTS_MAX);
         if !rows.is_empty() {
             // If the store refuses, the next start builds the trees again.
-            let _ = node.0.store.append_raw(rows);
+            let _ = node.store.append_raw(rows);
         }
     }
 }

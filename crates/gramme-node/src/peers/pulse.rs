@@ -49,12 +49,14 @@ pub(crate) struct Pulse {
     ticks: u32,
     /// A longer gap between two beats is a stall.
     gap_max: Duration,
+    /// Whether the disk was stalling at the last heartbeat.
+    pub(crate) disk_stalls: bool,
 }
 
 impl Pulse {
     /// Starts with a first beat.
     pub(crate) fn new(now: Mono, gap_max: Duration) -> Pulse {
-        Pulse { last: now, thawed: None, ticks: 0, gap_max }
+        Pulse { last: now, thawed: None, ticks: 0, gap_max, disk_stalls: false }
     }
 
     /// Records that the loop is running. Returns whether it had stalled.

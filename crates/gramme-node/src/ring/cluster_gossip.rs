@@ -12,8 +12,8 @@
 //! and entries about nodes that were removed long ago.
 
 use crate::probe::Probe;
+use crate::ring::Membership;
 use crate::ring::{bucket_gossip, notifications, startup, steps, upgrade, users, votes};
-use crate::shard::Node;
 use crate::shard::state::row;
 use crate::store::rows::{self, KIND_CLUSTER};
 use gramme_core::NodeId;
@@ -29,20 +29,20 @@ use std::time::Duration;
 /// same schedule.
 ///
 /// In a large cluster, the digest goes to all peers only once it has stopped changing, and then with exponential backoff.
-pub(crate) async fn run_loop(node: Node) {
-    let env = node.0.env.clone();
+pub(crate) async fn run_loop(node: Membership) {
+    let env = node.env.clone();
     let (mut last_digest, mut settled_rounds) = (0, 0u64);
     loop {
         env.sleep_until(env.now() + Duration::from_millis(GOSSIP_MS)).await;
-        node.0.cluster.drop_future_entries(node.id(), node.0.env.time_ms());
+        node.cluster.drop_future_entries(node.id(), node.env.time_ms());
         republish_if_superseded(&node);
         steps::advance(&node);
-        node.0.cluster.reconciling.borrow_mut().clear();
-        let digest = node.0.cluster.known().digest();
+        node.cluster.reconciling.borrow_mut().clear();
+        let digest = node.cluster.known().digest();
         settled_rounds =
             if std::mem::replace(&mut last_digest, digest) == digest { settled_rounds + 1 } else { 0 };
         let may_broadcast = !is_large(&node) || settled_rounds.is_power_of_two();
-        let broadcasts = may_broadcast && !node.0.cluster.unheard(node.live().newest()).is_empty();
+        let broadcasts = may_broadcast && !node.cluster.unheard(node.live().newest()).is_empty();
         let peers = if broadcasts { node.peers().collect() } else { random_peers(&node, 1) };
         peers.into_iter().for_each(|peer| send_digest(&node, peer));
         random_peers(&node, 1).into_iter().for_each(|peer| bucket_gossip::send_digest(&node, peer));
@@ -50,13 +50,13 @@ pub(crate) async fn run_loop(node: Node) {
 }
 
 /// Stores the entries that have arrived, and only then uses them and passes them on.
-pub(crate) async fn apply_loop(node: Node) {
-    let gossip = &node.0.cluster;
+pub(crate) async fn apply_loop(node: Membership) {
+    let gossip = &node.cluster;
     loop {
         upgrade::upgrade_automatically(&node);
         let arrived = gossip.dequeue_all().await;
         let mut updated = gossip.known().clone();
-        let mut chain = node.0.ring_change.chain.borrow().clone();
+        let mut chain = node.chain.borrow().clone();
         let accepted = merge_entries(&node, arrived, &mut updated, &mut chain);
         if accepted.is_empty() {
             continue;
@@ -65,31 +65,31 @@ pub(crate) async fn apply_loop(node: Node) {
         let rows =
             accepted.iter().map(|(name, entry)| row(name, entry)).map(|(row, value)| (row, Some(value)));
         let removed = forgotten.iter().map(|name| (rows::node_row(KIND_CLUSTER, &name_bytes(name)), None));
-        let is_durable = match node.0.store.change_raw(rows.chain(removed)) {
-            Ok(batch) => node.0.store.wait(batch).await.is_ok(),
+        let is_durable = match node.store.change_raw(rows.chain(removed)) {
+            Ok(batch) => node.store.wait(batch).await.is_ok(),
             Err(_) => false,
         };
         if !is_durable {
             // Perhaps no other node has these entries yet, for example a layout that was just committed here. So this
             // node keeps trying to store them.
-            node.0.env.sleep_until(node.0.env.now() + Duration::from_millis(GOSSIP_MS)).await;
+            node.env.sleep_until(node.env.now() + Duration::from_millis(GOSSIP_MS)).await;
             accepted.into_iter().for_each(|(name, entry)| _ = gossip.enqueue(name, entry));
             continue;
         }
-        let before = node.0.ring_change.chain.borrow().settled();
+        let before = node.chain.borrow().settled();
         let after = chain.settled();
         gossip.set_known(updated);
         upgrade::share_level(&node);
         users::update_runtime_if_changed(&node, &accepted);
         notifications::update_runtime(&node);
-        *node.0.ring_change.chain.borrow_mut() = chain;
+        *node.chain.borrow_mut() = chain;
         if before != after {
             votes::learn(&node, after);
         }
-        node.0.ring_change.news.notify();
+        node.ring_change.news.notify();
         steps::advance(&node);
         startup::on_gossip(&node);
-        accepted.iter().for_each(|_| node.0.env.probe(Probe::NodeFactTaken));
+        accepted.iter().for_each(|_| node.env.probe(Probe::NodeFactTaken));
         for peer in random_peers(&node, GOSSIP_PUSHES) {
             send_step(
                 &node,
@@ -101,19 +101,19 @@ pub(crate) async fn apply_loop(node: Node) {
         // the batches fewer and larger.
         if is_large(&node) {
             let pause = BATCH_PAUSE_PER_MEMBER * node.live().members().len() as u32;
-            node.0.env.sleep_until(node.0.env.now() + pause).await;
+            node.env.sleep_until(node.env.now() + pause).await;
         }
     }
 }
 
-fn is_large(node: &Node) -> bool {
+fn is_large(node: &Membership) -> bool {
     node.live().members().len() > SMALL_MEMBERS_MAX
 }
 
 /// Whether to answer a peer whose digest differs. A node that starts gets such a digest from every peer, and needs only a few of them. The
 /// others try again in a later round.
-fn may_reconcile(node: &Node, peer: NodeId) -> bool {
-    let mut peers = node.0.cluster.reconciling.borrow_mut();
+fn may_reconcile(node: &Membership, peer: NodeId) -> bool {
+    let mut peers = node.cluster.reconciling.borrow_mut();
     if !is_large(node) || peers.len() < RECONCILED_PER_ROUND_MAX {
         peers.insert(peer);
     }
@@ -122,7 +122,7 @@ fn may_reconcile(node: &Node, peer: NodeId) -> bool {
 
 /// Merges the new and valid entries into `updated`, and layouts also into `chain`. Returns the results of their merges.
 fn merge_entries(
-    node: &Node,
+    node: &Membership,
     mut arrived: Vec<(Name, Entry)>,
     updated: &mut Gossip,
     chain: &mut Chain,
@@ -141,15 +141,15 @@ fn merge_entries(
         if matches!(name, Name::Layout(..)) {
             let added = Link::read(&name, &entry).ok().map(|link| chain.add(&link));
             match added {
-                Some(Ok(_)) => node.0.env.probe(Probe::LayoutTaken),
+                Some(Ok(_)) => node.env.probe(Probe::LayoutTaken),
                 // Both conflicting layouts are kept and gossiped, so that every node raises an alarm.
                 Some(Err(BadLink::Contradiction(decree))) => {
-                    node.0.env.probe(Probe::LayoutContradicted(decree));
+                    node.env.probe(Probe::LayoutContradicted(decree));
                 }
                 // The second pass tries this layout again.
                 Some(Err(_)) | None if index < first_pass_len => continue,
                 Some(Err(BadLink::NoParent | BadLink::Unproven(_))) | None => {
-                    node.0.env.probe(Probe::NodeFactRefused);
+                    node.env.probe(Probe::NodeFactRefused);
                     continue;
                 }
             }
@@ -198,35 +198,35 @@ fn prune_obsolete(updated: &mut Gossip, chain: &mut Chain) -> Vec<Name> {
 }
 
 /// Publishes the entries of an admin operation: stores them durably, and gossips them.
-pub(crate) async fn publish(node: &Node, entries: Vec<(Name, Entry)>) -> Result<(), String> {
-    if !entries.iter().cloned().all(|(name, entry)| node.0.cluster.enqueue(name, entry)) {
+pub(crate) async fn publish(node: &Membership, entries: Vec<(Name, Entry)>) -> Result<(), String> {
+    if !entries.iter().cloned().all(|(name, entry)| node.cluster.enqueue(name, entry)) {
         return Err("this node's gossip queue is full: try again".to_string());
     }
     let is_known = || {
-        let known = node.0.cluster.known();
+        let known = node.cluster.known();
         entries.iter().all(|(name, entry)| known.includes(name, entry)).then_some(())
     };
-    let until = node.0.env.now() + Duration::from_millis(STAGE_MS);
-    node.wait_until(until, &node.0.ring_change.news, is_known).await.ok_or_else(|| {
+    let until = node.env.now() + Duration::from_millis(STAGE_MS);
+    node.wait_until(until, &node.ring_change.news, is_known).await.ok_or_else(|| {
         "the change could not be made durable here in time: it may or may not take effect, check again"
             .to_string()
     })
 }
 
 /// Sends a peer the digest of all gossip that this node knows.
-pub(crate) fn send_digest(node: &Node, peer: NodeId) {
-    let digest = node.0.cluster.known().digest();
+pub(crate) fn send_digest(node: &Membership, peer: NodeId) {
+    let digest = node.cluster.known().digest();
     send_step(node, peer, Reconcile::Digest { digest });
 }
 
 /// Handles one step of a reconciliation with a peer. Replies with the next step, if there is a difference.
-pub(crate) fn reconcile(node: &Node, from: NodeId, step: Reconcile) {
+pub(crate) fn reconcile(node: &Membership, from: NodeId, step: Reconcile) {
     // Peers send gossip only to shard 0, so a message for another shard is invalid.
-    if node.0.options.shard != 0 {
+    if node.options.shard != 0 {
         return;
     }
     let reply = {
-        let known = node.0.cluster.known();
+        let known = node.cluster.known();
         match &step {
             Reconcile::Digest { digest } => {
                 let differs = *digest != known.digest();
@@ -254,8 +254,8 @@ pub(crate) fn reconcile(node: &Node, from: NodeId, step: Reconcile) {
         _ => {}
     }
     let agrees = reply.is_none() && matches!(step, Reconcile::Digest { .. });
-    let is_news = agrees && node.0.cluster.agreeing.borrow_mut().insert(from);
-    if is_news && (!is_large(node) || !node.0.cluster.unheard(node.live().newest()).is_empty()) {
+    let is_news = agrees && node.cluster.agreeing.borrow_mut().insert(from);
+    if is_news && (!is_large(node) || !node.cluster.unheard(node.live().newest()).is_empty()) {
         steps::update_runtime(node);
     }
     if let Some(reply) = reply {
@@ -267,8 +267,8 @@ pub(crate) fn reconcile(node: &Node, from: NodeId, step: Reconcile) {
 }
 
 /// Validates an entry from a peer, and queues it to be stored.
-pub(super) fn receive_entry(node: &Node, name: Name, entry: Entry) {
-    let gossip = &node.0.cluster;
+pub(super) fn receive_entry(node: &Membership, name: Name, entry: Entry) {
+    let gossip = &node.cluster;
     if !gossip.known().is_newer(&name, &entry) {
         return;
     }
@@ -278,18 +278,18 @@ pub(super) fn receive_entry(node: &Node, name: Name, entry: Entry) {
     if name == Name::Progress(node.id()) {
         return gossip.progress_superseded_by(&entry);
     }
-    if !gossip.is_acceptable(&name, &entry, node.0.env.time_ms()) {
-        return node.0.env.probe(Probe::NodeFactRefused);
+    if !gossip.is_acceptable(&name, &entry, node.env.time_ms()) {
+        return node.env.probe(Probe::NodeFactRefused);
     }
     if !gossip.enqueue(name, entry) {
-        node.0.env.probe(Probe::Shed);
+        node.env.probe(Probe::Shed);
     }
 }
 
 /// Republishes this node's own entries with a later stamp, if another process has used a newer one under its id. This happens at most once
 /// a second, because two nodes with the same id would otherwise overwrite each other in a tight loop.
-fn republish_if_superseded(node: &Node) {
-    let gossip = &node.0.cluster;
+fn republish_if_superseded(node: &Membership) {
+    let gossip = &node.cluster;
     if let Some((outdone, theirs)) = gossip.progress_superseded.take() {
         let mine = steps::own_progress(node, &gossip.known());
         let (name, entry) = mine.join(theirs).entry(node.id(), node.stamp_after(outdone), gossip.boot);
@@ -297,16 +297,16 @@ fn republish_if_superseded(node: &Node) {
     }
     let Some(outdone) = gossip.superseded.take() else { return };
     let (name, entry) = gossip.fact().entry(node.id(), node.stamp_after(outdone), gossip.boot);
-    node.0.env.probe(Probe::NodeFactOutdone);
+    node.env.probe(Probe::NodeFactOutdone);
     gossip.enqueue(name, entry);
 }
 
 /// Returns `count` different peers, chosen at random; all peers if there are fewer.
-fn random_peers(node: &Node, count: usize) -> Vec<NodeId> {
+fn random_peers(node: &Membership, count: usize) -> Vec<NodeId> {
     let mut peers: Vec<NodeId> = node.peers().collect();
     if peers.len() > count {
         for index in 0..count {
-            let other = index + (node.0.env.random() % (peers.len() - index) as u64) as usize;
+            let other = index + (node.env.random() % (peers.len() - index) as u64) as usize;
             peers.swap(index, other);
         }
         peers.truncate(count);
@@ -314,7 +314,7 @@ fn random_peers(node: &Node, count: usize) -> Vec<NodeId> {
     peers
 }
 
-fn send_step(node: &Node, peer: NodeId, step: Reconcile) {
+fn send_step(node: &Membership, peer: NodeId, step: Reconcile) {
     bucket_gossip::send_gossip(node, peer, PeerRequest::Reconcile(step));
 }
 

@@ -8,8 +8,9 @@ use super::votes::{self, member_ids};
 use crate::env::Mono;
 use crate::peers::{Gather, PeerOutcome, Step as Heard};
 use crate::request::Committed;
+use crate::ring::Membership;
 use crate::ring::strict_regions;
-use crate::shard::Node;
+use crate::shard::Layer;
 use gramme_core::change::{Cause, Link};
 use gramme_core::gossip::{Difference, Entry, Name};
 use gramme_core::limits::{COMMIT_MS, COMMIT_RETRY_MS, STAGE_MS};
@@ -21,7 +22,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Commits the plan with this hash, if the staged changes still result in that plan.
-pub(crate) async fn commit(node: &Node, hash: LayoutHash) -> Result<Committed, String> {
+pub(crate) async fn commit(node: &Membership, hash: LayoutHash) -> Result<Committed, String> {
     let _guard = CommitGuard::take(node)?;
     let planned = checked_plan(node, hash)?;
     strict_regions::check_links(node, &planned).await?;
@@ -43,7 +44,7 @@ pub(crate) async fn commit(node: &Node, hash: LayoutHash) -> Result<Committed, S
 }
 
 /// Starts a new lineage with the plan that has this hash, because a majority of the members is permanently lost.
-pub(crate) async fn force(node: &Node, hash: LayoutHash) -> Result<Committed, String> {
+pub(crate) async fn force(node: &Membership, hash: LayoutHash) -> Result<Committed, String> {
     let _guard = CommitGuard::take(node)?;
     let planned = checked_plan(node, hash)?;
     strict_regions::check_links(node, &planned).await?;
@@ -77,11 +78,11 @@ pub(crate) async fn force(node: &Node, hash: LayoutHash) -> Result<Committed, St
 }
 
 /// Cancels ring changes, by committing a return to the layout that reads use.
-pub(crate) async fn abort(node: &Node) -> Result<(), String> {
+pub(crate) async fn abort(node: &Membership) -> Result<(), String> {
     let _guard = CommitGuard::take(node)?;
     stage::may_change(node)?;
     let layout = {
-        let chain = node.0.ring_change.chain.borrow();
+        let chain = node.chain.borrow();
         let (decree, head) = chain.head();
         let reads = node.live().reads_decree();
         let base = chain.layout(reads).filter(|_| reads != decree).ok_or(
@@ -102,7 +103,7 @@ pub(crate) async fn abort(node: &Node) -> Result<(), String> {
 
 /// Declares a removed node permanently lost, so that no node waits for it to hand over its data. No replica moves, so this needs no plan
 /// and is committed immediately.
-pub(crate) async fn declare_lost(node: &Node, lost: NodeId) -> Result<(), String> {
+pub(crate) async fn declare_lost(node: &Membership, lost: NodeId) -> Result<(), String> {
     let _guard = CommitGuard::take(node)?;
     let (_, head) = stage::head(node);
     let layout = head.with_lost(BTreeSet::from([lost])).map_err(|error| error.to_string())?;
@@ -111,7 +112,7 @@ pub(crate) async fn declare_lost(node: &Node, lost: NodeId) -> Result<(), String
 
 /// Commits a layout whose only change is to have other strict buckets. `change` gets the last committed layout.
 pub(super) async fn change_strict_buckets(
-    node: &Node,
+    node: &Membership,
     quorum: Quorum,
     change: impl AsyncFnOnce(&Layout) -> Result<StrictBuckets, String>,
 ) -> Result<(), String> {
@@ -131,7 +132,7 @@ pub(super) async fn change_strict_buckets(
 }
 
 /// Proposes a layout without changes. Returns whether the decree was still open when this began, and is settled now.
-pub(super) async fn settle_open_decree(node: &Node) -> bool {
+pub(super) async fn settle_open_decree(node: &Membership) -> bool {
     let Ok(_guard) = CommitGuard::take(node) else { return false };
     let Ok(layout) = stage::head(node).1.with_lost(BTreeSet::new()) else { return false };
     let Ok(mut proposer) = proposer_of(node, &layout) else { return false };
@@ -149,11 +150,11 @@ pub(super) enum Quorum {
 }
 
 /// Held while a commit runs at this node, so that no other commit can start.
-struct CommitGuard(Node);
+struct CommitGuard(Membership);
 
 impl CommitGuard {
-    fn take(node: &Node) -> Result<CommitGuard, String> {
-        if node.0.ring_change.committing.replace(true) {
+    fn take(node: &Membership) -> Result<CommitGuard, String> {
+        if node.ring_change.committing.replace(true) {
             return Err("this node is already committing a plan: wait for the result".to_string());
         }
         Ok(CommitGuard(node.clone()))
@@ -162,11 +163,11 @@ impl CommitGuard {
 
 impl Drop for CommitGuard {
     fn drop(&mut self) {
-        self.0.0.ring_change.committing.set(false);
+        self.0.ring_change.committing.set(false);
     }
 }
 
-fn checked_plan(node: &Node, hash: LayoutHash) -> Result<crate::request::Planned, String> {
+fn checked_plan(node: &Membership, hash: LayoutHash) -> Result<crate::request::Planned, String> {
     if let Some(decree) = committed_as(node, hash) {
         return Err(format!("that plan was already committed, as {decree}: see `gramme cluster history`"));
     }
@@ -176,7 +177,7 @@ fn checked_plan(node: &Node, hash: LayoutHash) -> Result<crate::request::Planned
             "the staged changes or the current layout have changed since that plan: nothing was committed; check again with `gramme cluster plan`".to_string(),
         );
     }
-    let chain = node.0.ring_change.chain.borrow();
+    let chain = node.chain.borrow();
     let waiting = chain.line().filter(|(decree, _)| *decree > node.live().newest_decree()).count();
     if waiting + planned.plan.chain().len() > WAITING_MAX {
         return Err(format!(
@@ -186,28 +187,28 @@ fn checked_plan(node: &Node, hash: LayoutHash) -> Result<crate::request::Planned
     Ok(planned)
 }
 
-fn committed_as(node: &Node, hash: LayoutHash) -> Option<Decree> {
-    let chain = node.0.ring_change.chain.borrow();
+fn committed_as(node: &Membership, hash: LayoutHash) -> Option<Decree> {
+    let chain = node.chain.borrow();
     chain.line().find(|(_, layout)| layout.hash() == hash).map(|(decree, _)| decree)
 }
 
 /// Proposes `layout` as the next one, and stores the layout that the members have chosen. Fails if they have chosen
 /// another.
-async fn settle(node: &Node, layout: &Layout) -> Result<Decree, String> {
+async fn settle(node: &Membership, layout: &Layout) -> Result<Decree, String> {
     run_proposer(node, &mut proposer_of(node, layout)?, layout).await
 }
 
-fn proposer_of(node: &Node, layout: &Layout) -> Result<Proposer, String> {
-    let settled = node.0.ring_change.chain.borrow().settled();
+fn proposer_of(node: &Membership, layout: &Layout) -> Result<Proposer, String> {
+    let settled = node.chain.borrow().settled();
     if settled.hash != layout.parent() {
         return Err("another layout was committed meanwhile: this one was not; check again with `gramme cluster plan`".to_string());
     }
     let own = Proposal { hash: layout.hash(), bytes: layout.encode().into() };
-    Proposer::new(settled, &member_ids(&stage::head(node).1), own, node.id(), node.0.env.random())
+    Proposer::new(settled, &member_ids(&stage::head(node).1), own, node.id(), node.env.random())
         .ok_or_else(|| "layout numbers are exhausted".to_string())
 }
 
-async fn run_proposer(node: &Node, proposer: &mut Proposer, layout: &Layout) -> Result<Decree, String> {
+async fn run_proposer(node: &Membership, proposer: &mut Proposer, layout: &Layout) -> Result<Decree, String> {
     let (decree, members) = (proposer.decree(), stage::head(node).1.members().len());
     let mut abstaining = BTreeSet::new();
     match propose(node, proposer, &mut abstaining).await {
@@ -252,21 +253,21 @@ async fn run_proposer(node: &Node, proposer: &mut Proposer, layout: &Layout) -> 
     }
 }
 
-fn names(node: &Node, members: impl IntoIterator<Item = NodeId>) -> String {
+fn names(node: &Membership, members: impl IntoIterator<Item = NodeId>) -> String {
     let mut names: Vec<String> = members.into_iter().map(|id| node.name_of(id)).collect();
     names.sort();
     names.join(", ")
 }
 
 /// Runs one proposal to its outcome. `abstaining` gets the members whose last answer was that they cannot vote.
-async fn propose(node: &Node, proposer: &mut Proposer, abstaining: &mut BTreeSet<NodeId>) -> Outcome {
-    node.0.ring_change.must_restart_round.set(false);
-    let env = node.0.env.clone();
+async fn propose(node: &Membership, proposer: &mut Proposer, abstaining: &mut BTreeSet<NodeId>) -> Outcome {
+    node.ring_change.must_restart_round.set(false);
+    let env = node.env.clone();
     let end = env.now() + Duration::from_millis(COMMIT_MS);
     while env.now() < end {
         let (to, request) = proposer.requests();
         let until = (env.now() + Duration::from_millis(COMMIT_RETRY_MS)).min(end);
-        let mut gather = node.0.routes.open(Message::NO_PARTITION, until);
+        let mut gather = node.routes.open(Message::NO_PARTITION, until);
         ask(node, &gather, &to, &request);
         if let Some(outcome) = collect_replies(node, proposer, abstaining, &mut gather, until).await {
             return outcome;
@@ -275,7 +276,7 @@ async fn propose(node: &Node, proposer: &mut Proposer, abstaining: &mut BTreeSet
     proposer.give_up()
 }
 
-fn ask(node: &Node, gather: &Gather, to: &[NodeId], request: &Request) {
+fn ask(node: &Membership, gather: &Gather, to: &[NodeId], request: &Request) {
     for &member in to {
         if member == node.id() {
             let (own, request) = (gather.ask_here(member), request.clone());
@@ -288,13 +289,13 @@ fn ask(node: &Node, gather: &Gather, to: &[NodeId], request: &Request) {
 
 /// Collects the members' replies to one request. Returns `None` if the proposer must send its next request.
 async fn collect_replies(
-    node: &Node,
+    node: &Membership,
     proposer: &mut Proposer,
     abstaining: &mut BTreeSet<NodeId>,
     gather: &mut Gather,
     until: Mono,
 ) -> Option<Outcome> {
-    let (env, mut is_outbid) = (node.0.env.clone(), false);
+    let (env, mut is_outbid) = (node.env.clone(), false);
     loop {
         let (from, reply) = match gather.next(until).await {
             Heard::Outcome(from, PeerOutcome::Replied(PeerReply::Paxos(reply))) => (from, *reply),
@@ -313,7 +314,7 @@ async fn collect_replies(
         };
         abstaining.remove(&from);
         is_outbid |= matches!(reply.vote, Vote::Outbid(_));
-        if node.0.ring_change.must_restart_round.take() {
+        if node.ring_change.must_restart_round.take() {
             return (!proposer.retry()).then(|| proposer.give_up());
         }
         match proposer.handle_reply(from, reply) {
@@ -327,16 +328,16 @@ async fn collect_replies(
 }
 
 /// Waits for a random time, and begins a round with a higher ballot. Returns an outcome if there is none.
-async fn back_off(node: &Node, proposer: &mut Proposer) -> Option<Outcome> {
-    let env = &node.0.env;
+async fn back_off(node: &Membership, proposer: &mut Proposer) -> Option<Outcome> {
+    let env = &node.env;
     let pause = BACKOFF_MS + env.random() % (4 * BACKOFF_MS);
     env.sleep_until(env.now() + Duration::from_millis(pause)).await;
     (!proposer.retry()).then(|| proposer.give_up())
 }
 
 /// Sends a member the layouts that it has not learned. The next request goes to that member too.
-fn send_missing_layouts(node: &Node, member: NodeId, settled: Settled) {
-    let known = node.0.cluster.known();
+fn send_missing_layouts(node: &Membership, member: NodeId, settled: Settled) {
+    let known = node.cluster.known();
     let lacks =
         |(name, _): &(&Name, &Entry)| matches!(name, Name::Layout(decree, _) if *decree > settled.decree);
     let send = known.entries().filter(lacks).map(|(name, entry)| (name.clone(), entry.clone())).collect();
@@ -345,16 +346,16 @@ fn send_missing_layouts(node: &Node, member: NodeId, settled: Settled) {
 }
 
 /// Stores a link durably at this node, and gossips it.
-async fn publish(node: &Node, link: &Link) -> Result<(), String> {
+async fn publish(node: &Membership, link: &Link) -> Result<(), String> {
     let (name, entry) = link.entry();
-    let _queued = node.0.cluster.enqueue(name, entry);
-    let change = &node.0.ring_change;
+    let _queued = node.cluster.enqueue(name, entry);
+    let change = &node.ring_change;
     change.published.set(link.decree);
     let is_known = || {
-        let chain = change.chain.borrow();
+        let chain = node.chain.borrow();
         chain.layout(link.decree).is_some_and(|layout| layout.hash() == link.layout.hash()).then_some(())
     };
-    let until = node.0.env.now() + Duration::from_millis(STAGE_MS);
+    let until = node.env.now() + Duration::from_millis(STAGE_MS);
     node.wait_until(until, &change.news, is_known).await.ok_or_else(|| {
         format!(
             "{} is committed, but could not be made durable here in time: check this node's disk, and run `gramme cluster history` on another node",

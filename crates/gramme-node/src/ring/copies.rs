@@ -8,37 +8,37 @@
 
 use super::leave;
 use crate::live::LiveLayouts;
-use crate::shard::Node;
+use crate::ring::Membership;
 use gramme_core::bucket::{Buckets, Level};
 use gramme_core::{NodeId, PartitionId};
 
 /// Returns the remaining homes that have yet to confirm that they have this node's writes. That is none, unless a smaller N drops this node
 /// from the partition.
-pub(super) fn unconfirmed(node: &Node, live: &LiveLayouts, partition: PartitionId) -> Vec<NodeId> {
+pub(super) fn unconfirmed(node: &Membership, live: &LiveLayouts, partition: PartitionId) -> Vec<NodeId> {
     if !live.drops(partition, node.id()) {
         return Vec::new();
     }
-    let confirmed = node.0.transfers.confirmed.borrow();
+    let confirmed = node.transfers.confirmed.borrow();
     let is_confirmed = |home: NodeId| confirmed.get(&(partition, home)) == Some(&live.newest_decree());
     let remaining = live.newest().homes(partition).iter().copied();
     remaining.filter(|&home| !live.is_lost(home) && !is_confirmed(home)).collect()
 }
 
 /// Offers the partitions from which this node is being dropped to their remaining homes.
-pub(super) async fn offer_dropped(node: &Node) {
+pub(super) async fn offer_dropped(node: &Membership) {
     if !node.live().shrinks() {
-        return node.0.transfers.confirmed.borrow_mut().clear();
+        return node.transfers.confirmed.borrow_mut().clear();
     }
     for (partition, replica) in node.homes() {
         let live = node.live();
         let (target, homes) = (live.newest_decree(), unconfirmed(node, &live, partition));
         // Until it has durably adopted the layout, this node may still accept writes that use only the old one.
-        if homes.is_empty() || !live.has_adopted_newest() || node.0.transfers.paused.get() {
+        if homes.is_empty() || !live.has_adopted_newest() || node.transfers.paused.get() {
             continue;
         }
         drop(live);
         for home in leave::offer(node, partition, &replica, homes).await {
-            node.0.transfers.confirmed.borrow_mut().insert((partition, home), target);
+            node.transfers.confirmed.borrow_mut().insert((partition, home), target);
         }
     }
 }

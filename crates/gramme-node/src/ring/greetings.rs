@@ -7,8 +7,9 @@
 use crate::env::{Fact, Mono};
 use crate::heal::regions::reply;
 use crate::request::{Contact, Contacts, Health};
+use crate::ring::Membership;
 use crate::ring::{bucket_gossip, cluster_gossip, stage, strict_regions, upgrade};
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::shard::state::Remote;
 use bytes::Bytes;
 use gramme_core::RegionId;
@@ -42,7 +43,7 @@ struct Greeter {
 type Greeters = Rc<RefCell<BTreeMap<RegionId, Greeter>>>;
 
 /// Greets all other regions, forever.
-pub(crate) async fn run_loop(node: Node) {
+pub(crate) async fn run_loop(node: Membership) {
     let greeters = Greeters::default();
     loop {
         share_contacts(&node, &greeters);
@@ -58,7 +59,7 @@ pub(crate) async fn run_loop(node: Node) {
 }
 
 /// Returns the regions that only other regions have linked. A plan can link one only once it has its description.
-fn third_regions(node: &Node, own: &Regions) -> impl Iterator<Item = Region> + use<> {
+fn third_regions(node: &Membership, own: &Regions) -> impl Iterator<Item = Region> + use<> {
     let descriptions = Vec::from_iter(
         node.connected_regions().into_iter().filter_map(|region| node.contact(region).description),
     );
@@ -67,8 +68,8 @@ fn third_regions(node: &Node, own: &Regions) -> impl Iterator<Item = Region> + u
     BTreeMap::from_iter(unknown.map(|third| (third.id, third.clone()))).into_values()
 }
 
-async fn greet(node: &Node, greeters: &Greeters, region: &Region) {
-    let (own, began) = (own_description(node), node.0.env.now());
+async fn greet(node: &Membership, greeters: &Greeters, region: &Region) {
+    let (own, began) = (own_description(node), node.env.now());
     let (remote, request) = {
         let mut greeters = greeters.borrow_mut();
         let greeter = greeters.entry(region.id).or_default();
@@ -82,7 +83,7 @@ async fn greet(node: &Node, greeters: &Greeters, region: &Region) {
             _ => return,
         },
         Err(Reason::Invalid(refusal)) => {
-            let now = node.0.env.now();
+            let now = node.env.now();
             return greeters.borrow_mut().entry(region.id).or_default().note_refusal(refusal, now);
         }
         _ => return,
@@ -121,14 +122,14 @@ impl Greeter {
         addresses.get(self.greetings.checked_rem(addresses.len())?).map(|address| address.as_str().into())
     }
 
-    fn note_answer(&mut self, node: &Node, remote: &Remote, greeting: &Greeting, began: Mono) {
-        let (now, contact) = (node.0.env.now(), &mut self.contact);
+    fn note_answer(&mut self, node: &Membership, remote: &Remote, greeting: &Greeting, began: Mono) {
+        let (now, contact) = (node.env.now(), &mut self.contact);
         if !contact.is_reachable || contact.has_linked != greeting.is_linked {
             contact.since = now;
         }
         (contact.is_reachable, contact.has_linked, contact.refusal) = (true, greeting.is_linked, None);
         (contact.round_trip, contact.members_up) = (now.since(began), greeting.members_up);
-        let own_ms = node.0.env.time_ms().saturating_sub(contact.round_trip.as_millis() as u64 / 2);
+        let own_ms = node.env.time_ms().saturating_sub(contact.round_trip.as_millis() as u64 / 2);
         contact.clock_ahead_ms = greeting.time_ms.wrapping_sub(own_ms) as i64;
         (self.answered, self.known) = (Some((remote.address.clone(), now)), greeting.known);
     }
@@ -155,9 +156,9 @@ impl Greeter {
 }
 
 /// Brings the contacts up to date with gossip and with the time, and gives them to all shards.
-fn share_contacts(node: &Node, greeters: &Greeters) {
-    let (mut greeters, now, (_, head)) = (greeters.borrow_mut(), node.0.env.now(), stage::head(node));
-    for (name, entry) in node.0.cluster.known().entries() {
+fn share_contacts(node: &Membership, greeters: &Greeters) {
+    let (mut greeters, now, (_, head)) = (greeters.borrow_mut(), node.env.now(), stage::head(node));
+    for (name, entry) in node.cluster.known().entries() {
         let Name::Region(region) = name else { continue };
         let (greeter, digest) = (greeters.entry(*region).or_default(), Description::digest(&entry.bytes));
         if std::mem::replace(&mut greeter.digest, digest) != digest {
@@ -168,17 +169,17 @@ fn share_contacts(node: &Node, greeters: &Greeters) {
     greeters.values_mut().for_each(|greeter| greeter.expire(now));
     let contacts: Arc<Contacts> =
         Arc::new(greeters.iter().map(|(&id, greeter)| (id, greeter.contact.clone())).collect());
-    node.0.env.notify_shards(Fact::Regions(contacts.clone()));
+    node.env.notify_shards(Fact::Regions(contacts.clone()));
     set_contacts(node, contacts);
 }
 
-pub(crate) fn set_contacts(node: &Node, contacts: Arc<Contacts>) {
-    node.0.regions.set_contacts(contacts);
+pub(crate) fn set_contacts(node: &Membership, contacts: Arc<Contacts>) {
+    node.regions.set_contacts(contacts);
 }
 
 /// Answers a greeting.
 pub(crate) fn answer(
-    node: &Node,
+    node: &Membership,
     from: RegionId,
     known: u64,
     description: Option<Bytes>,
@@ -187,7 +188,7 @@ pub(crate) fn answer(
     if stage::head(node).1.regions().state(from) == Some(LinkState::Removed) {
         return refuse("it has removed this region for good");
     }
-    if node.0.cluster.known().level() < REGIONS_FROM {
+    if node.cluster.known().level() < REGIONS_FROM {
         // A cluster whose first layout names regions raises its level by itself, once its nodes have met.
         return refuse(match node.has_regions() {
             true => "it is new, and some of its nodes have not started yet: run `gramme status` there",
@@ -196,8 +197,7 @@ pub(crate) fn answer(
     }
     description.map(|description| store_description(node, from, description)).transpose()?;
     let own = own_description(node);
-    let stored =
-        node.0.cluster.known().get(&Name::Region(from)).map(|entry| Description::digest(&entry.bytes));
+    let stored = node.cluster.known().get(&Name::Region(from)).map(|entry| Description::digest(&entry.bytes));
     let members_up =
         node.layout().members().iter().filter(|member| node.health(member.id) != Health::Down).count();
     Ok(reply(RegionReply::Greeted(Greeting {
@@ -205,14 +205,14 @@ pub(crate) fn answer(
         description: (known != Description::digest(&own)).then_some(own),
         is_linked: node.is_linked(from),
         settings: settings_digest(node),
-        time_ms: node.0.env.time_ms(),
+        time_ms: node.env.time_ms(),
         members_up: members_up as u32,
     })))
 }
 
 /// Stores and gossips another region's description. One with an older layout comes from a node that lags, or from a region that was restored
 /// from old disks, so it counts only after a while.
-fn store_description(node: &Node, region: RegionId, bytes: Bytes) -> Result<(), Reason> {
+fn store_description(node: &Membership, region: RegionId, bytes: Bytes) -> Result<(), Reason> {
     let description = Description::decode(&bytes).ok().filter(|description| description.id == region);
     let description =
         description.ok_or_else(|| Reason::Invalid("it cannot read this region's description".to_string()))?;
@@ -222,24 +222,22 @@ fn store_description(node: &Node, region: RegionId, bytes: Bytes) -> Result<(), 
             "it has {ours} partitions and this region has {theirs}: create the new region with `gramme cluster init --of`"
         )));
     }
-    let (name, known) = (Name::Region(region), node.0.cluster.known());
+    let (name, known) = (Name::Region(region), node.cluster.known());
     let is_better = |entry: &Entry| {
         let is_newer =
             Description::decode(&entry.bytes).is_ok_and(|stored| stored.decree > description.decree);
         entry.bytes == bytes
-            || is_newer && node.0.env.time_ms() < entry.stamp.ms().saturating_add(OLDER_AFTER_MS)
+            || is_newer && node.env.time_ms() < entry.stamp.ms().saturating_add(OLDER_AFTER_MS)
     };
     if known.level() >= REGIONS_FROM && !known.get(&name).is_some_and(is_better) {
         let stamp = node.stamp_after(known.get(&name).map(|entry| entry.stamp).unwrap_or_default());
-        node.0
-            .cluster
-            .enqueue(name, Entry { stamp, tie: node.id().0, bytes: Bytes::copy_from_slice(&bytes) });
+        node.cluster.enqueue(name, Entry { stamp, tie: node.id().0, bytes: Bytes::copy_from_slice(&bytes) });
     }
     Ok(())
 }
 
-fn own_description(node: &Node) -> Bytes {
-    let (known, (decree, head)) = (node.0.cluster.known(), stage::head(node));
+fn own_description(node: &Membership) -> Bytes {
+    let (known, (decree, head)) = (node.cluster.known(), stage::head(node));
     let address = |member: &Member| {
         let fact = known.get(&Name::Node(member.id)).and_then(|entry| NodeFact::read(entry).ok());
         let advertised = fact.map(|fact| fact.address).filter(|address| !address.is_empty());
@@ -257,12 +255,12 @@ fn own_description(node: &Node) -> Bytes {
     description.encode()
 }
 
-fn settings_digest(node: &Node) -> u64 {
-    node.0.buckets.borrow().digest() ^ node.0.cluster.known().users_digest()
+fn settings_digest(node: &Membership) -> u64 {
+    node.buckets.borrow().digest() ^ node.cluster.known().users_digest()
 }
 
-fn settings(node: &Node) -> RegionRequest {
-    let (buckets, known) = (node.0.buckets.borrow(), node.0.cluster.known());
+fn settings(node: &Membership) -> RegionRequest {
+    let (buckets, known) = (node.buckets.borrow(), node.cluster.known());
     let bucket = |(name, fact): (&str, &_)| NamedBucket { name: name.to_string(), fact: Clone::clone(fact) };
     let user = |(name, entry): (&Name, &Entry)| match name {
         Name::User(user) => Some((user.clone(), entry.clone())),
@@ -276,7 +274,7 @@ fn settings(node: &Node) -> RegionRequest {
 
 /// Merges another region's bucket settings and users. The rules are the same as within a cluster.
 pub(crate) fn merge_settings(
-    node: &Node,
+    node: &Membership,
     buckets: Vec<NamedBucket>,
     users: Vec<(Bytes, Entry)>,
 ) -> PeerReply {

@@ -9,7 +9,7 @@ use crate::heal::exchange;
 use crate::live::{LiveLayouts, NewLayouts};
 use crate::probe::Probe;
 use crate::replica::Replica;
-use crate::shard::Node;
+use crate::ring::Membership;
 use crate::shard::state::FormerHome;
 use crate::strict;
 use gramme_core::PartitionId;
@@ -19,21 +19,21 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Installs each set of layouts that the shard receives, in order.
-pub(crate) async fn run_loop(node: Node) {
-    let switch = &node.0.layout_switch;
+pub(crate) async fn run_loop(node: Membership) {
+    let switch = &node.layout_switch;
     loop {
         let installing = switch.next().await;
-        switch.under_way.set(true);
+        node.opens_homes.set(true);
         let Ok(()) = install(&node, &installing).await else {
             // This fails only if the store is broken, and then the process is about to end.
             return;
         };
-        switch.under_way.set(false);
+        node.opens_homes.set(false);
         report(&node);
     }
 }
 
-async fn install(node: &Node, installing: &NewLayouts) -> Result<(), EngineError> {
+async fn install(node: &Membership, installing: &NewLayouts) -> Result<(), EngineError> {
     let live = Rc::new(installing.live.clone());
     let me = node.id();
     let before = node.live();
@@ -47,12 +47,12 @@ async fn install(node: &Node, installing: &NewLayouts) -> Result<(), EngineError
             Some(_) => {}
         }
     }
-    retry_on_disk_error(node, || node.0.store.wait_all()).await?;
+    retry_on_disk_error(node, || node.store.wait_all()).await?;
     let (added, removed) = switch_over(node, live, fresh);
-    node.0.layout_switch.epoch.set(installing.epoch);
-    node.0.startup.news.notify();
-    (0..added).for_each(|_| node.0.env.probe(Probe::HomeCame));
-    (0..removed).for_each(|_| node.0.env.probe(Probe::HomeLeft));
+    node.layout_switch.epoch.set(installing.epoch);
+    node.startup.news.notify();
+    (0..added).for_each(|_| node.env.probe(Probe::HomeCame));
+    (0..removed).for_each(|_| node.env.probe(Probe::HomeLeft));
     // The homes to pull from may have changed even where this node got no new partition.
     exchange::fill(node);
     Ok(())
@@ -60,13 +60,13 @@ async fn install(node: &Node, installing: &NewLayouts) -> Result<(), EngineError
 
 /// Repeats an attempt while the disk is full or cannot be read. Fails only if the store is broken.
 async fn retry_on_disk_error<T>(
-    node: &Node,
+    node: &Membership,
     attempt: impl AsyncFn() -> Result<T, EngineError>,
 ) -> Result<T, EngineError> {
     loop {
         match attempt().await {
-            Err(_) if node.0.store.broken().is_none() => {
-                let env = &node.0.env;
+            Err(_) if node.store.broken().is_none() => {
+                let env = &node.env;
                 env.sleep_until(env.now() + Duration::from_millis(FULL_RETRY_MS)).await;
             }
             done => return done,
@@ -76,56 +76,61 @@ async fn retry_on_disk_error<T>(
 
 /// Makes a replica that has missed writes pull everything again, and drops its Merkle tree. The replica's own row is written first, so that
 /// a crash never leaves a tree without a replica.
-fn restart_fill(node: &Node, replica: &Replica) -> Result<(), EngineError> {
+fn restart_fill(node: &Membership, replica: &Replica) -> Result<(), EngineError> {
     replica.begin_filling()?;
-    node.0.store.append_raw([node.0.trees.forget(replica.partition())]).map(drop)
+    node.store.append_raw([node.trees.forget(replica.partition())]).map(drop)
 }
 
 /// Opens the home replica of a partition of which this node becomes a home, for the first time or again.
-async fn acquire(node: &Node, partition: PartitionId) -> Result<Rc<Replica>, EngineError> {
-    node.0.trees.watch(&node.0.env, partition).await?;
-    let former = node.0.former_homes.borrow_mut().remove(&partition);
+async fn acquire(node: &Membership, partition: PartitionId) -> Result<Rc<Replica>, EngineError> {
+    node.trees.watch(&node.env, partition).await?;
+    let former = node.former_homes.borrow_mut().remove(&partition);
     let replica = match &former {
-        Some(former) => former.take_back(&node.0.env).await,
+        Some(former) => former.take_back(&node.env).await,
         None => node.open_home(partition).await?,
     };
     // The replica is empty, or lacks the writes made since this node was last a home.
     let begun = restart_fill(node, &replica);
     if let (Err(_), Some(former)) = (&begun, former) {
-        node.0.former_homes.borrow_mut().insert(partition, former);
+        node.former_homes.borrow_mut().insert(partition, former);
     }
     begun.map(|()| replica)
 }
 
 /// Swaps the layouts and the replicas atomically. Returns how many replicas were added and how many removed.
-fn switch_over(node: &Node, live: Rc<LiveLayouts>, fresh: Vec<(PartitionId, Rc<Replica>)>) -> (usize, usize) {
+fn switch_over(
+    node: &Membership,
+    live: Rc<LiveLayouts>,
+    fresh: Vec<(PartitionId, Rc<Replica>)>,
+) -> (usize, usize) {
     let (me, added) = (node.id(), fresh.len());
-    node.0.homes.borrow_mut().extend(fresh);
-    node.0.layout_switch.retire(node.0.live.replace(live.clone()));
+    node.homes.borrow_mut().extend(fresh);
+    node.layout_switch.retire(node.live.replace(live.clone()));
     if *node.strict_buckets() != *live.strict_buckets() {
-        node.0.layout_switch.retire(node.0.strict_buckets.replace(Rc::new(live.strict_buckets().clone())));
+        node.layout_switch
+            .retire_strict_buckets(node.strict_buckets.replace(Rc::new(live.strict_buckets().clone())));
         super::strict_buckets::follow_layouts(node);
     }
     let is_removed = |partition: &PartitionId| !live.is_home(*partition, me);
-    let removed: Vec<PartitionId> = node.0.homes.borrow().partitions().filter(is_removed).collect();
+    let removed: Vec<PartitionId> = node.homes.borrow().partitions().filter(is_removed).collect();
     for &partition in &removed {
-        let Some(replica) = node.0.homes.borrow_mut().remove(partition) else { continue };
-        node.0.trees.unwatch(partition);
-        node.0.former_homes.borrow_mut().insert(partition, Rc::new(FormerHome::new(replica)));
+        let Some(replica) = node.homes.borrow_mut().remove(partition) else { continue };
+        node.trees.unwatch(partition);
+        node.former_homes.borrow_mut().insert(partition, Rc::new(FormerHome::new(replica)));
     }
     node.homes().iter().for_each(|(_, replica)| replica.follow_layouts(&live));
     let known = live.members().iter().filter_map(|&id| live.member(id));
-    node.0.detector.borrow_mut().set_members(known.filter(|member| member.id != me));
+    node.detector.borrow_mut().set_members(known.filter(|member| member.id != me));
     (added, removed.len())
 }
 
 /// Reports this shard's progress with the new layouts to shard 0, if it has changed.
-pub(crate) fn report(node: &Node) {
-    let switch = &node.0.layout_switch;
+pub(crate) fn report(node: &Membership) {
+    let switch = &node.layout_switch;
     let live = node.live();
     let me = node.id();
     let holds_all = |(partition, replica): (PartitionId, Rc<Replica>)| {
-        let hints = node.0.hints.get(partition);
+        let hints = node.hints.get(partition);
         // Any hints that this node kept as a fallback must have been merged into its home replica. A partition's only home has nothing to
         // wait for.
         let has_taken_over = hints.is_none_or(|store| store.not_covered(&[me]).is_empty());
@@ -138,12 +143,12 @@ pub(crate) fn report(node: &Node) {
     };
     let filled = node.homes().into_iter().all(holds_all) && strict::has_joined_all(node);
     // A damaged hint outlives its store, and needs the other members for its repair.
-    let has_hints = !node.0.hints.is_empty() || node.0.store.has_damaged_hints();
-    let empty = node.0.former_homes.borrow().is_empty() && !has_hints && strict::has_left_all(node);
-    let Some(report) = switch.report(node.0.options.shard, filled, empty) else { return };
-    if node.0.options.shard == 0 {
+    let has_hints = !node.hints.is_empty() || node.store.has_damaged_hints();
+    let empty = node.former_homes.borrow().is_empty() && !has_hints && strict::has_left_all(node);
+    let Some(report) = switch.report(node.options.shard, filled, empty) else { return };
+    if node.options.shard == 0 {
         super::steps::on_report(node, report);
     } else {
-        node.0.env.notify_shards(Fact::Report(report));
+        node.env.notify_shards(Fact::Report(report));
     }
 }

@@ -15,7 +15,7 @@ use crate::peers::{PeerOutcome, Step};
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
 use crate::request::Health;
-use crate::shard::Node;
+use crate::ring::Membership;
 use crate::shard::former::{is_former_home, remove_rows, scan_former_home};
 use crate::shard::state::FormerHome;
 use crate::store::rows::{
@@ -31,20 +31,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Runs forever. Each round tries to hand over every partition for which this node is no longer a home.
-pub(crate) async fn run_loop(node: Node) {
-    let env = node.0.env.clone();
+pub(crate) async fn run_loop(node: Membership) {
+    let env = node.env.clone();
     loop {
         env.sleep_until(env.now() + Duration::from_millis(HANDOFF_MS)).await;
         copies::offer_dropped(&node).await;
         let all: Vec<(PartitionId, Rc<FormerHome>)> = node
-            .0
             .former_homes
             .borrow()
             .iter()
             .map(|(&partition, former)| (partition, former.clone()))
             .collect();
         for (partition, former) in all {
-            if node.0.transfers.paused.get() {
+            if node.transfers.paused.get() {
                 break;
             }
             // If this fails, the next round tries again. The error does not go unnoticed, because the store then refuses clients' writes
@@ -54,7 +53,11 @@ pub(crate) async fn run_loop(node: Node) {
     }
 }
 
-async fn hand_over(node: &Node, partition: PartitionId, former: &Rc<FormerHome>) -> Result<(), EngineError> {
+async fn hand_over(
+    node: &Membership,
+    partition: PartitionId,
+    former: &Rc<FormerHome>,
+) -> Result<(), EngineError> {
     if !former.scanned.get() {
         // Requests that began while this node was a home may still be reading or writing the replica, so wait for them.
         if Rc::strong_count(former.replica()) > 1 {
@@ -68,12 +71,12 @@ async fn hand_over(node: &Node, partition: PartitionId, former: &Rc<FormerHome>)
     let live = node.live();
     let homes = live.homes(partition);
     let is_covered = former.lacking(&homes).is_empty();
-    let is_read = former.replica().is_serving_session(node.0.env.now());
+    let is_read = former.replica().is_serving_session(node.env.now());
     // Wait for any task that is repairing a damaged row. Otherwise it would write that row after the others have been deleted.
     let is_repairing = Rc::strong_count(former.replica()) > 1;
     // Meanwhile this node may have become a home again, or the live layouts may have changed.
     let is_mine =
-        node.0.former_homes.borrow().get(&partition).is_some_and(|current| Rc::ptr_eq(current, former));
+        node.former_homes.borrow().get(&partition).is_some_and(|current| Rc::ptr_eq(current, former));
     if !is_covered || is_read || is_repairing || !is_mine || homes.is_empty() {
         return Ok(());
     }
@@ -81,8 +84,8 @@ async fn hand_over(node: &Node, partition: PartitionId, former: &Rc<FormerHome>)
     let wiped = wipe(node, partition, former.replica()).await;
     former.wiping.set(false);
     wiped?;
-    node.0.env.probe(Probe::LeftWiped);
-    let mut all = node.0.former_homes.borrow_mut();
+    node.env.probe(Probe::LeftWiped);
+    let mut all = node.former_homes.borrow_mut();
     if all.get(&partition).is_some_and(|current| Rc::ptr_eq(current, former)) {
         all.remove(&partition);
     }
@@ -92,7 +95,7 @@ async fn hand_over(node: &Node, partition: PartitionId, former: &Rc<FormerHome>)
 /// Offers a replica's data to those of `homes` that are reachable. A home pulls what it lacks before it replies. Returns the homes that
 /// have confirmed that they have everything.
 pub(super) async fn offer(
-    node: &Node,
+    node: &Membership,
     partition: PartitionId,
     replica: &Replica,
     mut homes: Vec<NodeId>,
@@ -105,9 +108,9 @@ pub(super) async fn offer(
     node.admission().slice_unless_idle(Work::Handoff, OFFER_BYTES * homes.len() as u64).await;
     // The offer leaves out void writes, because no home will ever have them.
     let seen = replica.ended().without_void(&replica.seen()).into_owned();
-    let deadline = node.0.env.now() + Duration::from_millis(OFFER_MS);
+    let deadline = node.env.now() + Duration::from_millis(OFFER_MS);
     let body = PeerRequest::Offer { seen, former_home: true };
-    let mut gather = node.0.routes.fan_out(&homes, partition, body, deadline);
+    let mut gather = node.routes.fan_out(&homes, partition, body, deadline);
     while let Step::Outcome(home, outcome) = gather.next(deadline).await {
         if matches!(outcome, PeerOutcome::Replied(PeerReply::Offer { covered: true })) {
             confirmed.push(home);
@@ -119,8 +122,8 @@ pub(super) async fn offer(
 /// Removes all rows of a former home. It first deletes the rows that record which writes the replica has seen, and deletes the replica's
 /// own row last. So if the node crashes partway through, it does not claim to have writes that it has deleted, and it offers the remaining
 /// rows again.
-async fn wipe(node: &Node, partition: PartitionId, replica: &Replica) -> Result<(), EngineError> {
-    let store = &node.0.store;
+async fn wipe(node: &Membership, partition: PartitionId, replica: &Replica) -> Result<(), EngineError> {
+    let store = &node.store;
     let row = |kind| rows::row(partition.0, kind, &[]);
     let seen: Vec<Bytes> =
         replica.seen().rows().map(|(incarnation, _)| replica.seen_row_key(incarnation)).collect();

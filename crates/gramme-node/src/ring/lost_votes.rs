@@ -9,7 +9,7 @@ use super::{commit, stage, votes};
 use crate::data_state::DataState;
 use crate::peers::{PeerOutcome, Step, refused};
 use crate::request::Health;
-use crate::shard::Node;
+use crate::ring::Membership;
 use gramme_core::NodeId;
 use gramme_core::gossip::level::SKIPPING_FROM;
 use gramme_core::limits::{COMMIT_RETRY_MS, GOSSIP_MS};
@@ -19,8 +19,8 @@ use gramme_wire::{Message, PeerReply, PeerRequest, Reason};
 use std::time::Duration;
 
 /// Runs on shard 0.
-pub(crate) async fn recover_loop(node: Node) {
-    let change = &node.0.ring_change;
+pub(crate) async fn recover_loop(node: Membership) {
+    let change = &node.ring_change;
     let needs_recovery = || change.acceptor.borrow().is_none() || change.is_provisional.get();
     loop {
         // The first pause lets gossip bring the newest layout to an empty directory.
@@ -36,13 +36,13 @@ pub(crate) async fn recover_loop(node: Node) {
     }
 }
 
-async fn pause(node: &Node) {
-    node.0.env.sleep_until(node.0.env.now() + Duration::from_millis(GOSSIP_MS)).await;
+async fn pause(node: &Membership) {
+    node.env.sleep_until(node.env.now() + Duration::from_millis(GOSSIP_MS)).await;
 }
 
 /// Makes one attempt to regain the vote.
-async fn recover(node: &Node, failures: u64) {
-    let change = &node.0.ring_change;
+async fn recover(node: &Membership, failures: u64) {
+    let change = &node.ring_change;
     if change.acceptor.borrow().is_none()
         && let Some(acceptor) = rebuild(node, failures).await
     {
@@ -58,16 +58,16 @@ async fn recover(node: &Node, failures: u64) {
         && can_finish_change(node)
         && commit_if_quorate(node).await
     {
-        let settled = change.chain.borrow().settled();
+        let settled = node.chain.borrow().settled();
         votes::resume(node, Acceptor::new(settled), false);
     }
 }
 
 /// Returns an acceptor that has promised and accepted everything that any member has, if all of them answer.
-async fn rebuild(node: &Node, failures: u64) -> Option<Acceptor> {
+async fn rebuild(node: &Membership, failures: u64) -> Option<Acceptor> {
     let mut others = votes::member_ids(&stage::head(node).1);
     others.retain(|&id| id != node.id());
-    let can_answer = |&id: &NodeId| node.reaches(id) && node.0.env.has_feature(id, ACCEPTOR_STATES);
+    let can_answer = |&id: &NodeId| node.reaches(id) && node.env.has_feature(id, ACCEPTOR_STATES);
     if !others.iter().all(can_answer) {
         return None;
     }
@@ -81,19 +81,19 @@ async fn rebuild(node: &Node, failures: u64) -> Option<Acceptor> {
     rebuilt
 }
 
-async fn merge_twice(node: &Node, others: &[NodeId]) -> Option<Acceptor> {
+async fn merge_twice(node: &Membership, others: &[NodeId]) -> Option<Acceptor> {
     // After the first pass, no proposer counts a reply from the lost acceptor any more. So the second sees all that those have led to.
     let first = merge_states(node, others).await?;
     let second = merge_states(node, others).await?;
-    let settled = node.0.ring_change.chain.borrow().settled();
+    let settled = node.chain.borrow().settled();
     (first.settled() == settled && second.settled() == settled).then_some(second)
 }
 
 /// Merges the acceptor states of all members. Returns `None` if one is missing, or is about another decree.
-async fn merge_states(node: &Node, others: &[NodeId]) -> Option<Acceptor> {
+async fn merge_states(node: &Membership, others: &[NodeId]) -> Option<Acceptor> {
     let mut merged = own_state(node)?;
-    let until = node.0.env.now() + Duration::from_millis(COMMIT_RETRY_MS);
-    let mut gather = node.0.routes.fan_out(others, Message::NO_PARTITION, PeerRequest::Acceptor, until);
+    let until = node.env.now() + Duration::from_millis(COMMIT_RETRY_MS);
+    let mut gather = node.routes.fan_out(others, Message::NO_PARTITION, PeerRequest::Acceptor, until);
     for _ in others {
         match gather.next(until).await {
             Step::Outcome(_, PeerOutcome::Replied(PeerReply::Acceptor(theirs))) => {
@@ -106,31 +106,31 @@ async fn merge_states(node: &Node, others: &[NodeId]) -> Option<Acceptor> {
 }
 
 /// Answers a member that rebuilds its acceptor.
-pub(crate) fn report(node: &Node) -> PeerReply {
-    let state = if node.0.options.shard == 0 { own_state(node) } else { None };
+pub(crate) fn report(node: &Membership) -> PeerReply {
+    let state = if node.options.shard == 0 { own_state(node) } else { None };
     state.map_or_else(|| refused(Reason::Unavailable), |state| PeerReply::Acceptor(Box::new(state)))
 }
 
 /// Returns the state of this member's acceptor, which is empty if it was lost, and makes its proposer discard the replies that it has.
 /// Returns `None` while a layout that this node has committed is not in its chain yet.
-fn own_state(node: &Node) -> Option<Acceptor> {
-    let change = &node.0.ring_change;
+fn own_state(node: &Membership) -> Option<Acceptor> {
+    let change = &node.ring_change;
     change.must_restart_round.set(true);
-    let settled = change.chain.borrow().settled();
+    let settled = node.chain.borrow().settled();
     let state = change.acceptor.borrow().clone().unwrap_or_else(|| Acceptor::new(settled));
     (change.published.get() <= settled.decree).then_some(state)
 }
 
 /// Whether the nodes could move to a layout without changes at once. While they move, requests cannot take the fast path.
-fn can_finish_change(node: &Node) -> bool {
-    let may_skip = node.0.cluster.known().level() >= SKIPPING_FROM;
-    node.0.directory.get() == DataState::Complete
+fn can_finish_change(node: &Membership) -> bool {
+    let may_skip = node.cluster.known().level() >= SKIPPING_FROM;
+    node.directory.get() == DataState::Complete
         && (may_skip || node.peers().all(|peer| node.health(peer) != Health::Down))
 }
 
 /// Proposes a layout without changes, unless that would only keep an administrator's commit waiting. Returns whether this has settled a
 /// decree that was still open.
-async fn commit_if_quorate(node: &Node) -> bool {
+async fn commit_if_quorate(node: &Membership) -> bool {
     votes::survey(node).await.has_majority() && commit::settle_open_decree(node).await
 }
 

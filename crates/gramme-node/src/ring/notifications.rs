@@ -1,8 +1,8 @@
 //! Changes the cluster's keyspace notification setting. It is a gossip entry, so the last write wins.
 
 use crate::peers::Step;
+use crate::ring::Membership;
 use crate::ring::cluster_gossip;
-use crate::shard::Node;
 use gramme_core::NodeId;
 use gramme_core::gossip::level::GROUPS_FROM;
 use gramme_core::gossip::{Entry, Name};
@@ -11,41 +11,41 @@ use gramme_wire::{Message, PeerReply, PeerRequest};
 
 /// Sets the flags durably. Waits for all reachable peers, so that the client's next write publishes its events whichever node coordinates
 /// it.
-pub(crate) async fn set(node: &Node, flags: Flags) -> Result<(), String> {
-    if node.0.cluster.known().level() < GROUPS_FROM {
+pub(crate) async fn set(node: &Membership, flags: Flags) -> Result<(), String> {
+    if node.cluster.known().level() < GROUPS_FROM {
         return match flags == Flags::default() {
             true => Ok(()),
             false => Err("older releases have no keyspace notifications: once all nodes are up and run this release, run `gramme cluster upgrade`".to_string()),
         };
     }
-    let before = node.0.cluster.known().get(&Name::Notifications).map(|entry| entry.stamp);
-    let setting = current_setting(node).with_flags(flags, node.0.env.time_ms());
+    let before = node.cluster.known().get(&Name::Notifications).map(|entry| entry.stamp);
+    let setting = current_setting(node).with_flags(flags, node.env.time_ms());
     let (name, entry) = setting.entry(node.stamp_after(before.unwrap_or_default()), node.id());
     cluster_gossip::publish(node, vec![(name, entry.clone())]).await?;
     let peers: Vec<NodeId> = node.peers().filter(|&peer| node.reaches(peer)).collect();
-    let deadline = node.0.env.now() + node.timeouts().request();
+    let deadline = node.env.now() + node.timeouts().request();
     let mut gather =
-        node.0.routes.fan_out(&peers, Message::NO_PARTITION, PeerRequest::Notify { entry }, deadline);
+        node.routes.fan_out(&peers, Message::NO_PARTITION, PeerRequest::Notify { entry }, deadline);
     // A peer that does not reply learns the setting by gossip.
     while let Step::Outcome(..) = gather.next(deadline).await {}
     Ok(())
 }
 
 /// Accepts the setting from a peer, and replies once it is in effect here.
-pub(crate) async fn adopt(node: &Node, entry: Entry) -> PeerReply {
-    let is_valid = node.0.options.shard == 0
-        && node.0.cluster.is_acceptable(&Name::Notifications, &entry, node.0.env.time_ms());
+pub(crate) async fn adopt(node: &Membership, entry: Entry) -> PeerReply {
+    let is_valid = node.options.shard == 0
+        && node.cluster.is_acceptable(&Name::Notifications, &entry, node.env.time_ms());
     let is_durable =
         is_valid && cluster_gossip::publish(node, vec![(Name::Notifications, entry)]).await.is_ok();
     PeerReply::Confirmed { is_durable }
 }
 
 /// Passes the stored setting to the runtime.
-pub(crate) fn update_runtime(node: &Node) {
-    node.0.env.set_notifications(current_setting(node));
+pub(crate) fn update_runtime(node: &Membership) {
+    node.env.set_notifications(current_setting(node));
 }
 
-fn current_setting(node: &Node) -> Notifications {
-    let gossip = node.0.cluster.known();
+fn current_setting(node: &Membership) -> Notifications {
+    let gossip = node.cluster.known();
     gossip.get(&Name::Notifications).and_then(|entry| Notifications::read(entry).ok()).unwrap_or_default()
 }

@@ -1,7 +1,7 @@
 //! Turns an administrator's request to link, park or remove a region into a staged change, and says what such a change will do.
 
 use crate::request::RegionChange;
-use crate::shard::Node;
+use crate::ring::Membership;
 use gramme_core::gossip::Name;
 use gramme_core::gossip::level::REGIONS_FROM;
 use gramme_core::layout::staged::Change;
@@ -10,12 +10,12 @@ use gramme_core::{Layout, NodeId, RegionId};
 
 /// Returns the change for a region that is given by name or id, and the id under which to stage it.
 pub(super) fn change_of(
-    node: &Node,
+    node: &Membership,
     head: &Layout,
     query: &str,
     change: RegionChange,
 ) -> Result<(NodeId, Change), String> {
-    if node.0.cluster.known().level() < REGIONS_FROM {
+    if node.cluster.known().level() < REGIONS_FROM {
         return Err("older releases know no regions: once all nodes are up and run this release, run `gramme cluster upgrade`".to_string());
     }
     if query == head.regions().name {
@@ -63,8 +63,8 @@ fn strict_bucket_in(head: &Layout, region: RegionId) -> Option<&str> {
 
 /// Finds a region in the layout, among those that ask to be linked, or among those that another region has linked. Also returns the name of
 /// this region, which the first region that asks to be linked has chosen.
-fn find(node: &Node, regions: &Regions, query: &str) -> Result<(String, Region), String> {
-    let known = node.0.cluster.known();
+fn find(node: &Membership, regions: &Regions, query: &str) -> Result<(String, Region), String> {
+    let known = node.cluster.known();
     let stored = known.entries().filter(|(name, _)| matches!(name, Name::Region(_)));
     let descriptions: Vec<Description> =
         stored.filter_map(|(_, entry)| Description::decode(&entry.bytes).ok()).collect();
@@ -92,7 +92,7 @@ fn find(node: &Node, regions: &Regions, query: &str) -> Result<(String, Region),
 }
 
 /// Says what a plan does to the regions, in one text for each region that changes.
-pub(super) fn effects(node: &Node, before: &Regions, after: &Regions) -> Vec<String> {
+pub(super) fn effects(node: &Membership, before: &Regions, after: &Regions) -> Vec<String> {
     let effect = |region: &Region| {
         let name = &region.name;
         let description = node.contact(region.id).description;

@@ -2,8 +2,8 @@
 //! gossiped. If a change is declined, for example because it names an unknown node, nothing is staged and the error says why.
 
 use crate::request::{ChangeRequest, Health, Planned};
+use crate::ring::Membership;
 use crate::ring::{cluster_gossip, commit, copies, region_changes};
-use crate::shard::Node;
 use gramme_core::gossip::level::COPIES_FROM;
 use gramme_core::gossip::{Entry, Name, NodeFact};
 use gramme_core::layout::plan::{self, BadPlan, min_zones};
@@ -13,7 +13,7 @@ use gramme_core::{Layout, Member, NodeId, Stamp};
 use std::sync::Arc;
 
 /// Stages a change. Declaring an already removed node lost is committed immediately instead, since no data moves.
-pub(crate) async fn stage(node: &Node, request: &ChangeRequest) -> Result<(), String> {
+pub(crate) async fn stage(node: &Membership, request: &ChangeRequest) -> Result<(), String> {
     may_change(node)?;
     let (_, head) = head(node);
     if let Some(lost) = removed_and_lost(node, &head, request)? {
@@ -27,7 +27,7 @@ pub(crate) async fn stage(node: &Node, request: &ChangeRequest) -> Result<(), St
 }
 
 /// Discards all staged changes.
-pub(crate) async fn unstage(node: &Node) -> Result<(), String> {
+pub(crate) async fn unstage(node: &Membership) -> Result<(), String> {
     may_change(node)?;
     let (_, head) = head(node);
     let mut all = staged(node, &head);
@@ -37,7 +37,7 @@ pub(crate) async fn unstage(node: &Node) -> Result<(), String> {
 }
 
 /// Computes what a commit of all staged changes would do.
-pub(crate) fn planned(node: &Node) -> Result<Planned, String> {
+pub(crate) fn planned(node: &Membership) -> Result<Planned, String> {
     may_change(node)?;
     let (after, head) = head(node);
     let plan = plan::plan(&head, &staged(node, &head)).map_err(|error| match error {
@@ -46,14 +46,14 @@ pub(crate) fn planned(node: &Node) -> Result<Planned, String> {
         }
         error => error.to_string(),
     })?;
-    if size::needs_upgrade(&head, plan.chain(), node.0.cluster.known().level()) {
+    if size::needs_upgrade(&head, plan.chain(), node.cluster.known().level()) {
         return Err(format!(
             "older releases cannot read a layout with more than {} members or {} KiB: once all nodes are up and run this release, run `gramme cluster upgrade`",
             size::OLD_MEMBERS_MAX,
             size::OLD_LAYOUT_BYTES_MAX >> 10
         ));
     }
-    if plan.last().n() != head.n() && node.0.cluster.known().level() < COPIES_FROM {
+    if plan.last().n() != head.n() && node.cluster.known().level() < COPIES_FROM {
         return Err(format!(
             "only {} of the {} members that N needs would be left, and older releases cannot change N: stage a join, or replace the lost members",
             plan.last().members().len(),
@@ -62,7 +62,7 @@ pub(crate) fn planned(node: &Node) -> Result<Planned, String> {
     }
     let live_homes_kept = plan.live_homes_kept(|id| is_up(node, id));
     let zones = (min_zones(&head), min_zones(plan.last()));
-    let mut bucket_warnings = copies::bucket_warnings(&node.0.buckets.borrow(), head.n(), plan.last().n());
+    let mut bucket_warnings = copies::bucket_warnings(&node.buckets.borrow(), head.n(), plan.last().n());
     let staged = staged(node, &head);
     let is_requested = staged.pending(&head).any(|(_, change, _)| matches!(change, Change::Copies(_)));
     if plan.last().n() < head.n() && !is_requested {
@@ -77,16 +77,16 @@ pub(crate) fn planned(node: &Node) -> Result<Planned, String> {
 }
 
 /// The last committed layout, on which the next commit builds.
-pub(crate) fn head(node: &Node) -> (gramme_core::paxos::Decree, Arc<Layout>) {
-    let chain = node.0.ring_change.chain.borrow();
+pub(crate) fn head(node: &Membership) -> (gramme_core::paxos::Decree, Arc<Layout>) {
+    let chain = node.chain.borrow();
     let (decree, layout) = chain.head();
     (decree, layout.clone())
 }
 
 /// All staged changes that this node knows.
-pub(crate) fn staged(node: &Node, head: &Layout) -> Staged {
+pub(crate) fn staged(node: &Membership, head: &Layout) -> Staged {
     let mut all = Staged::new();
-    for (name, entry) in node.0.cluster.known().entries() {
+    for (name, entry) in node.cluster.known().entries() {
         if matches!(name, Name::Staged(_))
             && let Ok(decoded) = Staged::decode(&entry.bytes)
         {
@@ -98,16 +98,15 @@ pub(crate) fn staged(node: &Node, head: &Layout) -> Staged {
 }
 
 /// Returns an error if this node may not change the ring.
-pub(crate) fn may_change(node: &Node) -> Result<(), String> {
-    let change = &node.0.ring_change;
-    let chain = change.chain.borrow();
+pub(crate) fn may_change(node: &Membership) -> Result<(), String> {
+    let chain = node.chain.borrow();
     if let Some(decree) = chain.contradiction() {
         return Err(format!(
             "two layouts are known for {decree}, which must never happen: the ring cannot change until an administrator has investigated, see `gramme cluster history`"
         ));
     }
     let head = chain.head().1;
-    if head.removed().contains(&node.id()) || node.0.rejected.get() {
+    if head.removed().contains(&node.id()) || node.cluster.rejected.get() {
         return Err("this node was removed from the cluster: ask a member".to_string());
     }
     if head.member(node.id()).is_none() {
@@ -117,7 +116,7 @@ pub(crate) fn may_change(node: &Node) -> Result<(), String> {
 }
 
 /// Durably stores and gossips the staged changes that have this stamp.
-async fn publish(node: &Node, all: &Staged, stamp: Stamp) -> Result<(), String> {
+async fn publish(node: &Membership, all: &Staged, stamp: Stamp) -> Result<(), String> {
     let fresh = all.singles().filter(|(_, single)| single.single() == Some((stamp, node.id())));
     let entry = |single: Staged| Entry { stamp, tie: node.id().0, bytes: single.encode().into() };
     let entries: Vec<(Name, Entry)> =
@@ -126,14 +125,18 @@ async fn publish(node: &Node, all: &Staged, stamp: Stamp) -> Result<(), String> 
 }
 
 /// If the request declares a removed node lost, and other nodes still wait for its handover, returns that node's id.
-fn removed_and_lost(node: &Node, head: &Layout, request: &ChangeRequest) -> Result<Option<NodeId>, String> {
+fn removed_and_lost(
+    node: &Membership,
+    head: &Layout,
+    request: &ChangeRequest,
+) -> Result<Option<NodeId>, String> {
     let ChangeRequest::Leave { node: name, lost: true } = request else { return Ok(None) };
     let id = find_node(node, head, name)?;
     if !head.removed().contains(&id) {
         return Ok(None);
     }
-    let change = &node.0.ring_change;
-    if change.decommissioned.borrow().contains(&id) || change.chain.borrow().lost_nodes().contains(&id) {
+    let change = &node.ring_change;
+    if change.decommissioned.borrow().contains(&id) || node.chain.borrow().lost_nodes().contains(&id) {
         return Err(format!("{name} was already removed from this cluster, and no node waits for it"));
     }
     if is_up(node, id) {
@@ -144,7 +147,7 @@ fn removed_and_lost(node: &Node, head: &Layout, request: &ChangeRequest) -> Resu
     Ok(Some(id))
 }
 
-fn change_of(node: &Node, head: &Layout, request: &ChangeRequest) -> Result<(NodeId, Change), String> {
+fn change_of(node: &Membership, head: &Layout, request: &ChangeRequest) -> Result<(NodeId, Change), String> {
     Ok(match request {
         ChangeRequest::Join { node: name, weight, zone } => {
             let new = newcomer(node, head, name, weight.unwrap_or(1), zone.as_deref())?;
@@ -178,7 +181,7 @@ fn change_of(node: &Node, head: &Layout, request: &ChangeRequest) -> Result<(Nod
         ChangeRequest::Zone { node: name, zone } => {
             (find_node(node, head, name)?, Change::Zone(zone.clone()))
         }
-        ChangeRequest::Copies { .. } if node.0.cluster.known().level() < COPIES_FROM => {
+        ChangeRequest::Copies { .. } if node.cluster.known().level() < COPIES_FROM => {
             return Err("older releases cannot change N: once all nodes are up and run this release, run `gramme cluster upgrade`".to_string());
         }
         ChangeRequest::Copies { n } => (CLUSTER, Change::Copies(*n)),
@@ -187,13 +190,13 @@ fn change_of(node: &Node, head: &Layout, request: &ChangeRequest) -> Result<(Nod
 }
 
 /// Whether this node considers a member up or suspect, as opposed to down.
-fn is_up(node: &Node, id: NodeId) -> bool {
+fn is_up(node: &Membership, id: NodeId) -> bool {
     node.health(id) != Health::Down
 }
 
 /// Returns the node that is to join, with the name and addresses that it has published.
 fn newcomer(
-    node: &Node,
+    node: &Membership,
     head: &Layout,
     name: &str,
     weight: u32,
@@ -214,12 +217,12 @@ fn newcomer(
     })
 }
 
-fn fact_of(node: &Node, id: NodeId) -> Option<NodeFact> {
-    let known = node.0.cluster.known();
+fn fact_of(node: &Membership, id: NodeId) -> Option<NodeFact> {
+    let known = node.cluster.known();
     known.get(&Name::Node(id)).and_then(|entry| NodeFact::read(entry).ok())
 }
 
-fn find_member(node: &Node, head: &Layout, name: &str) -> Result<NodeId, String> {
+fn find_member(node: &Membership, head: &Layout, name: &str) -> Result<NodeId, String> {
     let id = find_node(node, head, name)?;
     match head.member(id) {
         Some(_) => Ok(id),
@@ -231,7 +234,7 @@ fn find_member(node: &Node, head: &Layout, name: &str) -> Result<NodeId, String>
 }
 
 /// Finds a node by its id or name: first among the members, then among the other nodes that are known.
-fn find_node(node: &Node, head: &Layout, query: &str) -> Result<NodeId, String> {
+fn find_node(node: &Membership, head: &Layout, query: &str) -> Result<NodeId, String> {
     let members = head.members().iter().map(|member| (member.id, member.name.clone()));
     let known = node.nodes_known();
     let others = known.iter().map(|known| (known.node, known.fact.name.clone()));
@@ -253,7 +256,7 @@ fn find_node(node: &Node, head: &Layout, query: &str) -> Result<NodeId, String> 
     }
 }
 
-fn unknown_node_error(node: &Node, head: &Layout, name: &str) -> String {
+fn unknown_node_error(node: &Membership, head: &Layout, name: &str) -> String {
     let members: Vec<&str> = head.members().iter().map(|member| member.name.as_str()).collect();
     let joining: Vec<String> =
         super::status::joining(node, head).into_iter().map(|known| known.fact.name).collect();

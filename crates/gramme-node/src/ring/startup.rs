@@ -10,7 +10,7 @@
 use super::stage;
 use crate::env::Fact;
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::ring::Membership;
 use gramme_core::NodeId;
 use gramme_core::gossip::Line;
 use gramme_core::paxos::Decree;
@@ -18,67 +18,66 @@ use gramme_wire::Reason;
 use std::time::Duration;
 
 /// Resolves once this shard may serve clients.
-pub(crate) async fn wait(node: &Node) {
-    let startup = &node.0.startup;
+pub(crate) async fn wait(node: &Membership) {
+    let startup = &node.startup;
     let has_caught_up = || {
         let is_current = |newest: Decree| node.live().newest_decree() >= newest;
         (startup.newest.get().is_some_and(is_current) || node.peers().next().is_none()).then_some(())
     };
-    node.wait_until(startup.began.get() + WAIT_MAX, &startup.news, has_caught_up).await;
+    node.wait_until(node.opened_at + WAIT_MAX, &startup.news, has_caught_up).await;
     startup.is_over.set(true);
 }
 
 /// Shard 0 has found that a peer's gossip differs from its own in these entries at most.
-pub(super) fn on_comparison(node: &Node, peer: NodeId, theirs: &[Line]) {
-    if node.0.startup.newest.get().is_none() {
-        node.0.startup.listing.replace(Some(theirs.to_vec()));
+pub(super) fn on_comparison(node: &Membership, peer: NodeId, theirs: &[Line]) {
+    if node.startup.newest.get().is_none() {
+        node.startup.listing.replace(Some(theirs.to_vec()));
     }
     if has_forgotten_any(node) {
-        node.0.startup.listings.borrow_mut().insert(peer, theirs.to_vec());
+        node.startup.listings.borrow_mut().insert(peer, theirs.to_vec());
     }
     on_gossip(node);
 }
 
 /// Shard 0 has stored new entries. Once it has one for each name that the peer has listed, it has all of the peer's layouts.
-pub(super) fn on_gossip(node: &Node) {
-    let is_known = |theirs: &mut Vec<Line>| node.0.cluster.known().has_all_names(theirs);
-    if node.0.startup.listing.borrow_mut().take_if(is_known).is_some() {
-        let (newest, _) = node.0.ring_change.chain.borrow().head();
-        node.0.env.notify_shards(Fact::NewestLayout(newest));
+pub(super) fn on_gossip(node: &Membership) {
+    let is_known = |theirs: &mut Vec<Line>| node.cluster.known().has_all_names(theirs);
+    if node.startup.listing.borrow_mut().take_if(is_known).is_some() {
+        let (newest, _) = node.chain.borrow().head();
+        node.env.notify_shards(Fact::NewestLayout(newest));
         on_newest_layout(node, newest);
     }
     check_for_total_loss(node);
 }
 
 /// Gives up the forgotten strict buckets once this node has the gossip of all members, and still lacks them.
-pub(crate) fn check_for_total_loss(node: &Node) {
+pub(crate) fn check_for_total_loss(node: &Membership) {
     if !has_forgotten_any(node) {
         return;
     }
-    let (head, listings) = (stage::head(node).1, node.0.startup.listings.borrow());
+    let (head, listings) = (stage::head(node).1, node.startup.listings.borrow());
     let is_known =
-        |peer| listings.get(&peer).is_some_and(|theirs| node.0.cluster.known().has_all_names(theirs));
+        |peer| listings.get(&peer).is_some_and(|theirs| node.cluster.known().has_all_names(theirs));
     let has_all_gossip = head.members().iter().all(|member| member.id == node.id() || is_known(member.id));
-    if has_all_gossip && head.strict_buckets().next_number() < node.0.options.remembered.next_number() {
-        node.0.startup.are_strict_buckets_lost.set(true);
-        node.0.env.notify_shards(Fact::StrictBucketsLost);
-        node.0.env.probe(Probe::StrictBucketsLost);
+    if has_all_gossip && head.strict_buckets().next_number() < node.options.remembered.next_number() {
+        node.startup.are_strict_buckets_lost.set(true);
+        node.env.notify_shards(Fact::StrictBucketsLost);
+        node.env.probe(Probe::StrictBucketsLost);
     }
 }
 
-pub(crate) fn has_forgotten_any(node: &Node) -> bool {
-    let remembered = &node.0.options.remembered;
+pub(crate) fn has_forgotten_any(node: &Membership) -> bool {
+    let remembered = &node.options.remembered;
     !remembered.is_empty()
-        && node.0.strict_buckets.borrow().next_number() < remembered.next_number()
-        && !node.0.startup.are_strict_buckets_lost.get()
+        && node.strict_buckets.borrow().next_number() < remembered.next_number()
+        && !node.startup.are_strict_buckets_lost.get()
 }
 
 /// Whether a bucket became strict in a layout that this node once had, and has lost.
-pub(crate) fn has_forgotten(node: &Node, bucket: &str) -> bool {
+pub(crate) fn has_forgotten(node: &Membership, bucket: &str) -> bool {
     has_forgotten_any(node)
         && !node.is_strict(bucket)
         && node
-            .0
             .options
             .remembered
             .get(bucket)
@@ -86,7 +85,7 @@ pub(crate) fn has_forgotten(node: &Node, bucket: &str) -> bool {
 }
 
 pub(crate) fn refuse_forgotten<'b>(
-    node: &Node,
+    node: &Membership,
     mut buckets: impl Iterator<Item = &'b str>,
 ) -> Result<(), Reason> {
     match has_forgotten_any(node).then(|| buckets.find(|bucket| has_forgotten(node, bucket))).flatten() {
@@ -97,9 +96,9 @@ pub(crate) fn refuse_forgotten<'b>(
     }
 }
 
-pub(crate) fn on_newest_layout(node: &Node, newest: Decree) {
-    node.0.startup.newest.set(Some(newest));
-    node.0.startup.news.notify();
+pub(crate) fn on_newest_layout(node: &Membership, newest: Decree) {
+    node.startup.newest.set(Some(newest));
+    node.startup.news.notify();
 }
 
 /// Counted from the start of the shard. Connecting and comparing take about five round trips.

@@ -4,7 +4,7 @@ mod notes;
 
 use super::{stage, steps};
 use crate::request::{HistoryItem, NodeKnown, RingStatus, StagedItem};
-use crate::shard::Node;
+use crate::ring::Membership;
 use crate::shard::load::all_progress;
 use gramme_core::change::{Chain, Step, change_state};
 use gramme_core::layout::staged::Change;
@@ -12,12 +12,12 @@ use gramme_core::region::LinkState;
 use gramme_core::{Layout, NodeId, PartitionId};
 use std::collections::BTreeSet;
 
-pub(crate) fn status(node: &Node) -> RingStatus {
-    let change = &node.0.ring_change;
-    let chain = change.chain.borrow();
+pub(crate) fn status(node: &Membership) -> RingStatus {
+    let change = &node.ring_change;
+    let chain = node.chain.borrow();
     let (head_decree, head) = chain.head();
     let (mine, reported) = {
-        let known = node.0.cluster.known();
+        let known = node.cluster.known();
         (steps::own_progress(node, &known), all_progress(&known, node.id()))
     };
     let stand = change_state(&chain, node.id(), mine, &reported, &steps::absent(node));
@@ -40,21 +40,21 @@ pub(crate) fn status(node: &Node) -> RingStatus {
         joining: joining(node, head),
         leaving: voices.into_iter().filter(|id| head.removed().contains(id)).collect(),
         is_member: head.member(node.id()).is_some(),
-        is_decommissioned: decommissioned.contains(&node.id()) || node.0.rejected.get(),
+        is_decommissioned: decommissioned.contains(&node.id()) || node.cluster.rejected.get(),
         contradiction: chain.contradiction(),
         history: history(&chain),
     }
 }
 
 /// The nodes waiting to join: they have published entries about themselves, but have never been members.
-pub(crate) fn joining(node: &Node, head: &Layout) -> Vec<NodeKnown> {
+pub(crate) fn joining(node: &Membership, head: &Layout) -> Vec<NodeKnown> {
     let mut known = node.nodes_known();
-    let is_out = |id: NodeId| head.removed().contains(&id) || id == node.id() && node.0.rejected.get();
+    let is_out = |id: NodeId| head.removed().contains(&id) || id == node.id() && node.cluster.rejected.get();
     known.retain(|known| head.member(known.node).is_none() && !is_out(known.node));
     known
 }
 
-fn staged_items(node: &Node, head: &Layout) -> Vec<StagedItem> {
+fn staged_items(node: &Membership, head: &Layout) -> Vec<StagedItem> {
     let staged = stage::staged(node, head);
     let item = |(id, change, wish): (NodeId, &Change, &gramme_core::layout::staged::StagedChange)| {
         let (name, description) = match change {

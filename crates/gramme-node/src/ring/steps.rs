@@ -15,8 +15,8 @@ use crate::env::{Fact, Mono, Peer, Ring};
 use crate::live::{LiveLayouts, SwitchReport};
 use crate::probe::Probe;
 use crate::request::Health;
+use crate::ring::Membership;
 use crate::ring::cluster_gossip;
-use crate::shard::Node;
 use crate::shard::load::{all_progress, progress_of};
 use gramme_core::change::{Chain, ChangeState, Progress, Step, catch_up, change_state, skip};
 use gramme_core::gossip::level::SKIPPING_FROM;
@@ -27,44 +27,43 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Handles a shard's report of its progress with new layouts.
-pub(crate) fn on_report(node: &Node, report: SwitchReport) {
-    if node.0.options.shard != 0 {
+pub(crate) fn on_report(node: &Membership, report: SwitchReport) {
+    if node.options.shard != 0 {
         return;
     }
-    if node.0.ring_change.record_report(report) {
+    if node.ring_change.record_report(report) {
         advance(node);
     }
 }
 
 /// Takes the next step of the ring change, if it is allowed.
-pub(crate) fn advance(node: &Node) {
-    if node.0.options.shard != 0 {
+pub(crate) fn advance(node: &Membership) {
+    if node.options.shard != 0 {
         return;
     }
-    let change = &node.0.ring_change;
+    let change = &node.ring_change;
     let (stored, reported) = {
-        let known = node.0.cluster.known();
+        let known = node.cluster.known();
         (own_progress(node, &known), all_progress(&known, node.id()))
     };
-    let caught_up = catch_up(&change.chain.borrow(), stored, &reported);
+    let caught_up = catch_up(&node.chain.borrow(), stored, &reported);
     let mine = caught_up.unwrap_or(stored);
     // The others accept a skipped member's reads again when it reports, so its shards must switch first. Any other node must report first:
     // it becomes a home of other partitions, and may not be their old home again after a crash.
-    if caught_up.is_some() && !skip::is_bystander(&change.chain.borrow(), node.id(), stored.reads, mine.reads)
-    {
+    if caught_up.is_some() && !skip::is_bystander(&node.chain.borrow(), node.id(), stored.reads, mine.reads) {
         return publish_progress(node, mine);
     }
     let absent = absent(node);
-    let stand = change_state(&change.chain.borrow(), node.id(), mine, &reported, &absent);
+    let stand = change_state(&node.chain.borrow(), node.id(), mine, &reported, &absent);
     let is_switching = mine.filled == stand.target && stand.live.len() > 1;
     change.absent.replace(if is_switching { absent } else { BTreeSet::new() });
     let fenced = if stand.step == Step::Fence { stand.target } else { mine.fenced };
     change.fenced.set(change.fenced.get().max(fenced));
-    let decommissioned = decommissioned(&change.chain.borrow(), mine, node.id(), &reported);
+    let decommissioned = decommissioned(&node.chain.borrow(), mine, node.id(), &reported);
     let may_read = stand.step == Step::Read && stand.awaited.is_empty();
     let reads = if may_read { stand.target } else { mine.reads };
     let live = {
-        let chain = change.chain.borrow();
+        let chain = node.chain.borrow();
         let leaving = leaving(&chain, &reported);
         let fenced_out = skip::fenced_out(&chain, node.id(), change.fenced.get(), &reported);
         let live = LiveLayouts::from_chain(&chain, &stand.live, reads, stored.adopted, leaving);
@@ -76,7 +75,7 @@ pub(crate) fn advance(node: &Node) {
     }
     update_runtime(node);
     let reached = match caught_up {
-        Some(progress) => change.all_shards(node.0.options.shards, |_| true).then_some(progress),
+        Some(progress) => change.all_shards(node.options.shards, |_| true).then_some(progress),
         None => step_taken(node, &stand, mine, may_read),
     };
     change.news.notify();
@@ -86,41 +85,41 @@ pub(crate) fn advance(node: &Node) {
 }
 
 /// Returns the members that a ring change should skip if it does not involve them.
-pub(crate) fn absent(node: &Node) -> BTreeSet<NodeId> {
-    let mut absent = node.0.ring_change.absent.borrow().clone();
-    if node.0.cluster.known().level() >= SKIPPING_FROM {
+pub(crate) fn absent(node: &Membership) -> BTreeSet<NodeId> {
+    let mut absent = node.ring_change.absent.borrow().clone();
+    if node.cluster.known().level() >= SKIPPING_FROM {
         absent.extend(node.peers().filter(|&peer| node.health(peer) == Health::Down));
     }
     absent
 }
 
 /// Reconciles gossip with a peer immediately, because its request has shown that it uses different layouts.
-pub(crate) fn differs(node: &Node, peer: NodeId) {
-    let now = node.0.env.now();
-    let last = node.0.ring_change.compared_at.get();
+pub(crate) fn differs(node: &Membership, peer: NodeId) {
+    let now = node.env.now();
+    let last = node.ring_change.compared_at.get();
     if now.since(last) < COMPARE_AGAIN && last > Mono::default() {
         return;
     }
-    node.0.ring_change.compared_at.set(now);
-    match node.0.options.shard {
+    node.ring_change.compared_at.set(now);
+    match node.options.shard {
         0 => cluster_gossip::send_digest(node, peer),
-        _ => node.0.env.notify_shards(Fact::Differs(peer)),
+        _ => node.env.notify_shards(Fact::Differs(peer)),
     }
 }
 
 /// What this node has last reported of its progress, or the first layout if it has reported nothing.
-pub(crate) fn own_progress(node: &Node, known: &Gossip) -> Progress {
+pub(crate) fn own_progress(node: &Membership, known: &Gossip) -> Progress {
     progress_of(known, node.id()).unwrap_or(Progress::at(first_decree(node)))
 }
 
 /// The number of the first layout, with which every node begins.
-fn first_decree(node: &Node) -> Decree {
-    Decree { lineage: 0, version: node.0.options.layout.version() }
+fn first_decree(node: &Membership) -> Decree {
+    Decree { lineage: 0, version: node.options.layout.version() }
 }
 
 /// Returns the progress that this node may report next; `None` if it must still wait for a shard or for another node.
-fn step_taken(node: &Node, stand: &ChangeState, mine: Progress, may_read: bool) -> Option<Progress> {
-    let is_all = |has| node.0.ring_change.all_shards(node.0.options.shards, has);
+fn step_taken(node: &Membership, stand: &ChangeState, mine: Progress, may_read: bool) -> Option<Progress> {
+    let is_all = |has| node.ring_change.all_shards(node.options.shards, has);
     let target = stand.target;
     match stand.step {
         Step::Adopt if is_all(|_| true) => Some(Progress { adopted: target, ..mine }),
@@ -130,7 +129,7 @@ fn step_taken(node: &Node, stand: &ChangeState, mine: Progress, may_read: bool) 
         Step::Read if may_read && is_all(|report| report.drained) => Some(Progress { reads: target, ..mine }),
         Step::Fence if is_all(|_| true) => Some(Progress { fenced: target, ..mine }),
         Step::Retire if stand.awaited.is_empty() => {
-            node.0.env.probe(Probe::LayoutRetired);
+            node.env.probe(Probe::LayoutRetired);
             Some(Progress { retired: target, ..mine })
         }
         Step::Idle
@@ -146,17 +145,17 @@ fn step_taken(node: &Node, stand: &ChangeState, mine: Progress, may_read: bool) 
 }
 
 /// Sends these layouts to every shard, unless shard 0 has already done so.
-fn install(node: &Node, live: LiveLayouts) {
-    let Some(installing) = node.0.ring_change.install(live) else { return };
-    node.0.env.probe(Probe::RingInstalled);
-    node.0.env.notify_shards(Fact::Layouts(installing.clone()));
-    node.0.layout_switch.enqueue(installing);
+fn install(node: &Membership, live: LiveLayouts) {
+    let Some(installing) = node.ring_change.install(live) else { return };
+    node.env.probe(Probe::RingInstalled);
+    node.env.notify_shards(Fact::Layouts(installing.clone()));
+    node.layout_switch.enqueue(installing);
 }
 
 /// Publishes this node's progress in the ring change, unless it has already done so.
-fn publish_progress(node: &Node, progress: Progress) {
+fn publish_progress(node: &Membership, progress: Progress) {
     let stamp = node.stamp_after(Stamp::default());
-    node.0.cluster.publish_progress(node.id(), progress, stamp);
+    node.cluster.publish_progress(node.id(), progress, stamp);
 }
 
 /// The nodes that were removed and have handed over everything.
@@ -186,11 +185,11 @@ fn leaving(chain: &Chain, reported: &BTreeMap<NodeId, Progress>) -> Vec<NodeId> 
 }
 
 /// Passes this node's layouts and peers to the runtime, if they have changed.
-pub(crate) fn update_runtime(node: &Node) {
-    let change = &node.0.ring_change;
+pub(crate) fn update_runtime(node: &Membership) {
+    let change = &node.ring_change;
     let live = change.installed();
     let peers = live.participants().iter().filter(|&&peer| peer != node.id());
-    let facts = node.0.cluster.known();
+    let facts = node.cluster.known();
     let peer = |&id: &NodeId| {
         let fact = facts.get(&Name::Node(id)).and_then(|entry| NodeFact::read(entry).ok());
         let member = live.member(id);
@@ -198,19 +197,19 @@ pub(crate) fn update_runtime(node: &Node) {
         let (name, address) = advertised.or(member.map(|m| (m.name.clone(), m.address.clone())))?;
         Some((id, Peer { name, address }))
     };
-    let unheard = node.0.cluster.unheard(live.newest());
+    let unheard = node.cluster.unheard(live.newest());
     let ring = Ring {
         reads: live.reads().clone(),
         newest: live.newest().clone(),
         strict: live.strict_buckets().clone(),
         peers: peers.filter_map(peer).collect(),
         decommissioned: change.decommissioned.borrow().clone(),
-        agreeing: if unheard.is_empty() { BTreeSet::new() } else { node.0.cluster.agreeing.borrow().clone() },
+        agreeing: if unheard.is_empty() { BTreeSet::new() } else { node.cluster.agreeing.borrow().clone() },
         unheard,
     };
     drop(facts);
     if let Some(ring) = change.ring_if_changed(ring) {
-        node.0.env.set_ring(ring);
+        node.env.set_ring(ring);
     }
 }
 

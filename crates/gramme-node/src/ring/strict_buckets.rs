@@ -5,7 +5,8 @@ use super::commit::{self, Quorum};
 use super::{stage, strict_regions};
 use crate::coordinate::within;
 use crate::request::{Health, Planned};
-use crate::shard::Node;
+use crate::ring::Membership;
+use crate::shard::Layer;
 use crate::strict;
 use futures_util::future::try_join_all;
 use gramme_core::gossip::level::STRICT_FROM;
@@ -18,16 +19,16 @@ use gramme_wire::strict::Stage;
 use std::time::Duration;
 
 /// Starts and stops this shard's groups, after the strict buckets have changed.
-pub(crate) fn follow_layouts(node: &Node) {
+pub(crate) fn follow_layouts(node: &Membership) {
     strict::follow_layouts(node);
-    let is_needed = node.0.options.shard == 0 && !node.strict_buckets().is_empty();
-    if is_needed && !node.0.ring_change.watches_strict_buckets.replace(true) {
+    let is_needed = node.options.shard == 0 && !node.strict_buckets().is_empty();
+    if is_needed && !node.ring_change.watches_strict_buckets.replace(true) {
         node.spawn("remove closed buckets", async |node| remove_closed_loop(&node).await);
     }
 }
 
 /// Begins the conversion of a bucket. The bucket's group does the rest by itself. From then on, settings that a strict bucket cannot have are ignored.
-pub(crate) async fn make_strict(node: &Node, name: &str) -> Result<(), String> {
+pub(crate) async fn make_strict(node: &Membership, name: &str) -> Result<(), String> {
     check_bucket(name).map_err(|error| error.to_string())?;
     if committed(node, name).is_some() {
         return Ok(());
@@ -46,9 +47,9 @@ pub(crate) async fn make_strict(node: &Node, name: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn check_cluster(node: &Node, head: &Layout) -> Result<(), String> {
+fn check_cluster(node: &Membership, head: &Layout) -> Result<(), String> {
     let strict = head.strict_buckets();
-    Err(if node.0.cluster.known().level() < STRICT_FROM {
+    Err(if node.cluster.known().level() < STRICT_FROM {
         "older releases have no strict buckets: once all nodes are up and run this release, run `gramme cluster upgrade`".to_owned()
     } else if strict.all().len() >= STRICT_BUCKETS_MAX {
         format!("{STRICT_BUCKETS_MAX} buckets are strict already, which is the maximum: use one of them")
@@ -65,13 +66,13 @@ fn check_cluster(node: &Node, head: &Layout) -> Result<(), String> {
     })
 }
 
-fn is_ring_settled(node: &Node) -> bool {
+fn is_ring_settled(node: &Membership) -> bool {
     let live = node.live();
     live.is_stable() && live.reads_decree() == stage::head(node).0
 }
 
 /// Aborts a conversion, or converts an empty bucket back.
-pub(crate) async fn make_ordinary(node: &Node, name: &str) -> Result<(), String> {
+pub(crate) async fn make_ordinary(node: &Membership, name: &str) -> Result<(), String> {
     let Some(bucket) = committed(node, name) else { return Ok(()) };
     strict::close(node, name).await.map_err(|failure| failure.to_string())?;
     let removed = match bucket.region() {
@@ -85,7 +86,7 @@ pub(crate) async fn make_ordinary(node: &Node, name: &str) -> Result<(), String>
     if wait_for(node, || !node.is_strict(name)).await { Ok(()) } else { removed }
 }
 
-async fn remove(node: &Node, group: GroupId) -> Result<(), String> {
+async fn remove(node: &Membership, group: GroupId) -> Result<(), String> {
     commit::change_strict_buckets(node, Quorum::Voting, async |head| {
         let bucket = head.strict_buckets().all().iter().find(|bucket| bucket.group == group);
         Ok(head.strict_buckets().without(&bucket.ok_or("the bucket has changed meanwhile: try again")?.name))
@@ -94,7 +95,7 @@ async fn remove(node: &Node, group: GroupId) -> Result<(), String> {
 }
 
 /// Finishes what [`make_ordinary`] has left undone, because its node has died or found no majority.
-async fn remove_closed_loop(node: &Node) {
+async fn remove_closed_loop(node: &Membership) {
     while !node.strict_buckets().is_empty() {
         node.sleep_with_jitter(CHECK_CLOSED_MS).await;
         for bucket in node.strict_buckets().all().to_vec() {
@@ -107,11 +108,11 @@ async fn remove_closed_loop(node: &Node) {
             }
         }
     }
-    node.0.ring_change.watches_strict_buckets.set(false);
+    node.ring_change.watches_strict_buckets.set(false);
 }
 
 /// Founds a new group from the best replica that is left. Returns the node that has it.
-pub(crate) async fn recover(node: &Node, name: &str) -> Result<NodeId, String> {
+pub(crate) async fn recover(node: &Membership, name: &str) -> Result<NodeId, String> {
     let bucket = committed(node, name)
         .ok_or_else(|| format!("the bucket {name} is not strict, so it needs no recovery"))?;
     let survivor = strict::best_survivor(node, &bucket).await?;
@@ -133,7 +134,7 @@ pub(crate) async fn recover(node: &Node, name: &str) -> Result<NodeId, String> {
         }
         Ok(has_won)
     });
-    let opened = within(node, node.0.env.now() + node.timeouts().scale(OPENING_TIMEOUT), opening).await;
+    let opened = within(node, node.env.now() + node.timeouts().scale(OPENING_TIMEOUT), opening).await;
     let current = node.strict_buckets().get(name).cloned();
     match (
         opened,
@@ -155,7 +156,7 @@ pub(crate) async fn recover(node: &Node, name: &str) -> Result<NodeId, String> {
 }
 
 /// Waits until all regions have adopted a recovered group, or another has replaced it.
-async fn has_won(node: &Node, group: GroupId) -> bool {
+async fn has_won(node: &Membership, group: GroupId) -> bool {
     loop {
         match stage::head(node).1.strict_buckets().with_incarnation(group.incarnation) {
             None => return false,
@@ -167,7 +168,7 @@ async fn has_won(node: &Node, group: GroupId) -> bool {
 }
 
 /// Says what a plan does to the strict buckets.
-pub(crate) async fn plan_warnings(node: &Node, planned: &Planned) -> Vec<String> {
+pub(crate) async fn plan_warnings(node: &Membership, planned: &Planned) -> Vec<String> {
     let (before, after, mut warnings) = (stage::head(node).1, planned.plan.last(), Vec::new());
     for status in strict::statuses(node).await {
         let (name, partition) = (&status.name, node.strict_placement(&status.name));
@@ -201,7 +202,7 @@ pub(crate) async fn plan_warnings(node: &Node, planned: &Planned) -> Vec<String>
     warnings
 }
 
-async fn prepare(node: &Node, founders: &[NodeId], group: GroupId) -> Result<Vec<ReplicaId>, String> {
+async fn prepare(node: &Membership, founders: &[NodeId], group: GroupId) -> Result<Vec<ReplicaId>, String> {
     let prepare = async |&founder: &NodeId| {
         strict::prepare_founder(node, founder, group).await.ok_or_else(|| {
             format!(
@@ -213,18 +214,18 @@ async fn prepare(node: &Node, founders: &[NodeId], group: GroupId) -> Result<Vec
     try_join_all(founders.iter().map(prepare)).await
 }
 
-fn committed(node: &Node, name: &str) -> Option<StrictBucket> {
+fn committed(node: &Membership, name: &str) -> Option<StrictBucket> {
     stage::head(node).1.strict_buckets().get(name).cloned()
 }
 
-fn new_incarnation(node: &Node) -> Incarnation {
-    Incarnation(node.0.env.random().max(1))
+fn new_incarnation(node: &Membership) -> Incarnation {
+    Incarnation(node.env.random().max(1))
 }
 
 /// Returns whether the condition has become true in time.
-async fn wait_for(node: &Node, condition: impl Fn() -> bool) -> bool {
-    let until = node.0.env.now() + Duration::from_millis(STAGE_MS);
-    node.wait_until(until, &node.0.ring_change.news, || condition().then_some(())).await.is_some()
+async fn wait_for(node: &Membership, condition: impl Fn() -> bool) -> bool {
+    let until = node.env.now() + Duration::from_millis(STAGE_MS);
+    node.wait_until(until, &node.ring_change.news, || condition().then_some(())).await.is_some()
 }
 
 const ADOPTION_POLL_MS: u64 = 100;

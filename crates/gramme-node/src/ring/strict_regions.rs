@@ -4,7 +4,8 @@
 use super::commit::{self, Quorum};
 use super::stage;
 use crate::request::{Health, Planned, StrictStatus};
-use crate::shard::Node;
+use crate::ring::Membership;
+use crate::shard::Layer;
 use crate::strict;
 use gramme_core::gossip::level::STRICT_FROM;
 use gramme_core::region::{LinkState, Region};
@@ -13,15 +14,15 @@ use gramme_core::{Layout, RegionId};
 use gramme_wire::strict::Stage;
 
 /// Commits a layout if another region has made a bucket strict or ordinary, or has recovered one.
-pub(super) fn follow(node: &Node) {
+pub(super) fn follow(node: &Membership) {
     let (_, head) = stage::head(node);
-    if node.0.cluster.known().level() < STRICT_FROM || wanted(node, &head).is_none() {
+    if node.cluster.known().level() < STRICT_FROM || wanted(node, &head).is_none() {
         return;
     }
     // The others rarely step in, since concurrent commits hinder each other.
     let first = head.members().iter().find(|member| node.health(member.id) != Health::Down);
     if first.is_some_and(|first| first.id == node.id())
-        || node.0.env.random().is_multiple_of(2 * head.members().len() as u64)
+        || node.env.random().is_multiple_of(2 * head.members().len() as u64)
     {
         node.spawn("follow strict buckets", async |node| {
             let change = async |head: &Layout| {
@@ -35,8 +36,8 @@ pub(super) fn follow(node: &Node) {
 }
 
 /// Returns the strict buckets that the layout should have, if it has others.
-fn wanted(node: &Node, head: &Layout) -> Option<StrictBuckets> {
-    let contacts = node.0.regions.contacts();
+fn wanted(node: &Membership, head: &Layout) -> Option<StrictBuckets> {
+    let contacts = node.regions.contacts();
     let described =
         |region: &Region| Some((region.id, &contacts.get(&region.id)?.description.as_ref()?.strict));
     let is_ignored =
@@ -49,7 +50,7 @@ fn wanted(node: &Node, head: &Layout) -> Option<StrictBuckets> {
 
 /// Whether clients have written to a bucket that is strict in a region which has not linked this one yet. Its conversion has not checked
 /// this region, and nothing would move these values into it.
-async fn would_hide_values(node: &Node, head: &Layout, wanted: &StrictBuckets) -> bool {
+async fn would_hide_values(node: &Membership, head: &Layout, wanted: &StrictBuckets) -> bool {
     for bucket in wanted.all().iter().filter(|bucket| head.strict_buckets().get(&bucket.name).is_none()) {
         let description = bucket.region().and_then(|region| node.contact(region).description);
         let is_linked = description.is_some_and(|theirs| theirs.regions.get(node.region_id()).is_some());
@@ -61,7 +62,7 @@ async fn would_hide_values(node: &Node, head: &Layout, wanted: &StrictBuckets) -
 }
 
 /// Checks that all regions can take part in a conversion.
-pub(super) fn check_conversion(node: &Node, head: &Layout) -> Result<(), String> {
+pub(super) fn check_conversion(node: &Membership, head: &Layout) -> Result<(), String> {
     let is_known = |region: RegionId| region == node.region_id() || head.regions().get(region).is_some();
     for Region { id, name, .. } in head.regions().current() {
         let description = node.contact(*id).description.filter(|_| node.connected_regions().contains(id));
@@ -79,7 +80,7 @@ pub(super) fn check_conversion(node: &Node, head: &Layout) -> Result<(), String>
 }
 
 /// Checks that the regions which a plan links for the first time know every strict bucket, and that none is being converted.
-pub(crate) async fn check_links(node: &Node, planned: &Planned) -> Result<(), String> {
+pub(crate) async fn check_links(node: &Membership, planned: &Planned) -> Result<(), String> {
     let (_, head) = stage::head(node);
     let is_new = |region: &&Region| head.regions().get(region.id).is_none();
     let new: Vec<&Region> = planned.plan.last().regions().linked().filter(is_new).collect();

@@ -4,14 +4,14 @@
 
 use crate::replica::Replica;
 use crate::request::{Incoming, Outgoing, TransfersStatus};
-use crate::shard::Node;
+use crate::ring::Membership;
 use gramme_core::PartitionId;
 use std::rc::Rc;
 
 /// What this shard pulls and hands over.
-pub(crate) fn status(node: &Node) -> TransfersStatus {
+pub(crate) fn status(node: &Membership) -> TransfersStatus {
     let (live, me) = (node.live(), node.id());
-    let transfers = &node.0.transfers;
+    let transfers = &node.transfers;
     let is_gained =
         |partition: PartitionId| live.newest().is_home(partition, me) && !live.reads().is_home(partition, me);
     let incoming = |(partition, replica): (PartitionId, Rc<Replica>)| {
@@ -27,12 +27,11 @@ pub(crate) fn status(node: &Node) -> TransfersStatus {
     let incomplete = homes.into_iter().filter(|(_, replica)| replica.is_incomplete());
     let incoming: Vec<Incoming> = incomplete.map(incoming).collect();
     let outgoing = node
-        .0
         .former_homes
         .borrow()
         .iter()
         .map(|(&partition, former)| Outgoing { partition, pending: former.lacking(&live.homes(partition)) })
         .collect();
-    let (bytes, bytes_per_s) = transfers.bytes(node.0.env.now());
+    let (bytes, bytes_per_s) = transfers.bytes(node.env.now());
     TransfersStatus { incoming, arrived, outgoing, paused: transfers.paused.get(), bytes, bytes_per_s }
 }

@@ -6,8 +6,8 @@
 
 use crate::env::Fact;
 use crate::request::Health;
+use crate::ring::Membership;
 use crate::ring::{cluster_gossip, stage};
-use crate::shard::Node;
 use gramme_core::gossip::level::{ALL_COMMANDS_FROM, LEVEL, Levels, features_of, founded_level_of, level_of};
 use gramme_core::gossip::{Entry, Gossip, Name, NodeFact};
 use gramme_core::paxos::Decree;
@@ -16,8 +16,8 @@ use gramme_core::{NodeId, Stamp};
 use std::collections::BTreeSet;
 
 /// Raises the level of a cluster that is new, or follows another region. Every node does so, and they all publish the same entry.
-pub(crate) fn upgrade_automatically(node: &Node) {
-    let known = node.0.cluster.known();
+pub(crate) fn upgrade_automatically(node: &Membership) {
+    let known = node.cluster.known();
     if known.level() >= LEVEL {
         return;
     }
@@ -27,28 +27,28 @@ pub(crate) fn upgrade_automatically(node: &Node) {
     if level > known.level() {
         let entry = Entry { stamp: Stamp::default(), tie: 0, bytes: Default::default() };
         // If the queue is full, this is retried when the next gossip arrives.
-        node.0.cluster.enqueue(Name::Level(level), entry);
+        node.cluster.enqueue(Name::Level(level), entry);
     }
 }
 
 /// Whether the cluster seems to be new, and some commands fail only because its members have not all met yet.
-pub(crate) fn is_first_upgrade_pending(node: &Node) -> bool {
-    node.0.options.shard == 0
-        && node.0.cluster.known().level() < ALL_COMMANDS_FROM
+pub(crate) fn is_first_upgrade_pending(node: &Membership) -> bool {
+    node.options.shard == 0
+        && node.cluster.known().level() < ALL_COMMANDS_FROM
         && levels_assuming(node, u64::MAX).founded >= ALL_COMMANDS_FROM
 }
 
-pub(crate) fn own_levels(node: &Node) -> Levels {
+pub(crate) fn own_levels(node: &Membership) -> Levels {
     levels_assuming(node, 0)
 }
 
 /// Returns the cluster's levels, if the members that have never been heard from have these features.
-fn levels_assuming(node: &Node, unheard: u64) -> Levels {
-    let (known, (decree, head)) = (node.0.cluster.known(), stage::head(node));
+fn levels_assuming(node: &Membership, unheard: u64) -> Levels {
+    let (known, (decree, head)) = (node.cluster.known(), stage::head(node));
     let features =
         head.members().iter().map(|member| fact_of(&known, member.id).map_or(unheard, |fact| fact.features));
     let common = features.fold(u64::MAX, |common, features| common & features);
-    let is_first = decree == Decree { lineage: 0, version: node.0.options.layout.version() };
+    let is_first = decree == Decree { lineage: 0, version: node.options.layout.version() };
     let founded = if is_first { founded_level_of(common) } else { 0 };
     Levels { used: known.level(), readable: level_of(common), founded }
 }
@@ -60,8 +60,8 @@ fn levels_of(known: &Gossip, region: &Region) -> Levels {
 }
 
 /// Tells all shards the cluster's level, if it has risen.
-pub(crate) fn share_level(node: &Node) {
-    let (env, level) = (&node.0.env, node.0.cluster.known().level());
+pub(crate) fn share_level(node: &Membership) {
+    let (env, level) = (&node.env, node.cluster.known().level());
     if level > env.level() {
         env.raise_level(level);
         env.notify_shards(Fact::Level(level));
@@ -69,9 +69,9 @@ pub(crate) fn share_level(node: &Node) {
 }
 
 /// Switches the cluster to the newest formats of this release.
-pub(crate) async fn upgrade(node: &Node) -> Result<(), String> {
+pub(crate) async fn upgrade(node: &Membership) -> Result<(), String> {
     stage::may_change(node)?;
-    if node.0.cluster.known().level() >= LEVEL {
+    if node.cluster.known().level() >= LEVEL {
         return Ok(());
     }
     let obstacles = obstacles(node);
@@ -87,11 +87,11 @@ pub(crate) async fn upgrade(node: &Node) -> Result<(), String> {
 }
 
 /// Names the nodes and regions that are down or too old.
-fn obstacles(node: &Node) -> Vec<String> {
+fn obstacles(node: &Membership) -> Vec<String> {
     let (_, head) = stage::head(node);
     let members = head.members().iter().map(|member| member.id).chain(node.peers());
     let nodes: BTreeSet<NodeId> = members.filter(|&id| id != node.id()).collect();
-    let known = node.0.cluster.known();
+    let known = node.cluster.known();
     let obstacle = |id: NodeId| {
         let fact = fact_of(&known, id);
         let name = match &fact {

@@ -1,8 +1,8 @@
 //! Changes the users of the cluster, and passes them to the runtime. [`gramme_core::gossip::user::join`] merges concurrent changes.
 
 use crate::env::Accounts;
+use crate::ring::Membership;
 use crate::ring::{cluster_gossip, stage};
-use crate::shard::Node;
 use gramme_core::gossip::level::USER_EDITS_FROM;
 use gramme_core::gossip::user::{User, is_user_name};
 use gramme_core::gossip::{Entry, Gossip, Name};
@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 /// Durably sets a user, or removes it (`None`), and gossips the change. `expected` is the user that the change was derived from.
 pub(crate) async fn set(
-    node: &Node,
+    node: &Membership,
     name: &str,
     expected: Option<&User>,
     user: Option<&User>,
 ) -> Result<(), String> {
     let (_, head) = stage::head(node);
-    if head.removed().contains(&node.id()) || node.0.rejected.get() {
+    if head.removed().contains(&node.id()) || node.cluster.rejected.get() {
         return Err("this node was removed from the cluster: ask a member".to_string());
     }
     if !is_user_name(name) {
@@ -26,10 +26,9 @@ pub(crate) async fn set(
         ));
     }
     let entry = {
-        let known = node.0.cluster.known();
+        let known = node.cluster.known();
         if known.level() == 0 {
-            let unheard =
-                Vec::from_iter(node.0.cluster.unheard(&head).into_iter().map(|id| node.name_of(id)));
+            let unheard = Vec::from_iter(node.cluster.unheard(&head).into_iter().map(|id| node.name_of(id)));
             return Err(match unheard.is_empty() {
                 true => "this cluster does not use the formats that users need yet, so that nodes of an older release can come back: enable them with `gramme cluster upgrade`".to_string(),
                 false => format!(
@@ -83,12 +82,12 @@ fn check(name: &str, user: Option<&User>, entry: &Entry) -> Result<(), String> {
 }
 
 /// Passes the stored users to the runtime.
-pub(crate) fn update_runtime(node: &Node) {
-    node.0.env.set_accounts(accounts(&node.0.cluster.known()));
+pub(crate) fn update_runtime(node: &Membership) {
+    node.env.set_accounts(accounts(&node.cluster.known()));
 }
 
 /// Passes the users to the runtime, if one of these entries affects them.
-pub(crate) fn update_runtime_if_changed(node: &Node, accepted: &[(Name, Entry)]) {
+pub(crate) fn update_runtime_if_changed(node: &Membership, accepted: &[(Name, Entry)]) {
     if accepted.iter().any(|(name, _)| matches!(name, Name::User(_) | Name::Level(_))) {
         update_runtime(node);
     }

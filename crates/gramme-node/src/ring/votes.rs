@@ -8,7 +8,7 @@ use crate::data_state::DataState;
 use crate::peers::{PeerOutcome, Step, refused};
 use crate::probe::Probe;
 use crate::request::{Health, Votes};
-use crate::shard::Node;
+use crate::ring::Membership;
 use crate::store::rows::{self, KIND_ACCEPTOR};
 use gramme_core::limits::COMMIT_RETRY_MS;
 use gramme_core::paxos::{Acceptor, Ballot, Decree, Request, Settled};
@@ -18,21 +18,21 @@ use gramme_wire::{Message, PeerReply, PeerRequest, Reason};
 use std::time::Duration;
 
 /// Handles a Paxos request as an acceptor. Local and remote requests go to the same acceptor.
-pub(crate) async fn vote(node: &Node, request: &Request) -> PeerReply {
-    if node.0.options.shard != 0 || !is_proposable(request) {
+pub(crate) async fn vote(node: &Membership, request: &Request) -> PeerReply {
+    if node.options.shard != 0 || !is_proposable(request) {
         return refused(Reason::Invalid("this layout cannot be committed".to_string()));
     }
-    let decision = match &mut *node.0.ring_change.acceptor.borrow_mut() {
+    let decision = match &mut *node.ring_change.acceptor.borrow_mut() {
         Some(acceptor) if is_verified(node) => acceptor.handle(request),
         _ => return refused(Reason::Unavailable),
     };
     if *request == roll_call() {
         return PeerReply::Paxos(Box::new(decision.reply));
     }
-    node.0.env.probe(Probe::Voted);
+    node.env.probe(Probe::Voted);
     let persisted = match decision.changed.then(|| save(node)) {
         Some(Err(cause)) => Err(cause),
-        _ => node.0.store.wait_all().await,
+        _ => node.store.wait_all().await,
     };
     match persisted {
         Ok(()) => PeerReply::Paxos(Box::new(decision.reply)),
@@ -45,8 +45,8 @@ pub(crate) async fn vote(node: &Node, request: &Request) -> PeerReply {
 }
 
 /// A member that has not heard from all others may have lost its disk without knowing it yet, so it does not vote.
-fn is_verified(node: &Node) -> bool {
-    node.0.directory.get() != DataState::Unverified
+fn is_verified(node: &Membership) -> bool {
+    node.directory.get() != DataState::Unverified
 }
 
 /// Whether the proposed bytes are the layout that the proposal names.
@@ -58,29 +58,29 @@ fn is_proposable(request: &Request) -> bool {
 }
 
 /// Discards the acceptor's state, because this member's disk may have lost a vote.
-pub(crate) fn forget(node: &Node) {
+pub(crate) fn forget(node: &Membership) {
     abstain(node);
     // If the store refuses this, it cannot store votes either, so the member does not vote.
     let _ = save(node);
 }
 
-fn abstain(node: &Node) {
-    node.0.ring_change.acceptor.replace(None);
-    node.0.ring_change.is_provisional.set(false);
+fn abstain(node: &Membership) {
+    node.ring_change.acceptor.replace(None);
+    node.ring_change.is_provisional.set(false);
 }
 
 /// Lets this member vote again. A provisional acceptor lasts only until its decree is settled, or the process ends.
-pub(super) fn resume(node: &Node, acceptor: Acceptor, is_provisional: bool) {
-    node.0.ring_change.acceptor.replace(Some(acceptor));
-    node.0.ring_change.is_provisional.set(is_provisional);
+pub(super) fn resume(node: &Membership, acceptor: Acceptor, is_provisional: bool) {
+    node.ring_change.acceptor.replace(Some(acceptor));
+    node.ring_change.is_provisional.set(is_provisional);
     if save(node).is_err() {
         abstain(node);
     }
 }
 
 /// Tells this member's acceptor which decree is settled.
-pub(crate) fn learn(node: &Node, settled: Settled) {
-    let change = &node.0.ring_change;
+pub(crate) fn learn(node: &Membership, settled: Settled) {
+    let change = &node.ring_change;
     if change.is_provisional.get() {
         return forget(node);
     }
@@ -92,28 +92,28 @@ pub(crate) fn learn(node: &Node, settled: Settled) {
     }
 }
 
-fn save(node: &Node) -> Result<(), EngineError> {
-    let change = &node.0.ring_change;
+fn save(node: &Membership) -> Result<(), EngineError> {
+    let change = &node.ring_change;
     let state = match &*change.acceptor.borrow() {
         Some(acceptor) if !change.is_provisional.get() => acceptor.encode().into(),
         _ => FORGOT.into(),
     };
-    node.0.store.append_raw([(rows::node_row(KIND_ACCEPTOR, &[]), state)]).map(drop)
+    node.store.append_raw([(rows::node_row(KIND_ACCEPTOR, &[]), state)]).map(drop)
 }
 
 /// Finds out which members of the last committed layout can vote.
-pub(crate) async fn survey(node: &Node) -> Votes {
+pub(crate) async fn survey(node: &Membership) -> Votes {
     let members = member_ids(&stage::head(node).1);
     let mut votes = Votes { members: members.len(), voting: Vec::new(), abstaining: Vec::new() };
     if members.contains(&node.id()) {
-        let may_vote = is_verified(node) && node.0.ring_change.acceptor.borrow().is_some();
+        let may_vote = is_verified(node) && node.ring_change.acceptor.borrow().is_some();
         if may_vote { &mut votes.voting } else { &mut votes.abstaining }.push(node.id());
     }
     let is_asked = |&id: &NodeId| id != node.id() && node.health(id) != Health::Down;
     let others: Vec<NodeId> = members.into_iter().filter(is_asked).collect();
-    let until = node.0.env.now() + Duration::from_millis(COMMIT_RETRY_MS);
+    let until = node.env.now() + Duration::from_millis(COMMIT_RETRY_MS);
     let body = PeerRequest::Paxos(Box::new(roll_call()));
-    let mut gather = node.0.routes.fan_out(&others, Message::NO_PARTITION, body, until);
+    let mut gather = node.routes.fan_out(&others, Message::NO_PARTITION, body, until);
     while let Step::Outcome(from, outcome) = gather.next(until).await {
         match outcome {
             PeerOutcome::Replied(PeerReply::Paxos(_)) => votes.voting.push(from),

@@ -1,11 +1,11 @@
 //! Accessors for a shard's settings, layouts, replicas and peers.
 
-use super::Node;
 use crate::admission::Admission;
 use crate::data_state::DataState;
 use crate::live::LiveLayouts;
 use crate::replica::{Minted, Replica};
 use crate::request::{Health, NodeKnown};
+use crate::shard::Shard;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::{Frontier, Key, Layout, NodeId, PartitionId, ring};
 use gramme_wire::Generation;
@@ -13,16 +13,16 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-impl Node {
+impl Shard {
     /// The settings of a bucket, with quorums of at most N.
     pub fn settings(&self, bucket: &str) -> BucketSettings {
-        let settings = self.0.buckets.borrow().settings(bucket).within(self.0.live.borrow().reads().n());
+        let settings = self.buckets.borrow().settings(bucket).within(self.live.borrow().reads().n());
         if self.is_strict(bucket) { settings.for_strict_bucket() } else { settings }
     }
 
     /// The settings of every configured or strict bucket, sorted by name.
     pub fn all_settings(&self) -> Vec<(String, BucketSettings)> {
-        let (buckets, strict) = (self.0.buckets.borrow(), self.strict_buckets());
+        let (buckets, strict) = (self.buckets.borrow(), self.strict_buckets());
         let names =
             buckets.facts().map(|(name, _)| name).chain(strict.all().iter().map(|bucket| &*bucket.name));
         BTreeSet::from_iter(names).into_iter().map(|name| (name.to_string(), self.settings(name))).collect()
@@ -35,22 +35,22 @@ impl Node {
 
     /// The layouts that reads and writes use.
     pub(crate) fn live(&self) -> Rc<LiveLayouts> {
-        self.0.live.borrow().clone()
+        self.live.borrow().clone()
     }
 
     /// What each node has published about itself, in order of id; empty except on shard 0.
     pub fn nodes_known(&self) -> Vec<NodeKnown> {
-        self.0.cluster.nodes(self.0.env.time_ms())
+        self.cluster.nodes(self.env.time_ms())
     }
 
     /// The home replica of a partition, if this node is a home of it in any live layout and this shard owns it.
     pub(crate) fn home(&self, partition: PartitionId) -> Option<Rc<Replica>> {
-        self.0.homes.borrow().get(partition).cloned()
+        self.homes.borrow().get(partition).cloned()
     }
 
     /// All home replicas of this shard, in order of partition.
     pub(crate) fn homes(&self) -> Vec<(PartitionId, Rc<Replica>)> {
-        let homes = self.0.homes.borrow();
+        let homes = self.homes.borrow();
         homes.iter().map(|(partition, replica)| (partition, replica.clone())).collect()
     }
 
@@ -68,19 +68,19 @@ impl Node {
 
     /// Whether all other homes have reported what they remember of a local replica since the process started, or the wait has timed out.
     pub(crate) fn is_verified(&self, replica: &Replica) -> bool {
-        let is_connected = |home| self.0.detector.borrow().is_connected(home);
+        let is_connected = |home| self.detector.borrow().is_connected(home);
         replica.is_verified(|| self.co_homes(replica.partition()), is_connected)
     }
 
     /// The generation that this node reports with the seen clock of a home replica.
     pub(crate) fn generation_of(&self, replica: &Replica) -> Generation {
-        replica.generation(self.0.directory.get())
+        replica.generation(self.directory.get())
     }
 
     /// Whether all home replicas here are complete and verified.
     pub(crate) fn all_complete(&self) -> bool {
-        let all = self.0.homes.borrow().values().all(|replica| self.is_complete(replica));
-        all && self.0.directory.get() != DataState::Unverified
+        let all = self.homes.borrow().values().all(|replica| self.is_complete(replica));
+        all && self.directory.get() != DataState::Unverified
     }
 
     /// The frontier of a home replica here, for use by other nodes; empty while the copy is not complete.
@@ -100,17 +100,17 @@ impl Node {
 
     /// The controller that paces this shard's background work.
     pub fn admission(&self) -> &Rc<Admission> {
-        &self.0.admission
+        &self.tasks.admission
     }
 
     pub(crate) fn partition_of(&self, key: &Key) -> PartitionId {
-        ring::partition_of(key, self.0.options.layout.partitions())
+        ring::partition_of(key, self.options.layout.partitions())
     }
 
     /// Every other member of any live layout that is not lost, and removed nodes that still hand over their data.
     pub fn peers(&self) -> impl Iterator<Item = NodeId> + use<> {
         let others =
-            self.0.live.borrow().participants().iter().copied().filter(|&id| id != self.id()).collect();
+            self.live.borrow().participants().iter().copied().filter(|&id| id != self.id()).collect();
         Vec::into_iter(others)
     }
 
@@ -119,12 +119,12 @@ impl Node {
         let live = self.live();
         let others = live.reads().members().iter().map(|member| member.id).filter(|&id| id != self.id());
         let (seen, unseen): (Vec<_>, Vec<_>) =
-            others.partition(|&id| self.0.detector.borrow().is_connected(id));
+            others.partition(|&id| self.detector.borrow().is_connected(id));
         seen.len() > unseen.len()
     }
 
     pub(crate) fn id(&self) -> NodeId {
-        self.0.options.id
+        self.options.id
     }
 
     /// The name of a node, or its id if no layout names the node.
@@ -135,18 +135,18 @@ impl Node {
     /// The time by this node's hybrid clock, which follows cluster time, in milliseconds since 1970. It decides
     /// which values have expired.
     pub(crate) fn reading_ms(&self) -> u64 {
-        let wall_ms = self.0.env.time_ms();
-        self.0.hlc.borrow_mut().reading(wall_ms)
+        let wall_ms = self.env.time_ms();
+        self.hlc.borrow_mut().reading(wall_ms)
     }
 
     /// The cutoff up to which expired values count as deleted when records of several homes are joined or compared. It is later than the
     /// cutoff for reclaiming, so that a reclaimed value is never mistaken for a lost one.
     pub(crate) fn past_ms(&self) -> u64 {
-        self.0.env.past_ms(self.0.options.upkeep.expiry_after_ms / 2)
+        self.env.past_ms(self.options.upkeep.expiry_after_ms / 2)
     }
 
     /// Whether this node considers a node up, suspect or down. It always considers itself up.
     pub(crate) fn health(&self, node: NodeId) -> Health {
-        if node == self.id() { Health::Up } else { self.0.detector.borrow().health(node, self.0.env.now()) }
+        if node == self.id() { Health::Up } else { self.detector.borrow().health(node, self.env.now()) }
     }
 }

@@ -8,7 +8,7 @@
 use crate::memory::Pressure;
 use crate::probe::Probe;
 use crate::replica;
-use crate::shard::Node;
+use crate::shard::Shard;
 use crate::shard::state::Source;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
 use crate::store::{Standing, StoredRecord, disk};
@@ -24,24 +24,24 @@ use std::time::Duration;
 /// Decodes a record that was sent for a merge, and fetches the elements of the siblings that are new here.
 pub(crate) async fn receive(
     standing: Standing,
-    node: &Node,
+    node: &Shard,
     from: impl Into<Source>,
     partition: PartitionId,
     key: &Key,
     encoded: &Bytes,
     changes: &[u8],
 ) -> Result<StoredRecord, Reason> {
-    let incoming = replica::receive(&node.0.env, encoded)?;
+    let incoming = replica::receive(&node.env, encoded)?;
     if incoming.record().summaries().next().is_none() {
         return Ok(incoming);
     }
     let row =
         rows::key_row(partition, if node.home(partition).is_some() { KIND_DATA } else { KIND_HINT }, key);
-    let local = node.0.store.latest(&row).await.map_err(disk)?;
-    let is_new = |dot| !node.0.store.cached(&row).unwrap_or_else(|| local.clone()).record().clock.covers(dot);
+    let local = node.store.latest(&row).await.map_err(disk)?;
+    let is_new = |dot| !node.store.cached(&row).unwrap_or_else(|| local.clone()).record().clock.covers(dot);
     if standing == Standing::Requested && incoming.record().summaries().any(|(dot, _)| is_new(dot)) {
         // Elements that the merge would refuse are not fetched.
-        node.0.store.check_merge(local.record(), incoming.record(), Pressure::Critical).map_err(disk)?;
+        node.store.check_merge(local.record(), incoming.record(), Pressure::Critical).map_err(disk)?;
     }
     let mut record = incoming.record().clone();
     complete(node, from, partition, key, &mut record, changes, is_new).await?;
@@ -51,7 +51,7 @@ pub(crate) async fn receive(
 /// Replaces the summaries in a record from the node `from` with their elements. Fetches a sibling's elements only if `is_wanted` still
 /// holds for its dot when the fetch would start.
 pub(crate) async fn complete(
-    node: &Node,
+    node: &Shard,
     from: impl Into<Source>,
     partition: PartitionId,
     key: &Key,
@@ -59,7 +59,7 @@ pub(crate) async fn complete(
     changes: &[u8],
     is_wanted: impl Fn(Dot) -> bool,
 ) -> Result<(), Reason> {
-    let (store, row) = (&node.0.store, rows::key_row(partition, KIND_DATA, key));
+    let (store, row) = (&node.store, rows::key_row(partition, KIND_DATA, key));
     let lacking = |record: &mut Record| {
         store.complete(&row, record, changes);
         record.summaries().find(|(dot, _)| is_wanted(*dot)).map(|(_, summary)| summary.clone())
@@ -68,7 +68,7 @@ pub(crate) async fn complete(
         return Ok(());
     }
     let from = from.into();
-    let queue = node.0.fetches.queue(&row, from.clone());
+    let queue = node.fetches.queue(&row, from.clone());
     let failures = queue.failures.get();
     let _guard = queue.mutex.lock().await;
     while let Some(summary) = lacking(record) {
@@ -100,7 +100,7 @@ pub(crate) async fn complete(
 
 /// Replaces all summaries in the join of some replies, by asking their senders one after another.
 pub(crate) async fn complete_joined<'a>(
-    node: &Node,
+    node: &Shard,
     partition: PartitionId,
     key: &Key,
     joined: &mut Record,
@@ -114,13 +114,13 @@ pub(crate) async fn complete_joined<'a>(
 }
 
 async fn fetch(
-    node: &Node,
+    node: &Shard,
     from: &Source,
     partition: PartitionId,
     key: &Key,
     summary: &Elements,
 ) -> Option<Arc<Elements>> {
-    let base = node.0.store.base(&rows::key_row(partition, KIND_DATA, key));
+    let base = node.store.base(&rows::key_row(partition, KIND_DATA, key));
     let is_bulk = summary.len().max(base.as_ref().map_or(0, |base| base.len())) >= BULK_FROM;
     let pages = async {
         let mut fetch = Fetch::begin(summary, base.as_deref());
@@ -131,7 +131,7 @@ async fn fetch(
             let page = match from {
                 Source::Member(member) => {
                     let request = PeerRequest::Fetch { key, state, wanted };
-                    node.0.routes.ask(*member, partition, request, Duration::from_millis(FETCH_PAGE_MS)).await
+                    node.routes.ask(*member, partition, request, Duration::from_millis(FETCH_PAGE_MS)).await
                 }
                 Source::Region(remote) => {
                     Box::pin(node.ask_region(remote, partition, RegionRequest::Fetch { key, state, wanted }))
@@ -141,18 +141,18 @@ async fn fetch(
             };
             let PeerReply::Fetch { page } = page? else { return None };
             let apply = move || fetch.apply_reply(&page).ok().map(|()| fetch);
-            fetch = if is_bulk { node.0.env.offload(apply).await? } else { apply()? };
+            fetch = if is_bulk { node.env.offload(apply).await? } else { apply()? };
         }
         fetch.end().ok()
     };
     let fetched = pages.await;
-    node.0.env.probe(Probe::FetchEnded { whole: fetched.is_some() });
+    node.env.probe(Probe::FetchEnded { whole: fetched.is_some() });
     fetched.map(Arc::new)
 }
 
 /// Serves one page of another node's fetch.
 pub(crate) async fn serve_fetch(
-    node: &Node,
+    node: &Shard,
     partition: PartitionId,
     key: &Key,
     state: u64,
@@ -161,7 +161,7 @@ pub(crate) async fn serve_fetch(
     let Some(elements) = local_state(node, partition, key, state).await else {
         return Ok(PeerReply::Unknown);
     };
-    node.0.store.keep_state(&rows::key_row(partition, KIND_DATA, key), &elements);
+    node.store.keep_state(&rows::key_row(partition, KIND_DATA, key), &elements);
     let page = fetch::reply(&elements, wanted);
     page.map(|page| PeerReply::Fetch { page })
         .map_err(|_| Reason::Invalid("the collection has no such range".to_string()))
@@ -169,15 +169,20 @@ pub(crate) async fn serve_fetch(
 
 /// Returns the collection state with this checksum, from memory or disk. As a side effect, the state on disk is cached even if it does not
 /// match, so that a fetch can build on it.
-async fn local_state(node: &Node, partition: PartitionId, key: &Key, checksum: u64) -> Option<Arc<Elements>> {
-    if let Some(known) = node.0.store.state(&rows::key_row(partition, KIND_DATA, key), checksum) {
+async fn local_state(
+    node: &Shard,
+    partition: PartitionId,
+    key: &Key,
+    checksum: u64,
+) -> Option<Arc<Elements>> {
+    if let Some(known) = node.store.state(&rows::key_row(partition, KIND_DATA, key), checksum) {
         return Some(known);
     }
-    let hints = node.0.hints.get(partition).map(|hints| hints.replica().clone());
+    let hints = node.hints.get(partition).map(|hints| hints.replica().clone());
     for replica in [node.home(partition).or_else(|| node.former_home(partition)), hints].into_iter().flatten()
     {
         // Skip an unreadable row. The store has already reported it.
-        let Ok(stored) = node.0.store.latest(&replica.row(key)).await else { continue };
+        let Ok(stored) = node.store.latest(&replica.row(key)).await else { continue };
         if let Some(elements) = stored.record().large_collections().find(|state| state.checksum() == checksum)
         {
             return Some(elements.clone());

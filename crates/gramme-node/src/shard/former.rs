@@ -3,7 +3,7 @@
 
 use crate::probe::Work;
 use crate::replica::Replica;
-use crate::shard::Node;
+use crate::shard::Shard;
 use crate::store::large::may_have_elements;
 use crate::store::rows::{self, KIND_DATA};
 use crate::store::{Pages, is_hint, page_cost};
@@ -13,23 +13,23 @@ use gramme_storage::{EngineError, Page};
 
 /// Scans every row of a former home, adding its dots to the seen clock and removing void records. Stops early if the node becomes a home
 /// again, because the replica then starts with an empty seen clock.
-pub(crate) async fn scan_former_home(node: &Node, replica: &Replica) -> Result<(), EngineError> {
+pub(crate) async fn scan_former_home(node: &Shard, replica: &Replica) -> Result<(), EngineError> {
     let mut pages = pages_of(rows::row(replica.partition().0, KIND_DATA, &[]));
-    node.0.store.wait_all().await?;
+    node.store.wait_all().await?;
     while let Some(page) = next_page(node, &mut pages).await? {
         for (row, encoded) in &page.rows {
             if !is_former_home(node, replica) {
                 return Ok(());
             }
-            let is_current = !node.0.store.is_locked(row) && node.0.store.batch_of(row) == 0;
+            let is_current = !node.store.is_locked(row) && node.store.batch_of(row) == 0;
             let scanned = decode_record(encoded).ok().filter(|_| is_current);
             if let Some(record) = scanned.filter(|record| !replica.ended().has_void_sibling(record)) {
                 replica.note_all(&record);
                 continue;
             }
-            let _lock = node.0.store.lock(row).await;
+            let _lock = node.store.lock(row).await;
             // Skips a row that cannot be read: no home can pull it from here either.
-            let Ok(local) = node.0.store.latest(row).await else { continue };
+            let Ok(local) = node.store.latest(row).await else { continue };
             let stored = replica.drop_if_void(row, local).await?;
             if !is_former_home(node, replica) {
                 return Ok(());
@@ -41,7 +41,7 @@ pub(crate) async fn scan_former_home(node: &Node, replica: &Replica) -> Result<(
 }
 
 /// Whether this replica belongs to a former home, and the node has not become a home again.
-pub(crate) fn is_former_home(node: &Node, replica: &Replica) -> bool {
+pub(crate) fn is_former_home(node: &Shard, replica: &Replica) -> bool {
     node.former_home(replica.partition()).is_some_and(|former| std::ptr::eq(&*former, replica))
 }
 
@@ -51,8 +51,8 @@ pub(crate) fn pages_of(prefix: Bytes) -> Pages {
 }
 
 /// Reads the next page, then waits until the background budget covers its size.
-pub(crate) async fn next_page(node: &Node, pages: &mut Pages) -> Result<Option<Page>, EngineError> {
-    let page = pages.next(|scan| node.0.store.scan(scan)).await?;
+pub(crate) async fn next_page(node: &Shard, pages: &mut Pages) -> Result<Option<Page>, EngineError> {
+    let page = pages.next(|scan| node.store.scan(scan)).await?;
     if let Some(page) = &page {
         node.admission().slice_unless_idle(Work::Handoff, page_cost(page)).await;
     }
@@ -61,7 +61,7 @@ pub(crate) async fn next_page(node: &Node, pages: &mut Pages) -> Result<Option<P
 
 /// Durably removes all rows with this prefix. A large collection's elements are removed in the same batch as its record. Otherwise a crash
 /// in between would leave orphaned elements for the key's next record.
-pub(crate) async fn remove_rows(node: &Node, prefix: Bytes) -> Result<(), EngineError> {
+pub(crate) async fn remove_rows(node: &Shard, prefix: Bytes) -> Result<(), EngineError> {
     let mut pages = pages_of(prefix);
     while let Some(page) = next_page(node, &mut pages).await? {
         let unreadable = Bytes::new();
@@ -70,16 +70,16 @@ pub(crate) async fn remove_rows(node: &Node, prefix: Bytes) -> Result<(), Engine
         // No scrub will find it once its store is gone.
         hints
             .into_iter()
-            .for_each(|row| _ = node.0.store.damaged(row, "a hint that cannot be read".to_owned()));
+            .for_each(|row| _ = node.store.damaged(row, "a hint that cannot be read".to_owned()));
         let damaged = damaged.into_iter().map(|row| (row, &unreadable));
         for (row, value) in page.rows.iter().map(|(row, value)| (row, value)).chain(damaged) {
             let elements = match may_have_elements(row, value) {
-                true => node.0.store.element_removals(row).await?,
+                true => node.store.element_removals(row).await?,
                 false => Vec::new(),
             };
-            node.0.store.remove(row.clone(), elements)?;
+            node.store.remove(row.clone(), elements)?;
         }
-        node.0.store.wait_all().await?;
+        node.store.wait_all().await?;
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::probe::Probe;
 use crate::request::{ClientState, Departure, OverloadStatus};
-use crate::shard::{Node, within};
+use crate::shard::{Shard, within};
 use crate::signal::Signal;
 use futures_util::future::{Either, select};
 use gramme_core::NodeId;
@@ -61,7 +61,7 @@ pub(crate) struct Applicant<'a> {
 
 /// Allows a request to run, until it is dropped.
 pub(crate) struct Permit {
-    node: Node,
+    node: Shard,
     slot: Slot,
     is_measured: bool,
     /// The request's place, if its client is watched.
@@ -77,7 +77,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let (node, intake, now) = (&self.node, &self.node.0.intake, self.node.0.env.now());
+        let (node, intake, now) = (&self.node, &self.node.intake, self.node.env.now());
         let mut slots = intake.slots.borrow_mut();
         slots.release(&self.slot);
         if self.is_measured && slots.measure(&self.slot, now) {
@@ -85,8 +85,8 @@ impl Drop for Permit {
                 intake.client_timeouts.borrow().risk(now, Duration::ZERO).filter(|risk| risk.is_common);
             let conditions = Conditions {
                 has_queue: intake.is_queueing.get(),
-                has_read_backlog: node.0.store.has_read_backlog(),
-                sync_latency: node.0.store.sync_latency(),
+                has_read_backlog: node.store.has_read_backlog(),
+                sync_latency: node.store.sync_latency(),
                 client_timeout: risk.map(|risk| *risk.waits.start()),
             };
             slots.adapt(now, conditions);
@@ -96,7 +96,7 @@ impl Drop for Permit {
             && (self.has_started_under_load || node.drops_departed_at(now))
         {
             intake.client_timeouts.borrow_mut().record_departure(now, now.since(arrived));
-            node.0.env.probe(Probe::ServedTooLate);
+            node.env.probe(Probe::ServedTooLate);
         }
         if intake.is_queueing.get() {
             intake.has_room.notify();
@@ -113,10 +113,10 @@ impl Drop for Queued<'_> {
     }
 }
 
-impl Node {
+impl Shard {
     /// Waits until a client's request may start. A refused one has had no effect.
     pub(crate) async fn enter_intake(&self, applicant: Applicant<'_>) -> Result<(Permit, Arrival), Reason> {
-        let (intake, now) = (&self.0.intake, self.0.env.now());
+        let (intake, now) = (&self.intake, self.env.now());
         let mut arrival = Arrival::from_client(now, applicant.client.emptied);
         let departure = applicant.client.departure.as_ref();
         if let Some(departure) = departure.filter(|departure| departure.has_left())
@@ -144,7 +144,7 @@ impl Node {
     }
 
     async fn wait_in_queue(&self, applicant: &Applicant<'_>, place: Place) -> Result<Permit, Reason> {
-        let (env, intake, (arrived, _)) = (&self.0.env, &self.0.intake, place);
+        let (env, intake, (arrived, _)) = (&self.env, &self.intake, place);
         if intake.queue.borrow().len() >= INTAKE_WAITING_MAX {
             return Err(self.shed());
         }
@@ -192,7 +192,7 @@ impl Node {
     }
 
     async fn start_waiting_requests(self) {
-        let (env, intake) = (&self.0.env, &self.0.intake);
+        let (env, intake) = (&self.env, &self.intake);
         while intake.is_queueing.get() {
             env.yield_now().await;
             let has_room = || (self.free_slots(env.now()) > 0).then_some(());
@@ -204,7 +204,7 @@ impl Node {
 
     /// Starts the requests of one turn of the event loop. Returns `false` if none was waiting.
     fn start_turn(&self, now: Mono) -> bool {
-        let intake = &self.0.intake;
+        let intake = &self.intake;
         let Some(delay) = self.queueing_delay() else { return false };
         if delay >= self.timeouts().scale(DELAY_MAX) {
             intake.overload.borrow_mut().note_delay(now);
@@ -223,63 +223,62 @@ impl Node {
     }
 
     fn free_slots(&self, now: Mono) -> usize {
-        let free = self.0.intake.slots.borrow_mut().free(now);
+        let free = self.intake.slots.borrow_mut().free(now);
         // Requests that have lost their slots still take memory. The other half is for the work of peers.
-        free.min((IN_FLIGHT_MAX / 2).saturating_sub(self.0.in_flight.get()))
+        free.min((IN_FLIGHT_MAX / 2).saturating_sub(self.tasks.in_flight.get()))
     }
 
     fn issue_permit(&self, now: Mono) -> Permit {
-        self.0.intake.overload.borrow_mut().count_start();
-        let slot = self.0.intake.slots.borrow_mut().take(now);
+        self.intake.overload.borrow_mut().count_start();
+        let slot = self.intake.slots.borrow_mut().take(now);
         Permit { node: self.clone(), slot, is_measured: false, watched: None, has_started_under_load: false }
     }
 
     fn cancel(&self, departure: &Departure) -> Reason {
         departure.cancel();
-        self.0.env.probe(Probe::Abandoned);
+        self.env.probe(Probe::Abandoned);
         Reason::Overloaded
     }
 
     /// Counts a request that is refused because of overload, and returns that reason.
     pub(crate) fn shed(&self) -> Reason {
-        self.0.env.probe(Probe::Shed);
+        self.env.probe(Probe::Shed);
         Reason::Overloaded
     }
 
     /// How long the oldest request in the queue has waited.
     pub(crate) fn queueing_delay(&self) -> Option<Duration> {
-        self.0.intake.queue.borrow().oldest().map(|(arrived, _)| self.0.env.now().since(arrived))
+        self.intake.queue.borrow().oldest().map(|(arrived, _)| self.env.now().since(arrived))
     }
 
     /// How long a request takes while this shard is overloaded, as its peers probably are; zero at other times.
     pub(crate) fn latency_under_overload(&self) -> Duration {
-        if self.is_overloaded() { self.0.intake.slots.borrow().latency() } else { Duration::ZERO }
+        if self.is_overloaded() { self.intake.slots.borrow().latency() } else { Duration::ZERO }
     }
 
     pub(crate) fn is_overloaded(&self) -> bool {
-        self.0.intake.overload.borrow().is_active(self.0.env.now())
+        self.intake.overload.borrow().is_active(self.env.now())
     }
 
     /// Whether a client that has closed its connection has probably given up, rather than closed only its sending half.
     pub fn drops_departed(&self) -> bool {
-        self.drops_departed_at(self.0.env.now())
+        self.drops_departed_at(self.env.now())
     }
 
     fn drops_departed_at(&self, now: Mono) -> bool {
-        self.0.intake.overload.borrow().is_active(now)
-            || self.0.intake.client_timeouts.borrow().are_known(now)
+        self.intake.overload.borrow().is_active(now) || self.intake.client_timeouts.borrow().are_known(now)
     }
 
     /// Whether the shard is overloaded, and clients have lately given up on it.
     pub fn are_clients_timing_out(&self) -> bool {
-        self.0.intake.client_timeouts.borrow().are_known(self.0.env.now())
+        self.intake.client_timeouts.borrow().are_known(self.env.now())
             && (self.is_overloaded() || !self.has_room_for_clients())
     }
 
     /// Whether the queue is so short that further clients would not make others time out.
     pub fn has_room_for_clients(&self) -> bool {
-        let (intake, slots) = (&self.0.intake, self.0.intake.slots.borrow());
-        let risk = intake.client_timeouts.borrow().risk(self.0.env.now(), slots.latency());
+        let (intake, slots) = (&self.intake, self.intake.slots.borrow());
+        let risk = intake.client_timeouts.borrow().risk(self.env.now(), slots.latency());
         risk.filter(|risk| risk.is_common)
             .is_none_or(|risk| intake.queue.borrow().len() <= slots.completions_in(*risk.waits.start() / 2))
     }
@@ -288,14 +287,14 @@ impl Node {
     pub fn note_abandoned_connection(&self) {
         // Otherwise a stream of half-closed connections could keep a healthy shard dropping them.
         if self.are_clients_timing_out() {
-            self.0.intake.client_timeouts.borrow_mut().confirm(self.0.env.now());
+            self.intake.client_timeouts.borrow_mut().confirm(self.env.now());
         }
-        self.0.env.probe(Probe::Abandoned);
+        self.env.probe(Probe::Abandoned);
     }
 
     /// Whether the shard is overloaded, and the client of a running request has left.
     pub(crate) fn is_abandoned(&self, arrival: Arrival) -> bool {
-        let watched = self.0.intake.watched.borrow();
+        let watched = self.intake.watched.borrow();
         let departure = watched.get(&arrival.ticket).filter(|departure| departure.has_left());
         departure.filter(|_| self.drops_departed()).map(Departure::cancel).is_some()
     }
@@ -310,16 +309,16 @@ impl Node {
     pub(crate) fn may_resend_many(&self, count: usize, awaited: impl IntoIterator<Item = NodeId>) -> bool {
         !self.is_overloaded()
             || awaited.into_iter().any(|peer| self.is_silent(peer) || !self.reaches(peer))
-            || self.0.intake.overload.borrow_mut().try_resend(count)
+            || self.intake.overload.borrow_mut().try_resend(count)
     }
 
     /// Returns `None` unless the shard has been overloaded for some time.
     pub(crate) fn overload(&self) -> Option<OverloadStatus> {
-        let (overload, store) = (self.0.intake.overload.borrow(), &self.0.store);
-        overload.is_lasting(self.0.env.now()).then(|| OverloadStatus {
+        let (overload, store) = (self.intake.overload.borrow(), &self.store);
+        overload.is_lasting(self.env.now()).then(|| OverloadStatus {
             is_disk_bound: store.has_read_backlog()
                 || store.stalls_for() > Duration::ZERO
-                || 4 * store.sync_latency() > self.0.intake.slots.borrow().latency(),
+                || 4 * store.sync_latency() > self.intake.slots.borrow().latency(),
             bucket: overload.busiest_bucket(),
         })
     }

@@ -3,7 +3,7 @@
 use crate::peers::{merge_reply, refused};
 use crate::probe::Probe;
 use crate::replica::{Merged, Replica};
-use crate::shard::{Node, fetch, now_or_later};
+use crate::shard::{Shard, fetch, now_or_later};
 use crate::store::large::has_summary;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
 use crate::store::{BatchId, Standing, StoredRecord, disk};
@@ -23,7 +23,7 @@ use std::time::Duration;
 /// Reads this node's record of a key: home data, or a hint if it is a fallback. For a large collection, `base` is the checksum of the state
 /// that the reader already has, so that the reply can be a delta.
 pub(crate) async fn read(
-    node: &Node,
+    node: &Shard,
     partition: PartitionId,
     key: &Key,
     base: Option<u64>,
@@ -32,7 +32,7 @@ pub(crate) async fn read(
         Some(replica) => {
             let row = replica.row(key);
             let read_once =
-                async || node.0.store.durable_bytes(&row).await.map_err(|cause| replica.refusal(cause));
+                async || node.store.durable_bytes(&row).await.map_err(|cause| replica.refusal(cause));
             let current = || node.vouched_frontier_in(&replica, key.bucket());
             let (encoded, frontier) = at_one_frontier(current, read_once).await?;
             (encoded, frontier, node.is_complete(&replica))
@@ -49,8 +49,8 @@ pub(crate) async fn read(
 }
 
 /// Reads what a node that is no home keeps of a key: a hint, the data that it still has as a former home, or both.
-async fn read_for_homes(node: &Node, partition: PartitionId, key: &Key) -> Result<Bytes, Reason> {
-    let hints = node.0.hints.get(partition).map(|hints| hints.replica().clone());
+async fn read_for_homes(node: &Shard, partition: PartitionId, key: &Key) -> Result<Bytes, Reason> {
+    let hints = node.hints.get(partition).map(|hints| hints.replica().clone());
     let mut found: Option<Rc<StoredRecord>> = None;
     for replica in hints.into_iter().chain(node.former_home(partition)) {
         let stored = replica.read(key).await.map_err(disk)?;
@@ -67,7 +67,7 @@ async fn read_for_homes(node: &Node, partition: PartitionId, key: &Key) -> Resul
 
 /// Reads what this home holds of a key. Also returns the frontier that was in force during the read.
 pub(crate) async fn read_home(
-    node: &Node,
+    node: &Shard,
     replica: &Replica,
     key: &Key,
 ) -> Result<(Rc<StoredRecord>, Frontier), Reason> {
@@ -96,7 +96,7 @@ async fn at_one_frontier<T, F: PartialEq>(
 
 /// Reads a key from this node's own disk for its own coordinator, without holding up the event loop.
 pub(crate) fn read_here(
-    node: &Node,
+    node: &Shard,
     partition: PartitionId,
     key: &Key,
     respond: impl FnOnce(PeerReply) + 'static,
@@ -110,7 +110,7 @@ pub(crate) fn read_here(
 /// Joins a record with the local one. Replies once that is durable, or immediately if the write is buffered. `request` is a
 /// [`PeerRequest::Merge`] from the node `from`.
 pub(crate) fn merge_here(
-    node: &Node,
+    node: &Shard,
     from: NodeId,
     partition: PartitionId,
     request: PeerRequest,
@@ -120,7 +120,7 @@ pub(crate) fn merge_here(
 }
 
 async fn merge(
-    node: &Node,
+    node: &Shard,
     from: NodeId,
     partition: PartitionId,
     request: PeerRequest,
@@ -185,7 +185,7 @@ async fn merge(
 
 /// Acknowledges a merge once its batch is durable, or immediately if the write is buffered.
 pub(crate) fn acknowledge_merge(
-    node: &Node,
+    node: &Shard,
     partition: PartitionId,
     key: &Key,
     batch: BatchId,
@@ -196,33 +196,33 @@ pub(crate) fn acknowledge_merge(
         buffer(node, partition, key, batch);
         return respond(PeerReply::Merge);
     }
-    node.0.store.when_durable(batch, move |result| respond(merge_reply(result)));
+    node.store.when_durable(batch, move |result| respond(merge_reply(result)));
 }
 
 /// Checks whether this node has a complete replica whose record matches the reader's mark. If so, returns the batch that must be durable
 /// before it replies.
-pub(crate) fn holds(node: &Node, partition: PartitionId, key: &Key, have: Mark) -> Option<BatchId> {
+pub(crate) fn holds(node: &Shard, partition: PartitionId, key: &Key, have: Mark) -> Option<BatchId> {
     node.home(partition).filter(|home| node.is_complete(home))?;
-    let (own, batch) = node.0.store.cached_bytes_for_read(partition, key)?;
+    let (own, batch) = node.store.cached_bytes_for_read(partition, key)?;
     (mark_of(&own) == Some(have)).then_some(batch)
 }
 
 /// Returns the delta from a reader's state to the record's large collections, if this node knows that state and the delta is small.
 fn changed_since(
-    node: &Node,
+    node: &Shard,
     partition: PartitionId,
     key: &Key,
     encoded: &Bytes,
     base: u64,
 ) -> Option<Bytes> {
     let row = rows::key_row(partition, KIND_DATA, key);
-    let (before, mut changes) = (node.0.store.state(&row, base)?, Writer::new());
+    let (before, mut changes) = (node.store.state(&row, base)?, Writer::new());
     for (_, summary) in decode_record(encoded).ok()?.summaries().filter(|(_, state)| state.checksum() != base)
     {
         Changes::write(
             &mut changes,
             &before,
-            &*node.0.store.state(&row, summary.checksum())?,
+            &*node.store.state(&row, summary.checksum())?,
             READ_CHANGES_MAX,
         );
     }
@@ -232,7 +232,7 @@ fn changed_since(
 /// The fast path of replication: overwrites this home's record, if the new one was built on it. Returns `None` if the two must be joined
 /// instead.
 pub(crate) fn take_over(
-    node: &Node,
+    node: &Shard,
     partition: PartitionId,
     key: &Key,
     record: &Bytes,
@@ -242,10 +242,10 @@ pub(crate) fn take_over(
 }
 
 /// Makes a buffered write visible to readers, and measures for how long a crash could still lose it.
-pub(crate) fn buffer(node: &Node, partition: PartitionId, key: &Key, batch: BatchId) {
-    let (env, began) = (node.0.env.clone(), node.0.env.now());
-    node.0.store.make_visible(&rows::key_row(partition, KIND_DATA, key), batch);
-    node.0.store.once_settled(batch, move |result| {
+pub(crate) fn buffer(node: &Shard, partition: PartitionId, key: &Key, batch: BatchId) {
+    let (env, began) = (node.env.clone(), node.env.now());
+    node.store.make_visible(&rows::key_row(partition, KIND_DATA, key), batch);
+    node.store.once_settled(batch, move |result| {
         if result.is_ok() {
             env.probe(Probe::Buffered { window: env.now().since(began) });
         }
@@ -253,7 +253,7 @@ pub(crate) fn buffer(node: &Node, partition: PartitionId, key: &Key, batch: Batc
 }
 
 async fn keep_hint(
-    node: &Node,
+    node: &Shard,
     partition: PartitionId,
     key: &Key,
     incoming: StoredRecord,
@@ -264,21 +264,21 @@ async fn keep_hint(
     if partition.0 as usize >= live.partitions() || !live.is_home(partition, home) {
         return Err(Reason::Unsuitable);
     }
-    let cached = node.0.store.cached(&rows::key_row(partition, KIND_HINT, key));
+    let cached = node.store.cached(&rows::key_row(partition, KIND_HINT, key));
     let elements = incoming.element_bytes().saturating_sub(cached.map_or(0, |cached| cached.element_bytes()));
     let bytes = key.as_bytes().len() + incoming.encoded.len() + elements;
     // No node checks the limit on hints before the commit, so it holds here.
-    let guard = node.0.hints.reserve(partition, bytes, Standing::Requested).await?;
+    let guard = node.hints.reserve(partition, bytes, Standing::Requested).await?;
     let merged =
         guard.replica().merge(standing, key, incoming, &Frontier::none(), &[home], || Ok(())).await?;
     guard.wanted_by([home]);
-    node.0.env.probe(Probe::HintStored);
+    node.env.probe(Probe::HintStored);
     Ok(merged)
 }
 
 /// Sends a hint on to its home at once, if only the coordinator has lost touch with that. Readers who reach the home ask no fallback, and
 /// would miss the write until the next handoff.
-fn forward_hint(node: &Node, partition: PartitionId, home: NodeId, key: &Key, record: Bytes) {
+fn forward_hint(node: &Shard, partition: PartitionId, home: NodeId, key: &Key, record: Bytes) {
     if node.reaches(home) && !node.is_silent(home) && !node.is_overloaded() {
         let request = PeerRequest::Merge {
             key: key.clone(),
@@ -290,13 +290,13 @@ fn forward_hint(node: &Node, partition: PartitionId, home: NodeId, key: &Key, re
             after: None,
             changes: Bytes::new(),
         };
-        node.0.routes.send(home, partition, request, node.0.env.now() + Duration::from_millis(HANDOFF_MS));
+        node.routes.send(home, partition, request, node.env.now() + Duration::from_millis(HANDOFF_MS));
     }
 }
 
 /// Reads a page of a local replica's rows. `request` is a [`PeerRequest::List`], or a [`PeerRequest::Copy`], which covers all buckets.
 pub(crate) async fn rows_here(
-    node: &Node,
+    node: &Shard,
     partition: PartitionId,
     request: &PeerRequest,
 ) -> Result<PeerReply, Reason> {
@@ -360,9 +360,9 @@ pub(crate) async fn rows_here(
 }
 
 /// Returns how many keys of a listing's bucket this home has in a partition, if it has counted them.
-fn stored_keys(node: &Node, partition: PartitionId, request: &PeerRequest) -> Option<u64> {
+fn stored_keys(node: &Shard, partition: PartitionId, request: &PeerRequest) -> Option<u64> {
     let PeerRequest::List { bucket, .. } = request else { return None };
-    let size = node.0.trees.with(partition, |state| {
+    let size = node.trees.with(partition, |state| {
         let sizes = state.sizes().filter(|sizes| !sizes.has_overflowed())?;
         Some(sizes.iter().find(|(name, _)| name == bucket).map(|(_, size)| size).unwrap_or_default())
     })??;
@@ -370,7 +370,7 @@ fn stored_keys(node: &Node, partition: PartitionId, request: &PeerRequest) -> Op
 }
 
 /// Strips an encoded record down to what a key listing needs.
-fn without_values(node: &Node, encoded: Bytes) -> Bytes {
+fn without_values(node: &Shard, encoded: Bytes) -> Bytes {
     let Ok(mut record) = decode_record(&encoded) else { return encoded };
     // Only merging a collection's siblings shows whether it is empty. Large ones are skipped, since a home soon merges those.
     if record.siblings().len() > 1 && record.summaries().next().is_none() {
@@ -381,7 +381,7 @@ fn without_values(node: &Node, encoded: Bytes) -> Bytes {
 
 /// Reads a page from this node's own disk for its own coordinator.
 pub(crate) fn page_here(
-    node: &Node,
+    node: &Shard,
     partition: PartitionId,
     request: &PeerRequest,
     respond: impl FnOnce(PeerReply) + 'static,

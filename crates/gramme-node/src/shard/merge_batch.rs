@@ -1,7 +1,7 @@
 //! Stores the records of a `MergeBatch`, and replies once for all of them.
 
 use super::local::{buffer, merge_here, take_over};
-use super::{Node, now_or_later};
+use super::{Shard, now_or_later};
 use crate::peers::merge_reply;
 use crate::store::BatchId;
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 /// Replies `Merge` once this node has all records, or with the first refusal.
 pub(crate) fn merge_batch(
-    node: &Node,
+    node: &Shard,
     from: NodeId,
     fence: u64,
     mut records: Vec<Replicated>,
@@ -23,7 +23,7 @@ pub(crate) fn merge_batch(
         return merge_each(node, from, fence, records, last_batch, respond);
     }
     now_or_later(node, "merge a batch", async move |node| {
-        node.0.store.preload(records.iter().map(|record| (record.partition, &record.key))).await;
+        node.store.preload(records.iter().map(|record| (record.partition, &record.key))).await;
         // If this node has adopted a layout meanwhile, the merges refuse the records.
         let is_stale = fence > 0 && fence < node.live().fence();
         let last_batch = last_batch.max(if is_stale { 0 } else { overwrite_all(&node, &mut records) });
@@ -32,10 +32,10 @@ pub(crate) fn merge_batch(
 }
 
 /// Stores the records that need neither a join nor a disk read, and removes them from the list. Returns the batch to wait for.
-fn overwrite_all(node: &Node, records: &mut Vec<Replicated>) -> BatchId {
+fn overwrite_all(node: &Shard, records: &mut Vec<Replicated>) -> BatchId {
     let mut last_batch = 0;
-    node.0.store.prefetch(records.iter().map(|record| (record.partition, &record.key)));
-    node.0.env.with_one_clock_reading(|| {
+    node.store.prefetch(records.iter().map(|record| (record.partition, &record.key)));
+    node.env.with_one_clock_reading(|| {
         records.retain(|Replicated { partition, key, record, buffered, after, .. }| {
             let Some(batch) = take_over(node, *partition, key, record, *after) else { return true };
             match buffered {
@@ -49,7 +49,7 @@ fn overwrite_all(node: &Node, records: &mut Vec<Replicated>) -> BatchId {
 }
 
 fn merge_each(
-    node: &Node,
+    node: &Shard,
     from: NodeId,
     fence: u64,
     records: Vec<Replicated>,
@@ -72,7 +72,7 @@ fn merge_each(
         };
         merge_here(node, from, partition, request, move |reply| joint.add(reply));
     }
-    node.0.store.when_durable(last_batch, move |result| joint.add(merge_reply(result)));
+    node.store.when_durable(last_batch, move |result| joint.add(merge_reply(result)));
 }
 
 /// Combines the replies to the parts of a batch.

@@ -9,25 +9,27 @@ use crate::paths::Paths;
 use crate::peers::{Detector, Pulse, Reach, Routes};
 use crate::replica::{EndedByPartition, EndedIncarnations, HintStores, Replica, Shared, Trees};
 use crate::shard::load::{StoredRing, load_acceptor, load_buckets};
-use crate::shard::state::{
-    Audits, ClusterGossip, Exchange, FastPath, FormerHome, Holes, LayoutSwitch, Locks, RingChange, Rounds,
-    Transfers,
-};
-use crate::shard::{Inner, Node, Options};
-use crate::signal::Signal;
+use crate::shard::state::{ClusterGossip, FormerHome, Locks};
+use crate::shard::tasks::Tasks;
+use crate::shard::time::ClockPolls;
+use crate::shard::{Inner, Options, Shard};
 use crate::store::rows::{self, KIND_ACCEPTOR, KIND_REPLICA};
 use crate::store::{Store, loss};
 use bytes::Bytes;
 use gramme_core::locks::Address;
+use gramme_core::paxos::Acceptor;
 use gramme_core::{Hlc, PartitionId};
 use gramme_storage::{EngineError, NODE_ROWS};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-impl Node {
-    /// Opens a shard. For shard 0, the caller must then pass the node's layouts to the runtime.
-    pub(crate) async fn open_shard(env: Env, options: Options) -> Result<Node, EngineError> {
+impl Shard {
+    /// Opens a shard. Also returns its stored acceptor for the next layout, unless that was lost.
+    pub(crate) async fn open_shard(
+        env: Env,
+        options: Options,
+    ) -> Result<(Shard, Option<Acceptor>), EngineError> {
         *env.paths() = Paths::new(Address { node: options.id, shard: options.shard as u8 }, env.random());
         let admission = Admission::new(env.clone());
         let store = Store::new(env.clone(), options.cache_bytes, options.shards, admission.clone());
@@ -92,7 +94,6 @@ impl Node {
             store.append_raw([(rows::node_row(KIND_ACCEPTOR, &[]), Bytes::new()), noted])?;
         }
         let cluster = ClusterGossip::open(&env, &options, known, &store, &hlc)?;
-        let ring_change = RingChange::new(chain, acceptor, live.clone());
         // Commits start only now, so that the first batch holds everything appended so far. If the disk is full, the store refuses whatever
         // is appended after that batch.
         env.spawn("commit", store.clone().commit_loop());
@@ -104,77 +105,49 @@ impl Node {
         let peers = live.members().iter().filter(|&&id| id != options.id).filter_map(|&id| live.member(id));
         let detector = Rc::new(RefCell::new(Detector::new(peers, options.timeouts)));
         let routes = Routes::new(env.clone(), options.shard, detector.clone());
-        let fast_path = FastPath::new(options.shard, env.random());
-        let (locks, rounds) = (Locks::new(live.partitions()), Rounds::new(env.random(), env.now()));
+        let locks = Locks::new(live.partitions());
         let strict_buckets = RefCell::new(Rc::new(live.strict_buckets().clone()));
         let reach = RefCell::new(Reach::new(env.now(), options.timeouts));
         let pulse = RefCell::new(Pulse::new(env.now(), options.timeouts.freeze()));
-        Ok(Node(Rc::new(Inner {
+        let inner = Inner {
             directory: Cell::new(options.directory),
             env,
             options,
             store,
             hlc,
             trees,
-            audits: Audits::default(),
-            verify: RefCell::default(),
             live: RefCell::new(Rc::new(live)),
             homes: RefCell::new(homes.into_iter().collect()),
             former_homes: RefCell::new(former_homes),
-            layout_switch: LayoutSwitch::default(),
-            startup: Default::default(),
-            ring_change,
-            transfers: Transfers::default(),
             ended,
-            holes: Holes::default(),
             hints,
             buckets: RefCell::new(buckets),
+            strict_buckets,
             cluster,
+            chain: RefCell::new(chain),
+            regions: Default::default(),
             detector,
             routes,
-            fast_path,
-            locks,
-            rounds,
-            strict_buckets,
-            strict_groups: RefCell::default(),
-            expiring: Default::default(),
-            eviction: Default::default(),
-            capacities: Default::default(),
-            deliveries: Default::default(),
             reach,
             slow_disks: RefCell::default(),
-            ask_clocks_at: Cell::default(),
-            clock_polls: Cell::default(),
-            asks_all_clocks: Cell::new(true),
-            clock_ahead_ms: Cell::default(),
-            clock_reported: Signal::default(),
-            recent_peer: Cell::default(),
-            sharing: Default::default(),
             transit: RefCell::default(),
-            once: RefCell::default(),
             pulse,
-            hedges: Cell::new(0),
-            exchange: Exchange::default(),
-            outcomes: Default::default(),
-            regions: Default::default(),
-            fetches: Default::default(),
-            repairs: RefCell::default(),
-            admission,
-            disk_stalls: Cell::new(false),
-            in_flight: Cell::new(0),
+            locks,
+            eviction: Default::default(),
+            capacities: Default::default(),
+            tasks: Tasks::new(admission),
             intake: Default::default(),
-            late: Cell::new(0),
-            served: Cell::new(0),
-            draining: Cell::new(false),
-            rejected: Cell::new(false),
-            idle: Signal::default(),
-        })))
+            clock_polls: ClockPolls::new(),
+            sharing: Default::default(),
+            fetches: Default::default(),
+        };
+        Ok((Shard(Rc::new(inner)), acceptor))
     }
 
     /// Opens this node's replica of a partition from disk.
     pub(crate) async fn open_home(&self, partition: PartitionId) -> Result<Rc<Replica>, EngineError> {
-        let home = Replica::open(&self.0.hints.shared, partition).await?;
-        home.attach_trees(self.0.trees.clone());
+        let home = Replica::open(&self.hints.shared, partition).await?;
+        home.attach_trees(self.trees.clone());
         Ok(Rc::new(home))
     }
 }

@@ -1,10 +1,10 @@
 //! Determines the primary of a partition, and what this shard may do without a round.
 
-use super::Node;
 use super::state::{LocalLock, Tenure};
 use crate::env::Mono;
 use crate::live::fence_of;
 use crate::memory::Pressure;
+use crate::shard::Shard;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Mode};
 use gramme_core::limits::PING_MS;
 use gramme_core::locks::{Address, Owner};
@@ -12,20 +12,19 @@ use gramme_core::{Key, NodeId, PartitionId, RegionId, Stamp};
 use gramme_wire::PeerRequest;
 use std::time::Duration;
 
-impl Node {
+impl Shard {
     pub(crate) fn address(&self) -> Address {
-        Address { node: self.id(), shard: self.0.options.shard as u8 }
+        Address { node: self.id(), shard: self.options.shard as u8 }
     }
 
     /// Whether a node is connected, and has not been silent for long.
     pub(crate) fn reaches(&self, node: NodeId) -> bool {
-        node == self.id()
-            || self.0.detector.borrow().is_connected(node) && !self.0.reach.borrow().is_silent(node)
+        node == self.id() || self.detector.borrow().is_connected(node) && !self.reach.borrow().is_silent(node)
     }
 
     /// Whether a node is this one, or a reachable peer of release 0.3.0 or later.
     pub(crate) fn has_failover(&self, node: NodeId) -> bool {
-        node == self.id() || self.0.env.has_failover(node)
+        node == self.id() || self.env.has_failover(node)
     }
 
     /// The settings under which Redis commands run. A door opens a database by giving its bucket the mode `lww`, and its commands can
@@ -34,7 +33,7 @@ impl Node {
         let settings = self.settings(bucket);
         let is_opening = settings.mode == Mode::Siblings
             && BUCKETS_OF_DATABASES.contains(&bucket)
-            && !self.0.buckets.borrow().is_configured(bucket);
+            && !self.buckets.borrow().is_configured(bucket);
         if is_opening { BucketSettings { mode: Mode::Lww, ..settings } } else { settings }
     }
 
@@ -50,49 +49,49 @@ impl Node {
 
     /// Checks whether a peer that this shard has been waiting for still replies.
     pub(crate) fn probe(&self, peer: NodeId) {
-        if peer != self.id() && self.reaches(peer) && self.0.reach.borrow_mut().probe(peer) {
+        if peer != self.id() && self.reaches(peer) && self.reach.borrow_mut().probe(peer) {
             self.ping_own_shard(peer);
-            self.0.rounds.keep_ticking();
+            self.locks.keep_ticking();
         }
     }
 
     /// Pings the peer's shard with the same number as this one, which owns most of the same partitions.
     pub(crate) fn ping_own_shard(&self, peer: NodeId) {
-        let deadline = self.0.env.now() + Duration::from_millis(PING_MS);
-        self.0.routes.send(peer, PartitionId(self.0.options.shard as u16), PeerRequest::Ping, deadline);
+        let deadline = self.env.now() + Duration::from_millis(PING_MS);
+        self.routes.send(peer, PartitionId(self.options.shard as u16), PeerRequest::Ping, deadline);
     }
 
     /// Returns the node that should be a partition's primary: its first reachable home, or else its first reachable fallback. Skips the
     /// nodes in `avoided`, and homes whose disks are much slower than another's.
     pub(crate) fn first_reachable(&self, partition: PartitionId, avoided: &[NodeId]) -> Option<NodeId> {
-        let live = self.0.live.borrow();
+        let live = self.live.borrow();
         let is_eligible =
             |node: &NodeId| !live.is_lost(*node) && !avoided.contains(node) && self.reaches(*node);
         let (homes, slow_disks) =
-            (live.reads().homes(partition).iter().copied().filter(is_eligible), self.0.slow_disks.borrow());
+            (live.reads().homes(partition).iter().copied().filter(is_eligible), self.slow_disks.borrow());
         let home = homes.clone().find(|&home| !slow_disks.is_slower(home, homes.clone()));
         home.or_else(|| live.reads().fallbacks(partition).into_iter().find(is_eligible))
     }
 
     /// The number of the layout that reads use, in the form that a primary's term carries.
     pub(crate) fn layout_number(&self) -> u64 {
-        fence_of(self.0.live.borrow().reads_decree())
+        fence_of(self.live.borrow().reads_decree())
     }
 
     pub(crate) fn is_primary(&self, partition: PartitionId) -> bool {
-        self.0.locks.primary_state(partition).primacy.is_primary(self.layout_number())
+        self.locks.primary_state(partition).primacy.is_primary(self.layout_number())
     }
 
     /// Whether this node can store writes. Otherwise it leaves its partitions to their next homes.
     pub(crate) fn is_fit(&self) -> bool {
         // An announced large commit delays the disks of all its homes alike.
         self.takes_writes()
-            && (self.0.store.stalls_for() < self.timeouts().silence() || !self.extra_time().is_zero())
+            && (self.store.stalls_for() < self.timeouts().silence() || !self.extra_time().is_zero())
     }
 
     /// How much longer than usual a Redis command may take, because it may queue for the disks behind a large commit.
     pub(crate) fn extra_time(&self) -> Duration {
-        self.0.reach.borrow().busy_for(self.0.env.now())
+        self.reach.borrow().busy_for(self.env.now())
     }
 
     /// Whether this node keeps serving a partition despite a recent disk stall. It does if it is the last reachable home, since the next
@@ -102,11 +101,11 @@ impl Node {
         let mut homes = live.reads().homes(partition).iter().copied();
         homes.rfind(|&home| !live.is_lost(home) && self.reaches(home)) == Some(self.id())
             && self.takes_writes()
-            && !self.0.store.is_stalled()
+            && !self.store.is_stalled()
     }
 
     fn takes_writes(&self) -> bool {
-        let store = &self.0.store;
+        let store = &self.store;
         store.check().is_ok()
             && !store.is_full()
             && !store.is_under_pressure(Pressure::Full)
@@ -115,22 +114,22 @@ impl Node {
 
     /// Whether a GET may rely on this node's copy of a key: it lacks no acknowledged write, and no transaction is about to change it.
     pub(crate) fn may_read_unlocked(&self, partition: PartitionId, key: &Key) -> bool {
-        usize::from(partition.0) < self.0.live.borrow().partitions()
+        usize::from(partition.0) < self.live.borrow().partitions()
             && self.is_primary(partition)
-            && !self.0.locks.table.borrow().is_locked_exclusively(partition, key)
+            && !self.locks.table.borrow().is_locked_exclusively(partition, key)
             && self.members_ahead(partition).is_empty()
     }
 
     /// Whether this node is a home and has all writes that earlier primaries acknowledged.
     pub(crate) fn has_caught_up(&self, partition: PartitionId) -> bool {
         let Some(home) = self.home(partition).filter(|home| self.is_complete(home)) else { return false };
-        self.0.locks.primary_state(partition).primacy.has_caught_up(|owed| home.seen().contains(owed))
+        self.locks.primary_state(partition).primacy.has_caught_up(|owed| home.seen().contains(owed))
     }
 
     /// Returns the reachable nodes that may have acknowledged writes which this primary lacks. A read quorum is not enough to find those:
     /// fallbacks may have acknowledged them in place of all the homes in that quorum.
     pub(crate) fn members_ahead(&self, partition: PartitionId) -> Vec<NodeId> {
-        let primacy = &mut self.0.locks.primary_state(partition).primacy;
+        let primacy = &mut self.locks.primary_state(partition).primacy;
         if primacy
             .has_caught_up(|theirs| self.home(partition).is_some_and(|home| home.seen().contains(theirs)))
         {
@@ -150,31 +149,31 @@ impl Node {
     /// Whether a SET may overwrite a key here without a round.
     pub(crate) fn may_overwrite(&self, partition: PartitionId, key: &Key) -> bool {
         self.may_read_unlocked(partition, key)
-            && !self.0.locks.table.borrow().is_locked(partition, key)
+            && !self.locks.table.borrow().is_locked(partition, key)
             && self.has_caught_up(partition)
     }
 
     /// Returns the next stamp of this shard's hybrid logical clock.
     pub(crate) fn next_stamp(&self) -> Stamp {
-        self.0.hlc.borrow_mut().next(self.0.env.time_ms())
+        self.hlc.borrow_mut().next(self.env.time_ms())
     }
 
     /// Advances the hybrid clock past a stamp from another node.
     pub(crate) fn observe(&self, stamp: Stamp) {
-        if stamp > self.0.hlc.borrow().last() {
-            self.0.hlc.borrow_mut().observe(stamp, self.0.env.time_ms());
+        if stamp > self.hlc.borrow().last() {
+            self.hlc.borrow_mut().observe(stamp, self.env.time_ms());
         }
     }
 
     /// Locks a key for a single write. Such a write holds no other lock, so it never needs to wound a round. Waiters with a lower `age` go
     /// first.
     pub(crate) async fn lock_locally(&self, partition: PartitionId, key: &Key, age: Stamp) -> LocalLock {
-        let owner = Owner { age, executor: self.address(), round: self.0.rounds.next_number(), attempt: 0 };
-        let mut tenure = Tenure::new(self.0.env.now(), Mono(u64::MAX), self.live());
+        let owner = Owner { age, executor: self.address(), round: self.locks.next_number(), attempt: 0 };
+        let mut tenure = Tenure::new(self.env.now(), Mono(u64::MAX), self.live());
         tenure.is_local = true;
-        self.0.locks.request(owner, true, [(partition, key)].into_iter(), tenure);
-        let lock = LocalLock(self.0.locks.clone(), owner);
-        self.0.locks.granted(owner).await;
+        self.locks.request(owner, true, [(partition, key)].into_iter(), tenure);
+        let lock = LocalLock(self.locks.clone(), owner);
+        self.locks.granted(owner).await;
         lock
     }
 }

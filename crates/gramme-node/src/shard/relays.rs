@@ -1,13 +1,13 @@
 //! Searches for a path to a peer that does not reply, by probing it through other nodes, as SWIM does.
 
-use super::Node;
 use crate::env::Fact;
 use crate::paths::envelope;
+use crate::shard::Shard;
 use gramme_core::limits::SMALL_CLUSTER_PEERS_MAX;
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::{Relay, Relayed};
 
-impl Node {
+impl Shard {
     /// Probes a peer through the relays. The first echo chooses the path. Returns the relays that were asked.
     pub(crate) fn search_path(&self, peer: NodeId, is_suspicious: bool) -> Vec<NodeId> {
         let mut relays = self.choose_relays(peer);
@@ -26,7 +26,7 @@ impl Node {
 
     /// Probes a peer through one relay. Returns whether the probe was sent.
     pub(crate) fn search_through(&self, relay: NodeId, peer: NodeId, is_suspicious: bool) -> bool {
-        self.0.env.paths().to(peer).is_searching = true;
+        self.env.paths().to(peer).is_searching = true;
         self.send_envelope(relay, peer, self.address().shard, Relayed::Probe { is_suspicious })
     }
 
@@ -37,7 +37,7 @@ impl Node {
 
     /// Sends an envelope to a shard of `to`, by way of `hop`.
     pub(crate) fn send_envelope(&self, hop: NodeId, to: NodeId, shard: u8, content: Relayed) -> bool {
-        let (env, relay) = (&self.0.env, Relay { from: self.id(), shard: self.address().shard, to, content });
+        let (env, relay) = (&self.env, Relay { from: self.id(), shard: self.address().shard, to, content });
         env.has_failover(hop)
             && env.send_directly(hop, &envelope(PartitionId(shard.into()), relay, env.now()))
     }
@@ -45,23 +45,23 @@ impl Node {
     /// Makes all shards ping a peer that has not answered some shard in the cluster.
     pub(crate) fn spread_suspicion(&self, peer: NodeId) {
         self.suspect(peer);
-        self.0.env.notify_shards(Fact::Suspected(peer));
+        self.env.notify_shards(Fact::Suspected(peer));
     }
 
     pub(crate) fn suspect(&self, peer: NodeId) {
         self.probe(peer);
-        self.0.reach.borrow_mut().suspected(peer);
+        self.reach.borrow_mut().suspected(peer);
     }
 
     /// Called ten times a second. Tests whether broken links work again, and searches paths to a few of the peers that are quiet or lost.
     pub(crate) fn maintain_paths(&self) {
-        let (env, now) = (&self.0.env, self.0.env.now());
+        let (env, now) = (&self.env, self.env.now());
         env.paths().expire(now);
         let relayed = env.paths().relayed();
         for (peer, _) in relayed {
             self.test_path(peer, peer);
         }
-        let mut missing = self.0.detector.borrow().missing(self.timeouts().missed_ping(), now);
+        let mut missing = self.detector.borrow().missing(self.timeouts().missed_ping(), now);
         self.keep_random(&mut missing, SEARCHES_PER_BEAT);
         for peer in missing {
             let mut relays = self.peers().filter(|&relay| relay != peer && self.may_relay(relay)).collect();
@@ -71,12 +71,12 @@ impl Node {
     }
 
     fn may_relay(&self, peer: NodeId) -> bool {
-        self.reaches(peer) && self.0.env.has_failover(peer) && !self.0.env.paths().is_indirect(peer)
+        self.reaches(peer) && self.env.has_failover(peer) && !self.env.paths().is_indirect(peer)
     }
 
     fn keep_random(&self, nodes: &mut Vec<NodeId>, count: usize) {
         if nodes.len() > count {
-            let first = self.0.env.random() as usize % nodes.len();
+            let first = self.env.random() as usize % nodes.len();
             nodes.rotate_left(first);
             nodes.truncate(count);
         }

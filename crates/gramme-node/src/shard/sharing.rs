@@ -6,9 +6,9 @@
 //!
 //! Invariant: a follower that takes over the time after a pause also thaws, so a write that waited never gets a new stamp.
 
-use super::Node;
 use crate::env::{Fact, Mono};
 use crate::observations::Observations;
+use crate::shard::Shard;
 use gramme_core::limits::SMALL_CLUSTER_PEERS_MAX;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -36,10 +36,10 @@ impl Sharing {
     }
 }
 
-impl Node {
+impl Shard {
     /// Shares shard 0's observations when they are due. On other shards, stops following if none have come for long.
     pub(super) fn keep_sharing(&self, now: Mono) {
-        let sharing = &self.0.sharing;
+        let sharing = &self.sharing;
         let age = now.since(sharing.taken_at.get());
         if self.has_followers() {
             let has_heard = || self.last_heard().map(|(at, _)| at) > sharing.heard_at.get();
@@ -53,41 +53,40 @@ impl Node {
 
     /// Called when the peers' clocks show that this node may have been paused, after cluster time has been corrected.
     pub(super) fn note_pause(&self, now: Mono) {
-        let sharing = &self.0.sharing;
+        let sharing = &self.sharing;
         if self.has_followers() {
             sharing.pauses.set(sharing.pauses.get() + 1);
             self.share(now);
-        } else if self.0.options.shard != 0 {
+        } else if self.options.shard != 0 {
             sharing.unconfirmed_pause.set(Some(now));
         }
     }
 
     fn has_followers(&self) -> bool {
-        let options = &self.0.options;
+        let options = &self.options;
         options.shard == 0
             && options.shards > 1
-            && self.0.live.borrow().participants().len() > SMALL_CLUSTER_PEERS_MAX + 1
+            && self.live.borrow().participants().len() > SMALL_CLUSTER_PEERS_MAX + 1
     }
 
     fn share(&self, now: Mono) {
-        let inner = &self.0;
         let heard_at = self.last_heard().map(|(at, _)| at);
-        inner.sharing.taken_at.set(now);
-        inner.sharing.heard_at.set(heard_at);
+        self.sharing.taken_at.set(now);
+        self.sharing.heard_at.set(heard_at);
         let observations = Observations {
             taken_at: now,
             heard_at,
-            pauses: inner.sharing.pauses.get(),
-            unresponsive: inner.detector.borrow().unresponsive(now),
-            clocks: inner.env.clocks().clone(),
-            transit: inner.transit.borrow().clone(),
+            pauses: self.sharing.pauses.get(),
+            unresponsive: self.detector.borrow().unresponsive(now),
+            clocks: self.env.clocks().clone(),
+            transit: self.transit.borrow().clone(),
         };
-        inner.env.notify_shards(Fact::Observations(Arc::new(observations)));
+        self.env.notify_shards(Fact::Observations(Arc::new(observations)));
     }
 
     /// Takes over what shard 0 has observed.
     pub(crate) fn follow(&self, observations: &Observations) {
-        let (inner, sharing, now) = (&self.0, &self.0.sharing, self.0.env.now());
+        let (sharing, now) = (&self.sharing, self.env.now());
         if (observations.taken_at, observations.pauses) < (sharing.taken_at.get(), sharing.pauses.get()) {
             return;
         }
@@ -102,11 +101,11 @@ impl Node {
         }
         // Until shard 0 has noticed a pause too, its time is that of before the pause.
         if sharing.unconfirmed_pause.get().is_none_or(|at| observations.taken_at.since(at) > VALID_FOR) {
-            inner.env.clocks().adopt(&observations.clocks);
-            inner.transit.borrow_mut().adopt(&observations.transit);
+            self.env.clocks().adopt(&observations.clocks);
+            self.transit.borrow_mut().adopt(&observations.transit);
         }
         for &(peer, since) in &observations.unresponsive {
-            inner.detector.borrow_mut().suspect(peer, since, now);
+            self.detector.borrow_mut().suspect(peer, since, now);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The in-memory state of a shard's requests and background tasks. Nothing here uses a [`crate::shard::Node`].
+//! The in-memory state of a shard's requests and background tasks. Nothing here uses a [`crate::shard::Shard`].
 
 mod audits;
 mod buckets;

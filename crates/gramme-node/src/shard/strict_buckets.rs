@@ -1,19 +1,19 @@
 //! Which buckets are strict, and where they lie on the ring.
 
-use super::Node;
+use crate::shard::Shard;
 use gramme_core::strict::{StrictBucket, StrictBuckets};
 use gramme_core::{NodeId, PartitionId};
 use std::rc::Rc;
 
-impl Node {
+impl Shard {
     /// The strict buckets of the last committed layout. A request that treats a bucket as an ordinary one must keep the result until it
     /// ends, so that a conversion can wait for it.
     pub(crate) fn strict_buckets(&self) -> Rc<StrictBuckets> {
-        self.0.strict_buckets.borrow().clone()
+        self.strict_buckets.borrow().clone()
     }
 
     pub fn is_strict(&self, bucket: &str) -> bool {
-        self.0.strict_buckets.borrow().get(bucket).is_some()
+        self.strict_buckets.borrow().get(bucket).is_some()
     }
 
     /// The partition whose homes are a strict bucket's homes.

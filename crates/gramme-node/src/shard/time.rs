@@ -4,63 +4,90 @@
 //! In a very large cluster, a peer's turn is too rare to follow a clock that is being slewed. So a node whose clock drifts from those that it
 //! monitors asks all peers at once, and each of them notices the drift in that request and asks back.
 
-use super::Node;
 use crate::clocks::Schedule;
 use crate::env::Mono;
 use crate::peers::RequestKind;
 use crate::probe::Probe;
 use crate::request::{ClockStatus, Health};
+use crate::shard::Shard;
+use crate::signal::Signal;
 use gramme_core::limits::{
     CLOCK_POLL_MS, CLOCK_WAIT_MS, CLOCKS_AGREE_MS, FREEZE_MS, PING_MS, SMALL_CLUSTER_PEERS_MAX,
 };
 use gramme_core::{NodeId, Stamp};
 use gramme_wire::{Body, Message, PeerReply, PeerRequest};
+use std::cell::Cell;
 use std::time::Duration;
 
-impl Node {
+#[derive(Default)]
+pub(super) struct ClockPolls {
+    /// When this shard asks the peers that it monitors for their clocks again.
+    next_at: Cell<Mono>,
+    count: Cell<u64>,
+    /// Whether the next poll asks all peers, even those whose turn it is not.
+    asks_all: Cell<bool>,
+    /// How far this node's own clock was ahead of cluster time when the shard last reported it.
+    ahead_ms: Cell<i64>,
+    /// Notified when a peer has reported its clock.
+    reported: Signal,
+    /// A peer that was heard from lately, so that a write need not look at all of them.
+    recent_peer: Cell<Option<NodeId>>,
+}
+
+impl ClockPolls {
+    pub(super) fn new() -> ClockPolls {
+        ClockPolls { asks_all: Cell::new(true), ..ClockPolls::default() }
+    }
+
+    pub(super) fn ask_all_at(&self, now: Mono) {
+        self.next_at.set(now);
+        self.asks_all.set(true);
+    }
+}
+
+impl Shard {
     /// Returns a stamp for an entry that this node publishes now. The stamp is later than `before`, even if that came
     /// from a clock far ahead.
     pub(crate) fn stamp_after(&self, before: Stamp) -> Stamp {
-        let now = self.0.hlc.borrow_mut().next(self.0.env.time_ms());
+        let now = self.hlc.borrow_mut().next(self.env.time_ms());
         now.max(Stamp(before.0.saturating_add(1)))
     }
 
     /// Recomputes cluster time, and asks the peers for their clocks: the monitored ones every second, the others in turns.
     pub(crate) fn keep_time(&self) {
-        let inner = &self.0;
-        let now = inner.env.now();
-        if now >= inner.ask_clocks_at.get() {
-            inner.ask_clocks_at.set(now + Duration::from_millis(CLOCK_POLL_MS));
+        let now = self.env.now();
+        if now >= self.clock_polls.next_at.get() {
+            self.clock_polls.next_at.set(now + Duration::from_millis(CLOCK_POLL_MS));
             self.poll_clocks(now);
         }
-        if !inner.sharing.is_following() {
+        if !self.sharing.is_following() {
             self.settle_time();
         }
         self.keep_sharing(now);
-        if inner.options.shard == 0 {
+        if self.options.shard == 0 {
             self.report_clock();
         }
     }
 
     fn poll_clocks(&self, now: Mono) {
-        let (schedule, asks_all) = (self.clock_schedule(), self.0.asks_all_clocks.take());
-        let poll = self.0.clock_polls.replace(self.0.clock_polls.get() + 1);
-        if self.0.sharing.is_following() && !asks_all {
+        let (schedule, asks_all) = (self.clock_schedule(), self.clock_polls.asks_all.take());
+        let poll = self.clock_polls.count.replace(self.clock_polls.count.get() + 1);
+        if self.sharing.is_following() && !asks_all {
             return;
         }
         for peer in self.peers().filter(|&peer| self.is_connected(peer)) {
-            if self.0.detector.borrow().is_monitored(peer) {
+            if self.detector.borrow().is_monitored(peer) {
                 self.ask_clock(peer);
             } else if asks_all || schedule.is_due(peer, poll) {
                 // While there are no requests, only this one shows whether the peer still responds.
-                self.0.detector.borrow_mut().asked(peer, RequestKind::Ping, now);
+                self.detector.borrow_mut().asked(peer, RequestKind::Ping, now);
                 self.ask_clock(peer);
             }
         }
     }
 
     fn clock_schedule(&self) -> Schedule {
-        Schedule::new(self.0.live.borrow().reads().members().len().saturating_sub(1))
+        Schedule::new(self.live.borrow().reads().members().len().saturating_sub(1))
     }
 
     /// Asks a peer for its clock out of turn if its ping suggests that the clock has drifted.
@@ -68,8 +95,8 @@ impl Node {
         let last_poll = now - Duration::from_millis(CLOCK_POLL_MS);
         // A ping that was merely queued looks the same, so two busy nodes must not keep asking each other.
         if self.clock_schedule().is_slow()
-            && self.0.transit.borrow().is_unexpected(from, now)
-            && !self.0.env.clocks().has_asked(from, last_poll)
+            && self.transit.borrow().is_unexpected(from, now)
+            && !self.env.clocks().has_asked(from, last_poll)
         {
             self.ask_clock(from);
         }
@@ -77,42 +104,41 @@ impl Node {
 
     fn report_clock(&self) {
         let clock = self.clock();
-        let before = self.0.clock_ahead_ms.get();
+        let before = self.clock_polls.ahead_ms.get();
         if clock.ahead_ms.abs_diff(before) < REPORT_THRESHOLD_MS {
             return;
         }
-        self.0.clock_ahead_ms.set(clock.ahead_ms);
-        self.0.env.probe(Probe::Clock(clock.ahead_ms));
+        self.clock_polls.ahead_ms.set(clock.ahead_ms);
+        self.env.probe(Probe::Clock(clock.ahead_ms));
         let is_off = |ahead_ms: i64| ahead_ms.unsigned_abs() > CLOCKS_AGREE_MS;
         match (is_off(before), is_off(clock.ahead_ms)) {
-            (false, true) => self.0.env.probe(Probe::ClockOff(clock.ahead_ms)),
-            (true, false) => self.0.env.probe(Probe::ClockRight),
+            (false, true) => self.env.probe(Probe::ClockOff(clock.ahead_ms)),
+            (true, false) => self.env.probe(Probe::ClockRight),
             _ => {}
         }
     }
 
     pub(crate) fn ask_clock(&self, peer: NodeId) {
-        let now = self.0.env.now();
+        let now = self.env.now();
         let deadline = now + Duration::from_millis(PING_MS);
-        if let Some(correlation) = self.0.routes.announce(peer, PeerRequest::Ping, deadline) {
-            self.0.env.clocks().request_sent(peer, correlation, now);
+        if let Some(correlation) = self.routes.announce(peer, PeerRequest::Ping, deadline) {
+            self.env.clocks().request_sent(peer, correlation, now);
         }
     }
 
     /// Compares the send time, which every message carries, with this node's clock, to detect whether this node was paused. A relayed
     /// message has no `connection`.
     pub(crate) fn heard_time(&self, from: NodeId, connection: Option<u64>, message: &Message) {
-        let inner = &self.0;
-        let now = inner.env.now();
+        let now = self.env.now();
         let pause = match connection {
-            Some(connection) => inner.transit.borrow_mut().heard(from, connection, message.sent_ns, now),
+            Some(connection) => self.transit.borrow_mut().heard(from, connection, message.sent_ns, now),
             None => {
-                inner.transit.borrow_mut().heard_relayed(from, message.sent_ns, now);
+                self.transit.borrow_mut().heard_relayed(from, message.sent_ns, now);
                 None
             }
         };
         if let Some(ns) = pause {
-            inner.env.clocks().compensate_stall(ns);
+            self.env.clocks().compensate_stall(ns);
             self.thaw(now);
             self.note_pause(now);
         }
@@ -120,27 +146,27 @@ impl Node {
             self.ask_back(from, now);
         }
         let Body::Reply(PeerReply::Ping { time }) = message.body else { return };
-        let Some(took_ns) = inner.env.clocks().reply_received(from, message.correlation, now) else { return };
-        let peer_was_paused = inner.transit.borrow_mut().replied(from, message.sent_ns, took_ns, now);
+        let Some(took_ns) = self.env.clocks().reply_received(from, message.correlation, now) else { return };
+        let peer_was_paused = self.transit.borrow_mut().replied(from, message.sent_ns, took_ns, now);
         if peer_was_paused {
             self.ask_clock(from);
         }
-        let jumped = inner.env.clocks().update_peer(from, time, took_ns, now);
+        let jumped = self.env.clocks().update_peer(from, time, took_ns, now);
         if jumped {
             self.thaw(now);
             self.settle_time();
             self.note_pause(now);
         }
-        let is_monitored = inner.detector.borrow().is_monitored(from);
-        if is_monitored && self.clock_schedule().is_slow() && inner.transit.borrow_mut().has_drifted(from) {
-            inner.asks_all_clocks.set(true);
+        let is_monitored = self.detector.borrow().is_monitored(from);
+        if is_monitored && self.clock_schedule().is_slow() && self.transit.borrow_mut().has_drifted(from) {
+            self.clock_polls.asks_all.set(true);
         }
         // The replies to a poll of all peers would take quadratic time. One more agreeing clock can wait for the next heartbeat.
-        let can_wait = inner.env.clocks().is_sure() && !is_monitored;
+        let can_wait = self.env.clocks().is_sure() && !is_monitored;
         if !can_wait {
             self.settle_time();
         }
-        inner.clock_reported.notify();
+        self.clock_polls.reported.notify();
     }
 
     fn settle_time(&self) {
@@ -148,7 +174,7 @@ impl Node {
         let me = self.id();
         let others: Vec<NodeId> =
             live.reads().members().iter().map(|member| member.id).filter(|&id| id != me).collect();
-        self.0.env.clocks().recompute(&others, self.0.env.wall_ms(), self.0.env.now());
+        self.env.clocks().recompute(&others, self.env.wall_ms(), self.env.now());
     }
 
     /// Delays a write briefly while this node's time may be wrong. Returns immediately if no peer is reachable. There are two cases:
@@ -157,7 +183,7 @@ impl Node {
     ///   to a new request.
     /// - Some peer has never reported its time. This node waits until every peer has replied at least once.
     pub(crate) async fn confirm_time(&self, deadline: Mono) {
-        let env = &self.0.env;
+        let env = &self.env;
         let start = env.now();
         let (all_quiet, all_heard) = self.heard_of_peers(start);
         if all_heard && !all_quiet {
@@ -180,7 +206,7 @@ impl Node {
                 || if all_quiet { peers.any(has_replied) } else { peers.all(has_replied) };
             enough.then_some(())
         };
-        self.wait_until(until, &self.0.clock_reported, is_certain).await;
+        self.wait_until(until, &self.clock_polls.reported, is_certain).await;
     }
 
     /// Whether [`Node::confirm_time`] would return immediately.
@@ -191,7 +217,7 @@ impl Node {
 
     /// Returns whether all reachable peers have been quiet lately, and whether all of them have ever reported their time.
     fn heard_of_peers(&self, now: Mono) -> (bool, bool) {
-        let all_heard = !self.0.env.clocks().unreported().any(|peer| self.is_reachable_participant(peer));
+        let all_heard = !self.env.clocks().unreported().any(|peer| self.is_reachable_participant(peer));
         (!self.has_heard_lately(now), all_heard)
     }
 
@@ -200,18 +226,19 @@ impl Node {
         let is_recent = |at: Mono| now.since(at) < Duration::from_millis(FREEZE_MS);
         let is_heard =
             |peer: NodeId| is_recent(self.heard_at(peer, now)) && self.is_reachable_participant(peer);
-        if self.0.sharing.heard_at().is_some_and(is_recent) || self.0.recent_peer.get().is_some_and(is_heard)
+        if self.sharing.heard_at().is_some_and(is_recent)
+            || self.clock_polls.recent_peer.get().is_some_and(is_heard)
         {
             return true;
         }
         let last = self.last_heard();
-        self.0.recent_peer.set(last.map(|(_, peer)| peer));
+        self.clock_polls.recent_peer.set(last.map(|(_, peer)| peer));
         last.is_some_and(|(at, _)| is_recent(at))
     }
 
     /// Returns when this shard last heard from a reachable peer, and from which.
     pub(super) fn last_heard(&self) -> Option<(Mono, NodeId)> {
-        let now = self.0.env.now();
+        let now = self.env.now();
         self.peers()
             .filter(|&peer| self.is_reachable(peer))
             .map(|peer| (self.heard_at(peer, now), peer))
@@ -219,15 +246,15 @@ impl Node {
     }
 
     fn heard_at(&self, peer: NodeId, now: Mono) -> Mono {
-        now - self.0.detector.borrow().quiet_for(peer, now)
+        now - self.detector.borrow().quiet_for(peer, now)
     }
 
     fn is_reachable_participant(&self, peer: NodeId) -> bool {
-        self.0.live.borrow().participants().contains(&peer) && self.is_reachable(peer)
+        self.live.borrow().participants().contains(&peer) && self.is_reachable(peer)
     }
 
     fn is_connected(&self, peer: NodeId) -> bool {
-        self.0.detector.borrow().is_connected(peer)
+        self.detector.borrow().is_connected(peer)
     }
 
     fn is_reachable(&self, peer: NodeId) -> bool {
@@ -236,7 +263,7 @@ impl Node {
 
     /// How this node's own clock compares with cluster time.
     pub(crate) fn clock(&self) -> ClockStatus {
-        let env = &self.0.env;
+        let env = &self.env;
         let ahead_ms = env.wall_ms() as i64 - env.time_ms() as i64;
         ClockStatus { sure: env.clocks().is_sure(), ahead_ms }
     }

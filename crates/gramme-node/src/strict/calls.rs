@@ -7,7 +7,7 @@ use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::probe::Operation;
 use crate::request::{Get, Got};
-use crate::shard::Node;
+use crate::strict::Strict;
 use crate::transact::{Popped, allowed_ms, announce_work};
 use bytes::Bytes;
 use gramme_commands::round::{is_put_back, route};
@@ -22,13 +22,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Runs Redis commands. Also returns the delivery of what a blocking command has popped.
-pub(crate) async fn run(node: &Node, bucket: &str, mut run: Run, arrival: Arrival) -> Popped {
+pub(crate) async fn run(node: &Strict, bucket: &str, mut run: Run, arrival: Arrival) -> Popped {
     let _in_flight = node.track_in_flight();
-    run.seed = node.0.env.random();
+    run.seed = node.env.random();
     let (route, (words, bytes)) = (route(&run), run.size());
     let work_ms = elements_ms(words, bytes as u64);
     announce_work(node, work_ms).await;
-    let deadline = node.0.env.now() + Duration::from_millis(allowed_ms(node, &route, work_ms));
+    let deadline = node.env.now() + Duration::from_millis(allowed_ms(node, &route, work_ms));
     // Even a script that only reads may publish.
     let writes = (route.writes || route.has_scripts || is_put_back(&run)).then_some(arrival);
     match door::submit_popping(node, bucket, Work::Run(Arc::new(run)), Options { writes, work_ms, deadline })
@@ -47,7 +47,7 @@ pub(crate) async fn run(node: &Node, bucket: &str, mut run: Run, arrival: Arriva
 /// Waits until enough other regions have the entry `index`: `requested` of them, or else as many as the bucket requires. Returns how many
 /// have it. With index 0, the entry is unknown.
 async fn await_regions(
-    node: &Node,
+    node: &Strict,
     bucket: &str,
     index: u64,
     requested: Option<u8>,
@@ -81,11 +81,11 @@ async fn await_regions(
     }
 }
 
-pub(crate) async fn get(node: &Node, get: Get, deadline: Mono) -> Result<Got, Failure> {
-    let began = node.0.env.now();
+pub(crate) async fn get(node: &Strict, get: Get, deadline: Mono) -> Result<Got, Failure> {
+    let began = node.env.now();
     let result =
         door::submit(node, get.key.bucket(), Work::Get(get.key.clone()), Options::read(deadline)).await;
-    node.coordinated(Operation::Get, node.0.env.now().since(began), result.is_ok());
+    node.coordinated(Operation::Get, node.env.now().since(began), result.is_ok());
     let Output::Found { record, now_ms } = result? else { return Err(wrong_output()) };
     let explain = Vec::from_iter(
         get.explain.then(|| "read at the strict bucket's leader, which a majority has confirmed".to_owned()),
@@ -106,19 +106,19 @@ pub(super) fn decode(record: &Bytes) -> Result<Record, Failure> {
 }
 
 pub(crate) async fn put(
-    node: &Node,
+    node: &Strict,
     put: Put,
     regions: Option<u8>,
     arrival: Arrival,
     deadline: Mono,
 ) -> Result<Done, Failure> {
     check_put(node, &put, &node.settings(put.key.bucket())).map_err(Failure::not_applied)?;
-    let (began, work_ms, put) = (node.0.env.now(), put.work_ms(), Arc::new(put));
+    let (began, work_ms, put) = (node.env.now(), put.work_ms(), Arc::new(put));
     announce_work(node, work_ms).await;
     let options =
         Options { writes: Some(arrival), work_ms, deadline: deadline + Duration::from_millis(work_ms) };
     let result = door::submit(node, put.key.bucket(), Work::Put(put.clone()), options).await;
-    node.coordinated(Operation::Put, node.0.env.now().since(began), result.is_ok());
+    node.coordinated(Operation::Put, node.env.now().since(began), result.is_ok());
     let Output::Written { dot, sum } = result? else { return Err(wrong_output()) };
     let regions = await_regions(node, put.key.bucket(), dot.n, regions, deadline).await?;
     let mut context = Context::blind();
@@ -142,9 +142,9 @@ pub(crate) async fn put(
 }
 
 /// Returns the tag of a key's record, once it differs from `tag` or at the deadline.
-pub(crate) async fn watch(node: &Node, key: Key, tag: u64, deadline: Mono) -> Result<u64, Failure> {
+pub(crate) async fn watch(node: &Strict, key: Key, tag: u64, deadline: Mono) -> Result<u64, Failure> {
     let work_ms = WATCH_MS;
-    while node.0.env.now() + Duration::from_millis(2 * work_ms) < deadline {
+    while node.env.now() + Duration::from_millis(2 * work_ms) < deadline {
         match door::submit(
             node,
             key.bucket(),
@@ -162,7 +162,7 @@ pub(crate) async fn watch(node: &Node, key: Key, tag: u64, deadline: Mono) -> Re
 }
 
 /// Returns how many voters have a receipt's writes on disk.
-pub(crate) async fn confirm(node: &Node, receipt: Receipt, deadline: Mono) -> Result<u8, Failure> {
+pub(crate) async fn confirm(node: &Strict, receipt: Receipt, deadline: Mono) -> Result<u8, Failure> {
     let bucket = node.strict_buckets().with_incarnation(receipt.incarnation).cloned();
     let bucket = bucket.ok_or_else(|| Failure::not_applied(Reason::Unavailable))?;
     match door::submit(node, &bucket.name, Work::Confirm(receipt.last), Options::read(deadline)).await? {
@@ -172,7 +172,11 @@ pub(crate) async fn confirm(node: &Node, receipt: Receipt, deadline: Mono) -> Re
 }
 
 /// Returns the bucket's state, and the index of the last entry of its log.
-pub(crate) async fn inspect(node: &Node, bucket: &str, deadline: Mono) -> Result<(BucketRow, u64), Failure> {
+pub(crate) async fn inspect(
+    node: &Strict,
+    bucket: &str,
+    deadline: Mono,
+) -> Result<(BucketRow, u64), Failure> {
     match door::submit(node, bucket, Work::Inspect, Options::read(deadline)).await? {
         Output::State(state, index) => Ok((state, index)),
         _ => Err(wrong_output()),
@@ -180,8 +184,8 @@ pub(crate) async fn inspect(node: &Node, bucket: &str, deadline: Mono) -> Result
 }
 
 /// Aborts the bucket's conversion, or closes it if it is empty.
-pub(crate) async fn close(node: &Node, bucket: &str) -> Result<(), Failure> {
-    let now = node.0.env.now();
+pub(crate) async fn close(node: &Strict, bucket: &str) -> Result<(), Failure> {
+    let now = node.env.now();
     let options = Options {
         writes: Some(Arrival::from_here(now)),
         work_ms: 0,
@@ -191,7 +195,7 @@ pub(crate) async fn close(node: &Node, bucket: &str) -> Result<(), Failure> {
 }
 
 /// How many nodes at least have taken part in a request.
-fn majority(node: &Node) -> Acks {
+fn majority(node: &Strict) -> Acks {
     Acks { homes: gramme_core::paxos::majority(node.layout().n()) as u8, fallbacks: 0 }
 }
 

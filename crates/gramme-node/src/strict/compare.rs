@@ -7,8 +7,8 @@ use super::disk::page_of;
 use super::replica::{Parts, Replica};
 use super::{ask, describe, is_responsive, repair};
 use crate::probe::{Probe, Work};
-use crate::shard::Node;
 use crate::store::rows::KIND_SESSION;
+use crate::strict::Strict;
 use bytes::Bytes;
 use gramme_core::NodeId;
 use gramme_core::paxos::majority;
@@ -80,7 +80,7 @@ fn reject(replica: &Replica, leader: Vote) {
 }
 
 /// Compares this follower with each new leader, forever. Has it replaced once a majority follows a leader that it has rejected.
-pub(super) async fn follow_loop(node: &Node, replica: &Replica) {
+pub(super) async fn follow_loop(node: &Strict, replica: &Replica) {
     let (parts, mut compared) = (&replica.parts, None);
     loop {
         node.sleep_with_jitter(CHECK_MS).await;
@@ -102,7 +102,7 @@ pub(super) async fn follow_loop(node: &Node, replica: &Replica) {
 }
 
 /// Whether a majority follows a leader, which this replica does not.
-async fn is_confirmed(node: &Node, parts: &Parts, leader: NodeId) -> bool {
+async fn is_confirmed(node: &Strict, parts: &Parts, leader: NodeId) -> bool {
     let read = StrictRequest::Submit { submission: Submission::Read(Inspect), may_relay: false };
     let reply = ask(node, leader, parts.disk.group, read, node.timeouts().scale(TIMEOUT)).await;
     matches!(reply, Some(StrictReply::Served { result: Served::Done(Ok(_)), .. }))
@@ -110,7 +110,7 @@ async fn is_confirmed(node: &Node, parts: &Parts, leader: NodeId) -> bool {
 
 /// A leader that has lost entries may have used their ids again, and then no append contradicts anything. But the two replicas will differ
 /// in their sessions, which are few.
-async fn compare_with_leader(node: &Node, replica: &Replica, vote: Vote) -> Option<()> {
+async fn compare_with_leader(node: &Strict, replica: &Replica, vote: Vote) -> Option<()> {
     let (parts, leader) = (&replica.parts, vote.candidate);
     let applied = parts.state_machine.applied_index();
     let theirs = describe(node, leader.node, parts.disk.group).await??;
@@ -120,14 +120,14 @@ async fn compare_with_leader(node: &Node, replica: &Replica, vote: Vote) -> Opti
     }
     let sessions = parts.disk.row(KIND_SESSION, &[]);
     if !page_differences(node, parts, leader.node, &sessions, None).await?.rows.is_empty() {
-        replica.reread_at.set(node.0.env.now());
+        replica.reread_at.set(node.env.now());
     }
     Some(())
 }
 
 /// Compares the rows with a prefix, and repairs those in which this replica is outvoted. Returns in how many it differs from all others
 /// that have replied.
-pub(super) async fn rows(node: &Node, replica: &Replica, prefix: &Bytes) -> u64 {
+pub(super) async fn rows(node: &Strict, replica: &Replica, prefix: &Bytes) -> u64 {
     let (mut after, mut count) = (None, 0);
     while replica.bucket.remote.is_none() {
         let Some(mut page) = outvoted(node, replica, prefix, after.clone()).await else { break };
@@ -138,7 +138,7 @@ pub(super) async fn rows(node: &Node, replica: &Replica, prefix: &Bytes) -> u64 
             page = Differences { rows: &page.rows & &again.rows, peers: page.peers.min(again.peers), ..page };
         }
         if !page.rows.is_empty() {
-            node.0.env.probe(Probe::StrictDiverged);
+            node.env.probe(Probe::StrictDiverged);
             count += page.rows.len() as u64;
             if page.peers >= majority(replica.consensus.voter_count()) {
                 repair::repair_each(node, replica, &Vec::from_iter(&page.rows)).await;
@@ -163,7 +163,7 @@ struct Differences {
 
 /// Compares a page with one voter after another, for as long as some rows differ from all of them.
 async fn outvoted(
-    node: &Node,
+    node: &Strict,
     replica: &Replica,
     prefix: &Bytes,
     after: Option<Bytes>,
@@ -192,7 +192,7 @@ async fn outvoted(
 /// Both replicas go on applying entries, so this leaves out the rows that have changed between the older and the newer of their states.
 /// Returns `None` if the peer does not reply, or one of the two is far behind.
 async fn page_differences(
-    node: &Node,
+    node: &Strict,
     parts: &Parts,
     peer: NodeId,
     prefix: &Bytes,
@@ -214,9 +214,9 @@ async fn page_differences(
     let mut rows = differing_rows(parts, prefix, &page).await?;
     if !rows.is_empty() {
         let their_last = describe(node, peer, group).await??.last?.index;
-        let until = node.0.env.now() + node.timeouts().scale(TIMEOUT);
+        let until = node.env.now() + node.timeouts().scale(TIMEOUT);
         while parts.state_machine.applied_index() < their_last {
-            (node.0.env.now() < until).then_some(())?;
+            (node.env.now() < until).then_some(())?;
             node.sleep_with_jitter(POLL_MS).await;
         }
         remove_changed(parts, own_level.min(level), &mut rows).await?;

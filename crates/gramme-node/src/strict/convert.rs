@@ -20,11 +20,11 @@ use crate::coordinate;
 use crate::probe::Probe;
 use crate::replica::overwrite_alone;
 use crate::request::{Copied, CopyPage};
-use crate::shard::Node;
 use crate::shard::load::progress_of;
 use crate::store::large::changed_elements;
 use crate::store::rows::{self, KIND_STRICT_BUCKET};
 use crate::store::{Standing, StoredRecord};
+use crate::strict::Strict;
 use crate::transact::announce_work;
 use bytes::Bytes;
 use gramme_core::bucket::{Level, Mode};
@@ -61,7 +61,7 @@ impl Step {
 }
 
 /// Advances the conversion whenever this replica leads. Resolves once it is over.
-pub(super) async fn run_loop(node: &Node, replica: &Replica) {
+pub(super) async fn run_loop(node: &Strict, replica: &Replica) {
     let is_over = |state: BucketRow| matches!(state.stage, Stage::Open | Stage::Closed);
     while !replica.parts.disk.get(KIND_STRICT_BUCKET).await.ok().flatten().is_some_and(is_over) {
         if let Some(term) = replica.consensus.leading_term() {
@@ -72,7 +72,7 @@ pub(super) async fn run_loop(node: &Node, replica: &Replica) {
 }
 
 struct Conversion<'c> {
-    node: &'c Node,
+    node: &'c Strict,
     replica: &'c Replica,
     term: u64,
 }
@@ -88,7 +88,7 @@ impl Conversion<'_> {
                     let stage = self
                         .take(self.step(stage, if is_empty { Stage::Open } else { Stage::Closed }))
                         .await?;
-                    self.node.0.env.probe(if is_empty { Probe::StrictOpened } else { Probe::StrictNotEmpty });
+                    self.node.env.probe(if is_empty { Probe::StrictOpened } else { Probe::StrictNotEmpty });
                     stage
                 }
                 Stage::Waiting => {
@@ -122,7 +122,7 @@ impl Conversion<'_> {
                 let opened = self
                     .take(Step { removed_prefix, ..self.step(from, Stage::Cleaning(PartitionId(0))) })
                     .await?;
-                self.node.0.env.probe(Probe::StrictOpened);
+                self.node.env.probe(Probe::StrictOpened);
                 return Some(opened);
             }
             let page = self
@@ -150,7 +150,7 @@ impl Conversion<'_> {
     async fn at<T: Send + 'static>(
         &self,
         partition: PartitionId,
-        work: impl AsyncFnOnce(Node, StrictBucket) -> Option<T> + Send + 'static,
+        work: impl AsyncFnOnce(Strict, StrictBucket) -> Option<T> + Send + 'static,
     ) -> Option<T> {
         let bucket = self.replica.bucket.clone();
         self.node.on_shard(self.node.shard_of(partition), async move |node| work(node, bucket).await).await?
@@ -166,7 +166,7 @@ impl Conversion<'_> {
 
     /// Returns the stage after the task.
     async fn submit(&self, task: Task) -> Option<Stage> {
-        let now = self.node.0.env.now();
+        let now = self.node.env.now();
         match self.replica.queue.push(task, None, None, now, now + TIMEOUT)?.await.ok()? {
             Served::Done(Ok(Output::State(state, _))) => Some(state.stage),
             _ => None,
@@ -175,8 +175,8 @@ impl Conversion<'_> {
 }
 
 /// Whether every member has ended its ordinary requests for the bucket, and has then delivered all its hints. Only shard 0 knows.
-fn is_adopted_by_all(node: &Node, group: GroupId) -> bool {
-    let (known, chain) = (node.0.cluster.known(), node.0.ring_change.chain.borrow());
+fn is_adopted_by_all(node: &Strict, group: GroupId) -> bool {
+    let (known, chain) = (node.cluster.known(), node.chain.borrow());
     node.live().participants().iter().all(|&member| {
         let emptied = progress_of(&known, member).and_then(|progress| chain.layout(progress.emptied));
         emptied.is_some_and(|layout| layout.strict_buckets().in_partition(group.partition).is_some())
@@ -195,12 +195,17 @@ struct Page {
 }
 
 /// Reads from all homes, so that even a write with W=1 is found.
-async fn read_ordinary(node: &Node, partition: PartitionId, after: Bytes, keys_max: usize) -> Option<Copied> {
+async fn read_ordinary(
+    node: &Strict,
+    partition: PartitionId,
+    after: Bytes,
+    keys_max: usize,
+) -> Option<Copied> {
     let page = CopyPage { partition, after: Some(after), keys_max: keys_max as u32 };
-    coordinate::copy(node, page, Level::All, node.0.env.now() + READ_TIMEOUT).await.ok()
+    coordinate::copy(node, page, Level::All, node.env.now() + READ_TIMEOUT).await.ok()
 }
 
-async fn has_records(node: &Node, bucket: &StrictBucket, partition: PartitionId) -> Option<bool> {
+async fn has_records(node: &Strict, bucket: &StrictBucket, partition: PartitionId) -> Option<bool> {
     let start = KeyRange::new(&bucket.name).start;
     let first = read_ordinary(node, partition, start.clone(), 0).await?;
     let position = first.entries.first().map(|(key, _)| key.joined()).or(first.next_after);
@@ -208,7 +213,7 @@ async fn has_records(node: &Node, bucket: &StrictBucket, partition: PartitionId)
 }
 
 async fn read_page(
-    node: &Node,
+    node: &Strict,
     bucket: &StrictBucket,
     partition: PartitionId,
     after: Option<Bytes>,
@@ -218,7 +223,7 @@ async fn read_page(
         return Some(Page::default());
     }
     let (start, keys_max) =
-        (KeyRange::new(&bucket.name).start, LIST_PAGE_KEYS_MAX.min(node.0.options.upkeep.page_records_max));
+        (KeyRange::new(&bucket.name).start, LIST_PAGE_KEYS_MAX.min(node.options.upkeep.page_records_max));
     let read = read_ordinary(node, partition, after.unwrap_or(start.clone()), keys_max).await?;
     let mut page =
         Page { next_after: read.next_after.filter(|next| next.starts_with(&start)), ..Page::default() };
@@ -238,11 +243,10 @@ async fn read_page(
 
 impl Page {
     /// Adds a record's value, if it has one. Returns the size of its rows.
-    fn add(&mut self, node: &Node, bucket: &StrictBucket, key: &Key, ordinary: Record) -> Option<usize> {
+    fn add(&mut self, node: &Strict, bucket: &StrictBucket, key: &Key, ordinary: Record) -> Option<usize> {
         let time = RoundTime::read(node);
         // A value that still owes its `expired` event is copied as it was just before, and then expires in the strict bucket.
         let now_ms = node
-            .0
             .env
             .notifications()
             .owed_expiry_ms(&ordinary, Mode::Lww, time.now_ms)

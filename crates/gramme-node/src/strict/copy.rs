@@ -4,7 +4,7 @@
 use super::ranges::{self, SHARED_KINDS};
 use super::replica::Parts;
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::strict::Strict;
 use bytes::Bytes;
 use gramme_wire::strict::{CopyPage, ReplicaId, StrictReply, StrictRequest};
 use std::rc::Rc;
@@ -34,14 +34,14 @@ impl Position {
 }
 
 /// Sends all rows, of which none is older than the entry `index`. Returns `None` if the copy breaks off.
-pub(super) async fn send(node: &Node, parts: &Parts, to: ReplicaId, index: u64) -> Option<()> {
+pub(super) async fn send(node: &Strict, parts: &Parts, to: ReplicaId, index: u64) -> Option<()> {
     let (disk, _sending) = (&parts.disk, Rc::downgrade(&parts.outgoing_copies));
     disk.sync().await;
-    let mut position = Position::first(node.0.env.random());
+    let mut position = Position::first(node.env.random());
     loop {
         let Position { copy, kind, after } = position;
         let page =
-            ranges::read(parts, disk.row(kind, &[]), after, node.0.options.upkeep.page_records_max).await?;
+            ranges::read(parts, disk.row(kind, &[]), after, node.options.upkeep.page_records_max).await?;
         let page = CopyPage { copy, index, kind, page };
         let following = Position::following(&page);
         match parts.ask(node, to, StrictRequest::Copy { to, page }, PAGE_TIMEOUT).await? {

@@ -4,9 +4,9 @@
 use super::ranges::SHARED_KINDS;
 use crate::env::Env;
 use crate::probe::Probe;
-use crate::shard::Node;
 use crate::store::rows::{self, KIND_RAFT_REPLICA};
 use crate::store::{BatchId, Pages, Store, StoredRecord};
+use crate::strict::Strict;
 use bytes::Bytes;
 use gramme_core::limits::FULL_RETRY_MS;
 use gramme_core::strict::GroupId;
@@ -37,8 +37,8 @@ impl Disk {
         Rc::new(Disk { env, store, group, is_closed, has_damaged_log, has_damaged_rows })
     }
 
-    pub(super) fn at(node: &Node, group: GroupId) -> Rc<Disk> {
-        Disk::new(node.0.env.clone(), node.0.store.clone(), group)
+    pub(super) fn at(node: &Strict, group: GroupId) -> Rc<Disk> {
+        Disk::new(node.env.clone(), node.store.clone(), group)
     }
 
     pub(super) fn replica_row(

@@ -14,8 +14,8 @@ use super::{Group, ask, is_home, is_responsive, pops, scripts, status};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::peers::Arrival;
-use crate::shard::Node;
 use crate::shard::state::Source;
+use crate::strict::Strict;
 use crate::transact::Delivery;
 use futures_util::StreamExt;
 use futures_util::future::join;
@@ -61,7 +61,7 @@ impl Options {
 }
 
 pub(super) async fn submit(
-    node: &Node,
+    node: &Strict,
     bucket: &str,
     work: Work,
     options: Options,
@@ -71,7 +71,7 @@ pub(super) async fn submit(
 
 /// Like [`submit`], and also returns the delivery of what a blocking command has popped.
 pub(super) async fn submit_popping(
-    node: &Node,
+    node: &Strict,
     bucket: &str,
     work: Work,
     options: Options,
@@ -87,7 +87,7 @@ pub(super) async fn submit_popping(
 }
 
 pub(super) struct Sender<'s> {
-    pub(super) node: &'s Node,
+    pub(super) node: &'s Strict,
     pub(super) group: &'s Rc<Group>,
     pub(super) options: Options,
 }
@@ -125,7 +125,7 @@ impl Sender<'_> {
 
     /// Returns `None` if the outcome is unknown.
     pub(super) async fn write(&self, numbered: &Numbered, work: &Work) -> Option<WorkResult> {
-        let (session, sent_at) = (&numbered.session, self.node.0.env.now());
+        let (session, sent_at) = (&numbered.session, self.node.env.now());
         let Served::Done(result) = self.send(|| Submission::Write(numbered.ticket(), work.clone())).await?
         else {
             session.has_ended.set(true);
@@ -137,7 +137,7 @@ impl Sender<'_> {
 
     /// Asks the replicas whether the bucket has a leader, and what that is doing. One client asks for all.
     async fn explain_timeout(&self) -> Reason {
-        let (node, bucket, began) = (self.node, &self.group.bucket, self.node.0.env.now());
+        let (node, bucket, began) = (self.node, &self.group.bucket, self.node.env.now());
         let mut busy = self.group.door.busy.lock().await;
         if !self.group.is_retired.get()
             && busy.as_ref().is_none_or(|(_, at)| began.since(*at) > RESEND_TIMEOUT)
@@ -151,7 +151,7 @@ impl Sender<'_> {
                     node.name_of(leader)
                 ))
             });
-            *busy = Some((script.or(slow), node.0.env.now()));
+            *busy = Some((script.or(slow), node.env.now()));
         }
         let reason = busy.as_ref().and_then(|(reason, _)| reason.clone());
         reason.filter(|_| !self.group.is_retired.get()).unwrap_or_else(|| self.no_reply())
@@ -176,8 +176,8 @@ impl Sender<'_> {
     /// A node that has just started has yet to greet the region.
     async fn wait_for_link(&self, region: RegionId) -> Option<()> {
         let node = self.node;
-        let until = self.options.deadline.min(node.0.env.now() + Duration::from_millis(REGION_TRANSIT_MS));
-        node.wait_until(until, &node.0.regions.news, || {
+        let until = self.options.deadline.min(node.env.now() + Duration::from_millis(REGION_TRANSIT_MS));
+        node.wait_until(until, &node.regions.news, || {
             node.connected_regions().contains(&region).then_some(())
         })
         .await
@@ -185,7 +185,7 @@ impl Sender<'_> {
 
     /// No work is sent during a conversion or an outage, so that a timeout is certain to have written nothing.
     async fn wait_until_open(&self) -> Result<(), Reason> {
-        let (env, door) = (&self.node.0.env, &self.group.door);
+        let (env, door) = (&self.node.env, &self.group.door);
         let poll = async {
             let _polling = door.polling.lock().await;
             while !door.is_open.get() {
@@ -214,9 +214,9 @@ impl Sender<'_> {
     /// Numbers the work, and first opens a session if there is no usable one.
     async fn number(&self) -> Option<Numbered> {
         // A session that is opened while this work waits for the lock is never too old for it.
-        let (env, began) = (&self.node.0.env, self.node.0.env.now());
+        let (env, began) = (&self.node.env, self.node.env.now());
         let mut current = self.group.door.session.lock().await;
-        let idle_max = Duration::from_millis(self.node.0.options.upkeep.strict_session_ms / SESSION_MARGIN);
+        let idle_max = Duration::from_millis(self.node.options.upkeep.strict_session_ms / SESSION_MARGIN);
         let is_usable =
             |session: &Rc<Session>| !session.has_ended.get() && began.since(session.used_at.get()) < idle_max;
         let session = match current.clone().filter(is_usable) {
@@ -235,7 +235,7 @@ impl Sender<'_> {
     /// A slow leader must not get ever more copies. So no node is asked twice until it refuses or times out, and no other
     /// node is asked while the leader serves other work.
     pub(super) async fn send(&self, submission: impl Fn() -> Submission) -> Option<Served> {
-        let (env, door, deadline) = (&self.node.0.env, &self.group.door, self.options.deadline);
+        let (env, door, deadline) = (&self.node.env, &self.group.door, self.options.deadline);
         let (mut pending, mut asked, mut attempts) = (FuturesUnordered::new(), Vec::new(), 0);
         let transit = self.group.bucket.region().map(|region| transit(self.node, region));
         let work = Duration::from_millis(self.options.work_ms) + transit.unwrap_or_default();
@@ -282,7 +282,7 @@ impl Sender<'_> {
 
     async fn send_to(&self, target: Source, submission: Submission) -> (Source, Option<StrictReply>) {
         let (node, id) = (self.node, self.group.bucket.group);
-        let timeout = self.options.deadline.since(node.0.env.now());
+        let timeout = self.options.deadline.since(node.env.now());
         let reply = match (&target, submission) {
             (&Source::Member(peer), Submission::Read(work @ (Work::Run(_) | Work::Get(_))))
                 if peer != node.id() && is_home(node, self.group) =>
@@ -310,7 +310,7 @@ impl Sender<'_> {
     }
 
     fn has_heard_leader_lately(&self) -> bool {
-        let now = self.node.0.env.now();
+        let now = self.node.env.now();
         self.group.door.leader.borrow().as_ref().is_some_and(|(_, at)| now.since(*at) < RESEND_TIMEOUT)
     }
 
@@ -336,7 +336,7 @@ impl Sender<'_> {
 }
 
 /// The nodes that may lead a bucket.
-pub(super) fn homes(node: &Node, bucket: &StrictBucket) -> Vec<Source> {
+pub(super) fn homes(node: &Strict, bucket: &StrictBucket) -> Vec<Source> {
     let placement = node.strict_placement(&bucket.name);
     if let Some(region) = bucket.region() {
         return node.remote_homes(region, placement).into_iter().map(Source::Region).collect();
@@ -350,7 +350,7 @@ pub(super) fn homes(node: &Node, bucket: &StrictBucket) -> Vec<Source> {
 
 /// Runs on the shard of this node's replica.
 async fn read_with_vote(
-    node: &Node,
+    node: &Strict,
     peer: NodeId,
     id: GroupId,
     work: Work,

@@ -7,7 +7,7 @@ use super::replica::Replica;
 use super::sessions::{Known, Sessions};
 use super::{direct, repair};
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::strict::Strict;
 use gramme_commands::round::{Executed, Finished, Outcome, Program, route};
 use gramme_commands::script::KillSwitch;
 use gramme_core::Key;
@@ -27,7 +27,7 @@ pub(super) struct Draft {
 
 /// What a round starts from.
 pub(super) struct Base<'b> {
-    pub(super) node: &'b Node,
+    pub(super) node: &'b Strict,
     pub(super) replica: &'b Replica,
     pub(super) term: u64,
     /// The index of the last applied entry.
@@ -197,7 +197,7 @@ impl Base<'_> {
             _ if programs.is_empty() => Ok(Executed::default()),
             Placement::Thread => {
                 let (running, switch) = (&self.replica.queue.running_script, jobs[0].kill_switch.clone());
-                running.replace(switch.clone().map(|switch| (self.node.0.env.now(), switch)));
+                running.replace(switch.clone().map(|switch| (self.node.env.now(), switch)));
                 let executed = execute::on_thread(self.node, records, &programs, switch).await;
                 running.take();
                 executed
@@ -226,7 +226,7 @@ impl Base<'_> {
     }
 
     fn move_to_thread(&self, job: &mut Job) {
-        self.node.0.env.probe(Probe::RoundOnThread);
+        self.node.env.probe(Probe::RoundOnThread);
         job.placement = Placement::Thread;
         let has_scripts = matches!(&job.task, Task::Run(program) if route(program.run()).has_scripts);
         job.kill_switch = has_scripts.then(KillSwitch::default);

@@ -1,7 +1,7 @@
 //! Runs the commands of a round, and reads the keys that they turn out to need.
 
 use super::records::Records;
-use crate::shard::Node;
+use crate::strict::Strict;
 use crate::transact::thread::{self, Call};
 use crate::transact::{GUESSING_EXECUTIONS_MAX, conditions, empty_grant, execute_on_shard};
 use bytes::Bytes;
@@ -23,7 +23,7 @@ pub(super) enum Unfinished {
 
 /// Runs the programs on the shard. An undeclared key that is not in memory is assumed to be missing, and if it is not, they run again.
 pub(super) async fn on_shard(
-    node: &Node,
+    node: &Strict,
     records: &mut Records<'_>,
     programs: &[&Program],
 ) -> Result<Executed, Unfinished> {
@@ -47,13 +47,13 @@ pub(super) async fn on_shard(
 
 /// Runs the programs on a thread of their own, which waits for each key that it needs. The shard goes on sending heartbeats meanwhile.
 pub(super) async fn on_thread(
-    node: &Node,
+    node: &Strict,
     records: &mut Records<'_>,
     programs: &[&Program],
     kill_switch: Option<KillSwitch>,
 ) -> Result<Executed, Unfinished> {
     let conditions = prepare(node, records, programs, true).await?;
-    let slot = match node.0.env.thread_slots() {
+    let slot = match node.env.thread_slots() {
         Some(slots) => slots.acquire_owned().await.ok().map(Arc::new),
         None => None,
     };
@@ -71,7 +71,7 @@ pub(super) async fn on_thread(
             match thread::next_call(node, &mut calls).await {
                 Some(Call::Done(executed)) => break *executed,
                 Some(Call::Subscribers(subject, channel, reply)) => {
-                    _ = reply.send(node.0.env.subscribers(subject, &channel))
+                    _ = reply.send(node.env.subscribers(subject, &channel))
                 }
                 Some(Call::Lock(key, reply)) => {
                     records.load(&[&key]).await.map_err(Unfinished::Failed)?;
@@ -88,7 +88,7 @@ pub(super) async fn on_thread(
 
 /// Reads the declared keys.
 async fn prepare(
-    node: &Node,
+    node: &Strict,
     records: &mut Records<'_>,
     programs: &[&Program],
     is_on_thread: bool,
@@ -117,7 +117,7 @@ async fn confirm(records: &mut Records<'_>, executed: &Executed) -> Result<bool,
 }
 
 struct Guesses<'g> {
-    node: &'g Node,
+    node: &'g Strict,
     records: &'g Records<'g>,
 }
 
@@ -127,6 +127,6 @@ impl Outside for Guesses<'_> {
     }
 
     fn subscribers(&mut self, subject: Subject, channel: &Bytes) -> u64 {
-        self.node.0.env.subscribers(subject, channel)
+        self.node.env.subscribers(subject, channel)
     }
 }

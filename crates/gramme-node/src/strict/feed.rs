@@ -6,8 +6,8 @@ use super::door::{self, Options};
 use super::draft::Base;
 use super::restore::marker::is_marker;
 use crate::env::Mono;
-use crate::shard::Node;
 use crate::store::rows::{self, KIND_DATA};
+use crate::strict::Strict;
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
 use gramme_core::limits::{LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, RECENT_DOTS_MAX};
@@ -20,7 +20,7 @@ use gramme_wire::{Failure, Reason};
 use std::collections::{BTreeSet, VecDeque};
 
 pub(crate) async fn feed_page(
-    node: &Node,
+    node: &Strict,
     request: PageRequest,
     deadline: Mono,
 ) -> Result<FeedReply, Failure> {
@@ -93,7 +93,7 @@ impl Base<'_> {
     /// Returns a page that has at least the rows which have changed above `done`; `None` if some are damaged.
     async fn changed_rows(&self, done: Option<u64>, after: Option<Bytes>) -> Option<Page> {
         let disk = &self.replica.parts.disk;
-        let rows_max = LIST_PAGE_KEYS_MAX.min(self.node.0.options.upkeep.page_records_max);
+        let rows_max = LIST_PAGE_KEYS_MAX.min(self.node.options.upkeep.page_records_max);
         let recent = done.and_then(|done| self.recent.above(done, after.as_ref()));
         if recent.as_ref().is_none_or(|rows| !rows.is_empty()) {
             // The engine shows only durable rows.

@@ -7,9 +7,9 @@ use super::ask;
 use super::disk::Disk;
 use super::log::Log;
 use super::replica::unhandled_loss;
-use crate::shard::Node;
 use crate::store::loss;
 use crate::store::rows::{self, KIND_RAFT_APPLIED, KIND_RAFT_FOUNDER, KIND_RAFT_LOG, KIND_SESSION};
+use crate::strict::Strict;
 use bytes::Bytes;
 use gramme_core::strict::{GroupId, StrictBucket};
 use gramme_core::{NodeId, RegionId};
@@ -21,27 +21,27 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Asks a node for the id under which it will found a group.
-pub(crate) async fn prepare_founder(node: &Node, founder: NodeId, group: GroupId) -> Option<ReplicaId> {
+pub(crate) async fn prepare_founder(node: &Strict, founder: NodeId, group: GroupId) -> Option<ReplicaId> {
     match ask(node, founder, group, StrictRequest::Prepare, PREPARE_TIMEOUT).await? {
         StrictReply::Prepared(id) if id.node == founder => Some(id),
         _ => None,
     }
 }
 
-pub(super) async fn prepare_here(node: &Node, group: GroupId) -> Option<StrictReply> {
-    let id = Some(ReplicaId { node: node.id(), disk: node.0.env.random() }).filter(|_| group.is_valid())?;
-    let value = FounderRow { loss: loss::last(&node.0.env).await.ok()? }.encode();
-    let batch = node.0.store.append_raw([(founder_row(group, id), value)]).ok()?;
-    node.0.store.wait(batch).await.ok()?;
+pub(super) async fn prepare_here(node: &Strict, group: GroupId) -> Option<StrictReply> {
+    let id = Some(ReplicaId { node: node.id(), disk: node.env.random() }).filter(|_| group.is_valid())?;
+    let value = FounderRow { loss: loss::last(&node.env).await.ok()? }.encode();
+    let batch = node.store.append_raw([(founder_row(group, id), value)]).ok()?;
+    node.store.wait(batch).await.ok()?;
     Some(StrictReply::Prepared(id))
 }
 
 /// Creates this node's replica, if the node is a founder and has not done so before.
-pub(super) async fn create_if_founder(node: &Node, bucket: &StrictBucket) {
+pub(super) async fn create_if_founder(node: &Strict, bucket: &StrictBucket) {
     let Some(&id) = bucket.founders.iter().find(|founder| founder.node == node.id()) else { return };
     let (disk, row) = (Disk::at(node, bucket.group), founder_row(bucket.group, id));
     let Ok(Some(FounderRow { loss })) = disk.read(&row).await else { return };
-    if disk.retry(async || loss::last(&node.0.env).await).await != Some(loss) {
+    if disk.retry(async || loss::last(&node.env).await).await != Some(loss) {
         return;
     }
     while bucket.recovery.is_some() && unconfirmed_by(node, bucket).is_some() {
@@ -61,7 +61,7 @@ pub(super) async fn create_if_founder(node: &Node, bucket: &StrictBucket) {
 
 /// Returns a linked region that has yet to adopt a recovery. It may have recovered the bucket too. All regions then adopt the same of the
 /// two groups, so the other never runs.
-pub(crate) fn unconfirmed_by(node: &Node, bucket: &StrictBucket) -> Option<RegionId> {
+pub(crate) fn unconfirmed_by(node: &Strict, bucket: &StrictBucket) -> Option<RegionId> {
     let has_adopted = |&region: &RegionId| {
         let description = node.contact(region).description;
         description.is_some_and(|theirs| theirs.strict.with_incarnation(bucket.group.incarnation).is_some())

@@ -4,12 +4,12 @@ use super::own_groups;
 use super::raft::enter;
 use super::replica::Replica;
 use crate::request::StrictGauges;
-use crate::shard::Node;
+use crate::strict::Strict;
 use gramme_core::paxos::majority;
 use gramme_wire::strict::ReplicaId;
 use std::time::Duration;
 
-pub(crate) fn gauges(node: &Node) -> Vec<StrictGauges> {
+pub(crate) fn gauges(node: &Strict) -> Vec<StrictGauges> {
     let groups = own_groups(node).into_iter().filter(|group| group.bucket.remote.is_none());
     let gauges = groups.map(|group| {
         let leading =
@@ -21,11 +21,11 @@ pub(crate) fn gauges(node: &Node) -> Vec<StrictGauges> {
 }
 
 /// Returns `None` unless the replica leads, and a majority follows it.
-fn leader_gauges(node: &Node, replica: &Replica) -> Option<StrictGauges> {
+fn leader_gauges(node: &Strict, replica: &Replica) -> Option<StrictGauges> {
     let Replica { consensus, parts, bucket, .. } = replica;
     consensus.leading_term()?;
     let (voters, accepted_at, now) =
-        (consensus.voters(), parts.contacts.accepted_at.borrow(), node.0.env.now());
+        (consensus.voters(), parts.contacts.accepted_at.borrow(), node.env.now());
     let is_up = |voter: &&ReplicaId| {
         **voter == replica.id()
             || accepted_at.get(voter).is_some_and(|&at| now.since(at) < node.timeouts().scale(SILENCE))

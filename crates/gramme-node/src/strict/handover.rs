@@ -6,7 +6,7 @@ use super::describe;
 use super::replica::Replica;
 use crate::env::Mono;
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::strict::Strict;
 use futures_util::future::join_all;
 use gramme_core::NodeId;
 use gramme_wire::strict::{Description, ReplicaId};
@@ -23,12 +23,12 @@ struct Suitability {
 impl Suitability {
     const BEST: Suitability = Suitability { is_fit: true, is_intact: true, is_home: true };
 
-    fn own(node: &Node, replica: &Replica) -> Suitability {
+    fn own(node: &Strict, replica: &Replica) -> Suitability {
         let is_intact = !replica.parts.disk.has_damaged_rows.get();
         Suitability { is_fit: node.is_fit(), is_intact, is_home: is_home(node, replica, node.id()) }
     }
 
-    fn described(node: &Node, replica: &Replica, other: &Description) -> Suitability {
+    fn described(node: &Strict, replica: &Replica, other: &Description) -> Suitability {
         Suitability {
             is_fit: other.is_fit,
             is_intact: !other.has_damaged_rows,
@@ -37,7 +37,7 @@ impl Suitability {
     }
 }
 
-fn is_home(node: &Node, replica: &Replica, member: NodeId) -> bool {
+fn is_home(node: &Strict, replica: &Replica, member: NodeId) -> bool {
     node.live().newest().is_home(replica.placement, member)
 }
 
@@ -50,15 +50,15 @@ pub(super) struct Attempts {
 
 impl Attempts {
     /// Hands over if that is needed, unless it has just failed and nothing has become worse since.
-    pub(super) async fn try_if_due(&mut self, node: &Node, replica: &Replica) {
+    pub(super) async fn try_if_due(&mut self, node: &Strict, replica: &Replica) {
         let Some(term) = replica.consensus.leading_term() else { return };
         let own = Suitability::own(node, replica);
         let has_just_failed = |(last_term, last, at): &(u64, Suitability, Mono)| {
-            *last_term == term && own >= *last && node.0.env.now().since(*at) < RETRY_INTERVAL
+            *last_term == term && own >= *last && node.env.now().since(*at) < RETRY_INTERVAL
         };
         if own < Suitability::BEST && !self.last.as_ref().is_some_and(has_just_failed) {
             hand_over(node, replica).await;
-            self.last = Some((term, Suitability::own(node, replica), node.0.env.now()));
+            self.last = Some((term, Suitability::own(node, replica), node.env.now()));
         } else if let Some(preferred) = replica.successor.take() {
             transfer(node, replica, preferred).await;
         }
@@ -66,7 +66,7 @@ impl Attempts {
 }
 
 /// Does nothing if this replica does not lead, or no other is better suited to. Otherwise waits for the successor's election.
-pub(super) async fn hand_over(node: &Node, replica: &Replica) {
+pub(super) async fn hand_over(node: &Strict, replica: &Replica) {
     let (consensus, group) = (&replica.consensus, replica.parts.disk.group);
     if consensus.leading_term().is_none() {
         return;
@@ -82,11 +82,11 @@ pub(super) async fn hand_over(node: &Node, replica: &Replica) {
     }
 }
 
-async fn transfer(node: &Node, Replica { consensus, .. }: &Replica, successor: ReplicaId) {
+async fn transfer(node: &Strict, Replica { consensus, .. }: &Replica, successor: ReplicaId) {
     consensus.transfer_leadership(successor).await;
-    let timeout = node.0.env.sleep_until(node.0.env.now() + node.timeouts().scale(ELECTION_TIMEOUT));
+    let timeout = node.env.sleep_until(node.env.now() + node.timeouts().scale(ELECTION_TIMEOUT));
     if consensus.leading_term().is_none() || consensus.while_leader_stays(timeout).await.is_none() {
-        node.0.env.probe(Probe::StrictHandedOver);
+        node.env.probe(Probe::StrictHandedOver);
     }
 }
 

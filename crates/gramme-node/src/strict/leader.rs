@@ -15,8 +15,8 @@ use super::state_machine::Proposed;
 use super::{handover, pops, repair, time};
 use crate::env::Mono;
 use crate::probe::Probe;
-use crate::shard::Node;
 use crate::store::rows::{self, KIND_DUE, KIND_STRICT_BUCKET};
+use crate::strict::Strict;
 use crate::transact::announce_work;
 use crate::transact::regions::publish_in_all_regions;
 use bytes::Bytes;
@@ -30,8 +30,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Runs rounds whenever this replica leads, forever.
-pub(super) async fn run_loop(node: &Node, replica: &Replica) {
-    let (env, queue, state_machine) = (&node.0.env, &replica.queue, &replica.parts.state_machine);
+pub(super) async fn run_loop(node: &Strict, replica: &Replica) {
+    let (env, queue, state_machine) = (&node.env, &replica.queue, &replica.parts.state_machine);
     let (mut leader, mut cleanup_at, mut handovers) =
         (None::<Leader<'_>>, Mono::default(), handover::Attempts::default());
     loop {
@@ -69,7 +69,7 @@ pub(super) async fn run_loop(node: &Node, replica: &Replica) {
 
 /// What the leader keeps from round to round. It is discarded after a round that has failed.
 struct Leader<'l> {
-    node: &'l Node,
+    node: &'l Strict,
     replica: &'l Replica,
     term: u64,
     sessions: Sessions,
@@ -82,11 +82,11 @@ struct Leader<'l> {
 
 impl<'l> Leader<'l> {
     /// Waits until all entries of earlier leaders are applied. Only then are rows exact that have come from a copy.
-    async fn prepare(node: &'l Node, replica: &'l Replica, term: u64) -> Option<Leader<'l>> {
+    async fn prepare(node: &'l Strict, replica: &'l Replica, term: u64) -> Option<Leader<'l>> {
         time::wait_after_start(node).await;
         replica.consensus.read_index().await?;
         replica.parts.state_machine.refresh_cache().await;
-        let sessions = Sessions::load(&replica.parts.disk, node.0.env.now()).await.ok()?;
+        let sessions = Sessions::load(&replica.parts.disk, node.env.now()).await.ok()?;
         let state = replica.parts.disk.get(KIND_STRICT_BUCKET).await.ok()?.unwrap_or_default();
         let recent = RecentRows::new(replica.parts.state_machine.applied_index());
         Some(Leader {
@@ -97,7 +97,7 @@ impl<'l> Leader<'l> {
             state,
             recent,
             released: None,
-            pops_checked_at: node.0.env.now(),
+            pops_checked_at: node.env.now(),
         })
     }
 
@@ -135,7 +135,7 @@ impl<'l> Leader<'l> {
         let changes = self.with_sessions(changes, base, &jobs, &replies);
         let has_succeeded = !has_replies || self.commit(base, changes, &jobs).await;
         if has_succeeded {
-            withdrawn.into_iter().for_each(|probe| node.0.env.probe(probe));
+            withdrawn.into_iter().for_each(|probe| node.env.probe(probe));
         } else {
             replies.fill(None);
         }
@@ -154,7 +154,7 @@ impl<'l> Leader<'l> {
             pops::prepare_withdrawal(&mut job, &self.sessions);
             match job.ticket.map(|ticket| self.sessions.look_up(ticket)) {
                 Some(Known::Ran(result)) => {
-                    self.node.0.env.probe(Probe::StrictRunResent);
+                    self.node.env.probe(Probe::StrictRunResent);
                     _ = job.reply.send(Served::Done(result.clone()));
                 }
                 Some(Known::BelowFloor) => {}
@@ -177,7 +177,7 @@ impl<'l> Leader<'l> {
         jobs: &[Job],
         replies: &[Option<Served>],
     ) -> Changes {
-        let (now, mut results) = (self.node.0.env.now(), Vec::new());
+        let (now, mut results) = (self.node.env.now(), Vec::new());
         for (job, reply) in jobs.iter().zip(replies) {
             match (job.ticket, reply) {
                 (_, Some(Served::Opened(session))) => {
@@ -216,7 +216,7 @@ impl<'l> Leader<'l> {
         if has_succeeded {
             publish_in_all_regions(node, &messages);
         } else {
-            node.0.env.probe(Probe::StrictRoundFailed);
+            node.env.probe(Probe::StrictRoundFailed);
         }
         has_succeeded
     }
@@ -258,7 +258,7 @@ impl<'l> Leader<'l> {
     /// Puts back what was popped for doors that have gone silent. Their silence is counted in checks, so that a leader which was paused
     /// or busy does not blame them.
     async fn withdraw_abandoned_pops(&mut self) -> bool {
-        let (now, queue) = (self.node.0.env.now(), &self.replica.queue);
+        let (now, queue) = (self.node.env.now(), &self.replica.queue);
         if now.since(self.pops_checked_at) < CLEANUP_INTERVAL {
             return true;
         }
@@ -267,7 +267,7 @@ impl<'l> Leader<'l> {
         let abandoned = abandoned.into_iter().filter(|pop| !queue.has_jobs_of(pop.session));
         let mut jobs = Vec::from_iter(abandoned.map(Job::withdrawal));
         while !jobs.is_empty() {
-            self.node.0.env.probe(Probe::DeliveryTakenOver);
+            self.node.env.probe(Probe::DeliveryTakenOver);
             let together = pops::take_round(&mut jobs, &self.sessions);
             if !self.run_round(together).await {
                 return false;
@@ -309,8 +309,8 @@ impl<'l> Leader<'l> {
         }
         let damaged = std::mem::take(&mut records.damaged);
         let mut changes = records.into_changes(base + 1).await;
-        let idle = Duration::from_millis(self.node.0.options.upkeep.strict_session_ms);
-        changes.other_rows.extend(self.sessions.end_idle(self.node.0.env.now(), idle));
+        let idle = Duration::from_millis(self.node.options.upkeep.strict_session_ms);
+        changes.other_rows.extend(self.sessions.end_idle(self.node.env.now(), idle));
         let has_succeeded = changes.bytes() == 0 || self.commit(base, changes, &[]).await;
         repair::repair_records(self.node, self.replica, &damaged).await;
         (has_succeeded, has_more)

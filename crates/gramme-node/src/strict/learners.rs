@@ -4,8 +4,8 @@ use super::remote::describe_region;
 use super::replica::Replica;
 use crate::coordinate::within;
 use crate::env::Mono;
-use crate::shard::Node;
 use crate::shard::state::Remote;
+use crate::strict::Strict;
 use futures_util::future::join_all;
 use gramme_wire::strict::ReplicaId;
 use std::cell::RefCell;
@@ -27,18 +27,18 @@ impl RemoteLearners {
 }
 
 /// Keeps the learners up to date, forever. Followers do so too, so that a new leader can go on at once.
-pub(super) async fn find_loop(node: &Node, replica: &Replica) {
+pub(super) async fn find_loop(node: &Strict, replica: &Replica) {
     while replica.bucket.remote.is_none() {
         let (regions, learners) = (node.connected_regions(), &replica.parts.remote_learners.0);
         if regions.is_empty() && learners.borrow().is_empty() {
-            node.0.regions.news.wait_for(|| (!node.connected_regions().is_empty()).then_some(())).await;
+            node.regions.news.wait_for(|| (!node.connected_regions().is_empty()).then_some(())).await;
             continue;
         }
         let replies =
             join_all(regions.iter().map(|&region| describe_region(node, &replica.bucket, region))).await;
         let homes =
             Vec::from_iter(regions.iter().flat_map(|&region| node.remote_homes(region, replica.placement)));
-        let now = node.0.env.now();
+        let now = node.env.now();
         {
             let mut learners = learners.borrow_mut();
             for (home, description) in replies.into_iter().flatten() {
@@ -49,13 +49,13 @@ pub(super) async fn find_loop(node: &Node, replica: &Replica) {
             }
             learners.retain(|home, (_, replied_at)| homes.contains(home) && now.since(*replied_at) < SILENCE);
         }
-        node.0.env.sleep_until(now + INTERVAL).await;
+        node.env.sleep_until(now + INTERVAL).await;
     }
 }
 
 /// At the leader, waits until `wanted` other regions have a committed entry, but not beyond `until`. Returns how many have it.
 pub(super) async fn await_regions(
-    node: &Node,
+    node: &Strict,
     replica: &Replica,
     index: u64,
     wanted: u64,

@@ -5,13 +5,13 @@ use super::describe;
 use super::raft::MembershipChange;
 use super::replica::Replica;
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::strict::Strict;
 use futures_util::future::join_all;
 use gramme_core::NodeId;
 use gramme_wire::strict::{Description, Membership, ReplicaId};
 
 /// At the leader, takes the next step towards the voters that the ring wants. Returns whether more may be needed.
-pub(super) async fn follow_ring(node: &Node, replica: &Replica) -> bool {
+pub(super) async fn follow_ring(node: &Strict, replica: &Replica) -> bool {
     let (consensus, parts) = (&replica.consensus, &replica.parts);
     let last_index = parts.log.last().map_or(0, |last| last.index);
     let id_at = async |home: NodeId| match home == node.id() {
@@ -28,7 +28,7 @@ pub(super) async fn follow_ring(node: &Node, replica: &Replica) -> bool {
     };
     let changes_voters = matches!(change, MembershipChange::SetVoters(_));
     if consensus.change_membership(change).await && changes_voters {
-        node.0.env.probe(Probe::StrictVotersChanged);
+        node.env.probe(Probe::StrictVotersChanged);
     }
     true
 }
@@ -70,7 +70,7 @@ fn next_change(
 }
 
 /// Whether this replica has applied a membership in which it votes, together with one replica at each other home.
-pub(super) fn is_settled(node: &Node, replica: &Replica) -> bool {
+pub(super) fn is_settled(node: &Strict, replica: &Replica) -> bool {
     let (membership, mut homes) =
         (replica.parts.state_machine.applied().membership, node.strict_homes(&replica.bucket.name));
     homes.sort_unstable();
@@ -78,7 +78,7 @@ pub(super) fn is_settled(node: &Node, replica: &Replica) -> bool {
 }
 
 /// Whether this node is no longer a home, and the group no longer needs its replica.
-pub(super) async fn is_removed(node: &Node, replica: &Replica) -> bool {
+pub(super) async fn is_removed(node: &Strict, replica: &Replica) -> bool {
     let homes = node.strict_homes(&replica.bucket.name);
     if homes.contains(&node.id()) {
         return false;

@@ -6,7 +6,7 @@ use super::door::{self, Options};
 use crate::coordinate;
 use crate::env::Mono;
 use crate::request::{Copied, CopyPage, ListPage, Listed};
-use crate::shard::Node;
+use crate::strict::Strict;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use gramme_core::bucket::{Level, Mode};
@@ -16,7 +16,7 @@ use gramme_core::{Dot, Incarnation, Key};
 use gramme_wire::Failure;
 use gramme_wire::strict::{Listing, Output, Work};
 
-pub(crate) async fn list(node: &Node, page: ListPage, deadline: Mono) -> Result<Listed, Failure> {
+pub(crate) async fn list(node: &Strict, page: ListPage, deadline: Mono) -> Result<Listed, Failure> {
     let ListPage { partition, bucket, prefix, after, keys_max, values: has_values, .. } = page;
     if usize::from(partition.0) >= node.layout().partitions() {
         return Err(Failure::invalid(format!("there is no partition {partition}")));
@@ -40,7 +40,7 @@ pub(crate) async fn list(node: &Node, page: ListPage, deadline: Mono) -> Result<
 }
 
 /// Reads one page of a partition for a backup. A page has the keys of ordinary buckets, or those of one strict bucket.
-pub(crate) async fn copy(node: &Node, mut page: CopyPage, deadline: Mono) -> Result<Copied, Failure> {
+pub(crate) async fn copy(node: &Strict, mut page: CopyPage, deadline: Mono) -> Result<Copied, Failure> {
     let strict = node.strict_buckets();
     let mut ranges: Vec<KeyRange<'_>> =
         strict.all().iter().map(|bucket| KeyRange::new(&bucket.name)).collect();
@@ -71,7 +71,7 @@ pub(crate) async fn copy(node: &Node, mut page: CopyPage, deadline: Mono) -> Res
 }
 
 /// The last entry of each strict bucket's log.
-async fn versions(node: &Node, strict: &StrictBuckets, deadline: Mono) -> Result<Vec<Dot>, Failure> {
+async fn versions(node: &Strict, strict: &StrictBuckets, deadline: Mono) -> Result<Vec<Dot>, Failure> {
     try_join_all(strict.all().iter().map(async |bucket| {
         Ok(Dot { incarnation: bucket.group.incarnation, n: inspect(node, &bucket.name, deadline).await?.1 })
     }))
@@ -90,7 +90,7 @@ fn before(next: Option<&KeyRange<'_>>, mut copied: Copied) -> Copied {
 }
 
 async fn copy_strict(
-    node: &Node,
+    node: &Strict,
     range: &KeyRange<'_>,
     page: &CopyPage,
     deadline: Mono,

@@ -12,8 +12,8 @@ use super::raft::Scoped;
 use super::sessions::{Known, Sessions};
 use crate::env::Mono;
 use crate::probe::Probe;
-use crate::shard::Node;
 use crate::signal::Signal;
+use crate::strict::Strict;
 use crate::transact::Delivery;
 use gramme_commands::round::{Program, put_back_run};
 use gramme_core::limits::{REQUEST_MS, ROUND_INPUT_BYTES, ROUND_RUNS_MAX};
@@ -101,22 +101,22 @@ pub(super) async fn pop(
 ) -> Option<(WorkResult, Option<Delivery>)> {
     let (node, group) = (sender.node, sender.group);
     loop {
-        let sent_at = node.0.env.now();
+        let sent_at = node.env.now();
         let Some(result) = sender.write(&numbered, work).await else {
             withdraw(node, group, numbered);
             return None;
         };
         let Some(taken) = taken_by(&result).cloned() else { return Some((result, None)) };
         // Otherwise the leader may have given up on this door. Its reply to another copy settles that.
-        if node.0.env.now().since(sent_at) < node.timeouts().scale(VALID_FOR) {
+        if node.env.now().since(sent_at) < node.timeouts().scale(VALID_FOR) {
             return Some((result, Some(deliver(node, group, numbered, taken))));
         }
     }
 }
 
-fn deliver(node: &Node, group: &Rc<Group>, numbered: Numbered, taken: Taken) -> Delivery {
+fn deliver(node: &Strict, group: &Rc<Group>, numbered: Numbered, taken: Taken) -> Delivery {
     let (session, number) = (numbered.session.clone(), numbered.number);
-    session.pops.delivering.borrow_mut().insert(number, (numbered, node.0.env.now()));
+    session.pops.delivering.borrow_mut().insert(number, (numbered, node.env.now()));
     if !session.pops.is_reporting.replace(true) {
         let (node, owner, session) = (node.clone(), group.clone(), session.clone());
         let report = async move { report_loop(&node, &owner, &session).await };
@@ -135,8 +135,8 @@ fn deliver(node: &Node, group: &Rc<Group>, numbered: Numbered, taken: Taken) -> 
 }
 
 /// Tells the leader the session's floor whenever that has passed a pop, and keeps the session alive meanwhile.
-async fn report_loop(node: &Node, group: &Rc<Group>, session: &Rc<Session>) {
-    let (env, pops) = (&node.0.env, &session.pops);
+async fn report_loop(node: &Strict, group: &Rc<Group>, session: &Rc<Session>) {
+    let (env, pops) = (&node.env, &session.pops);
     // A node that is stopping reports for as long as that succeeds.
     let mut in_flight = Some(node.track_in_flight());
     let is_done = || pops.delivering.borrow().is_empty() && pops.delivered.borrow().is_empty();
@@ -161,7 +161,7 @@ async fn report_loop(node: &Node, group: &Rc<Group>, session: &Rc<Session>) {
 }
 
 /// Has the leader put a pop's elements back, or refuse the pop if it is yet to arrive.
-fn withdraw(node: &Node, group: &Rc<Group>, numbered: Numbered) {
+fn withdraw(node: &Strict, group: &Rc<Group>, numbered: Numbered) {
     let (node, scope, group) = (node.clone(), group.scope.clone(), group.clone());
     let mut in_flight = Some(node.track_in_flight());
     let withdrawal = async move {
@@ -179,9 +179,9 @@ fn withdraw(node: &Node, group: &Rc<Group>, numbered: Numbered) {
     scope.env.spawn("withdraw a pop", Scoped::new(&scope, withdrawal));
 }
 
-fn background<'s>(node: &'s Node, group: &'s Rc<Group>) -> Sender<'s> {
+fn background<'s>(node: &'s Strict, group: &'s Rc<Group>) -> Sender<'s> {
     let timeout = node.timeouts().scale_request(3 * REQUEST_MS);
-    Sender { node, group, options: Options::read(node.0.env.now() + timeout) }
+    Sender { node, group, options: Options::read(node.env.now() + timeout) }
 }
 
 /// A door that confirms its deliveries numbers its runs above this. Those of 0.3.0 do not.

@@ -22,7 +22,7 @@ pub(super) use runtime::{Scope, Scoped, current_scope, enter};
 
 use super::replica::Parts;
 use crate::Timeouts;
-use crate::shard::Node;
+use crate::strict::Strict;
 use futures_util::future::{Either, select};
 use gramme_wire::strict::{Membership, RaftRequest, ReplicaId, Round, StrictReply};
 use network::Network;
@@ -52,7 +52,7 @@ pub(super) enum MembershipChange {
 
 impl Consensus {
     /// Returns `None` if the log cannot be read.
-    pub(super) async fn start(node: &Node, parts: &Parts) -> Option<Consensus> {
+    pub(super) async fn start(node: &Strict, parts: &Parts) -> Option<Consensus> {
         let (id, network) =
             (Id(parts.log.replica().id), Network { node: node.clone(), parts: parts.clone() });
         let (log, rows) = (RaftLog(parts.log.clone()), RaftRows(parts.state_machine.clone()));
@@ -141,7 +141,7 @@ impl Consensus {
     }
 
     /// Sends the heartbeats that a slowed clock would leave out, forever.
-    pub(super) async fn keep_heartbeats_on_time(&self, node: &Node) {
+    pub(super) async fn keep_heartbeats_on_time(&self, node: &Strict) {
         let (scope, interval) = (current_scope(), node.timeouts().scale(HEARTBEAT_INTERVAL));
         loop {
             self.wait_until_leading().await;

@@ -3,14 +3,14 @@
 
 use super::describe;
 use super::replica::Replica;
-use crate::shard::Node;
+use crate::strict::Strict;
 use gramme_core::NodeId;
 use gramme_wire::strict::ReplicaId;
 use std::collections::BTreeMap;
 
 /// Whenever this replica leads in place of the preferred one, waits until that has been ready for a while, and then hands over.
-pub(super) async fn run_loop(node: &Node, replica: &Replica) {
-    let (pause_ms, mut ready_checks) = (node.0.options.upkeep.strict_rebalance_ms / READY_CHECKS, 0);
+pub(super) async fn run_loop(node: &Strict, replica: &Replica) {
+    let (pause_ms, mut ready_checks) = (node.options.upkeep.strict_rebalance_ms / READY_CHECKS, 0);
     loop {
         replica.consensus.wait_until_leading().await;
         let successor = ready_successor(node, replica).await;
@@ -24,19 +24,18 @@ pub(super) async fn run_loop(node: &Node, replica: &Replica) {
     }
 }
 
-async fn ready_successor(node: &Node, replica: &Replica) -> Option<ReplicaId> {
+async fn ready_successor(node: &Strict, replica: &Replica) -> Option<ReplicaId> {
     let mut buckets = node.strict_buckets().all().to_vec();
     buckets.retain(|bucket| bucket.remote.is_none());
     // A new leader begins with an empty cache, which a lone bucket gains nothing from. The simulator has only one.
-    if buckets.len() < 2 && !node.0.options.mixes_paths || node.is_overloaded() {
+    if buckets.len() < 2 && !node.options.mixes_paths || node.is_overloaded() {
         return None;
     }
     buckets.sort_by_key(|bucket| bucket.group.number());
     let position = buckets.iter().position(|bucket| bucket.name == replica.bucket.name)?;
     let homes = buckets[..=position].iter().map(|bucket| node.strict_homes(&bucket.name));
-    let is_candidate = |&peer: &NodeId| {
-        peer != node.id() && node.reaches(peer) && !node.0.detector.borrow().is_degraded(peer)
-    };
+    let is_candidate =
+        |&peer: &NodeId| peer != node.id() && node.reaches(peer) && !node.detector.borrow().is_degraded(peer);
     let preferred = preferred_leaders(homes).pop().filter(is_candidate)?;
     let applied = replica.parts.state_machine.applied_index();
     let other = describe(node, preferred, replica.bucket.group).await??;

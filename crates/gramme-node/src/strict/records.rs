@@ -7,9 +7,9 @@ use super::restore::marker::is_marker;
 use super::time::RoundTime;
 use crate::probe::Probe;
 use crate::replica::{events_of, overwrite_alone};
-use crate::shard::Node;
 use crate::store::rows::{self, KIND_DATA};
 use crate::store::{Standing, StoredRecord, disk, shortage_reason};
+use crate::strict::Strict;
 use crate::transact::grant_from_record;
 use bytes::Bytes;
 use gramme_commands::Change;
@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 pub(super) struct Records<'r> {
-    pub(super) node: &'r Node,
+    pub(super) node: &'r Strict,
     pub(super) bucket: &'r StrictBucket,
     pub(super) now_ms: u64,
     time: RoundTime,
@@ -123,19 +123,19 @@ impl Changes {
 }
 
 impl<'r> Records<'r> {
-    pub(super) fn new(node: &'r Node, bucket: &'r StrictBucket) -> Records<'r> {
+    pub(super) fn new(node: &'r Strict, bucket: &'r StrictBucket) -> Records<'r> {
         let (locks, loaded, damaged, value_bytes, element_bytes) = Default::default();
         let retention_ms = u64::from(node.settings(&bucket.name).feed_s) * 1000;
         let time = RoundTime::read(node);
         Records {
             retention_ms,
-            releases_tombstones: retention_ms > 0 && node.0.store.is_short_of_room(),
+            releases_tombstones: retention_ms > 0 && node.store.is_short_of_room(),
             node,
             bucket,
             now_ms: time.now_ms,
             time,
             locks,
-            capacity: node.0.store.capacity(),
+            capacity: node.store.capacity(),
             loaded,
             damaged,
             value_bytes,
@@ -145,7 +145,7 @@ impl<'r> Records<'r> {
 
     /// Reads those of the keys that the round has not read yet. Fails if their values are too large together.
     pub(super) async fn load(&mut self, keys: &[&Key]) -> Result<(), Reason> {
-        let (store, partition) = (&self.node.0.store, self.bucket.group.partition);
+        let (store, partition) = (&self.node.store, self.bucket.group.partition);
         let new = keys.iter().filter(|&&key| !self.locks.contains_key(key));
         let new: Vec<(&Key, Key)> = new.map(|&key| (key, stored_key(self.node, key))).collect();
         store.preload(new.iter().map(|(_, stored_key)| (partition, stored_key))).await;
@@ -203,7 +203,7 @@ impl<'r> Records<'r> {
 
     /// Returns a key's value if it is in memory.
     pub(super) fn peek(&self, key: &Key) -> Option<Grant> {
-        let stored = self.node.0.store.cached(&data_row(self.node, self.bucket.group, key));
+        let stored = self.node.store.cached(&data_row(self.node, self.bucket.group, key));
         stored.filter(|_| key.bucket() == self.bucket.name).map(|stored| self.grant(key, stored.record()))
     }
 
@@ -262,16 +262,16 @@ impl<'r> Records<'r> {
         );
         self.time.check(put, before, &record)?;
         if standing == Standing::Requested {
-            node.0.store.check_change(before, &record).map_err(disk)?;
+            node.store.check_change(before, &record).map_err(disk)?;
         }
-        let events = events_of(&node.0.env, put, [before, &record], Mode::Lww, self.now_ms);
+        let events = events_of(&node.env, put, [before, &record], Mode::Lww, self.now_ms);
         Ok((dot, &after.insert((record, events)).0))
     }
 
     /// Turns the staged writes into rows. Also deletes the expired values that the round has read, so that a leader with a slower clock
     /// cannot show them again, and removes the old tombstones among them.
     pub(super) async fn into_changes(mut self, index: u64) -> Changes {
-        let (mut changes, flags) = (Changes::default(), self.node.0.env.notifications().flags);
+        let (mut changes, flags) = (Changes::default(), self.node.env.notifications().flags);
         for (nth, (key, mut loaded)) in std::mem::take(&mut self.loaded).into_iter().enumerate() {
             self.pause_before(nth).await;
             let written = loaded.after.take();
@@ -318,8 +318,8 @@ impl<'r> Records<'r> {
             return Some((Record::new(), Vec::new()));
         }
         let (node, dot) = (self.node, Dot::new(self.bucket.group.incarnation, index));
-        node.0.env.probe(Probe::Expired);
-        let has_event = node.0.env.notifications().owes_expired(record, Mode::Lww, self.now_ms);
+        node.env.probe(Probe::Expired);
+        let has_event = node.env.notifications().owes_expired(record, Mode::Lww, self.now_ms);
         let tombstone = Sibling::tombstone(dot, self.time.tombstone_stamp(node), NO_REQUEST, node.id());
         Some((with_history(record, tombstone), Vec::from_iter(has_event.then_some(Event::Expired))))
     }
@@ -351,12 +351,12 @@ fn retained(record: Record, retention_ms: u64) -> Record {
 }
 
 /// The row of a key's record.
-pub(super) fn data_row(node: &Node, group: GroupId, key: &Key) -> Bytes {
+pub(super) fn data_row(node: &Strict, group: GroupId, key: &Key) -> Bytes {
     rows::key_row(group.partition, KIND_DATA, &stored_key(node, key))
 }
 
 /// In a row, the key's partition on the ring takes the place of its bucket's name. So a listing can go partition by partition.
-fn stored_key(node: &Node, key: &Key) -> Key {
+fn stored_key(node: &Strict, key: &Key) -> Key {
     Key::new(&stored_bucket(node.partition_of(key)), key.key()).expect("digits are a valid name")
 }
 

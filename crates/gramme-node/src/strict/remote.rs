@@ -3,8 +3,8 @@
 
 use super::{ask, describe_timeout};
 use crate::env::Mono;
-use crate::shard::Node;
 use crate::shard::state::Remote;
+use crate::strict::Strict;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_core::strict::{GroupId, StrictBucket};
@@ -16,14 +16,14 @@ use std::time::Duration;
 
 /// Asks a node of another region. The time on the link is added to `timeout`.
 pub(super) async fn ask_remote(
-    node: &Node,
+    node: &Strict,
     remote: &Remote,
     id: GroupId,
     request: StrictRequest,
     timeout: Duration,
 ) -> Option<StrictReply> {
     let transfer = Duration::from_millis(request.row_bytes() as u64 / SLOW_LINK_BYTES_PER_MS);
-    let deadline = node.0.env.now() + timeout + transit(node, remote.region) + transfer;
+    let deadline = node.env.now() + timeout + transit(node, remote.region) + transfer;
     let request = RegionRequest::Strict(Box::new(StrictCall { incarnation: id.incarnation, request }));
     // If the regions have the same numbers, this usually selects the group's shard.
     let partition = PartitionId(id.partition.0 % node.live().partitions() as u16);
@@ -34,13 +34,13 @@ pub(super) async fn ask_remote(
 }
 
 /// How long a small request to a region and its reply may be on the way.
-pub(super) fn transit(node: &Node, region: RegionId) -> Duration {
+pub(super) fn transit(node: &Strict, region: RegionId) -> Duration {
     2 * node.contact(region).round_trip
 }
 
 /// Asks a bucket's homes in another region about their replicas. Returns those that have replied, with `None` for one that has no replica.
 pub(super) async fn describe_region(
-    node: &Node,
+    node: &Strict,
     bucket: &StrictBucket,
     region: RegionId,
 ) -> Vec<(Remote, Option<Description>)> {
@@ -66,7 +66,7 @@ pub(super) async fn describe_region(
 
 /// Serves another region's request.
 pub(crate) async fn serve_region(
-    node: &Node,
+    node: &Strict,
     StrictCall { incarnation, mut request }: StrictCall,
     deadline: Mono,
 ) -> Result<PeerReply, Reason> {
@@ -76,7 +76,7 @@ pub(crate) async fn serve_region(
         return Err(Reason::Unavailable);
     }
     move_rows(&mut request, id.partition);
-    let reply = ask(node, node.id(), id, request, deadline.since(node.0.env.now())).await;
+    let reply = ask(node, node.id(), id, request, deadline.since(node.env.now())).await;
     reply.map(|reply| PeerReply::Strict(Box::new(reply))).ok_or(Reason::Unavailable)
 }
 

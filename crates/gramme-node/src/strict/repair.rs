@@ -9,8 +9,8 @@ use super::{ask, compare};
 use crate::coordinate::within;
 use crate::probe::{Probe, Work};
 use crate::request::Findings;
-use crate::shard::Node;
 use crate::store::rows::{self, KIND_DATA, KIND_ELEMENT};
+use crate::strict::Strict;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -20,14 +20,14 @@ use gramme_wire::strict::{RowPage, StrictReply, StrictRequest};
 use std::time::Duration;
 
 /// Repairs records and their elements. Returns `None` if no other replica can supply them now.
-pub(super) async fn repair_records(node: &Node, replica: &Replica, rows: &[Bytes]) -> Option<()> {
+pub(super) async fn repair_records(node: &Strict, replica: &Replica, rows: &[Bytes]) -> Option<()> {
     for row in rows {
         repair_record(node, replica, row).await?;
     }
     Some(())
 }
 
-async fn repair_record(node: &Node, replica: &Replica, row: &Bytes) -> Option<()> {
+async fn repair_record(node: &Strict, replica: &Replica, row: &Bytes) -> Option<()> {
     let (elements, mut after) = (rows::element_row(row, &[]), None);
     while let Some(end) = repair_page(node, replica, &elements, after, None).await?.end() {
         after = Some(end.clone());
@@ -36,7 +36,7 @@ async fn repair_record(node: &Node, replica: &Replica, row: &Bytes) -> Option<()
 }
 
 /// Rereads all rows, repairs the damaged pages, and compares the rows with the other voters'. Returns `None` if one of them stays damaged.
-pub(super) async fn scrub(node: &Node, replica: &Replica, findings: &mut Findings) -> Option<()> {
+pub(super) async fn scrub(node: &Strict, replica: &Replica, findings: &mut Findings) -> Option<()> {
     let disk = &replica.parts.disk;
     for prefix in SHARED_KINDS.map(|kind| disk.row(kind, &[])) {
         let (mut after, mut has_repaired) = (None, false);
@@ -76,7 +76,7 @@ pub(super) async fn scrub(node: &Node, replica: &Replica, findings: &mut Finding
 }
 
 /// Repairs the damaged rows of a page one by one, since every other replica may have damage elsewhere in that page.
-pub(super) async fn repair_each(node: &Node, replica: &Replica, rows: &[&Bytes]) -> Option<()> {
+pub(super) async fn repair_each(node: &Strict, replica: &Replica, rows: &[&Bytes]) -> Option<()> {
     rows.first()?;
     for row in rows {
         repair_page(node, replica, row, None, Some(row)).await?;
@@ -95,7 +95,7 @@ fn is_decodable(row: &Bytes, value: &Bytes) -> bool {
 
 /// With `only`, the page ends at that row if it exists. If not, the row is removed, even if no scan shows it.
 async fn repair_page(
-    node: &Node,
+    node: &Strict,
     replica: &Replica,
     prefix: &Bytes,
     after: Option<Bytes>,
@@ -113,13 +113,13 @@ async fn repair_page(
     let writer = ranges::replace(&replica.parts, prefix, &page, may_write).await?;
     let gone = only.filter(|&only| page.rows.first().is_none_or(|(first, _)| first != only));
     state_machine.write_past_cache(&writer, gone.map(|row| (row.clone(), None)));
-    node.0.env.probe(Probe::StrictRowsRepaired);
+    node.env.probe(Probe::StrictRowsRepaired);
     Some(page)
 }
 
 /// Asks the other replicas of this region, until one has reached this replica's level.
-async fn fetch(node: &Node, replica: &Replica, request: StrictRequest) -> Option<(u64, RowPage)> {
-    let (env, parts) = (&node.0.env, &replica.parts);
+async fn fetch(node: &Strict, replica: &Replica, request: StrictRequest) -> Option<(u64, RowPage)> {
+    let (env, parts) = (&node.env, &replica.parts);
     let peers: Vec<NodeId> = match replica.bucket.remote {
         Some(_) => {
             node.strict_homes(&replica.bucket.name).into_iter().filter(|&home| home != node.id()).collect()

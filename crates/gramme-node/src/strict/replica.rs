@@ -13,9 +13,9 @@ use super::state_machine::StateMachine;
 use super::{Group, ask, compare, convert, describe, found, leader, members, rebalance, repair};
 use crate::env::Mono;
 use crate::probe::Probe;
-use crate::shard::Node;
 use crate::store::loss;
 use crate::store::rows::{KIND_RAFT_LOG, KIND_STRICT_BUCKET};
+use crate::strict::Strict;
 use bytes::Bytes;
 use futures_util::future::{Either, join, join_all, join3, join5, select};
 use gramme_core::PartitionId;
@@ -57,7 +57,7 @@ impl Parts {
     /// Asks another replica of the group, in any region.
     pub(super) async fn ask(
         &self,
-        node: &Node,
+        node: &Strict,
         to: ReplicaId,
         request: StrictRequest,
         timeout: Duration,
@@ -79,7 +79,7 @@ impl Replica {
         voters.into_iter().filter(|voter| voter.node != self.id().node).collect()
     }
 
-    pub(super) async fn describe(&self, node: &Node) -> Description {
+    pub(super) async fn describe(&self, node: &Strict) -> Description {
         let (id, Parts { disk, log, state_machine, .. }) = (self.id(), &self.parts);
         let bucket = disk.get(KIND_STRICT_BUCKET).await.ok().map(Option::unwrap_or_default);
         Description {
@@ -96,7 +96,7 @@ impl Replica {
 }
 
 /// Runs this node's replicas of a bucket, one after another, until the group is retired.
-pub(super) async fn run_loop(node: &Node, group: &Group) -> Option<()> {
+pub(super) async fn run_loop(node: &Strict, group: &Group) -> Option<()> {
     let bucket = &group.bucket;
     // The group before a recovery may have left writes that the engine does not show yet.
     Disk::at(node, bucket.group).sync().await;
@@ -112,14 +112,14 @@ pub(super) async fn run_loop(node: &Node, group: &Group) -> Option<()> {
 }
 
 /// Deletes the node's replica, if it has one. Creates an empty one once the node is a home.
-async fn replace(node: &Node, group: &Group, is_unusable: bool) {
+async fn replace(node: &Strict, group: &Group, is_unusable: bool) {
     let disk = Disk::at(node, group.bucket.group);
     if disk.has_rows().await {
         // If the group cannot go on without this replica, its rows may be the last ones.
         while is_unusable && !has_other_leader(node, &group.bucket).await {
             node.sleep_with_jitter(IDLE_MS).await;
         }
-        node.0.env.probe(Probe::StrictReplicaDeleted);
+        node.env.probe(Probe::StrictReplicaDeleted);
     }
     disk.wipe().await;
     group.has_rows.set(false);
@@ -127,13 +127,13 @@ async fn replace(node: &Node, group: &Group, is_unusable: bool) {
         node.sleep_with_jitter(BUSY_MS).await;
     }
     group.has_rows.set(true);
-    let replica = disk.replica_row(ReplicaId { node: node.id(), disk: node.0.env.random() }, None, None);
+    let replica = disk.replica_row(ReplicaId { node: node.id(), disk: node.env.random() }, None, None);
     let loss = unhandled_loss(node, &disk).await.map(|(row, value)| (row, Some(value)));
     let batch = disk.writable().await.write(loss.into_iter().chain([replica]));
     disk.durable(batch).await;
 }
 
-async fn has_other_leader(node: &Node, bucket: &StrictBucket) -> bool {
+async fn has_other_leader(node: &Strict, bucket: &StrictBucket) -> bool {
     if let Some(region) = bucket.region() {
         let described = describe_region(node, bucket, region).await;
         return described.into_iter().filter_map(|(_, other)| other).any(|other| other.leader.is_some());
@@ -150,11 +150,11 @@ async fn has_other_leader(node: &Node, bucket: &StrictBucket) -> bool {
 }
 
 /// Returns `None` if the node has no replica. One from before a recovery counts as damaged.
-async fn open(node: &Node, bucket: &StrictBucket, disk: &Rc<Disk>) -> Result<Option<Parts>, Damaged> {
+async fn open(node: &Strict, bucket: &StrictBucket, disk: &Rc<Disk>) -> Result<Option<Parts>, Damaged> {
     if unhandled_loss(node, disk).await.is_some() {
         return Err(disk.damaged(KIND_RAFT_LOG));
     }
-    let log = Log::open(disk, node.0.options.upkeep.strict_log_bytes / LOG_SHARE_IN_MEMORY).await?;
+    let log = Log::open(disk, node.options.upkeep.strict_log_bytes / LOG_SHARE_IN_MEMORY).await?;
     let Some(log) = log.filter(|log| log.replica().id.node == node.id()) else { return Ok(None) };
     if log.replica().incarnation != bucket.group.incarnation {
         disk.has_damaged_log.set(true);
@@ -177,9 +177,9 @@ async fn open(node: &Node, bucket: &StrictBucket, disk: &Rc<Disk>) -> Result<Opt
     }))
 }
 
-pub(super) async fn unhandled_loss(node: &Node, disk: &Disk) -> Option<(Bytes, Bytes)> {
+pub(super) async fn unhandled_loss(node: &Strict, disk: &Disk) -> Option<(Bytes, Bytes)> {
     loop {
-        match loss::unhandled(&node.0.env, disk.group.partition.0).await {
+        match loss::unhandled(&node.env, disk.group.partition.0).await {
             Ok(marker) => return marker,
             Err(_) => disk.pause().await,
         }
@@ -187,13 +187,13 @@ pub(super) async fn unhandled_loss(node: &Node, disk: &Disk) -> Option<(Bytes, B
 }
 
 /// Runs a replica until the group has removed it or is retired, or its log turns out to be damaged.
-async fn serve(node: &Node, group: &Group, parts: Parts) {
+async fn serve(node: &Strict, group: &Group, parts: Parts) {
     let Some(consensus) = Consensus::start(node, &parts).await else {
         return assert!(parts.disk.has_damaged_log.get(), "Raft starts on an intact log");
     };
     // A node that restarts often must reread its rows too.
-    let first_reread = Duration::from_millis(node.0.env.random() % node.0.options.upkeep.scrub_ms.max(1));
-    let (bucket, reread_at) = (group.bucket.clone(), Cell::new(node.0.env.now() + first_reread));
+    let first_reread = Duration::from_millis(node.env.random() % node.options.upkeep.scrub_ms.max(1));
+    let (bucket, reread_at) = (group.bucket.clone(), Cell::new(node.env.now() + first_reread));
     let replica = Rc::new(Replica {
         placement: node.strict_placement(&bucket.name),
         bucket,
@@ -234,16 +234,16 @@ async fn serve(node: &Node, group: &Group, parts: Parts) {
 }
 
 /// Founds the group, if this replica is a founder. One with another id may be empty because it has replaced a lost one.
-async fn initialize(node: &Node, replica: &Replica) {
+async fn initialize(node: &Strict, replica: &Replica) {
     let founders = &replica.bucket.founders;
     if let Some(position) = founders.iter().position(|&founder| founder == replica.id()) {
         // The others step in only if the first has failed, since each of them would begin an election.
-        node.0.env.sleep_until(node.0.env.now() + FOUNDER_DELAY * position as u32).await;
+        node.env.sleep_until(node.env.now() + FOUNDER_DELAY * position as u32).await;
         replica.consensus.initialize(founders).await;
     }
 }
 
-async fn follow_ring_loop(node: &Node, replica: &Replica) {
+async fn follow_ring_loop(node: &Strict, replica: &Replica) {
     loop {
         replica.consensus.wait_until_leading().await;
         let is_changing = members::follow_ring(node, replica).await;
@@ -251,11 +251,11 @@ async fn follow_ring_loop(node: &Node, replica: &Replica) {
     }
 }
 
-async fn repair_loop(node: &Node, replica: &Replica) {
+async fn repair_loop(node: &Strict, replica: &Replica) {
     let (has_damaged_rows, mut pause_ms) = (&replica.parts.disk.has_damaged_rows, IDLE_MS);
     loop {
         node.sleep_with_jitter(pause_ms).await;
-        let (now, interval) = (node.0.env.now(), Duration::from_millis(node.0.options.upkeep.scrub_ms));
+        let (now, interval) = (node.env.now(), Duration::from_millis(node.options.upkeep.scrub_ms));
         if !has_damaged_rows.get() && now < replica.reread_at.get() {
             continue;
         }
@@ -267,13 +267,13 @@ async fn repair_loop(node: &Node, replica: &Replica) {
 }
 
 /// Purges the log. Resolves once the replica must be deleted.
-async fn maintain(node: &Node, replica: &Replica) {
+async fn maintain(node: &Strict, replica: &Replica) {
     let Parts { disk, log, outgoing_copies, .. } = &replica.parts;
     let mut last_entry = None;
     while !disk.has_damaged_log.get() && !members::is_removed(node, replica).await {
         // The receiver of a copy needs all entries since its beginning.
         let factor = if Rc::weak_count(outgoing_copies) > 0 { LOG_FACTOR_DURING_COPIES } else { 1 };
-        if let Some(last) = log.purgeable(node.0.options.upkeep.strict_log_bytes * factor) {
+        if let Some(last) = log.purgeable(node.options.upkeep.strict_log_bytes * factor) {
             replica.consensus.purge_log(last).await;
         }
         let is_idle = std::mem::replace(&mut last_entry, log.last()) == log.last();

@@ -18,7 +18,7 @@ use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::request::{Get, Restore, RowResult, StrictRestore};
 use crate::saved::{EXPIRY_TOLERANCE_MS, RowId, are_same};
-use crate::shard::Node;
+use crate::strict::Strict;
 use futures_util::future::join_all;
 use gramme_core::bucket::Mode;
 use gramme_core::strict::StrictBucket;
@@ -28,7 +28,7 @@ use std::time::Duration;
 
 /// Restores the rows at once, and returns the result of each.
 pub(crate) async fn restore(
-    node: &Node,
+    node: &Strict,
     restore: StrictRestore,
     deadline: Mono,
 ) -> Result<Vec<Result<RowResult, Failure>>, Failure> {
@@ -47,12 +47,12 @@ pub(crate) async fn restore(
 }
 
 /// Notes that the bucket has had the values of these rows.
-pub(crate) async fn mark_restored(node: &Node, bucket: &str, rows: &[RowId]) -> Result<(), Failure> {
+pub(crate) async fn mark_restored(node: &Strict, bucket: &str, rows: &[RowId]) -> Result<(), Failure> {
     marker::add_rows(node, bucket, rows, mark_deadline(node)).await
 }
 
 async fn restore_row(
-    node: &Node,
+    node: &Strict,
     Restore { key, record }: &Restore,
     is_known: bool,
     deadline: Mono,
@@ -66,10 +66,10 @@ async fn restore_row(
             return Ok(RowResult::Empty);
         };
         let expect =
-            if got.record.is_empty() { Expect::Absent } else { Expect::Tag(got.etag(node.0.env.level())) };
+            if got.record.is_empty() { Expect::Absent } else { Expect::Tag(got.etag(node.env.level())) };
         // Redis commands all have the same request id, so with the saved one this put could pass for a retry.
         let saved = Put { expect: Some(expect), request: new_request(node), ..saved };
-        match put(node, saved, None, Arrival::from_here(node.0.env.now()), deadline).await {
+        match put(node, saved, None, Arrival::from_here(node.env.now()), deadline).await {
             Err(Failure { reason: Reason::Unexpected, .. }) => {}
             result => return result.map(|_| RowResult::Changed),
         }
@@ -114,28 +114,28 @@ fn value_of(resolved: &Record, now_ms: u64) -> Option<&Sibling> {
     if let View::One(value) = resolved.view(Mode::Lww, now_ms) { Some(value) } else { None }
 }
 
-fn new_request(node: &Node) -> RequestId {
-    RequestId(u128::from(node.0.env.random()) << 64 | u128::from(node.0.env.random()))
+fn new_request(node: &Strict) -> RequestId {
+    RequestId(u128::from(node.env.random()) << 64 | u128::from(node.env.random()))
 }
 
 /// Returns the index up to which the survivor of a recovery certainly has the writes of the open bucket. Its later entries may never
 /// have been committed.
-pub(crate) async fn surviving_index(node: &Node, survivor: NodeId, bucket: &StrictBucket) -> Option<u64> {
+pub(crate) async fn surviving_index(node: &Strict, survivor: NodeId, bucket: &StrictBucket) -> Option<u64> {
     let replica = describe(node, survivor, bucket.group).await??;
     replica.bucket.filter(|state| state.stage.is_open())?;
     Some(replica.applied.last?.index)
 }
 
 /// Notes in a recovered bucket which writes of its former group it has had. If that fails, a restore takes them all for lost.
-pub(crate) async fn mark_recovery(node: &Node, former: &StrictBucket, surviving_index: Option<u64>) {
+pub(crate) async fn mark_recovery(node: &Strict, former: &StrictBucket, surviving_index: Option<u64>) {
     if let Some(index) = surviving_index {
         let (group, deadline) = (former.group.incarnation, mark_deadline(node));
         let _ = marker::set_surviving_index(node, &former.name, group, index, deadline).await;
     }
 }
 
-fn mark_deadline(node: &Node) -> Mono {
-    node.0.env.now() + node.timeouts().scale(MARK_TIMEOUT)
+fn mark_deadline(node: &Strict) -> Mono {
+    node.env.now() + node.timeouts().scale(MARK_TIMEOUT)
 }
 
 const MARK_TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,21 +2,21 @@
 
 use super::remote::ask_remote;
 use super::{Group, ask, describe_timeout, is_responsive};
-use crate::shard::Node;
 use crate::shard::state::Source;
+use crate::strict::Strict;
 use futures_util::future::join_all;
 use gramme_core::strict::StrictBucket;
 use gramme_wire::Reason;
 use gramme_wire::strict::{StrictReply, StrictRequest};
 
 /// Aborts the script that the bucket's leader runs. Returns whether there was one.
-pub(crate) async fn kill_script(node: &Node, bucket: &str) -> bool {
+pub(crate) async fn kill_script(node: &Strict, bucket: &str) -> bool {
     let Some(group) = Group::named(node, bucket) else { return false };
     ask_leaders(node, &group.bucket, true).await.iter().any(|(_, running_ms)| running_ms.is_some())
 }
 
 /// Explains a timeout, if the bucket has a leader that runs a script.
-pub(super) async fn running_script(node: &Node, bucket: &StrictBucket) -> Option<Reason> {
+pub(super) async fn running_script(node: &Strict, bucket: &StrictBucket) -> Option<Reason> {
     let replies = ask_leaders(node, bucket, false).await;
     let (leader, running_ms) =
         replies.into_iter().find_map(|(leader, running_ms)| Some((leader, running_ms?)))?;
@@ -31,7 +31,7 @@ pub(super) async fn running_script(node: &Node, bucket: &StrictBucket) -> Option
 }
 
 /// Returns the homes that believe that they lead, each with the time for which it has run a script.
-async fn ask_leaders(node: &Node, bucket: &StrictBucket, kill: bool) -> Vec<(Source, Option<u64>)> {
+async fn ask_leaders(node: &Strict, bucket: &StrictBucket, kill: bool) -> Vec<(Source, Option<u64>)> {
     let ask = async |home: Source| {
         let (request, timeout) = (StrictRequest::Script { kill }, describe_timeout(node));
         let reply = match &home {

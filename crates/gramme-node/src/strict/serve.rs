@@ -7,7 +7,7 @@ use super::{Group, ask_peer, compare, convert, copy, learners, ranges, repair};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::strict::Strict;
 use gramme_core::Key;
 use gramme_wire::strict::{
     LogEntry, Output, Payload, RaftRequest, Served, StrictReply, StrictRequest, Submission, Work,
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// Returns `None` to refuse the request. Its sender then tries again, or elsewhere.
 pub(super) async fn serve(
-    node: &Node,
+    node: &Strict,
     group: &Group,
     request: StrictRequest,
     deadline: Mono,
@@ -33,7 +33,7 @@ pub(super) async fn serve(
         StrictRequest::Prepare => None,
         StrictRequest::Script { kill } => {
             let leader = replica.filter(|replica| replica.consensus.leading_term().is_some())?;
-            Some(StrictReply::Script { running_ms: leader.queue.script(kill, node.0.env.now()) })
+            Some(StrictReply::Script { running_ms: leader.queue.script(kill, node.env.now()) })
         }
         StrictRequest::CheckEmpty { regions } => {
             let is_empty =
@@ -88,7 +88,7 @@ fn has_room(parts: &Parts) -> bool {
 
 /// Queues a submission if this replica leads. Otherwise passes it to the leader, if `may_relay` is set.
 async fn submit(
-    node: &Node,
+    node: &Strict,
     replica: &Replica,
     submission: Submission,
     may_relay: bool,
@@ -99,7 +99,7 @@ async fn submit(
         let result = match submission {
             Submission::Read(Work::Watch(key, tag)) => watch(node, replica, key, tag, deadline).await?,
             Submission::Read(Work::AwaitRegions { index, regions }) => {
-                let until = node.0.env.now() + Duration::from_millis(WATCH_MS);
+                let until = node.env.now() + Duration::from_millis(WATCH_MS);
                 Served::Done(Ok(Output::Number(
                     learners::await_regions(node, replica, index, regions, until).await,
                 )))
@@ -109,25 +109,23 @@ async fn submit(
         return Some(StrictReply::Served { leader: node.id(), result });
     }
     let leader = consensus.leader().filter(|leader| may_relay && leader.node != node.id())?;
-    node.0.env.probe(Probe::StrictRunRelayed);
+    node.env.probe(Probe::StrictRunRelayed);
     let (request, timeout) =
-        (StrictRequest::Submit { submission, may_relay: false }, deadline.since(node.0.env.now()));
+        (StrictRequest::Submit { submission, may_relay: false }, deadline.since(node.env.now()));
     consensus.while_leader_stays(ask_peer(node, leader.node, replica.bucket.group, request, timeout)).await?
 }
 
-async fn queue(node: &Node, replica: &Replica, submission: Submission, deadline: Mono) -> Option<Served> {
+async fn queue(node: &Strict, replica: &Replica, submission: Submission, deadline: Mono) -> Option<Served> {
     let follower =
         if let Submission::ReadWithVote(id, vote, _) = submission { Some((id, vote)) } else { None };
     let (task, ticket) = Task::from_submission(submission)?;
-    within(node, deadline, replica.queue.push(task, ticket, follower, node.0.env.now(), deadline)?)
-        .await?
-        .ok()
+    within(node, deadline, replica.queue.push(task, ticket, follower, node.env.now(), deadline)?).await?.ok()
 }
 
 /// Reads a key's tag in a round. If it is the known one, waits a while for the record to change.
-async fn watch(node: &Node, replica: &Replica, key: Key, known: u64, deadline: Mono) -> Option<Served> {
-    let (store, row) = (&node.0.store, data_row(node, replica.bucket.group, &key));
-    let (watcher, until) = (store.watch(&row), node.0.env.now() + Duration::from_millis(WATCH_MS));
+async fn watch(node: &Strict, replica: &Replica, key: Key, known: u64, deadline: Mono) -> Option<Served> {
+    let (store, row) = (&node.store, data_row(node, replica.bucket.group, &key));
+    let (watcher, until) = (store.watch(&row), node.env.now() + Duration::from_millis(WATCH_MS));
     let served = queue(node, replica, Submission::Read(Work::Watch(key, known)), deadline).await?;
     if served != Served::Done(Ok(Output::Number(known)))
         || !replica.consensus.while_leader_stays(watcher.next(until)).await?

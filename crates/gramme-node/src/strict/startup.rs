@@ -6,7 +6,7 @@
 
 use super::describe;
 use super::replica::Parts;
-use crate::shard::Node;
+use crate::strict::Strict;
 use futures_util::future::join_all;
 use gramme_core::NodeId;
 use gramme_wire::strict::LogId;
@@ -39,13 +39,13 @@ impl Startup {
 }
 
 /// Resolves once the replica has caught up with every peer that replies.
-pub(super) async fn check(node: &Node, parts: &Parts) {
+pub(super) async fn check(node: &Strict, parts: &Parts) {
     let peers: Vec<NodeId> = parts.startup.ahead.borrow().keys().copied().collect();
     join_all(peers.into_iter().map(|peer| catch_up_with(node, parts, peer))).await;
 }
 
-async fn catch_up_with(node: &Node, parts: &Parts, peer: NodeId) {
-    let (env, mut heard_at, mut target) = (&node.0.env, node.0.env.now(), None);
+async fn catch_up_with(node: &Strict, parts: &Parts, peer: NodeId) {
+    let (env, mut heard_at, mut target) = (&node.env, node.env.now(), None);
     while env.now().since(heard_at) < node.timeouts().scale(SILENCE) {
         if let Some(description) = describe(node, peer, parts.disk.group).await {
             // A learner cannot win an election, so waiting for its log could block all others for good.

@@ -6,7 +6,7 @@ use super::remote::describe_region;
 use super::{Group, ask, describe, describe_timeout, is_responsive};
 use crate::env::Mono;
 use crate::request::{Located, Role, StrictReplica, StrictStatus, Voters};
-use crate::shard::Node;
+use crate::strict::Strict;
 use futures_util::future::{join, join_all};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::paxos::majority;
@@ -18,12 +18,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Describes this node's replica, if one is running.
-pub(crate) async fn own_replica(node: &Node, group: GroupId) -> Option<Description> {
+pub(crate) async fn own_replica(node: &Strict, group: GroupId) -> Option<Description> {
     describe(node, node.id(), group).await.flatten()
 }
 
 /// Returns the node that a majority follows, if the voters are in this region. It does not wait for homes that are silent.
-pub(super) async fn leader(node: &Node, bucket: &StrictBucket) -> Option<NodeId> {
+pub(super) async fn leader(node: &Strict, bucket: &StrictBucket) -> Option<NodeId> {
     let mut replies = Replies::default();
     let homes = node
         .strict_homes(&bucket.name)
@@ -33,12 +33,12 @@ pub(super) async fn leader(node: &Node, bucket: &StrictBucket) -> Option<NodeId>
     replies.leader(bucket).map(|leader| leader.node)
 }
 
-pub(crate) async fn statuses(node: &Node) -> Vec<StrictStatus> {
+pub(crate) async fn statuses(node: &Strict) -> Vec<StrictStatus> {
     let buckets = node.strict_buckets().all().to_vec();
     join_all(buckets.iter().map(|bucket| status(node, bucket))).await
 }
 
-async fn status(node: &Node, bucket: &StrictBucket) -> StrictStatus {
+async fn status(node: &Strict, bucket: &StrictBucket) -> StrictStatus {
     let regions = bucket.region().map_or_else(|| node.linked_regions(), |region| vec![region]);
     let ((local, committed), remote) = join(observe(node, bucket), ask_regions(node, bucket, regions)).await;
     let voters = bucket.region().map_or(&local, |region| &remote[&region]);
@@ -86,8 +86,8 @@ async fn status(node: &Node, bucket: &StrictBucket) -> StrictStatus {
 ///
 /// A lag in entries does not say how long a voter needs for them: they may be large, or come as a copy of all rows. So this asks again
 /// until the voters have applied that entry and have a leader, but only for [`SETTLING`]. Under steady load, that takes one heartbeat.
-async fn observe(node: &Node, bucket: &StrictBucket) -> (Replies, Option<LogId>) {
-    let (env, until) = (&node.0.env, node.0.env.now() + SETTLING);
+async fn observe(node: &Strict, bucket: &StrictBucket) -> (Replies, Option<LogId>) {
+    let (env, until) = (&node.env, node.env.now() + SETTLING);
     let mut replies = Replies::from_group(node, bucket).await;
     let committed = replies.most_applied().and_then(|replica| replica.applied.last);
     while bucket.remote.is_none() && env.now() < until && replies.may_settle(node, bucket, committed) {
@@ -98,7 +98,7 @@ async fn observe(node: &Node, bucket: &StrictBucket) -> (Replies, Option<LogId>)
 }
 
 /// Returns the node with the longest log. Fails if the group can still do without a recovery, or another region has a longer log.
-pub(crate) async fn best_survivor(node: &Node, bucket: &StrictBucket) -> Result<NodeId, String> {
+pub(crate) async fn best_survivor(node: &Strict, bucket: &StrictBucket) -> Result<NodeId, String> {
     let (mut local, name) = (Replies::default(), &bucket.name);
     if let Some(region) = bucket.region().filter(|region| {
         node.current_regions().contains(region) && !node.connected_regions().contains(region)
@@ -154,7 +154,7 @@ pub(crate) async fn best_survivor(node: &Node, bucket: &StrictBucket) -> Result<
 
 /// Returns the replies of the running replicas in each of these regions.
 async fn ask_regions(
-    node: &Node,
+    node: &Strict,
     bucket: &StrictBucket,
     regions: Vec<RegionId>,
 ) -> BTreeMap<RegionId, Replies> {
@@ -173,7 +173,7 @@ struct Replies(BTreeMap<NodeId, Option<StrictReply>>);
 
 impl Replies {
     /// Asks the bucket's homes, and the voters that are no longer homes.
-    async fn from_group(node: &Node, bucket: &StrictBucket) -> Replies {
+    async fn from_group(node: &Strict, bucket: &StrictBucket) -> Replies {
         let mut replies = Replies::default();
         replies.ask(node, bucket, node.strict_homes(&bucket.name).into_iter()).await;
         let voters = replies.voters(bucket).into_iter().flatten().map(|voter| voter.node);
@@ -182,7 +182,7 @@ impl Replies {
     }
 
     /// Asks those of the nodes that have not been asked yet.
-    async fn ask(&mut self, node: &Node, bucket: &StrictBucket, nodes: impl Iterator<Item = NodeId>) {
+    async fn ask(&mut self, node: &Strict, bucket: &StrictBucket, nodes: impl Iterator<Item = NodeId>) {
         let new: BTreeSet<NodeId> = nodes.filter(|peer| !self.0.contains_key(peer)).collect();
         let ask = async |peer| {
             (peer, ask(node, peer, bucket.group, StrictRequest::Describe, describe_timeout(node)).await)
@@ -246,7 +246,7 @@ impl Replies {
     }
 
     /// Whether a moment may improve the replies: an election is due, a voter is behind, or a node that is up was too busy to reply.
-    fn may_settle(&self, node: &Node, bucket: &StrictBucket, committed: Option<LogId>) -> bool {
+    fn may_settle(&self, node: &Strict, bucket: &StrictBucket, committed: Option<LogId>) -> bool {
         self.has_majority(bucket) && self.leader(bucket).is_none()
             || self.running().any(|replica| replica.is_voter && replica.applied.last < committed)
             || self.0.iter().any(|(&peer, reply)| reply.is_none() && is_responsive(node, peer))
@@ -254,9 +254,9 @@ impl Replies {
 }
 
 /// Reads a key's record at each of its bucket's homes.
-pub(crate) async fn locate(node: &Node, key: &Key, deadline: Mono) -> Result<Located, Failure> {
+pub(crate) async fn locate(node: &Strict, key: &Key, deadline: Mono) -> Result<Located, Failure> {
     let id = Group::named(node, key.bucket()).ok_or(Failure::not_applied(Reason::Unavailable))?.bucket.group;
-    let (row, timeout) = (data_row(node, id, key), deadline.since(node.0.env.now()));
+    let (row, timeout) = (data_row(node, id, key), deadline.since(node.env.now()));
     let read = async |home: NodeId| {
         let fetch = StrictRequest::Fetch { prefix: row.clone(), after: None, rows_max: 1 };
         let Some(StrictReply::Fetched { page, .. }) = ask(node, home, id, fetch, timeout).await else {

@@ -4,7 +4,7 @@
 //! no TTL.
 
 use crate::clocks::UNDECIDED_MAX;
-use crate::shard::Node;
+use crate::strict::Strict;
 use gramme_core::collection::EditOp;
 use gramme_core::{Record, Stamp};
 use gramme_wire::{Op, Put, Reason};
@@ -18,11 +18,11 @@ pub(super) struct RoundTime {
 }
 
 impl RoundTime {
-    pub(super) fn read(node: &Node) -> RoundTime {
-        match node.0.env.time_in_doubt() {
+    pub(super) fn read(node: &Strict) -> RoundTime {
+        match node.env.time_in_doubt() {
             Some(span) => RoundTime { now_ms: *span.start(), latest_ms: Some(*span.end()) },
             // The hybrid clock may be seconds ahead of that, and differs between the leaders.
-            None => RoundTime { now_ms: node.0.env.time_ms(), latest_ms: None },
+            None => RoundTime { now_ms: node.env.time_ms(), latest_ms: None },
         }
     }
 
@@ -31,18 +31,18 @@ impl RoundTime {
     }
 
     /// A TTL is stored relative to this, so it must not lie in the future.
-    pub(super) fn value_stamp(self, node: &Node) -> Stamp {
+    pub(super) fn value_stamp(self, node: &Strict) -> Stamp {
         let stamp = node.next_stamp();
-        let now_ms = if self.is_in_doubt() { self.now_ms } else { node.0.env.time_ms() };
+        let now_ms = if self.is_in_doubt() { self.now_ms } else { node.env.time_ms() };
         if stamp.ms() > now_ms { Stamp::from_ms(now_ms) } else { stamp }
     }
 
     /// A tombstone is removed a fixed time after this, so it must not lie in the past.
-    pub(super) fn tombstone_stamp(self, node: &Node) -> Stamp {
+    pub(super) fn tombstone_stamp(self, node: &Strict) -> Stamp {
         node.next_stamp().max(Stamp::from_ms(self.latest_ms.unwrap_or(0)))
     }
 
-    pub(super) fn stamp_for(self, node: &Node, put: &Put) -> Stamp {
+    pub(super) fn stamp_for(self, node: &Strict, put: &Put) -> Stamp {
         if matches!(put.op, Op::Delete { .. }) { self.tombstone_stamp(node) } else { self.value_stamp(node) }
     }
 
@@ -64,8 +64,8 @@ impl RoundTime {
 }
 
 /// Gives a node that has just started a moment to learn the time.
-pub(super) async fn wait_after_start(node: &Node) {
-    let (env, until) = (&node.0.env, node.0.startup.began.get() + UNDECIDED_MAX + Duration::from_secs(1));
+pub(super) async fn wait_after_start(node: &Strict) {
+    let (env, until) = (&node.env, node.opened_at + UNDECIDED_MAX + Duration::from_secs(1));
     while env.now() < until && env.time_in_doubt().is_some() {
         env.sleep_until(env.now() + Duration::from_millis(20)).await;
     }

@@ -7,8 +7,8 @@ use super::{change_id, kept, send, send_local, split_by_shard};
 use crate::coordinate::{self, BatchBuilder, Origin, PendingWrite, WriteBatch};
 use crate::env::Mono;
 use crate::replica::Decided;
-use crate::shard::Node;
 use crate::store::large::Prepared;
+use crate::transact::Transactor;
 use futures_util::future::{join, join_all};
 use gramme_core::PartitionId;
 use gramme_core::limits::{BULK_FROM, REQUEST_MS, REQUEST_MS_MAX};
@@ -22,12 +22,12 @@ use std::time::Duration;
 /// A change's partition, whether its round holds the lock, and its write (`None` if it must pass the fence first).
 type Started<'n> = (PartitionId, bool, Option<Result<PendingWrite<'n>, Failure>>);
 
-pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadline: Mono) {
+pub(super) async fn apply(node: &Transactor, from: Address, mut commit: Commit, deadline: Mono) {
     let _in_flight = node.track_in_flight();
     node.beat();
     node.observe(commit.stamp);
     let changes = own_changes(node, from, &mut commit, deadline);
-    let (locks, owner) = (&node.0.locks, commit.owner);
+    let (locks, owner) = (&node.locks, commit.owner);
     let mut prepared = Vec::new();
     for change in changes.iter().filter(|change| commit.again.is_none() && may_be_bulk(node, change)) {
         prepared.extend(Box::pin(rehearse(node, change, &commit)).await);
@@ -38,7 +38,7 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
     }
     let bulk_ms = bulk_ms(&changes);
     let (batches, singles) =
-        node.0.env.with_one_clock_reading(|| store_batches(node, &changes, &commit, bulk_ms));
+        node.env.with_one_clock_reading(|| store_batches(node, &changes, &commit, bulk_ms));
     let mut started = Vec::with_capacity(singles.len());
     for &(partition, change) in &singles {
         let (holds_lock, is_trusted) = lock_state(node, partition, change, &commit);
@@ -59,7 +59,7 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
     }
     if commit.batch > 0 {
         let this_node = node.clone();
-        node.0.store.when_durable(commit.batch, move |synced| {
+        node.store.when_durable(commit.batch, move |synced| {
             synced.into_iter().for_each(|()| {
                 _ = send(&this_node, from, Transact::Committed { owner, results: Vec::new() })
             });
@@ -88,12 +88,12 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
     }
 }
 
-fn may_be_bulk(node: &Node, Change { partition, put, .. }: &Change) -> bool {
+fn may_be_bulk(node: &Transactor, Change { partition, put, .. }: &Change) -> bool {
     put.op.edits().is_some_and(|edits| edits.list.len() >= BULK_FROM)
         || node.home(*partition).is_some_and(|home| home.involves_large(&put.key, None))
 }
 
-async fn rehearse(node: &Node, change: &Arc<Change>, commit: &Commit) -> Option<Rc<Prepared>> {
+async fn rehearse(node: &Transactor, change: &Arc<Change>, commit: &Commit) -> Option<Rc<Prepared>> {
     let (home, settings) = (node.home(change.partition)?, node.settings(change.put.key.bucket()));
     let settings = Decided::settings(settings, &change.put.op);
     home.rehearse_change(change.clone(), settings, decided(commit, change)).await
@@ -101,7 +101,7 @@ async fn rehearse(node: &Node, change: &Arc<Change>, commit: &Commit) -> Option<
 
 /// Stores and sends the changes that can be replicated in batches. Returns the batches, and the other changes.
 fn store_batches<'c>(
-    node: &Node,
+    node: &Transactor,
     changes: &'c [Arc<Change>],
     commit: &Commit,
     bulk_ms: u64,
@@ -118,8 +118,8 @@ fn store_batches<'c>(
 }
 
 /// Returns whether the round holds the lock of a change's key, and whether the change may therefore skip the fence.
-fn lock_state(node: &Node, partition: PartitionId, change: &Change, commit: &Commit) -> (bool, bool) {
-    let locks = &node.0.locks;
+fn lock_state(node: &Transactor, partition: PartitionId, change: &Change, commit: &Commit) -> (bool, bool) {
+    let locks = &node.locks;
     let holds_lock = locks.table.borrow().holds(partition, &change.put.key, commit.owner);
     let is_certain = locks.tenures.borrow().get(&commit.owner).is_some_and(|tenure| !tenure.is_doubtful);
     (
@@ -130,7 +130,7 @@ fn lock_state(node: &Node, partition: PartitionId, change: &Change, commit: &Com
 
 /// Returns the changes that this shard must store. If this is the original commit, also keeps a copy of the changes that belong to
 /// transactions. If it is a resent one, forwards the other changes to the shards that own them.
-fn own_changes(node: &Node, from: Address, commit: &mut Commit, deadline: Mono) -> Vec<Arc<Change>> {
+fn own_changes(node: &Transactor, from: Address, commit: &mut Commit, deadline: Mono) -> Vec<Arc<Change>> {
     if commit.again.is_none() {
         kept::keep(node, commit);
         commit.changes.retain(|change| change.primary == node.address());
@@ -149,19 +149,19 @@ pub(super) fn decided(commit: &Commit, change: &Change) -> Decided {
 /// Appends a change, and sends it to the other homes. If the record already has the change, it is only sent. `bulk_ms` is the
 /// [`bulk_ms`] of the changes that are stored along with it.
 pub(super) async fn begin<'n>(
-    node: &'n Node,
+    node: &'n Transactor,
     partition: PartitionId,
     put: &Put,
     decided: Decided,
     bulk_ms: u64,
 ) -> Result<PendingWrite<'n>, Failure> {
-    let is_locked = node.0.locks.table.borrow().is_locked_exclusively(partition, &put.key);
+    let is_locked = node.locks.table.borrow().is_locked_exclusively(partition, &put.key);
     assert!(is_locked, "a change is stored only under its key's lock");
-    let own = node.home(partition).and_then(|home| node.0.store.cached(&home.row(&put.key)));
+    let own = node.home(partition).and_then(|home| node.store.cached(&home.row(&put.key)));
     let replaces = put.op.edits().is_none_or(|edits| edits.clears);
     let replaced = own.iter().filter(|_| replaces).flat_map(|own| own.large_collections());
     let removal_ms: u64 = replaced.map(|elements| gramme_core::limits::elements_ms(elements.len(), 0)).sum();
-    let deadline = node.0.env.now() + quorum_timeout(node, put.work_ms() + removal_ms + bulk_ms);
+    let deadline = node.env.now() + quorum_timeout(node, put.work_ms() + removal_ms + bulk_ms);
     coordinate::begin_as_primary(node, partition, put, Origin::Round(decided), deadline).await
 }
 
@@ -173,6 +173,6 @@ pub(super) fn bulk_ms(changes: &[Arc<Change>]) -> u64 {
 }
 
 /// Returns how long a primary waits for W nodes, if each may be busy for `work_ms`.
-pub(super) fn quorum_timeout(node: &Node, work_ms: u64) -> Duration {
+pub(super) fn quorum_timeout(node: &Transactor, work_ms: u64) -> Duration {
     node.timeouts().scale_request((REQUEST_MS + 2 * work_ms).min(REQUEST_MS_MAX)).max(node.extra_time())
 }

@@ -1,6 +1,6 @@
 //! Chooses a partition's next primary when some nodes have turned out to be unfit.
 
-use crate::shard::Node;
+use crate::transact::Transactor;
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::transact::Insist;
 
@@ -20,7 +20,7 @@ impl Avoided {
     }
 
     /// Returns the node to use as a partition's primary, and whether it must take over.
-    pub(super) fn choose_primary(&self, node: &Node, partition: PartitionId) -> (NodeId, Insist) {
+    pub(super) fn choose_primary(&self, node: &Transactor, partition: PartitionId) -> (NodeId, Insist) {
         let first = node.first_reachable(partition, &[]).unwrap_or(node.id());
         if !self.contains(first) {
             return (first, Insist::No);

@@ -6,15 +6,20 @@
 use super::queue;
 use super::round::Round;
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::shard::state::{Coalescing, Job, QueueName, RunClass, Turn};
+use crate::transact::Transactor;
 use gramme_core::Key;
 use gramme_core::limits::ROUND_RUNS_MAX;
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Returns the class of a queue's runs, if they may join a coalesced round.
-pub(super) fn classify(node: &Node, (key, r, w): &QueueName, waiting: &VecDeque<Job>) -> Option<RunClass> {
+pub(super) fn classify(
+    node: &Transactor,
+    (key, r, w): &QueueName,
+    waiting: &VecDeque<Job>,
+) -> Option<RunClass> {
     let job = waiting.front().filter(|_| waiting.len() == 1)?;
     let (program, run) = (&job.program, job.program.run());
     let (words, bytes) = run.size();
@@ -38,8 +43,8 @@ pub(super) fn key_of(job: &Job) -> Option<&Key> {
 }
 
 /// Has a queue wait for the next round of its class.
-pub(super) fn add(node: &Node, class: RunClass, name: QueueName) {
-    let mut classes = node.0.rounds.coalescing.borrow_mut();
+pub(super) fn add(node: &Transactor, class: RunClass, name: QueueName) {
+    let mut classes = node.rounds.coalescing.borrow_mut();
     let coalescing = classes.entry(class).or_default();
     coalescing.queues.push_back(name);
     if coalescing.turn.is_none() || may_overlap(node, coalescing) {
@@ -48,8 +53,8 @@ pub(super) fn add(node: &Node, class: RunClass, name: QueueName) {
 }
 
 /// Lets the next round of a class begin.
-pub(super) fn end_turn(node: &Node, turn: Turn) {
-    let mut classes = node.0.rounds.coalescing.borrow_mut();
+pub(super) fn end_turn(node: &Transactor, turn: Turn) {
+    let mut classes = node.rounds.coalescing.borrow_mut();
     match classes.get_mut(&turn.class).filter(|coalescing| coalescing.turn == Some(turn)) {
         Some(coalescing) if coalescing.queues.is_empty() => _ = classes.remove(&turn.class),
         Some(coalescing) => start_round(node, turn.class, coalescing),
@@ -58,8 +63,8 @@ pub(super) fn end_turn(node: &Node, turn: Turn) {
 }
 
 /// Starts the rounds that have waited too long for their predecessors, for example because a door is silent.
-pub(super) fn start_overdue(node: &Node) {
-    for (&class, coalescing) in node.0.rounds.coalescing.borrow_mut().iter_mut() {
+pub(super) fn start_overdue(node: &Transactor) {
+    for (&class, coalescing) in node.rounds.coalescing.borrow_mut().iter_mut() {
         if !coalescing.queues.is_empty() && may_overlap(node, coalescing) {
             start_round(node, class, coalescing);
         }
@@ -67,33 +72,33 @@ pub(super) fn start_overdue(node: &Node) {
 }
 
 /// Whether a class's next round may begin although the previous one has not ended.
-fn may_overlap(node: &Node, coalescing: &Coalescing) -> bool {
+fn may_overlap(node: &Transactor, coalescing: &Coalescing) -> bool {
     // The simulator charges no time for computation, so its shards are seldom busy.
-    let is_forced = || node.0.options.mixes_paths && !node.0.env.random().is_multiple_of(4);
-    let is_busy = || node.0.rounds.remote_jobs.borrow().len() >= BUSY_FROM_JOBS || is_forced();
-    coalescing.began.is_some_and(|began| node.0.env.now().since(began) >= TURN_MAX || !is_busy())
+    let is_forced = || node.options.mixes_paths && !node.env.random().is_multiple_of(4);
+    let is_busy = || node.rounds.remote_jobs.borrow().len() >= BUSY_FROM_JOBS || is_forced();
+    coalescing.began.is_some_and(|began| node.env.now().since(began) >= TURN_MAX || !is_busy())
 }
 
 /// Starts a round in a new task. Runs that arrive before the task is first polled join the round.
-fn start_round(node: &Node, class: RunClass, coalescing: &mut Coalescing) {
-    let turn = Turn { class, number: node.0.rounds.next_number() };
+fn start_round(node: &Transactor, class: RunClass, coalescing: &mut Coalescing) {
+    let turn = Turn { class, number: node.locks.next_number() };
     (coalescing.turn, coalescing.began) = (Some(turn), None);
     node.spawn("round", async move |node| {
         let mut queues = take_queues(&node, class);
         let mut jobs = Vec::with_capacity(queues.len());
         queues.retain(|name| queue::take_only_job(&node, name).map(|job| jobs.push(job)).is_some());
         if jobs.len() > 1 {
-            node.0.env.probe(Probe::RoundCoalesced);
+            node.env.probe(Probe::RoundCoalesced);
         }
         Round::coalesced(&node, jobs, queues, turn).run().await;
     });
 }
 
 /// Returns the queues for the round that begins now, sorted by key.
-fn take_queues(node: &Node, class: RunClass) -> Vec<QueueName> {
-    let mut classes = node.0.rounds.coalescing.borrow_mut();
+fn take_queues(node: &Transactor, class: RunClass) -> Vec<QueueName> {
+    let mut classes = node.rounds.coalescing.borrow_mut();
     let coalescing = classes.get_mut(&class).expect("a class stays until its turn ends");
-    coalescing.began = Some(node.0.env.now());
+    coalescing.began = Some(node.env.now());
     let mut queues: Vec<QueueName> =
         coalescing.queues.drain(..coalescing.queues.len().min(ROUND_RUNS_MAX)).collect();
     queues.sort_unstable();

@@ -9,9 +9,9 @@ use crate::coordinate;
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::request::Get;
-use crate::shard::Node;
 use crate::shard::state::{Mail, Mailbox};
 use crate::timeouts::REDIAL;
+use crate::transact::Transactor;
 use futures_util::future::{Either, select};
 use gramme_core::bucket::Level;
 use gramme_core::locks::Address;
@@ -24,7 +24,7 @@ use std::time::Duration;
 
 /// A commit in progress.
 pub(super) struct Committer {
-    node: Node,
+    node: Transactor,
     /// The template for its messages, without changes.
     template: Commit,
     avoided: Avoided,
@@ -62,7 +62,7 @@ struct Sent {
 }
 
 impl Committer {
-    pub(super) fn new(node: &Node, template: Commit, work_ms: u64, avoided: Avoided) -> Committer {
+    pub(super) fn new(node: &Transactor, template: Commit, work_ms: u64, avoided: Avoided) -> Committer {
         Committer {
             node: node.clone(),
             template,
@@ -80,7 +80,7 @@ impl Committer {
     }
 
     /// Continues a commit whose executor may have sent any of its changes.
-    pub(super) fn resume(node: &Node, commit: &Commit) -> Committer {
+    pub(super) fn resume(node: &Transactor, commit: &Commit) -> Committer {
         let template = Commit { changes: Vec::new(), ..*commit };
         let work_ms = commit.changes.iter().map(|change| change.put.work_ms()).sum();
         let mut committer = Committer::new(node, template, work_ms, Avoided::default());
@@ -90,13 +90,13 @@ impl Committer {
         for change in commit.changes.iter().filter(|change| node.reaches(change.primary.node)) {
             committer.resend(change, change.primary.node, Insist::IfFit);
         }
-        committer.watch_changes(node.0.env.now());
+        committer.watch_changes(node.env.now());
         committer
     }
 
     /// Starts to wait for these changes, and for the batches of these primaries.
     pub(super) fn expect(&mut self, changes: &[Arc<Change>], unsynced: BTreeSet<Address>) {
-        (self.unsynced, self.began) = (unsynced, self.node.0.env.now());
+        (self.unsynced, self.began) = (unsynced, self.node.env.now());
         self.receipts.reserve(changes.len());
         for change in changes {
             self.may_be_applied |= change.is_kept;
@@ -134,7 +134,7 @@ impl Committer {
     /// Waits for the expected batches. If a primary's disk is slow, it is enough that other homes have synced what the round has read.
     pub(super) async fn wait_for_batches(&mut self, mailbox: &Mailbox, unsynced_reads: &[(Key, Clock)]) {
         while !self.unsynced.is_empty()
-            && self.node.0.env.now().since(self.began) < self.node.timeouts().silence()
+            && self.node.env.now().since(self.began) < self.node.timeouts().silence()
         {
             self.handle(mailbox.next().await);
         }
@@ -201,7 +201,7 @@ impl Committer {
             Mail::Message(from, Transact::Granted(_)) => _ = self.stragglers.insert(from),
             Mail::Message(..) => {}
             Mail::Lost(peer) => {
-                let now = self.node.0.env.now();
+                let now = self.node.env.now();
                 self.pending
                     .values_mut()
                     .filter(|sent| sent.to == peer)
@@ -209,7 +209,7 @@ impl Committer {
                 self.give_up_batches(|primary| primary == peer);
                 self.watch_changes(now);
             }
-            Mail::Tick => self.watch_changes(self.node.0.env.now()),
+            Mail::Tick => self.watch_changes(self.node.env.now()),
         }
     }
 
@@ -268,7 +268,7 @@ impl Committer {
         let is_safe = sent.is_fresh || change_id::may_resend(&self.node, &sent.change, to);
         let may_retry = (is_primary_unfit || is_transient) && sent.attempts < ATTEMPTS_MAX && is_safe;
         if may_retry && self.resend(&sent.change, to, insist.max(Insist::IfFit)) {
-            let (at, attempts) = (self.node.0.env.now(), sent.attempts + 1);
+            let (at, attempts) = (self.node.env.now(), sent.attempts + 1);
             self.pending.insert(key.clone(), Sent { to, at, attempts, lost_at: None, ..sent });
             return;
         }
@@ -281,20 +281,20 @@ impl Committer {
 
     fn resend(&self, change: &Arc<Change>, to: NodeId, insist: Insist) -> bool {
         let again = Commit { changes: vec![change.clone()], again: Some(insist), ..self.template };
-        self.node.0.env.probe(Probe::ChangeSentAgain);
+        self.node.env.probe(Probe::ChangeSentAgain);
         send_to_partition(
             &self.node,
             to,
             change.partition,
             Transact::Commit(again),
-            self.node.0.env.now() + self.timeout,
+            self.node.env.now() + self.timeout,
         )
     }
 }
 
 /// Whether there is no reason to wait any longer for a change's lost primary. There is one if it is this node that is cut off, or if the
 /// change can be resent only once that primary's process is known to have exited.
-fn can_replace_primary(node: &Node, change: &Change, lost_for: Duration) -> bool {
+fn can_replace_primary(node: &Transactor, change: &Change, lost_for: Duration) -> bool {
     let w = change.put.w.unwrap_or_else(|| node.settings(change.put.key.bucket()).w);
     let next = node.first_reachable(change.partition, &[]).unwrap_or(node.id());
     coordinate::can_reach_w(node, change.partition, w).is_ok()
@@ -302,8 +302,8 @@ fn can_replace_primary(node: &Node, change: &Change, lost_for: Duration) -> bool
 }
 
 /// Whether some home has each of these states on disk.
-async fn are_durable(node: &Node, reads: &[(Key, Clock)]) -> bool {
-    let deadline = node.0.env.now() + node.timeouts().request();
+async fn are_durable(node: &Transactor, reads: &[(Key, Clock)]) -> bool {
+    let deadline = node.env.now() + node.timeouts().request();
     for (key, clock) in reads {
         let min = Some(Context { clock: clock.clone(), ..Context::blind() });
         let get = Get { r: Some(Level::One), min, ..Get::new(key.clone()) };
@@ -315,7 +315,7 @@ async fn are_durable(node: &Node, reads: &[(Key, Clock)]) -> bool {
 }
 
 /// Adds a stored change to the result of a run that may have made it.
-pub(super) fn add_receipt(node: &Node, ran: &mut Ran, (key, receipt): &(Key, Receipt)) {
+pub(super) fn add_receipt(node: &Transactor, ran: &mut Ran, (key, receipt): &(Key, Receipt)) {
     receipt.add_to(&mut ran.receipts);
     if node.has_regions() && node.regions_needed(key, None) > 0 {
         ran.unconfirmed.push((key.clone(), receipt.last_dot()));

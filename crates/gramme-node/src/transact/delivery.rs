@@ -21,8 +21,8 @@ pub(crate) use regions::pop_received;
 pub(super) use regions::{hand_over, take_from_region};
 
 use crate::peers::Arrival;
-use crate::shard::Node;
 use crate::shard::state::{Guard, OpenDelivery};
+use crate::transact::Transactor;
 use gramme_core::Outcome;
 use gramme_core::locks::Address;
 use gramme_wire::Failure;
@@ -33,16 +33,16 @@ use std::rc::Rc;
 /// Popped elements on their way to a client. If this is dropped before [`Delivery::end`], they are put back.
 #[must_use]
 pub struct Delivery {
-    node: Node,
+    node: Transactor,
     number: u64,
     /// Learns whether the client has the elements, and returns whether it takes care of them.
     guard: Option<Box<dyn FnOnce(bool) -> bool>>,
 }
 
 impl Delivery {
-    pub(crate) fn begin(node: &Node, taken: Taken) -> Delivery {
-        let number = node.0.deliveries.next_number();
-        node.0.deliveries.open.borrow_mut().insert(number, OpenDelivery { taken, copy: None });
+    pub(crate) fn begin(node: &Transactor, taken: Taken) -> Delivery {
+        let number = node.deliveries.next_number();
+        node.deliveries.open.borrow_mut().insert(number, OpenDelivery { taken, copy: None });
         Delivery { node: node.clone(), number, guard: None }
     }
 
@@ -59,7 +59,7 @@ impl Delivery {
     }
 
     pub(super) fn taken(&self) -> Taken {
-        self.node.0.deliveries.open.borrow()[&self.number].taken.clone()
+        self.node.deliveries.open.borrow()[&self.number].taken.clone()
     }
 }
 
@@ -68,7 +68,7 @@ impl Drop for Delivery {
         if self.guard.take().is_some_and(|guard| guard(false)) {
             return copies::close(&self.node, self.number);
         }
-        let deliveries = &self.node.0.deliveries;
+        let deliveries = &self.node.deliveries;
         if deliveries.open.borrow().contains_key(&self.number) {
             deliveries.failed.borrow_mut().push(self.number);
             deliveries.has_failures.notify();
@@ -80,7 +80,7 @@ impl Drop for Delivery {
 pub type Popped = Result<(Ran, Option<Delivery>), Failure>;
 
 /// Submits a run whose pops are guarded. The future must not be dropped: a put-back could then overtake the pop.
-pub(crate) async fn submit_guarded(node: &Node, run: Run, arrival: Arrival) -> Popped {
+pub(crate) async fn submit_guarded(node: &Transactor, run: Run, arrival: Arrival) -> Popped {
     let current = Rc::new(RefCell::new(None::<Delivery>));
     let guard: Guard = Rc::new({
         let (node, current) = (node.clone(), current.clone());
@@ -90,7 +90,7 @@ pub(crate) async fn submit_guarded(node: &Node, run: Run, arrival: Arrival) -> P
                 current.take().into_iter().for_each(Delivery::end);
                 *current = taken.map(|taken| Delivery::begin(&node, taken));
             }
-            node.0.deliveries.claimed.borrow_mut().extend(current.as_ref().map(|delivery| delivery.number));
+            node.deliveries.claimed.borrow_mut().extend(current.as_ref().map(|delivery| delivery.number));
         }
     });
     let result = super::submit(node, run, arrival, Some(guard)).await;
@@ -104,26 +104,26 @@ pub(crate) async fn submit_guarded(node: &Node, run: Run, arrival: Arrival) -> P
     }
 }
 
-pub(super) fn receive(node: &Node, from: Address, message: DeliveryMessage) {
+pub(super) fn receive(node: &Transactor, from: Address, message: DeliveryMessage) {
     let reply = |message: DeliveryMessage| _ = super::send(node, from, message.into());
     match message {
         DeliveryMessage::Keep { boot, copies, claimed } => {
             let number = copies.first().map_or(u64::MAX, |(number, _)| *number);
             keeper::keep(node, (from, boot), copies);
             match claimed {
-                Some(claimed) => super::receive(node, from, *claimed.0, node.0.env.now()),
+                Some(claimed) => super::receive(node, from, *claimed.0, node.env.now()),
                 None => reply(DeliveryMessage::Acknowledged { boot, number }),
             }
         }
         DeliveryMessage::Acknowledged { boot, number } => copies::acknowledged(node, boot, number),
         DeliveryMessage::Discard { boot, number } => {
-            node.0.deliveries.kept.borrow_mut().remove((from, boot), number)
+            node.deliveries.kept.borrow_mut().remove((from, boot), number)
         }
         DeliveryMessage::Inquire { boot } if boot != copies::boot(node) => {
             reply(DeliveryMessage::Restarted { boot })
         }
         DeliveryMessage::Inquire { .. } => {
-            reply(copies::needed(node, from.node, node.0.deliveries.next_number()))
+            reply(copies::needed(node, from.node, node.deliveries.next_number()))
         }
         DeliveryMessage::Needed { boot, below, numbers } => {
             keeper::retain(node, (from, boot), below, numbers.into_iter().collect());

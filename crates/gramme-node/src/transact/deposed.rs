@@ -6,7 +6,7 @@
 
 use super::{send, send_local, send_to_partition, split_by_shard};
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::transact::Transactor;
 use gramme_core::locks::Address;
 use gramme_core::terms::Term;
 use gramme_core::{NodeId, PartitionId};
@@ -16,8 +16,8 @@ use gramme_wire::transact::Transact;
 type Terms = Vec<(PartitionId, Term)>;
 
 /// Records that this node accepts a term which leaves out the `lost` members.
-pub(super) fn accept(node: &Node, partition: PartitionId, term: Term, lost: &[NodeId]) {
-    let previous = node.0.locks.primary_state(partition).last_accepted.replace(term.node);
+pub(super) fn accept(node: &Transactor, partition: PartitionId, term: Term, lost: &[NodeId]) {
+    let previous = node.locks.primary_state(partition).last_accepted.replace(term.node);
     // A minority must not fail the writes of the majority's primary when the network heals.
     if 2 * lost.len() > node.live().participants().len() {
         return;
@@ -25,7 +25,7 @@ pub(super) fn accept(node: &Node, partition: PartitionId, term: Term, lost: &[No
     let may_be_primary =
         |member: &&NodeId| previous == Some(**member) || node.live().is_home(partition, **member);
     for &member in lost.iter().filter(may_be_primary) {
-        let mut all = node.0.rounds.deposed.borrow_mut();
+        let mut all = node.rounds.deposed.borrow_mut();
         let deposed = all.entry(member).or_default();
         deposed.unconfirmed.insert(partition, term);
         deposed.count += 1;
@@ -33,33 +33,33 @@ pub(super) fn accept(node: &Node, partition: PartitionId, term: Term, lost: &[No
 }
 
 /// How many terms this shard has accepted without a peer.
-pub(super) fn count(node: &Node, peer: NodeId) -> u64 {
-    node.0.rounds.deposed.borrow().get(&peer).map_or(0, |deposed| deposed.count)
+pub(super) fn count(node: &Transactor, peer: NodeId) -> u64 {
+    node.rounds.deposed.borrow().get(&peer).map_or(0, |deposed| deposed.count)
 }
 
 /// Returns the terms of which a peer has yet to learn, if there are any. A node of release 0.2.0 cannot be fenced.
-fn unconfirmed(node: &Node, peer: NodeId) -> Option<Terms> {
-    let all = node.0.rounds.deposed.borrow();
+fn unconfirmed(node: &Transactor, peer: NodeId) -> Option<Terms> {
+    let all = node.rounds.deposed.borrow();
     let terms = &all.get(&peer)?.unconfirmed;
-    (!terms.is_empty() && node.0.env.has_failover(peer)).then(|| terms.clone().into_iter().collect())
+    (!terms.is_empty() && node.env.has_failover(peer)).then(|| terms.clone().into_iter().collect())
 }
 
 /// Whether a peer may still consider itself the primary, although it has been deposed. This node's own copies must then not count towards
 /// its quorums.
-pub(super) fn is_unaware(node: &Node, peer: NodeId) -> bool {
-    node.0.rounds.deposed.borrow().get(&peer).is_some_and(|deposed| !deposed.unconfirmed.is_empty())
-        && node.0.env.has_failover(peer)
+pub(super) fn is_unaware(node: &Transactor, peer: NodeId) -> bool {
+    node.rounds.deposed.borrow().get(&peer).is_some_and(|deposed| !deposed.unconfirmed.is_empty())
+        && node.env.has_failover(peer)
 }
 
 /// Tells a peer of the terms that it has missed. Returns whether there are any.
-pub(super) fn notify(node: &Node, peer: NodeId) -> bool {
+pub(super) fn notify(node: &Transactor, peer: NodeId) -> bool {
     let Some(terms) = unconfirmed(node, peer) else { return false };
-    send_to_partition(node, peer, terms[0].0, Transact::Deposed { terms }, node.0.env.now());
+    send_to_partition(node, peer, terms[0].0, Transact::Deposed { terms }, node.env.now());
     true
 }
 
 /// Attaches the terms that a peer has missed to a reply which counts towards a quorum.
-pub(crate) fn fence_reply(node: &Node, to: NodeId, reply: PeerReply) -> PeerReply {
+pub(crate) fn fence_reply(node: &Transactor, to: NodeId, reply: PeerReply) -> PeerReply {
     use PeerReply::{Changed, Checked, Merge, Read, Same};
     match matches!(reply, Merge | Checked { .. } | Read { .. } | Same | Changed { .. })
         .then(|| unconfirmed(node, to))
@@ -71,19 +71,19 @@ pub(crate) fn fence_reply(node: &Node, to: NodeId, reply: PeerReply) -> PeerRepl
 }
 
 /// Handles a member's notice that these terms have started without this node.
-pub(crate) fn handle_deposed(node: &Node, from: Address, mut terms: Terms) {
+pub(crate) fn handle_deposed(node: &Transactor, from: Address, mut terms: Terms) {
     terms.retain(|(partition, _)| usize::from(partition.0) < node.live().partitions());
     for (shard, terms) in split_by_shard(node, &mut terms, |(partition, _)| *partition) {
-        send_local(node, shard, from, Transact::Deposed { terms }, node.0.env.now());
+        send_local(node, shard, from, Transact::Deposed { terms }, node.env.now());
     }
-    if terms.iter().filter(|(partition, term)| node.0.locks.depose(*partition, *term)).count() > 0 {
-        node.0.env.probe(Probe::Deposed);
+    if terms.iter().filter(|(partition, term)| node.locks.depose(*partition, *term)).count() > 0 {
+        node.env.probe(Probe::Deposed);
     }
     send(node, from, Transact::Resigned { terms });
 }
 
-pub(super) fn handle_resigned(node: &Node, from: NodeId, terms: Terms) {
-    let mut all = node.0.rounds.deposed.borrow_mut();
+pub(super) fn handle_resigned(node: &Transactor, from: NodeId, terms: Terms) {
+    let mut all = node.rounds.deposed.borrow_mut();
     let Some(deposed) = all.get_mut(&from) else { return };
     for (partition, term) in terms {
         if deposed.unconfirmed.get(&partition) == Some(&term) {

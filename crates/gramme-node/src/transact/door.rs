@@ -8,8 +8,8 @@ use super::read::latest_for_primary;
 use super::{announce_work, delivery, finish, regions, send_to_partition};
 use crate::env::Mono;
 use crate::peers::Arrival;
-use crate::shard::Node;
 use crate::shard::state::{Accepted, Guard, RunUpdate, Submitted};
+use crate::transact::Transactor;
 use gramme_commands::round::{Route, is_put_back, route};
 use gramme_core::gossip::level::COUNTERS_FROM;
 use gramme_core::limits::{ROUND_MS, RUN_RESENT_BYTES_MAX, SCRIPT_MS, SCRIPT_SENT_BYTES_MAX, elements_ms};
@@ -24,7 +24,7 @@ use std::time::Duration;
 
 /// Submits a run, and returns its replies.
 pub(crate) async fn submit(
-    node: &Node,
+    node: &Transactor,
     run: Run,
     arrival: Arrival,
     guard: Option<Guard>,
@@ -37,7 +37,7 @@ pub(crate) async fn submit(
 
 /// Submits a run to an executor in this region.
 pub(crate) fn submit_here(
-    node: &Node,
+    node: &Transactor,
     run: Run,
     arrival: Arrival,
     guard: Option<Guard>,
@@ -47,32 +47,32 @@ pub(crate) fn submit_here(
 
 /// Like [`submit_here`], for a run that may repeat a SET.
 pub(super) async fn submit_after(
-    node: &Node,
+    node: &Transactor,
     first_attempt: FirstAttempt,
     mut run: Run,
     arrival: Arrival,
     guard: Option<Guard>,
 ) -> Result<Ran, Failure> {
     let _in_flight = node.track_in_flight();
-    run.seed = node.0.env.random();
+    run.seed = node.env.random();
     let (mut route, (words, bytes)) = (route(&run), run.size());
     if route.writes && node.may_have_waited(arrival) {
         return Err(Failure::not_applied(Reason::Frozen));
     }
-    if route.writes && node.0.eviction.is_enabled() {
+    if route.writes && node.eviction.is_enabled() {
         let is_cache = run.commands.iter().any(|command| node.is_cache(command.bucket()));
         if node.must_wait_for_eviction(is_cache, route.queue.as_ref()) {
-            let deadline = node.0.env.now() + Duration::from_millis(ROUND_MS);
+            let deadline = node.env.now() + Duration::from_millis(ROUND_MS);
             Box::pin(node.wait_for_eviction(is_cache, route.queue.as_ref(), deadline)).await;
         }
     }
     let work_ms = elements_ms(words, bytes as u64);
     announce_work(node, work_ms).await;
-    let (now, id) = (node.0.env.now(), node.0.rounds.next_number());
+    let (now, id) = (node.env.now(), node.locks.next_number());
     let deadline = now + Duration::from_millis(allowed_ms(node, &route, work_ms));
     if route.queue.is_none()
         && bytes <= RUN_RESENT_BYTES_MAX
-        && node.0.rounds.contention.is_high(now)
+        && node.rounds.contention.is_high(now)
         && !is_put_back(&run)
     {
         route.queue = run.commands.first().and_then(|command| Key::new(command.bucket(), SHARED_QUEUE).ok());
@@ -90,20 +90,20 @@ pub(super) async fn submit_after(
         update: None,
         waker: None,
     };
-    node.0.rounds.submitted.borrow_mut().insert(id, submitted);
-    node.0.rounds.keep_ticking();
+    node.rounds.submitted.borrow_mut().insert(id, submitted);
+    node.locks.keep_ticking();
     Submission { node, id, route, run: Arc::new(run), first_attempt, deadline }.finish().await
 }
 
 /// How long a run may take until its commit begins. A script may run three times.
-pub(crate) fn allowed_ms(node: &Node, route: &Route, work_ms: u64) -> u64 {
+pub(crate) fn allowed_ms(node: &Transactor, route: &Route, work_ms: u64) -> u64 {
     node.timeouts().round().as_millis() as u64
         + 4 * work_ms
         + if route.has_scripts { 3 * SCRIPT_MS } else { 0 }
 }
 
 struct Submission<'n> {
-    node: &'n Node,
+    node: &'n Transactor,
     id: u64,
     route: Route,
     run: Arc<Run>,
@@ -115,7 +115,7 @@ struct Submission<'n> {
 impl Submission<'_> {
     async fn finish(self) -> Result<Ran, Failure> {
         let (mut avoided, mut with_scripts) = (Vec::new(), false);
-        while self.node.0.env.now() < self.deadline {
+        while self.node.env.now() < self.deadline {
             let executor = self.send(&mut avoided, with_scripts);
             let (event, is_claimed) = self.next_event().await;
             match event {
@@ -158,9 +158,7 @@ impl Submission<'_> {
                 }
                 _ => DoorCopy::UNKNOWN,
             };
-            self.with_state(|submitted| {
-                (submitted.executor, submitted.sent_at) = (executor, node.0.env.now())
-            });
+            self.with_state(|submitted| (submitted.executor, submitted.sent_at) = (executor, node.env.now()));
             let (id, first_attempt) = (self.id, self.first_attempt);
             let message = Transact::Run { id, queue: queue.clone(), run, door_copy, first_attempt };
             if send_to_partition(node, executor, partition, message, self.deadline) {
@@ -192,7 +190,6 @@ impl Submission<'_> {
     fn with_state<T>(&self, access: impl FnOnce(&mut Submitted) -> T) -> T {
         access(
             self.node
-                .0
                 .rounds
                 .submitted
                 .borrow_mut()
@@ -202,7 +199,7 @@ impl Submission<'_> {
     }
 }
 
-fn uses_siblings(node: &Node, run: &Run) -> bool {
+fn uses_siblings(node: &Transactor, run: &Run) -> bool {
     let watched = run.watched.iter().map(|watched| watched.key.bucket());
     watched
         .chain(run.commands.iter().map(|command| command.bucket()))
@@ -216,7 +213,7 @@ fn wait<T>(submitted: &mut Submitted, cx: &std::task::Context<'_>) -> Poll<T> {
 
 impl Drop for Submission<'_> {
     fn drop(&mut self) {
-        self.node.0.rounds.submitted.borrow_mut().remove(&self.id);
+        self.node.rounds.submitted.borrow_mut().remove(&self.id);
     }
 }
 
@@ -233,14 +230,14 @@ fn without_long_scripts(run: &Arc<Run>) -> Arc<Run> {
 }
 
 /// Handles an executor's request for claims on this door's runs.
-pub(super) fn claim(node: &Node, from: Address, round: u64, claims: Vec<Claim>) {
+pub(super) fn claim(node: &Transactor, from: Address, round: u64, claims: Vec<Claim>) {
     let tickets = claims.into_iter().map(|claim| (claim.ticket, grant_claim(node, from, claim))).collect();
     delivery::reply_to_claim(node, from, Transact::Claimed { round, tickets });
 }
 
 /// Handles a request for claims that comes with a proposal. The door accepts the proposal if it can grant all of them.
-pub(super) fn propose(node: &Node, from: Address, proposal: Arc<Proposal>, runs: Vec<(Claim, Ran)>) {
-    let (owner, now, rounds) = (proposal.commit.owner, node.0.env.now(), &node.0.rounds);
+pub(super) fn propose(node: &Transactor, from: Address, proposal: Arc<Proposal>, runs: Vec<(Claim, Ran)>) {
+    let (owner, now, rounds) = (proposal.commit.owner, node.env.now(), &node.rounds);
     // This is a duplicate, or a poll has overtaken it and aborted the proposal.
     if rounds.votes.borrow().knows(owner) {
         return;
@@ -262,14 +259,14 @@ pub(super) fn propose(node: &Node, from: Address, proposal: Arc<Proposal>, runs:
     delivery::reply_to_claim(node, from, Transact::Claimed { round: owner.round, tickets });
 }
 
-fn grant_claim(node: &Node, executor: Address, Claim { id, ticket, taken }: Claim) -> bool {
-    let Some(arrival) = node.0.rounds.submitted.borrow().get(&id).map(|submitted| submitted.arrival) else {
+fn grant_claim(node: &Transactor, executor: Address, Claim { id, ticket, taken }: Claim) -> bool {
+    let Some(arrival) = node.rounds.submitted.borrow().get(&id).map(|submitted| submitted.arrival) else {
         return false;
     };
     // While this node was frozen, the client may have given up and written elsewhere.
-    let is_stale = node.may_have_waited(arrival) && !node.0.reach.borrow().is_busy(node.0.env.now());
+    let is_stale = node.may_have_waited(arrival) && !node.reach.borrow().is_busy(node.env.now());
     let is_abandoned = node.is_abandoned(arrival);
-    let mut runs = node.0.rounds.submitted.borrow_mut();
+    let mut runs = node.rounds.submitted.borrow_mut();
     let Some(submitted) = runs.get_mut(&id) else { return false };
     let has_ended =
         matches!(submitted.update, Some(RunUpdate::Ran(_) | RunUpdate::Lost | RunUpdate::TimedOut));
@@ -289,8 +286,8 @@ fn grant_claim(node: &Node, executor: Address, Claim { id, ticket, taken }: Clai
 }
 
 /// Handles an executor's final result for a run.
-pub(super) fn ran(node: &Node, from: Address, id: u64, ticket: u64, result: Result<Ran, Box<Failure>>) {
-    let mut runs = node.0.rounds.submitted.borrow_mut();
+pub(super) fn ran(node: &Transactor, from: Address, id: u64, ticket: u64, result: Result<Ran, Box<Failure>>) {
+    let mut runs = node.rounds.submitted.borrow_mut();
     let Some(submitted) = runs.get_mut(&id) else { return };
     submitted.failed_tickets.extend(result.is_err().then_some((from, ticket)));
     if submitted.claim.is_some_and(|claim| claim != (from, ticket)) {

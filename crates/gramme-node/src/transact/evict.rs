@@ -10,8 +10,8 @@ use super::takeover::{self, Role};
 use crate::coordinate::{self, BatchBuilder, Origin, WriteBatch};
 use crate::probe::Probe;
 use crate::replica::{Decided, Replica};
-use crate::shard::Node;
 use crate::store::StoredRecord;
+use crate::transact::Transactor;
 use futures_util::future::{join, join_all};
 use gramme_core::limits::{EVICTED_TOGETHER_MAX, elements_ms};
 use gramme_core::notifications::Event;
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// Evicts those of a partition's keys that are not locked, and were last used here at or before `cutoff_ms`.
 pub(crate) async fn evict(
-    node: &Node,
+    node: &Transactor,
     partition: PartitionId,
     keys: &[Key],
     cutoff_ms: u64,
@@ -41,7 +41,7 @@ pub(crate) async fn evict(
     for key in keys {
         let is_idle =
             home.with_lru(|lru| lru.last_used_ms(key)).flatten().is_none_or(|used_ms| used_ms <= cutoff_ms);
-        if is_idle && !node.0.locks.table.borrow().is_locked(partition, key) {
+        if is_idle && !node.locks.table.borrow().is_locked(partition, key) {
             locks.push(node.lock_locally(partition, key, node.next_stamp()).await);
             victims.push(key);
         }
@@ -58,22 +58,22 @@ pub(crate) async fn evict(
     write(node, partition, puts.collect(), work_ms, locks).await
 }
 
-fn check_primary(node: &Node, partition: PartitionId) -> Result<(), Reason> {
+fn check_primary(node: &Transactor, partition: PartitionId) -> Result<(), Reason> {
     if node.is_primary(partition) { Ok(()) } else { Err(Reason::Locked) }
 }
 
 /// Returns a key's record with all acknowledged writes, or `None` if it cannot be read. A primary that has just restarted or is being
 /// refilled must ask the other homes: if it waited until it has caught up, its partitions would crowd out all others.
-async fn load(node: &Node, home: &Replica, key: &Key) -> Option<Rc<StoredRecord>> {
+async fn load(node: &Transactor, home: &Replica, key: &Key) -> Option<Rc<StoredRecord>> {
     if !node.has_caught_up(home.partition()) {
-        read_majority(node, home.partition(), key, node.0.env.now() + READ_WAIT).await?;
+        read_majority(node, home.partition(), key, node.env.now() + READ_WAIT).await?;
     }
-    node.0.store.latest(&home.row(key)).await.ok()
+    node.store.latest(&home.row(key)).await.ok()
 }
 
 /// Returns the write that evicts a record, or `None` if the key must stay.
-fn tombstone(node: &Node, key: &Key, record: &Record) -> Option<Put> {
-    let (settings, env) = (node.settings(key.bucket()), &node.0.env);
+fn tombstone(node: &Transactor, key: &Key, record: &Record) -> Option<Put> {
+    let (settings, env) = (node.settings(key.bucket()), &node.env);
     let stamp = record.last_written().filter(|_| settings.evict.applies_to(record))?.stamp;
     coordinate::can_reach_w(node, node.partition_of(key), settings.w).ok()?;
     let event = record.has_visible_value(settings.mode, env.time_ms()).then_some(Event::Evicted);
@@ -88,19 +88,19 @@ fn tombstone(node: &Node, key: &Key, record: &Record) -> Option<Put> {
 
 /// Stores the tombstones, releases the locks, and waits until W nodes have each tombstone.
 async fn write(
-    node: &Node,
+    node: &Transactor,
     partition: PartitionId,
     mut puts: Vec<Put>,
     work_ms: u64,
     locks: impl Sized,
 ) -> Result<(), Reason> {
-    let decided = Decided::new(node.next_stamp(), node.0.env.time_ms());
+    let decided = Decided::new(node.next_stamp(), node.env.time_ms());
     let mut batches = Vec::new();
     if let Some(mut builder) = BatchBuilder::new(node, puts.len(), node.timeouts().request()) {
         puts.retain(|put| !builder.add(partition, put, Origin::Round(decided)));
         batches = builder.send();
     }
-    let (deadline, mut singles) = (node.0.env.now() + quorum_timeout(node, work_ms), Vec::new());
+    let (deadline, mut singles) = (node.env.now() + quorum_timeout(node, work_ms), Vec::new());
     for put in &puts {
         singles
             .push(coordinate::begin_as_primary(node, partition, put, Origin::Round(decided), deadline).await);
@@ -114,7 +114,7 @@ async fn write(
     for failure in batched.chain(singles.into_iter().map(|result| result.err().map(|failure| failure.reason)))
     {
         match failure {
-            None => node.0.env.probe(Probe::Evicted),
+            None => node.env.probe(Probe::Evicted),
             Some(reason) => result = Err(reason),
         }
     }

@@ -1,6 +1,6 @@
 //! Runs commands once. The rounds of ordinary and of strict buckets share this.
 
-use crate::shard::Node;
+use crate::transact::Transactor;
 use gramme_commands::round::{Conditions, Executed, Locks, Outside, Program, execute};
 use gramme_commands::script::{self, Query};
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
@@ -16,13 +16,13 @@ pub(crate) const GUESSING_EXECUTIONS_MAX: usize = 3;
 
 /// Runs the programs on the shard's thread, and lets its other tasks run between two commands.
 pub(crate) async fn execute_on_shard(
-    node: &Node,
+    node: &Transactor,
     programs: &[&Program],
     locks: &Locks,
     conditions: &Conditions,
     outside: &mut dyn Outside,
 ) -> Executed {
-    let env = &node.0.env;
+    let env = &node.env;
     let mut began = env.now();
     let pause = async || {
         if env.now().since(began) >= Duration::from_micros(SCAN_SLICE_US) {
@@ -33,7 +33,12 @@ pub(crate) async fn execute_on_shard(
     execute(programs, locks, conditions, outside, pause).await
 }
 
-pub(crate) fn conditions(node: &Node, programs: &[&Program], now_ms: u64, is_on_thread: bool) -> Conditions {
+pub(crate) fn conditions(
+    node: &Transactor,
+    programs: &[&Program],
+    now_ms: u64,
+    is_on_thread: bool,
+) -> Conditions {
     let mut settings = BTreeMap::new();
     for command in programs.iter().flat_map(|program| &program.run().commands) {
         settings.entry(command.database).or_insert_with(|| node.database_settings(command.bucket()));
@@ -45,12 +50,11 @@ pub(crate) fn conditions(node: &Node, programs: &[&Program], now_ms: u64, is_on_
     }
     let are_limits_final = is_on_thread;
     let (time_ms, memory_bytes, visits_max) = if are_limits_final {
-        (node.0.env.script_ms(), SCRIPT_MEMORY_BYTES_MAX, COMMAND_VISITS_MAX)
+        (node.env.script_ms(), SCRIPT_MEMORY_BYTES_MAX, COMMAND_VISITS_MAX)
     } else {
         (SHARD_SCRIPT_MS, SHARD_SCRIPT_BYTES_MAX, SHARD_VISITS_MAX)
     };
-    let script_limits =
-        script::Limits { time_ms, memory_bytes, visits_max, meter: node.0.env.script_meter() };
-    let notifications = node.0.env.notifications().flags;
+    let script_limits = script::Limits { time_ms, memory_bytes, visits_max, meter: node.env.script_meter() };
+    let notifications = node.env.notifications().flags;
     Conditions { settings, now_ms, script_limits, visits_max, are_limits_final, notifications }
 }

@@ -13,7 +13,8 @@ use crate::coordinate::{self, within};
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::replica::Replica;
-use crate::shard::Node;
+use crate::shard::Layer;
+use crate::transact::Transactor;
 use futures_util::future::join_all;
 use gramme_core::collection::{Edits, field_ttls};
 use gramme_core::limits::{EXPIRING_TOGETHER_MAX, EXPIRY_TIMERS_MAX};
@@ -26,9 +27,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Called ten times a second.
-pub(crate) fn watch_expiry(node: &Node) {
-    let state = &node.0.expiring;
-    let (flags, is_tracked) = (node.0.env.notifications().flags, node.0.env.is_tracked());
+pub(crate) fn watch_expiry(node: &Transactor) {
+    let state = &node.expiring;
+    let (flags, is_tracked) = (node.env.notifications().flags, node.env.is_tracked());
     let is_wanted = flags.wants(Event::Expired) || flags.wants(Event::Hexpired) || is_tracked;
     if !state.is_wanted.replace(is_wanted) && !is_wanted {
         return;
@@ -41,26 +42,26 @@ pub(crate) fn watch_expiry(node: &Node) {
     if !state.is_loading.replace(true) {
         node.spawn("load timers", async |node| {
             join_all(node.homes().iter().map(|(_, home)| home.load_timers())).await;
-            node.0.expiring.is_loading.set(false);
+            node.expiring.is_loading.set(false);
         });
     }
     if !state.is_tombstoning.replace(true) {
         node.spawn("expire", async |node| {
             expire_due(&node).await;
-            node.0.expiring.is_tombstoning.set(false);
+            node.expiring.is_tombstoning.set(false);
         });
     }
 }
 
-fn is_first(node: &Node, partition: PartitionId) -> bool {
+fn is_first(node: &Transactor, partition: PartitionId) -> bool {
     node.first_reachable(partition, &[]) == Some(node.id()) || node.is_primary(partition)
 }
 
 /// Removes the expired fields of a hash, if this node is its first home. The write takes the key's lock, so it waits for any command that
 /// has still seen them. After a failure, the reclaim queue tries again.
-pub(crate) async fn remove_expired_fields(node: &Node, home: &Replica, key: &Key) {
-    let (env, partition) = (&node.0.env, home.partition());
-    let own = node.0.store.latest(&home.row(key)).await.ok();
+pub(crate) async fn remove_expired_fields(node: &Transactor, home: &Replica, key: &Key) {
+    let (env, partition) = (&node.env, home.partition());
+    let own = node.store.latest(&home.row(key)).await.ok();
     let next_ms = own.and_then(|own| field_ttls::next_expiry_ms(own.record()));
     if next_ms.is_some_and(|at_ms| at_ms <= env.past_ms(0)) && is_first(node, partition) {
         let put = Put::with_op(key.clone(), Op::edit(Edits::remove_expired()), env.new_request_id());
@@ -71,20 +72,20 @@ pub(crate) async fn remove_expired_fields(node: &Node, home: &Replica, key: &Key
 }
 
 /// Publishes the events of expired values that other regions have replaced. A member publishes those of its own writes.
-fn publish_replaced(node: &Node, home: &Replica) {
+fn publish_replaced(node: &Transactor, home: &Replica) {
     for (key, author) in home.take_replaced() {
         if node.live().member(author).is_none() && node.commands_region(key.bucket()).is_none() {
-            for (channel, message) in node.0.env.notifications().flags.messages(&key, Event::Expired) {
-                node.0.env.publish(Subject::Channel, &channel, &message);
+            for (channel, message) in node.env.notifications().flags.messages(&key, Event::Expired) {
+                node.env.publish(Subject::Channel, &channel, &message);
             }
         }
     }
 }
 
-async fn expire_due(node: &Node) {
+async fn expire_due(node: &Transactor) {
     loop {
         // This is 0 while the node does not trust its system clock: a wrong clock must not delete values.
-        let (now_ms, homes) = (node.0.env.past_ms(0), node.homes());
+        let (now_ms, homes) = (node.env.past_ms(0), node.homes());
         let mut due: Vec<(&Rc<Replica>, Key)> = Vec::new();
         // Round-robin over the partitions, so that none waits for another's backlog.
         while due.len() < EXPIRING_TOGETHER_MAX {
@@ -99,18 +100,18 @@ async fn expire_due(node: &Node) {
         }
         let expire_or_retry = async |(home, key): (&Rc<Replica>, Key)| {
             if expire(node, home, &key, now_ms).await.is_none() {
-                home.set_timer(&key, node.0.env.time_ms() + RETRY_MS);
+                home.set_timer(&key, node.env.time_ms() + RETRY_MS);
             }
         };
         join_all(due.into_iter().map(expire_or_retry)).await;
-        node.0.env.yield_now().await;
+        node.env.yield_now().await;
     }
 }
 
 /// Returns `None` if the key must be retried.
-async fn expire(node: &Node, home: &Replica, key: &Key, now_ms: u64) -> Option<()> {
-    let (env, partition, settings) = (&node.0.env, home.partition(), node.settings(key.bucket()));
-    let (row, own) = (home.row(key), node.0.store.latest(&home.row(key)).await.ok()?);
+async fn expire(node: &Transactor, home: &Replica, key: &Key, now_ms: u64) -> Option<()> {
+    let (env, partition, settings) = (&node.env, home.partition(), node.settings(key.bucket()));
+    let (row, own) = (home.row(key), node.store.latest(&home.row(key)).await.ok()?);
     let (record, field_ms) = (own.record(), field_ttls::next_expiry_ms(own.record()));
     let times = record.siblings().iter().filter_map(|sibling| sibling.expires_ms());
     let (past, future): (Vec<u64>, Vec<u64>) =
@@ -153,7 +154,7 @@ async fn expire(node: &Node, home: &Replica, key: &Key, now_ms: u64) -> Option<(
 
 /// Reads a key into this node's own copy, from a majority of its homes or from all reachable nodes if there are fewer.
 pub(crate) async fn read_majority(
-    node: &Node,
+    node: &Transactor,
     partition: PartitionId,
     key: &Key,
     deadline: Mono,

@@ -12,7 +12,7 @@ use crate::coordinate::{self, PendingWrite, within};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::replica::Decided;
-use crate::shard::Node;
+use crate::transact::Transactor;
 use bytes::Bytes;
 use compare::{Comparison, commutes, compare};
 use gramme_core::{Context, Key, Outcome, PartitionId, Record, Stamp};
@@ -21,18 +21,18 @@ use gramme_wire::{Failure, Op, Reason};
 
 /// Stores a change only if its key is still as the round saw it. Also succeeds if the key already has the change.
 pub(super) async fn fence<'n>(
-    node: &'n Node,
+    node: &'n Transactor,
     partition: PartitionId,
     change: &Change,
     commit: &Commit,
     holds_lock: bool,
     deadline: Mono,
 ) -> Result<PendingWrite<'n>, Failure> {
-    node.0.env.probe(Probe::ChangeFenced);
-    let (key, refuse, fences) = (&change.put.key, Failure::not_applied, &node.0.rounds.fences);
+    node.env.probe(Probe::ChangeFenced);
+    let (key, refuse, fences) = (&change.put.key, Failure::not_applied, &node.rounds.fences);
     let too_late = || refuse(Reason::Unavailable);
     let place = fences.enqueue(key, commit.stamp);
-    let _pinned = holds_lock.then(|| node.0.locks.pin(commit.owner));
+    let _pinned = holds_lock.then(|| node.locks.pin(commit.owner));
     if !holds_lock {
         become_primary(node, partition, commit.again.unwrap_or(Insist::No), deadline)
             .await
@@ -41,17 +41,17 @@ pub(super) async fn fence<'n>(
             .await
             .ok_or_else(too_late)?;
         // The key's lock comes before the fence's lock, because the round that holds the former may need the latter to finish.
-        let _turn = node.0.store.lock(&lock_name(LOCKING, key)).await;
+        let _turn = node.store.lock(&lock_name(LOCKING, key)).await;
         if !place.has_lock() {
             let locking = within(node, deadline, node.lock_locally(partition, key, Stamp(0)));
             place.keep_lock(locking.await.ok_or_else(too_late)?);
         }
     }
     // Two nodes may send the same kept change at once, so changes that hold the round's lock are serialized too.
-    let _fence_lock = node.0.store.lock(&lock_name(PASSING, key)).await;
+    let _fence_lock = node.store.lock(&lock_name(PASSING, key)).await;
     let record = read_all_homes(node, partition, key, deadline).await?;
-    let has_lost_lock = holds_lock && !node.0.locks.has(commit.owner);
-    if has_lost_lock || node.0.locks.is_deposed(partition) {
+    let has_lost_lock = holds_lock && !node.locks.has(commit.owner);
+    if has_lost_lock || node.locks.is_deposed(partition) {
         return Err(refuse(Reason::Locked));
     }
     let (mut put, mut decided) = (change.put.clone(), Decided { is_fenced: true, ..decided(commit, change) });
@@ -74,7 +74,7 @@ pub(super) async fn fence<'n>(
             begin(node, partition, &put, Decided { is_stored, ..decided }, 0).await
         };
     }
-    if node.0.env.now() >= deadline {
+    if node.env.now() >= deadline {
         return Err(too_late());
     }
     // The key may look as the round saw it only because a flush has removed this very change.
@@ -107,7 +107,7 @@ pub(super) async fn fence<'n>(
     }
     if let Some(home) = &home
         && put.context.is_some()
-        && let Ok(stored) = node.0.store.latest(&home.row(key)).await
+        && let Ok(stored) = node.store.latest(&home.row(key)).await
     {
         place.passed(read, Context::clock_of(stored.record()));
     }
@@ -115,13 +115,13 @@ pub(super) async fn fence<'n>(
 }
 
 async fn read_all_homes(
-    node: &Node,
+    node: &Transactor,
     partition: PartitionId,
     key: &Key,
     deadline: Mono,
 ) -> Result<Record, Failure> {
     let homes = node.layout().homes(partition).iter().filter(|&&home| node.reaches(home)).count();
-    let first_deadline = deadline.min(node.0.env.now() + node.timeouts().silence());
+    let first_deadline = deadline.min(node.env.now() + node.timeouts().silence());
     let mut result = coordinate::read_into_own_copy(node, partition, key, homes.max(1), first_deadline).await;
     if result.is_err() && homes > 2 {
         result = coordinate::read_into_own_copy(node, partition, key, homes - 1, deadline).await;
@@ -132,12 +132,12 @@ async fn read_all_homes(
 }
 
 async fn become_primary(
-    node: &Node,
+    node: &Transactor,
     partition: PartitionId,
     insist: Insist,
     deadline: Mono,
 ) -> Result<(), Reason> {
-    while node.0.env.now() < deadline {
+    while node.env.now() < deadline {
         match takeover::resolve_role(node, partition, insist, true, node.is_fit() || is_merely_full(node)) {
             Role::Primary => return Ok(()),
             Role::Moved(None) => return Err(Reason::Unsuitable),

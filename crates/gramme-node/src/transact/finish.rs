@@ -4,25 +4,26 @@ use super::committer::{Committer, Receipts, add_receipt};
 use super::votes;
 use crate::env::Mono;
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::shard::state::{Mailbox, Submitted};
+use crate::transact::Transactor;
 use gramme_core::locks::Owner;
 use gramme_wire::transact::{Proposal, Vote};
 use gramme_wire::{Failure, Reason};
 
 /// Starts to finish the proposal of a run, unless that has begun. Returns whether the run has a proposal.
-pub(super) fn start(node: &Node, run: &Submitted) -> bool {
+pub(super) fn start(node: &Transactor, run: &Submitted) -> bool {
     let Some(accepted) = &run.accepted else { return false };
     let (proposal, made_after) = (accepted.proposal.clone(), run.arrival.at);
     let owner = proposal.commit.owner;
     if mailbox_number(node, owner).is_none() {
-        let (number, mailbox) = node.0.rounds.open_mailbox();
-        node.0.rounds.finishing.borrow_mut().insert(owner, number);
+        let (number, mailbox) = node.open_mailbox();
+        node.rounds.finishing.borrow_mut().insert(owner, number);
         node.spawn("finish a proposal", async move |node| {
             let _in_flight = node.track_in_flight();
             let result = finish(&node, &proposal, made_after, &mailbox).await;
-            node.0.rounds.finishing.borrow_mut().remove(&owner);
-            node.0.rounds.mailboxes.borrow_mut().remove(&number);
+            node.rounds.finishing.borrow_mut().remove(&owner);
+            node.rounds.mailboxes.borrow_mut().remove(&number);
             conclude_runs(&node, owner, &result);
         });
     }
@@ -30,17 +31,17 @@ pub(super) fn start(node: &Node, run: &Submitted) -> bool {
 }
 
 /// Returns where the replies to a commit go, if this shard is finishing it.
-pub(super) fn mailbox_number(node: &Node, owner: Owner) -> Option<u64> {
-    node.0.rounds.finishing.borrow().get(&owner).copied()
+pub(super) fn mailbox_number(node: &Transactor, owner: Owner) -> Option<u64> {
+    node.rounds.finishing.borrow().get(&owner).copied()
 }
 
 async fn finish(
-    node: &Node,
+    node: &Transactor,
     proposal: &Proposal,
     made_after: Mono,
     mailbox: &Mailbox,
 ) -> Result<Receipts, Box<Failure>> {
-    let (env, commit) = (&node.0.env, &proposal.commit);
+    let (env, commit) = (&node.env, &proposal.commit);
     if votes::poll(node, proposal, Vote::Commit, made_after).await.ok_or_else(in_doubt)? == Vote::Abort {
         return Err(Box::new(Failure::not_applied(Reason::Locked)));
     }
@@ -56,8 +57,8 @@ async fn finish(
     }
 }
 
-fn conclude_runs(node: &Node, owner: Owner, result: &Result<Receipts, Box<Failure>>) {
-    for run in node.0.rounds.submitted.borrow_mut().values_mut() {
+fn conclude_runs(node: &Transactor, owner: Owner, result: &Result<Receipts, Box<Failure>>) {
+    for run in node.rounds.submitted.borrow_mut().values_mut() {
         let Some(mut accepted) = run.accepted.take_if(|accepted| accepted.proposal.commit.owner == owner)
         else {
             continue;

@@ -11,7 +11,7 @@ use crate::env::Mono;
 use crate::peers::{Arrival, PeerOutcome, Step};
 use crate::probe::Probe;
 use crate::request::{Get, Restore};
-use crate::shard::Node;
+use crate::transact::Transactor;
 use gramme_core::bucket::Level;
 use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
 use gramme_core::{Dot, Frontier, Key, NodeId, PartitionId};
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// The door's side: sends the SET to the primary, and waits until W nodes have it.
 pub(super) async fn forward(
-    node: &Node,
+    node: &Transactor,
     partition: PartitionId,
     primary: NodeId,
     put: &Put,
@@ -38,16 +38,16 @@ pub(super) async fn forward(
     }
     let depositions = deposed::count(node, primary);
     // The primary must not start the write after this node has given up on it, or it would hide later writes.
-    let sent_at = node.0.env.now();
+    let sent_at = node.env.now();
     let begin_by = sent_at + node.timeouts().silence();
-    let mut gather = node.0.routes.open(partition, begin_by);
+    let mut gather = node.routes.open(partition, begin_by);
     gather.ask(primary, PeerRequest::Set { put: Box::new(put.clone()) });
     let reply = std::future::poll_fn(|cx| gather.poll_reply(cx));
     let reply = unless_lost(node, primary, deadline + node.timeouts().silence(), reply).await;
     match reply {
         Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Stored { dot }))) => {
             // If the primary's sync was slow, this node's probably is too.
-            let timeout = OWN_COPY_TIMEOUT_MIN.max(node.0.env.now().since(sent_at));
+            let timeout = OWN_COPY_TIMEOUT_MIN.max(node.env.now().since(sent_at));
             let receipt = await_second_copy(node, partition, &put.key, dot, timeout, deadline).await;
             if deposed::count(node, primary) == depositions {
                 receipt
@@ -69,8 +69,8 @@ pub(super) async fn forward(
 
 /// Completes a SET whose primary has not replied, if other clients may have seen it. Running it again would undo the writes that have built
 /// on it. Otherwise fails as `Locked`, so that the door runs it in a round.
-async fn finish_unanswered(node: &Node, partition: PartitionId, put: &Put) -> Result<Receipt, Failure> {
-    let env = &node.0.env;
+async fn finish_unanswered(node: &Transactor, partition: PartitionId, put: &Put) -> Result<Receipt, Failure> {
+    let env = &node.env;
     let get = Get { r: Some(Level::Quorum), ..Get::new(put.key.clone()) };
     let got = coordinate::get(node, partition, get, env.now() + node.timeouts().silence()).await;
     let locked = || Failure::maybe_applied(Reason::Locked);
@@ -95,7 +95,7 @@ async fn finish_unanswered(node: &Node, partition: PartitionId, put: &Put) -> Re
 
 /// Waits until a home other than the primary has the write on disk. That is nearly always this node. If its copy is late, asks the others.
 async fn await_second_copy(
-    node: &Node,
+    node: &Transactor,
     partition: PartitionId,
     key: &Key,
     Dot { incarnation, n }: Dot,
@@ -104,28 +104,28 @@ async fn await_second_copy(
 ) -> Result<Receipt, Failure> {
     let receipt = Receipt { partition, incarnation, first: n, last: n, copies: 2, durable: 2 };
     loop {
-        let until = node.0.env.now() + timeout;
+        let until = node.env.now() + timeout;
         let own_copy = await_own_copy(node, partition, key, Dot::new(incarnation, n), until);
         if within(node, until, own_copy).await == Some(true) {
             return Ok(receipt);
         }
-        node.0.env.probe(Probe::OwnCopyLate);
-        let until = node.0.env.now() + 2 * timeout;
+        node.env.probe(Probe::OwnCopyLate);
+        let until = node.env.now() + 2 * timeout;
         if Box::pin(confirm(node, receipt, 2, until)).await >= 2 {
             return Ok(receipt);
         }
-        if node.0.env.now() >= deadline {
+        if node.env.now() >= deadline {
             return Err(Failure::maybe_applied(Reason::Unavailable));
         }
-        node.0.env.sleep_until(until).await;
+        node.env.sleep_until(until).await;
         timeout = (2 * timeout).min(node.timeouts().silence());
     }
 }
 
 /// Returns whether this home has the write on disk. Waits until `until` for the write to arrive.
-async fn await_own_copy(node: &Node, partition: PartitionId, key: &Key, dot: Dot, until: Mono) -> bool {
+async fn await_own_copy(node: &Transactor, partition: PartitionId, key: &Key, dot: Dot, until: Mono) -> bool {
     let Some(home) = node.home(partition) else { return false };
-    let (store, row) = (&node.0.store, home.row(key));
+    let (store, row) = (&node.store, home.row(key));
     while !home.seen().has(dot) {
         if !store.watch(&row).next(until).await {
             return false;
@@ -136,7 +136,7 @@ async fn await_own_copy(node: &Node, partition: PartitionId, key: &Key, dot: Dot
 
 /// The primary's side: coordinates a SET that `door` has forwarded.
 pub(crate) async fn set_for_peer(
-    node: &Node,
+    node: &Transactor,
     door: NodeId,
     partition: PartitionId,
     put: Put,
@@ -152,7 +152,7 @@ pub(crate) async fn set_for_peer(
     let respond = Rc::new(Cell::new(Some(respond)));
     if let Some((dot, batch)) = write.completed_by(door) {
         let respond = respond.clone();
-        node.0.store.when_durable(batch, move |synced| {
+        node.store.when_durable(batch, move |synced| {
             if let Some(respond) = synced.ok().and_then(|()| respond.take()) {
                 respond(PeerReply::Stored { dot });
             }

@@ -6,9 +6,9 @@ use super::watch::TICK;
 use super::{send, send_local, split_by_shard};
 use crate::coordinate::within;
 use crate::env::Mono;
-use crate::shard::Node;
 use crate::shard::state::Tenure;
 use crate::store::BatchId;
+use crate::transact::Transactor;
 use gramme_core::limits::{BLOCKED_MS, GRANTED_BYTES};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{Content, Key, NodeId, PartitionId, Sibling};
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-pub(super) async fn grant(node: &Node, executor: Address, mut lock: Lock, deadline: Mono) {
+pub(super) async fn grant(node: &Transactor, executor: Address, mut lock: Lock, deadline: Mono) {
     let mut keys: Vec<(PartitionId, Wanted)> =
         lock.keys.drain(..).map(|wanted| (wanted.partition, wanted)).collect();
     for (shard, others) in split_by_shard(node, &mut keys, |(partition, _)| *partition) {
@@ -36,15 +36,15 @@ pub(super) async fn grant(node: &Node, executor: Address, mut lock: Lock, deadli
         {
             return;
         }
-        let resignations = node.0.locks.resignations.get();
+        let resignations = node.locks.resignations.get();
         let reading = async { read_values(node, &lock, &keys, &read::check(node, &lock, &keys).await).await };
         let Some(messages) = with_heartbeat(node, &lock, pin!(reading)).await else {
             needs_disk = true;
             continue;
         };
         // A member that became reachable meanwhile may have been acting as primary too.
-        if node.0.locks.resignations.get() == resignations {
-            let holds_locks = node.0.locks.has(lock.owner);
+        if node.locks.resignations.get() == resignations {
+            let holds_locks = node.locks.has(lock.owner);
             return messages
                 .into_iter()
                 .filter(|_| holds_locks)
@@ -55,8 +55,8 @@ pub(super) async fn grant(node: &Node, executor: Address, mut lock: Lock, deadli
 
 /// Waits briefly until this node reaches the round's doors too. They may come from the other side of a network partition, and their return
 /// starts a term that includes that side's writes.
-async fn await_doors(node: &Node, lock: &Lock) {
-    let (env, end) = (&node.0.env, node.0.env.now() + node.timeouts().silence());
+async fn await_doors(node: &Transactor, lock: &Lock) {
+    let (env, end) = (&node.env, node.env.now() + node.timeouts().silence());
     while let Some(&door) = lock.returned_doors.iter().find(|&&door| !node.reaches(door))
         && env.now() < end
     {
@@ -68,8 +68,8 @@ async fn await_doors(node: &Node, lock: &Lock) {
 
 /// Resigns unless this node's terms have just begun. If it was idle during a network partition, it has not noticed the absence of the
 /// doors, and so does not notice their return either.
-fn resign_old_terms(node: &Node, keys: &[(PartitionId, Wanted)]) {
-    let (locks, now) = (&node.0.locks, node.0.env.now());
+fn resign_old_terms(node: &Transactor, keys: &[(PartitionId, Wanted)]) {
+    let (locks, now) = (&node.locks, node.env.now());
     let is_old = |began: Mono| now.since(began) >= node.timeouts().silence();
     let has_old_term = |partition| {
         node.is_primary(partition) && locks.primary_state(partition).changed_at.is_none_or(is_old)
@@ -82,13 +82,13 @@ fn resign_old_terms(node: &Node, keys: &[(PartitionId, Wanted)]) {
 /// Waits until this node is the primary for all `keys`. Removes those for which it redirects the executor to another node. Returns whether
 /// any are left.
 async fn become_primary(
-    node: &Node,
+    node: &Transactor,
     lock: &Lock,
     keys: &mut Vec<(PartitionId, Wanted)>,
     needs_disk: bool,
     deadline: Mono,
 ) -> bool {
-    while node.0.env.now() < deadline {
+    while node.env.now() < deadline {
         let (is_fit, mut is_taking_over) = (node.is_fit(), false);
         let mut moved: BTreeMap<Option<NodeId>, Vec<Key>> = BTreeMap::new();
         keys.retain(|(partition, wanted)| {
@@ -111,24 +111,24 @@ async fn become_primary(
         }
         takeover::await_takeover(node, TICK).await;
         // Let the previous primary's unfinished changes go first.
-        node.0.env.yield_now().await;
+        node.env.yield_now().await;
     }
     false
 }
 
 /// Waits for the locks, and wounds the younger rounds that hold them. Returns `false` if the round has released them meanwhile.
-async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadline: Mono) -> bool {
-    let (locks, owner) = (&node.0.locks, lock.owner);
+async fn acquire(node: &Transactor, lock: &Lock, keys: &[(PartitionId, Wanted)], deadline: Mono) -> bool {
+    let (locks, owner) = (&node.locks, lock.owner);
     let requested = || keys.iter().map(|(partition, wanted)| (*partition, &wanted.key));
     let mut pause = Duration::from_millis(BLOCKED_MS);
     loop {
-        let now = node.0.env.now();
+        let now = node.env.now();
         let mut tenure = Tenure::new(now, deadline + node.timeouts().commit_wait(), node.live());
         if lock.is_slow {
             tenure.slow_from = now;
         }
         // The timer may have stopped during a takeover. Without it, the locks of a round that has ended would never be released.
-        node.0.rounds.keep_ticking();
+        node.locks.keep_ticking();
         wound(node, locks.request(owner, lock.exclusive, requested(), tenure));
         if !locks.table.borrow().is_waiting(owner) {
             return true;
@@ -143,7 +143,7 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
         }
         // Report only slow holders: splitting the rounds that wait for a quick one would just add contention.
         let is_blocked = |(partition, key): &(PartitionId, &Key)| {
-            locks.has_slow_holder(*partition, key, owner, node.0.env.now())
+            locks.has_slow_holder(*partition, key, owner, node.env.now())
         };
         let mut keys: Vec<Key> = requested().filter(is_blocked).map(|(_, key)| key.clone()).collect();
         keys.sort_unstable();
@@ -158,32 +158,32 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
 /// Runs `work`, and meanwhile sends the executor heartbeats. Without them it would resend its request, adding load to a node that is
 /// already slow. Returns `None` if this node's disk stalls, so that the round can move to the next home.
 async fn with_heartbeat<T>(
-    node: &Node,
+    node: &Transactor,
     lock: &Lock,
     mut work: Pin<&mut impl Future<Output = T>>,
 ) -> Option<T> {
     let owner = lock.owner;
     loop {
-        if let Some(done) = within(node, node.0.env.now() + HEARTBEAT, work.as_mut()).await {
+        if let Some(done) = within(node, node.env.now() + HEARTBEAT, work.as_mut()).await {
             return Some(done);
         }
-        if lock.insist != Insist::Always && node.0.store.is_stalled() && !node.is_fit() {
+        if lock.insist != Insist::Always && node.store.is_stalled() && !node.is_fit() {
             return None;
         }
         // No heartbeat if this node cannot store writes: the resent request then moves the round to the next home.
-        if node.0.locks.has(owner) && node.is_fit() {
+        if node.locks.has(owner) && node.is_fit() {
             send(node, owner.executor, Transact::Blocked { owner, keys: Vec::new() });
         }
     }
 }
 
-pub(super) fn wound(node: &Node, owners: impl IntoIterator<Item = Owner>) {
+pub(super) fn wound(node: &Transactor, owners: impl IntoIterator<Item = Owner>) {
     owners.into_iter().for_each(|owner| _ = send(node, owner.executor, Transact::Wound { owner }));
 }
 
 /// Reads the keys, a few at a time, into as many messages as their values need.
 async fn read_values(
-    node: &Node,
+    node: &Transactor,
     lock: &Lock,
     keys: &[(PartitionId, Wanted)],
     quorum_check: &QuorumCheck,
@@ -196,12 +196,10 @@ async fn read_values(
         if may_preload && !others.is_empty() {
             may_preload = false;
             Box::pin(
-                node.0
-                    .store
-                    .preload(keys[first..].iter().map(|(partition, wanted)| (*partition, &wanted.key))),
+                node.store.preload(keys[first..].iter().map(|(partition, wanted)| (*partition, &wanted.key))),
             )
             .await;
-            if !node.0.locks.has(lock.owner) {
+            if !node.locks.has(lock.owner) {
                 return Vec::new();
             }
             let preloaded;
@@ -216,7 +214,7 @@ async fn read_values(
     // Every home may reply with its copy, and nobody knows the sizes beforehand. So the records read so far decide how many follow at once.
     let (mut unread, mut concurrency) = (&slow[..], FIRST_READ_CONCURRENCY);
     while !unread.is_empty() {
-        if !node.0.locks.has(lock.owner) {
+        if !node.locks.has(lock.owner) {
             return Vec::new();
         }
         let positions;
@@ -232,7 +230,7 @@ async fn read_values(
 
 /// Collects the grants of one `Lock` in messages of about [`GRANTED_BYTES`].
 struct GrantMessages<'a> {
-    node: &'a Node,
+    node: &'a Transactor,
     lock: &'a Lock,
     bytes_max: u64,
     messages: Vec<Granted>,
@@ -245,7 +243,7 @@ struct GrantMessages<'a> {
 }
 
 impl<'a> GrantMessages<'a> {
-    fn new(node: &'a Node, lock: &'a Lock, keys: usize) -> GrantMessages<'a> {
+    fn new(node: &'a Transactor, lock: &'a Lock, keys: usize) -> GrantMessages<'a> {
         let bytes_max = if keys > 1 { lock.bytes_max } else { u64::MAX };
         let (messages, grants) = (Vec::new(), Vec::with_capacity(keys));
         GrantMessages { node, lock, bytes_max, messages, grants, batch: 0, bytes: 0, packed_bytes: 0 }
@@ -290,7 +288,7 @@ impl<'a> GrantMessages<'a> {
 
     fn empty_message(&self) -> Granted {
         let (now_ms, owner) = (self.node.reading_ms(), self.lock.owner);
-        let clock = self.node.0.hlc.borrow().last();
+        let clock = self.node.hlc.borrow().last();
         Granted { owner, clock, now_ms, batch: 0, is_too_large: false, grants: Vec::new() }
     }
 }

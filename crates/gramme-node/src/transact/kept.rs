@@ -7,29 +7,29 @@
 use super::{change_id, send_to_partition};
 use crate::env::Mono;
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::transact::Transactor;
 use gramme_core::NodeId;
 use gramme_core::limits::KEPT_COMMITS_MAX;
 use gramme_wire::transact::{Change, Commit, Insist, Transact};
 use std::sync::Arc;
 
 /// Keeps the changes of a commit that belong to transactions, and forgets the commits that its executor has finished.
-pub(super) fn keep(node: &Node, commit: &Commit) {
-    let (executor, mut kept) = (commit.owner.executor, node.0.rounds.kept.borrow_mut());
+pub(super) fn keep(node: &Transactor, commit: &Commit) {
+    let (executor, mut kept) = (commit.owner.executor, node.rounds.kept.borrow_mut());
     kept.extract_if((executor, 0)..(executor, commit.ended_below), |_, _| true).for_each(drop);
     let changes: Vec<Arc<Change>> = commit.changes.iter().filter(|change| change.is_kept).cloned().collect();
     if !changes.is_empty() && executor.node != node.id() && kept.len() < KEPT_COMMITS_MAX {
         let again = Commit { changes, again: Some(Insist::IfFit), is_last: false, batch: 0, ..*commit };
-        kept.insert((executor, commit.owner.round), (node.0.env.now(), again));
+        kept.insert((executor, commit.owner.round), (node.env.now(), again));
     }
 }
 
 /// Sends the kept changes of a lost executor to their primaries. Holds back those that would count twice.
-pub(super) fn finish(node: &Node, lost: NodeId) {
-    expire(node, node.0.env.now());
+pub(super) fn finish(node: &Transactor, lost: NodeId) {
+    expire(node, node.env.now());
     let mut due = Vec::new();
     for (_, (_, commit)) in
-        node.0.rounds.kept.borrow_mut().iter_mut().filter(|((executor, _), _)| executor.node == lost)
+        node.rounds.kept.borrow_mut().iter_mut().filter(|((executor, _), _)| executor.node == lost)
     {
         for change in std::mem::take(&mut commit.changes) {
             let first = Some(change.primary.node).filter(|&primary| primary != lost && node.reaches(primary));
@@ -45,24 +45,23 @@ pub(super) fn finish(node: &Node, lost: NodeId) {
             }
         }
     }
-    let deadline = node.0.env.now() + node.timeouts().request();
+    let deadline = node.env.now() + node.timeouts().request();
     for (primary, partition, commit) in due {
-        node.0.env.probe(Probe::KeptChangeSent);
+        node.env.probe(Probe::KeptChangeSent);
         send_to_partition(node, primary, partition, Transact::Commit(commit), deadline);
     }
 }
 
 /// Drops old commits. Their keys may since have been deleted and the tombstones reclaimed, and then the fence could not stop them.
-pub(super) fn expire(node: &Node, now: Mono) {
-    let mut kept = node.0.rounds.kept.borrow_mut();
+pub(super) fn expire(node: &Transactor, now: Mono) {
+    let mut kept = node.rounds.kept.borrow_mut();
     if !kept.is_empty() {
         // Check the system clock too: the monotonic clock may stop while a virtual machine is paused.
-        let time_ms = node.0.env.time_ms();
+        let time_ms = node.env.time_ms();
         kept.retain(|(executor, _), (at, commit)| {
             // The executor may have died since, without anything here waiting for it.
-            let is_in_doubt = || {
-                node.0.detector.borrow().quiet_for(executor.node, now) >= node.timeouts().kept_commit() / 2
-            };
+            let is_in_doubt =
+                || node.detector.borrow().quiet_for(executor.node, now) >= node.timeouts().kept_commit() / 2;
             let is_old = now.since(*at) >= node.timeouts().kept_commit();
             if is_old && is_in_doubt() {
                 node.probe(executor.node);

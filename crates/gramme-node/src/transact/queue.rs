@@ -3,8 +3,9 @@
 use super::round::Round;
 use super::{coalesce, send};
 use crate::env::Mono;
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::shard::state::{ClaimState, Job, QueueName};
+use crate::transact::Transactor;
 use gramme_commands::round::Program;
 use gramme_core::bucket::Level;
 use gramme_core::limits::{ROUND_INPUT_BYTES, ROUND_RUNS_MAX};
@@ -17,7 +18,7 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 pub(super) fn enqueue(
-    node: &Node,
+    node: &Transactor,
     door: Address,
     id: u64,
     queue: Option<Key>,
@@ -25,17 +26,17 @@ pub(super) fn enqueue(
     (door_copy, first_attempt): (DoorCopy, FirstAttempt),
     deadline: Mono,
 ) {
-    let ticket = node.0.rounds.next_number();
+    let ticket = node.locks.next_number();
     let reply = |result| _ = send(node, door, Transact::Ran { id, ticket, result });
     // Runs from this node's own clients are accepted even during shutdown.
     if let Some(reason) = node.admit().err().filter(|_| door.node != node.id()) {
         return reply(Err(Box::new(Failure::not_applied(reason))));
     }
     let name = (queue, run.r.map(Level::to_byte), run.w.map(Level::to_byte));
-    let program = Program::parse(run, &mut node.0.rounds.scripts.borrow_mut());
+    let program = Program::parse(run, &mut node.rounds.scripts.borrow_mut());
     let Some(program) = program else { return reply(Ok(Ran::new(Vec::new(), End::NeedsScripts))) };
     // A door resends a run that waits long. It would deny the second copy's claim, and so abort the whole proposal.
-    if door.node != node.id() && !node.0.rounds.remote_jobs.borrow_mut().insert((door, id)) {
+    if door.node != node.id() && !node.rounds.remote_jobs.borrow_mut().insert((door, id)) {
         return;
     }
     node.enter();
@@ -50,7 +51,7 @@ pub(super) fn enqueue(
         claim: ClaimState::None,
         taken: None,
     };
-    let mut queues = node.0.rounds.queues.borrow_mut();
+    let mut queues = node.rounds.queues.borrow_mut();
     match queues.entry(name) {
         Entry::Occupied(mut waiting) => waiting.get_mut().push_back(job),
         Entry::Vacant(empty) => {
@@ -61,7 +62,7 @@ pub(super) fn enqueue(
     }
 }
 
-fn schedule(node: &Node, name: QueueName, waiting: &VecDeque<Job>) {
+fn schedule(node: &Transactor, name: QueueName, waiting: &VecDeque<Job>) {
     match coalesce::classify(node, &name, waiting) {
         Some(class) => coalesce::add(node, class, name),
         None => start_round(node, name),
@@ -69,15 +70,15 @@ fn schedule(node: &Node, name: QueueName, waiting: &VecDeque<Job>) {
 }
 
 /// Starts a round in a new task. Runs that arrive before the task is first polled join the round.
-fn start_round(node: &Node, name: QueueName) {
+fn start_round(node: &Transactor, name: QueueName) {
     node.spawn("round", async move |node| {
         let jobs = take_jobs(&node, &name);
         Round::new(&node, jobs, vec![name], node.next_stamp()).run().await;
     });
 }
 
-fn take_jobs(node: &Node, name: &QueueName) -> Vec<Job> {
-    let mut queues = node.0.rounds.queues.borrow_mut();
+fn take_jobs(node: &Transactor, name: &QueueName) -> Vec<Job> {
+    let mut queues = node.rounds.queues.borrow_mut();
     let waiting = queues.get_mut(name).expect("a queue stays until its round leaves it");
     let mut bytes = 0;
     let fits = |job: &&Job| {
@@ -91,8 +92,8 @@ fn take_jobs(node: &Node, name: &QueueName) -> Vec<Job> {
 }
 
 /// Takes a queue's job for a coalesced round. If more have arrived, they are a batch already, and get a round of their own.
-pub(super) fn take_only_job(node: &Node, name: &QueueName) -> Option<Job> {
-    let mut queues = node.0.rounds.queues.borrow_mut();
+pub(super) fn take_only_job(node: &Transactor, name: &QueueName) -> Option<Job> {
+    let mut queues = node.rounds.queues.borrow_mut();
     let waiting = queues.get_mut(name).expect("a queue stays until its round leaves it");
     if waiting.len() == 1 {
         return waiting.pop_front();
@@ -102,8 +103,8 @@ pub(super) fn take_only_job(node: &Node, name: &QueueName) -> Option<Job> {
 }
 
 /// Lets the next round of a queue begin.
-pub(super) fn leave(node: &Node, name: QueueName) {
-    match node.0.rounds.queues.borrow_mut().entry(name) {
+pub(super) fn leave(node: &Transactor, name: QueueName) {
+    match node.rounds.queues.borrow_mut().entry(name) {
         Entry::Occupied(waiting) if waiting.get().is_empty() => _ = waiting.remove(),
         Entry::Occupied(waiting) => schedule(node, waiting.key().clone(), waiting.get()),
         Entry::Vacant(_) => {}
@@ -111,9 +112,9 @@ pub(super) fn leave(node: &Node, name: QueueName) {
 }
 
 /// Ends a job, and sends its result to the door.
-pub(super) fn finish_job(node: &Node, job: Job, result: Result<Ran, Box<Failure>>) {
+pub(super) fn finish_job(node: &Transactor, job: Job, result: Result<Ran, Box<Failure>>) {
     let Job { door, id, ticket, claim, .. } = job;
-    node.0.rounds.remote_jobs.borrow_mut().remove(&(door, id));
+    node.rounds.remote_jobs.borrow_mut().remove(&(door, id));
     let outcome = match &result {
         Ok(_) if claim != ClaimState::None => Outcome::MaybeApplied,
         Ok(_) => Outcome::NotApplied,
@@ -128,7 +129,7 @@ pub(super) fn finish_job(node: &Node, job: Job, result: Result<Ran, Box<Failure>
 }
 
 /// Fails a job that has changed nothing. On [`Reason::Locked`], its door resends it.
-pub(super) fn refuse(node: &Node, job: Job, reason: Reason) {
+pub(super) fn refuse(node: &Transactor, job: Job, reason: Reason) {
     finish_job(node, job, Err(Box::new(Failure::not_applied(reason))));
 }
 

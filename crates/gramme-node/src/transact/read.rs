@@ -11,10 +11,10 @@ use super::{change_id, deposed};
 use crate::coordinate;
 use crate::env::Mono;
 use crate::request::{Get, Health};
-use crate::shard::Node;
 use crate::store::rows::{self, KIND_DATA};
 use crate::store::{BatchId, StoredRecord};
 use crate::timeouts::REDIAL;
+use crate::transact::Transactor;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_commands::Current;
@@ -43,8 +43,8 @@ pub(super) struct QuorumCheck {
 
 /// Asks other homes for their latest writes to these keys, as many homes as a quorum needs. Until this node has caught up, it also asks
 /// every member that is ahead of it.
-pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)]) -> QuorumCheck {
-    let (live, now) = (node.live(), node.0.env.now());
+pub(super) async fn check(node: &Transactor, lock: &Lock, keys: &[(PartitionId, Wanted)]) -> QuorumCheck {
+    let (live, now) = (node.live(), node.env.now());
     let mut missing = Vec::with_capacity(keys.len());
     let mut queries: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
     let (mut needs, mut peers, mut dots) = (None, Vec::new(), Vec::new());
@@ -76,7 +76,7 @@ pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted
         if others == 0 {
             continue;
         }
-        let detector = node.0.detector.borrow();
+        let detector = node.detector.borrow();
         let is_candidate = |home: &NodeId| {
             let is_counted =
                 *home == node.id() || *home == executor && executor_counts || ahead.contains(home);
@@ -101,8 +101,8 @@ pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted
 }
 
 /// Returns R, and how many nodes to read. Before a write, the latter is at least a majority, or all reachable nodes if there are fewer.
-fn quorum(node: &Node, lock: &Lock, bucket: &str) -> (usize, usize) {
-    let n = node.0.live.borrow().reads().n();
+fn quorum(node: &Transactor, lock: &Lock, bucket: &str) -> (usize, usize) {
+    let n = node.live.borrow().reads().n();
     let r = lock.r.unwrap_or_else(|| node.settings(bucket).r).resolve(n).unwrap_or(n);
     if !lock.exclusive || r > n / 2 {
         return (r, r);
@@ -113,20 +113,25 @@ fn quorum(node: &Node, lock: &Lock, bucket: &str) -> (usize, usize) {
 /// Asks a home for its latest writes to some keys. Returns an empty list on a timeout. The read then takes the general path, which asks
 /// other homes.
 async fn query_latest(
-    node: &Node,
+    node: &Transactor,
     home: NodeId,
     keys: &[(PartitionId, Wanted)],
     positions: &[usize],
 ) -> Vec<Latest> {
     let asked = positions.iter().map(|&at| keys[at].1.key.clone()).collect();
     let timeout =
-        node.0.detector.borrow().fallback_after(home) + Duration::from_micros(20 * positions.len() as u64);
+        node.detector.borrow().fallback_after(home) + Duration::from_micros(20 * positions.len() as u64);
     coordinate::ask_latest(node, home, keys[positions[0]].0, asked, timeout).await
 }
 
 /// Returns this node's latest write of a key, if a primary may count that in place of a reply to its `Check`.
-pub(super) fn latest_for_primary(node: &Node, primary: NodeId, partition: PartitionId, key: &Key) -> Latest {
-    let live = node.0.live.borrow();
+pub(super) fn latest_for_primary(
+    node: &Transactor,
+    primary: NodeId,
+    partition: PartitionId,
+    key: &Key,
+) -> Latest {
+    let live = node.live.borrow();
     let may_count = live.fast_path_homes(partition).is_some()
         && !live.is_fenced_out(primary)
         && !deposed::is_unaware(node, primary);
@@ -138,7 +143,7 @@ pub(super) type ReadResult = Result<(Grant, BatchId), Box<Failure>>;
 
 /// Returns a function that completes the grant of the key at a position, with what only the round's executor needs.
 fn finisher<'a>(
-    node: &'a Node,
+    node: &'a Transactor,
     lock: &'a Lock,
     keys: &'a [(PartitionId, Wanted)],
 ) -> impl Fn(usize, Grant, BatchId) -> (Grant, BatchId) {
@@ -163,7 +168,7 @@ fn finisher<'a>(
 
 /// Reads the keys at these positions that are in memory and confirmed. Also returns the positions of the others, for [`read_slowly`].
 pub(super) fn read_quickly(
-    node: &Node,
+    node: &Transactor,
     lock: &Lock,
     keys: &[(PartitionId, Wanted)],
     positions: impl ExactSizeIterator<Item = usize> + Clone,
@@ -172,8 +177,8 @@ pub(super) fn read_quickly(
     let (now_ms, finish) = (node.reading_ms(), finisher(node, lock, keys));
     let (mut results, mut slow) = (Vec::with_capacity(positions.len()), Vec::new());
     let upcoming = positions.clone().map(|at| (keys[at].0, &keys[at].1.key));
-    node.0.store.prefetch(upcoming);
-    node.0.env.with_one_clock_reading(|| {
+    node.store.prefetch(upcoming);
+    node.env.with_one_clock_reading(|| {
         for at in positions {
             node.touch(keys[at].0, &keys[at].1.key);
             match read_from_memory(node, lock, at, &keys[at], quorum_check, now_ms) {
@@ -187,7 +192,7 @@ pub(super) fn read_quickly(
 
 /// Reads the keys at these positions concurrently, from the disk or from other homes. Also returns the size of the largest record.
 pub(super) async fn read_slowly(
-    node: &Node,
+    node: &Transactor,
     lock: &Lock,
     keys: &[(PartitionId, Wanted)],
     positions: &[usize],
@@ -208,7 +213,7 @@ pub(super) async fn read_slowly(
 
 /// Builds the grant of a key whose record is in memory, if the other homes have confirmed that record.
 fn read_from_memory(
-    node: &Node,
+    node: &Transactor,
     lock: &Lock,
     position: usize,
     (partition, wanted): &(PartitionId, Wanted),
@@ -216,13 +221,13 @@ fn read_from_memory(
     now_ms: u64,
 ) -> Option<(Grant, BatchId)> {
     let home = node.home(*partition).filter(|home| node.is_complete(home))?;
-    let (encoded, batch) = node.0.store.cached_bytes_for_read(*partition, &wanted.key)?;
+    let (encoded, batch) = node.store.cached_bytes_for_read(*partition, &wanted.key)?;
     if let Some(grant) = grant_from_string(&encoded, wanted.read, now_ms)
         && !(lock.exclusive && node.keeps_siblings(wanted.key.bucket()))
     {
         return quorum_check.covers(position, &grant.clock).then_some((grant, batch));
     }
-    let (stored, batch) = node.0.store.cached_for_read(&home.row(&wanted.key))?;
+    let (stored, batch) = node.store.cached_for_read(&home.row(&wanted.key))?;
     let record = stored.record();
     keep_snapshot(node, lock, wanted, record, || stored.clone());
     quorum_check
@@ -232,7 +237,7 @@ fn read_from_memory(
 
 /// Has the home remember a counter or collection that a round may change, for as long as the round holds its locks.
 fn keep_snapshot(
-    node: &Node,
+    node: &Transactor,
     lock: &Lock,
     wanted: &Wanted,
     record: &Record,
@@ -242,7 +247,7 @@ fn keep_snapshot(
         && wanted.read != Read::Nothing
         && record.is_crdt()
         && let Some(home) = node.home(wanted.partition)
-        && let Some(tenure) = node.0.locks.tenures.borrow_mut().get_mut(&lock.owner)
+        && let Some(tenure) = node.locks.tenures.borrow_mut().get_mut(&lock.owner)
     {
         tenure.snapshots.push(home.keep_snapshot(&wanted.key, stored()));
     }
@@ -263,13 +268,13 @@ impl QuorumCheck {
 
 /// Reads a key from the disk, and from other nodes if they may have newer writes.
 async fn read_with_quorum(
-    node: &Node,
+    node: &Transactor,
     lock: &Lock,
     position: usize,
     (partition, wanted): &(PartitionId, Wanted),
     quorum_check: &QuorumCheck,
 ) -> Result<(Record, BatchId), Box<Failure>> {
-    let (store, key) = (&node.0.store, &wanted.key);
+    let (store, key) = (&node.store, &wanted.key);
     let mut own = None;
     if let Some(home) = node.home(*partition) {
         let row = home.row(key);
@@ -282,11 +287,11 @@ async fn read_with_quorum(
     }
     let (r, need) = quorum(node, lock, key.bucket());
     let read = async |need| {
-        let timeout = node.0.env.now() + node.timeouts().request();
+        let timeout = node.env.now() + node.timeouts().request();
         let result = coordinate::read_into_own_copy(node, *partition, key, need, timeout).await;
-        (result, node.0.env.now() >= timeout)
+        (result, node.env.now() >= timeout)
     };
-    let (began, mut rereads) = (node.0.env.now(), 0);
+    let (began, mut rereads) = (node.env.now(), 0);
     loop {
         let (mut result, mut has_timed_out) = read(need).await;
         if result.is_err() && r < need {
@@ -316,14 +321,14 @@ async fn read_with_quorum(
             Err(_)
                 if has_timed_out
                     && coordinate::responsive_homes(node, *partition) >= r
-                    && node.0.locks.has(lock.owner) => {}
+                    && node.locks.has(lock.owner) => {}
             // A node that the read has counted on may just have stopped.
             Err(Failure { reason: Reason::Unavailable, .. })
-                if node.0.env.now().since(began) <= REDIAL + 2 * TICK
+                if node.env.now().since(began) <= REDIAL + 2 * TICK
                     && coordinate::responsive_homes(node, *partition) > 0
                     && 1 + node.peers().filter(|&peer| node.reaches(peer)).count() >= r =>
             {
-                node.0.env.sleep_until(node.0.env.now() + TICK).await
+                node.env.sleep_until(node.env.now() + TICK).await
             }
             result => return result.map_err(Box::new),
         }
@@ -332,7 +337,7 @@ async fn read_with_quorum(
 
 /// Whether this home has stored a write since `before` that a read's `record` lacks.
 fn has_new_write(
-    node: &Node,
+    node: &Transactor,
     partition: PartitionId,
     key: &Key,
     before: &Option<(Record, BatchId)>,
@@ -340,7 +345,7 @@ fn has_new_write(
 ) -> bool {
     let is_new =
         |dot| !record.clock.covers(dot) && before.as_ref().is_none_or(|(old, _)| !old.clock.covers(dot));
-    let own = node.home(partition).and_then(|home| node.0.store.cached(&home.row(key)));
+    let own = node.home(partition).and_then(|home| node.store.cached(&home.row(key)));
     own.is_some_and(|own| own.record().siblings().iter().any(|sibling| is_new(sibling.dot)))
 }
 
@@ -348,13 +353,13 @@ fn has_new_write(
 const REREADS_MAX: usize = 2;
 
 /// Makes a large collection's elements available to a remote executor. Returns their delta from the executor's cached state.
-fn share_elements(node: &Node, partition: PartitionId, wanted: &Wanted, grant: &Grant) -> Bytes {
+fn share_elements(node: &Transactor, partition: PartitionId, wanted: &Wanted, grant: &Grant) -> Bytes {
     let large = grant.value.as_ref().and_then(elements_of).filter(|elements| elements.is_large());
     let Some(elements) = large.filter(|elements| Some(elements.checksum()) != wanted.base) else {
         return Bytes::new();
     };
     let (store, row, mut changes) =
-        (&node.0.store, rows::key_row(partition, KIND_DATA, &wanted.key), Writer::new());
+        (&node.store, rows::key_row(partition, KIND_DATA, &wanted.key), Writer::new());
     store.keep_state(&row, elements);
     if let Some(base) = wanted.base.and_then(|base| store.state(&row, base)) {
         Changes::write(&mut changes, &base, elements, READ_CHANGES_MAX);
@@ -363,7 +368,13 @@ fn share_elements(node: &Node, partition: PartitionId, wanted: &Wanted, grant: &
 }
 
 /// Builds a grant from the value that is visible in a record at `now_ms`.
-pub(crate) fn grant_from_record(node: &Node, key: &Key, record: &Record, read: Read, now_ms: u64) -> Grant {
+pub(crate) fn grant_from_record(
+    node: &Transactor,
+    key: &Key,
+    record: &Record,
+    read: Read,
+    now_ms: u64,
+) -> Grant {
     let mut grant = without_metadata(grant_with_metadata(node, key, record, read, now_ms));
     omit_unread_value(&mut grant);
     grant
@@ -387,7 +398,7 @@ fn without_metadata(mut grant: Grant) -> Grant {
     grant
 }
 
-fn grant_with_metadata(node: &Node, key: &Key, record: &Record, read: Read, now_ms: u64) -> Grant {
+fn grant_with_metadata(node: &Transactor, key: &Key, record: &Record, read: Read, now_ms: u64) -> Grant {
     let settings = node.database_settings(key.bucket());
     let visible = |record: &Record| Current::from_record(record, settings.mode, now_ms).sibling().cloned();
     let value = if record.siblings().len() > 1 {
@@ -435,7 +446,7 @@ pub(crate) fn empty_grant() -> Grant {
 /// Reads a locked key again at the executor. A primary of release 0.2.0 grants every key as if its bucket had the mode `lww`, where a
 /// later tombstone hides the other siblings.
 pub(super) async fn reread_siblings(
-    node: &Node,
+    node: &Transactor,
     key: &Key,
     grant: &Grant,
     deadline: Mono,

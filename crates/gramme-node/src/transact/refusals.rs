@@ -9,8 +9,8 @@ use super::{send, send_local};
 use crate::coordinate;
 use crate::env::Mono;
 use crate::request::Health;
-use crate::shard::Node;
 use crate::store::{disk, shortage_reason};
+use crate::transact::Transactor;
 use gramme_commands::round::{StoreLimits, collection_memory, collection_too_large};
 use gramme_core::bucket::{BucketSettings, Level, Mode};
 use gramme_core::collection::elements_of;
@@ -22,7 +22,7 @@ use gramme_wire::transact::{CacheRoom, Capacity, Grant, Lock, Refused, Shortage,
 
 /// The state of a primary that decides the refusals of all keys in one `Lock`.
 pub(super) struct Refusals<'n> {
-    node: &'n Node,
+    node: &'n Transactor,
     w: Option<Level>,
     own: Capacity,
     has_n_up: bool,
@@ -30,11 +30,11 @@ pub(super) struct Refusals<'n> {
 }
 
 impl<'n> Refusals<'n> {
-    pub(super) fn new(node: &'n Node, lock: &Lock) -> Refusals<'n> {
+    pub(super) fn new(node: &'n Transactor, lock: &Lock) -> Refusals<'n> {
         let live = node.live();
         let has_n_up = live.members().iter().take(live.reads().n()).all(|&id| node.health(id) == Health::Up);
-        let peers_may_be_short = node.0.capacities.borrow().may_have_shortage(node.0.env.now());
-        Refusals { node, w: lock.w, own: node.0.store.capacity(), has_n_up, peers_may_be_short }
+        let peers_may_be_short = node.capacities.borrow().may_have_shortage(node.env.now());
+        Refusals { node, w: lock.w, own: node.store.capacity(), has_n_up, peers_may_be_short }
     }
 
     /// Returns the kinds of changes to a key that the executor must not commit.
@@ -77,16 +77,16 @@ impl<'n> Refusals<'n> {
         w: Level,
     ) -> Result<(), Reason> {
         let node = self.node;
-        let surely_reaches_w = self.has_n_up && w.resolve(node.0.live.borrow().reads().n()).is_ok();
+        let surely_reaches_w = self.has_n_up && w.resolve(node.live.borrow().reads().n()).is_ok();
         if !surely_reaches_w {
             coordinate::can_reach_w(node, partition, w)?;
         }
-        node.0.store.check().map_err(disk)?;
-        if !node.0.store.has_capacity() {
+        node.store.check().map_err(disk)?;
+        if !node.store.has_capacity() {
             return Err(Reason::Overloaded);
         }
         match (node.home(partition), grant.refusal.as_deref()) {
-            (None, _) => node.0.hints.check_room(partition),
+            (None, _) => node.hints.check_room(partition),
             (Some(home), Some((Refused::All, clock_is_full))) if !home.can_prune_clock(key) => {
                 Err(clock_is_full.clone())
             }
@@ -109,8 +109,8 @@ pub(super) fn record_refusal(record: &Record, settings: &BucketSettings) -> Opti
 }
 
 /// Returns why a fallback is a partition's primary: a reachable home is full, or else none is available.
-fn why_no_home(node: &Node, partition: PartitionId) -> Reason {
-    let (capacities, now) = (node.0.capacities.borrow(), node.0.env.now());
+fn why_no_home(node: &Transactor, partition: PartitionId) -> Reason {
+    let (capacities, now) = (node.capacities.borrow(), node.env.now());
     let mut reachable = node.co_homes(partition).into_iter().filter(|&home| node.reaches(home));
     reachable
         .find_map(|home| shortage_reason(capacities.get(home, now)?.shortage))
@@ -119,14 +119,14 @@ fn why_no_home(node: &Node, partition: PartitionId) -> Reason {
 
 /// Returns the limits that an executor applies to a key, whose lock `primary` has granted with this `refusal`.
 pub(super) fn store_limits(
-    node: &Node,
+    node: &Transactor,
     (partition, key): (PartitionId, &Key),
     (primary, refusal): (NodeId, Option<&Reason>),
     w: Option<Level>,
     own: Capacity,
     now: Mono,
 ) -> StoreLimits {
-    let (capacities, live) = (node.0.capacities.borrow(), node.0.live.borrow());
+    let (capacities, live) = (node.capacities.borrow(), node.live.borrow());
     let capacity = |id: NodeId| if id == node.id() { Some(own) } else { capacities.get(id, now) };
     let of_quorum = match capacities.may_have_shortage(now) {
         true => quorum_shortage(node, w.unwrap_or_else(|| node.settings(key.bucket()).w)),
@@ -150,32 +150,32 @@ fn if_confirmed(reported: Shortage, refusal: Option<&Reason>) -> Shortage {
 }
 
 /// Returns the worst shortage among the W reachable members that have the most room. Any of them can stand in for a home that is full.
-fn quorum_shortage(node: &Node, w: Level) -> Shortage {
-    let (capacities, now) = (node.0.capacities.borrow(), node.0.env.now());
+fn quorum_shortage(node: &Transactor, w: Level) -> Shortage {
+    let (capacities, now) = (node.capacities.borrow(), node.env.now());
     let of_peer = |peer| capacities.get(peer, now).map_or(Shortage::None, |capacity| capacity.shortage);
     let reachable = node.peers().filter(|&peer| node.health(peer) != Health::Down);
     let mut shortages: Vec<Shortage> =
-        reachable.map(of_peer).chain([node.0.store.capacity().shortage]).collect();
+        reachable.map(of_peer).chain([node.store.capacity().shortage]).collect();
     shortages.sort_unstable();
     shortages.into_iter().take(w.count(node.layout().n())).max().unwrap_or_default()
 }
 
 /// Sends this node's capacity to the peers that are due a report. Shard 0 does so for the whole node.
-pub(crate) fn report_capacity(node: &Node) {
-    let mut recipients = std::mem::take(&mut node.0.capacities.borrow_mut().newcomers);
-    if node.0.options.shard != 0 && recipients.is_empty() {
+pub(crate) fn report_capacity(node: &Transactor) {
+    let mut recipients = std::mem::take(&mut node.capacities.borrow_mut().newcomers);
+    if node.options.shard != 0 && recipients.is_empty() {
         return;
     }
-    let mut own = node.0.store.capacity();
+    let mut own = node.store.capacity();
     // Eviction ends such a shortage sooner than the peers would learn of its end.
     if own.shortage == Shortage::MemoryFull && node.is_eviction_behind(true) {
         own.shortage = Shortage::None;
     }
-    let mut capacities = node.0.capacities.borrow_mut();
+    let mut capacities = node.capacities.borrow_mut();
     if own == UNLIMITED && !capacities.has_reported() {
         return;
     }
-    if node.0.options.shard == 0 && capacities.take_due_report(own, node.0.env.now()) {
+    if node.options.shard == 0 && capacities.take_due_report(own, node.env.now()) {
         recipients.extend(node.peers());
     }
     drop(capacities);
@@ -185,18 +185,18 @@ pub(crate) fn report_capacity(node: &Node) {
 }
 
 /// Handles a peer's report. Shard 0 passes it on to the others.
-pub(super) fn record_capacity(node: &Node, from: Address, capacity: Capacity) {
-    let now = node.0.env.now();
-    node.0.capacities.borrow_mut().record(from.node, capacity, now);
-    if node.0.options.shard == 0 {
-        (1..node.0.options.shards)
+pub(super) fn record_capacity(node: &Transactor, from: Address, capacity: Capacity) {
+    let now = node.env.now();
+    node.capacities.borrow_mut().record(from.node, capacity, now);
+    if node.options.shard == 0 {
+        (1..node.options.shards)
             .for_each(|shard| send_local(node, shard, from, Transact::Capacity(capacity), now));
     }
 }
 
 /// Whether this node stores a change that is already committed, although it is too full to be chosen for new ones.
-pub(super) fn is_merely_full(node: &Node) -> bool {
-    let store = &node.0.store;
+pub(super) fn is_merely_full(node: &Transactor) -> bool {
+    let store = &node.store;
     store.capacity().shortage != Shortage::None
         && store.check().is_ok()
         && !store.is_stalled()

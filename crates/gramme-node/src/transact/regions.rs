@@ -9,8 +9,9 @@ use super::door::allowed_ms;
 use crate::env::Mono;
 use crate::peers::{Arrival, refused};
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::shard::state::{Guard, Remote};
+use crate::transact::Transactor;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use gramme_commands::round::route;
@@ -23,7 +24,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 /// Returns the region that must run these commands, unless that is this one.
-pub(super) fn deciding_region(node: &Node, run: &Run) -> Result<Option<RegionId>, Failure> {
+pub(super) fn deciding_region(node: &Transactor, run: &Run) -> Result<Option<RegionId>, Failure> {
     if !node.has_regions() {
         return Ok(None);
     }
@@ -42,7 +43,7 @@ pub(super) fn deciding_region(node: &Node, run: &Run) -> Result<Option<RegionId>
 
 /// Has another region run commands, and returns their replies.
 pub(super) async fn forward(
-    node: &Node,
+    node: &Transactor,
     region: RegionId,
     run: Run,
     arrival: Arrival,
@@ -53,7 +54,7 @@ pub(super) async fn forward(
     let transit_ms = REGION_TRANSIT_MS + work_ms;
     let wait_ms =
         2 * transit_ms + allowed_ms(node, &route, work_ms) + node.timeouts().commit_wait().as_millis() as u64;
-    let any_partition = || PartitionId((node.0.env.random() % node.live().partitions() as u64) as u16);
+    let any_partition = || PartitionId((node.env.random() % node.live().partitions() as u64) as u16);
     let partition = route.queue.as_ref().map_or_else(any_partition, |name| node.partition_of(name));
     let mut failure = Failure::not_applied(Reason::Unsuitable);
     for remote in node.remote_homes(region, partition) {
@@ -63,7 +64,7 @@ pub(super) async fn forward(
         if !node.connected_regions().contains(&region) {
             break;
         }
-        let id = node.0.env.random();
+        let id = node.env.random();
         failure = match ask(node, &remote, partition, (id, run.clone()), (transit_ms, wait_ms)).await {
             Ok(RegionReply::Ran { taken, ran, handover }) => {
                 guard.iter().for_each(|guard| guard(taken.clone()));
@@ -92,13 +93,13 @@ pub(super) async fn forward(
 
 /// Sends a run to one node. Gives up early if the link is down once the run has expired.
 async fn ask(
-    node: &Node,
+    node: &Transactor,
     remote: &Remote,
     partition: PartitionId,
     (id, run): (u64, Run),
     (transit_ms, wait_ms): (u64, u64),
 ) -> Result<RegionReply, Failure> {
-    let (env, region) = (&node.0.env, remote.region);
+    let (env, region) = (&node.env, remote.region);
     let after = |ms: u64| -> Mono { env.now() + Duration::from_millis(ms) };
     let (expiry, deadline) = (after(transit_ms), after(wait_ms));
     let expires_ms = (env.time_ms() + transit_ms).saturating_add_signed(node.contact(region).clock_ahead_ms);
@@ -107,7 +108,7 @@ async fn ask(
     let is_cut_off = async {
         env.sleep_until(expiry).await;
         let is_down = || (!node.connected_regions().contains(&region)).then_some(());
-        node.wait_until(deadline, &node.0.regions.news, is_down).await;
+        node.wait_until(deadline, &node.regions.news, is_down).await;
     };
     match select(pin!(node.call_region(remote, partition, request, deadline)), pin!(is_cut_off)).await {
         Either::Left((Ok(PeerReply::Region(reply)), _)) => Ok(*reply),
@@ -117,19 +118,19 @@ async fn ask(
 }
 
 /// Notes that a run has arrived, and returns whether it has arrived before.
-pub(crate) fn is_duplicate(node: &Node, id: u64, expires_ms: u64) -> bool {
-    !node.0.regions.remember_run(id, expires_ms.saturating_add(KEPT_MS), node.0.env.time_ms())
+pub(crate) fn is_duplicate(node: &Transactor, id: u64, expires_ms: u64) -> bool {
+    !node.regions.remember_run(id, expires_ms.saturating_add(KEPT_MS), node.env.time_ms())
 }
 
 /// Runs the commands of a door in another region. `confirmer` names its region and the run, if the door confirms what it receives.
 pub(crate) async fn serve_run(
-    node: &Node,
+    node: &Transactor,
     mut run: Run,
     expires_ms: u64,
     confirmer: Option<(RegionId, u64)>,
 ) -> PeerReply {
     let failed = |failure: Failure| PeerReply::Refused { failure: Box::new(failure) };
-    if let Some(late_ms) = node.0.env.time_ms().checked_sub(expires_ms) {
+    if let Some(late_ms) = node.env.time_ms().checked_sub(expires_ms) {
         // By now, this may be a duplicate that `is_duplicate` has forgotten.
         let outcome = if late_ms < KEPT_MS { Outcome::NotApplied } else { Outcome::MaybeApplied };
         return failed(Failure { outcome, ..Failure::not_applied(Reason::TooLate) });
@@ -145,8 +146,8 @@ pub(crate) async fn serve_run(
     }
     let n = node.layout().n();
     (run.r, run.w) = (run.r.map(|r| r.within(n)), run.w.map(|w| w.within(n)));
-    node.0.env.probe(Probe::RegionRan);
-    match submit_guarded(node, run, Arrival::from_here(node.0.env.now())).await {
+    node.env.probe(Probe::RegionRan);
+    match submit_guarded(node, run, Arrival::from_here(node.env.now())).await {
         Ok((ran, delivery)) => {
             let taken = delivery.as_ref().map(Delivery::taken);
             let handover = match (delivery, confirmer) {
@@ -168,7 +169,7 @@ pub(crate) async fn serve_run(
 /// Publishes the messages of a round that has committed. If this region runs the commands of all regions, their clients may be waiting for
 /// these messages too, for example to learn that a lock is free.
 pub(super) fn publish<'a>(
-    node: &Node,
+    node: &Transactor,
     runs: impl Iterator<Item = &'a Run>,
     messages: &[(Subject, Bytes, Bytes)],
 ) {
@@ -180,13 +181,13 @@ pub(super) fn publish<'a>(
     }
 }
 
-pub(crate) fn publish_in_all_regions(node: &Node, messages: &[(Subject, Bytes, Bytes)]) {
+pub(crate) fn publish_in_all_regions(node: &Transactor, messages: &[(Subject, Bytes, Bytes)]) {
     serve_publish(node, messages);
     if messages.is_empty() {
         return;
     }
     // All messages of this shard go to the same remote shard, which keeps them in order.
-    let partition = PartitionId((node.0.options.shard % node.live().partitions()) as u16);
+    let partition = PartitionId((node.options.shard % node.live().partitions()) as u16);
     for region in node.connected_regions() {
         let Some(remote) = node.remote_home(region, partition) else { continue };
         let request = RegionRequest::Publish { messages: messages.to_vec() };
@@ -198,8 +199,8 @@ pub(crate) fn publish_in_all_regions(node: &Node, messages: &[(Subject, Bytes, B
 }
 
 /// Publishes messages in this region.
-pub(crate) fn serve_publish(node: &Node, messages: &[(Subject, Bytes, Bytes)]) -> PeerReply {
-    messages.iter().for_each(|(subject, channel, message)| node.0.env.publish(*subject, channel, message));
+pub(crate) fn serve_publish(node: &Transactor, messages: &[(Subject, Bytes, Bytes)]) -> PeerReply {
+    messages.iter().for_each(|(subject, channel, message)| node.env.publish(*subject, channel, message));
     PeerReply::Merge
 }
 

@@ -19,8 +19,8 @@ use super::{coalesce, queue, send};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::request::Health;
-use crate::shard::Node;
 use crate::shard::state::{Conflict, Job, Mail, Mailbox, QueueName, Turn};
+use crate::transact::Transactor;
 use gramme_commands::round::{Executed, Finished, Locks, Outcome};
 use gramme_core::limits::{BULK_FROM, BULK_STEP_KEYS, LOCK_KEYS_MAX};
 use gramme_core::locks::{Address, Owner};
@@ -37,7 +37,7 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
 pub(super) struct Round {
-    node: Node,
+    node: Transactor,
     owner: Owner,
     mailbox: Rc<Mailbox>,
     jobs: Vec<Job>,
@@ -98,11 +98,11 @@ enum Abort {
 }
 
 impl Round {
-    pub(super) fn new(node: &Node, jobs: Vec<Job>, queues: Vec<QueueName>, age: Stamp) -> Round {
-        let (round, mailbox) = node.0.rounds.open_mailbox();
+    pub(super) fn new(node: &Transactor, jobs: Vec<Job>, queues: Vec<QueueName>, age: Stamp) -> Round {
+        let (round, mailbox) = node.open_mailbox();
         let owner = Owner { age, executor: node.address(), round, attempt: 0 };
         let (placement, avoided, attempt) = (Placement::Shard, Avoided::default(), Attempt::default());
-        let began = node.0.env.now();
+        let began = node.env.now();
         Round {
             node: node.clone(),
             owner,
@@ -128,11 +128,8 @@ impl Round {
             }
         }
         // Get the thread before any lock. Otherwise this round could deadlock with a thread that waits for one of its locks.
-        let _thread = if self.placement == Placement::Shard {
-            None
-        } else {
-            node.0.rounds.threads.acquire().await.ok()
-        };
+        let _thread =
+            if self.placement == Placement::Shard { None } else { node.rounds.threads.acquire().await.ok() };
         loop {
             if self.is_coalesced && self.owner.attempt > 0 {
                 return self.dissolve();
@@ -144,7 +141,7 @@ impl Round {
             match self.prepare().await {
                 Ok((mut executed, now_ms)) => {
                     if let [(None, ..)] = self.queues[..] {
-                        node.0.rounds.contention.note(self.conflict(), node.0.env.now());
+                        node.rounds.contention.note(self.conflict(), node.env.now());
                     }
                     let plan = self.plan(&mut executed, now_ms);
                     match self.propose(&executed, &plan).await {
@@ -161,7 +158,7 @@ impl Round {
                 }
                 Err(Abort::Unavailable) => {
                     self.restart();
-                    node.0.env.sleep_until(node.0.env.now() + UNAVAILABLE_PAUSE).await;
+                    node.env.sleep_until(node.env.now() + UNAVAILABLE_PAUSE).await;
                 }
             }
         }
@@ -186,7 +183,7 @@ impl Round {
             let later_ms =
                 if new.is_empty() && executed.looked_up.is_empty() { now_ms } else { self.now_ms() };
             if !self.is_current(&executed, &new, now_ms..later_ms) {
-                self.node.0.env.probe(Probe::RoundRanAgain);
+                self.node.env.probe(Probe::RoundRanAgain);
                 if executions >= GUESSING_EXECUTIONS_MAX && self.placement == Placement::Shard {
                     self.move_searching_scripts(&executed);
                 }
@@ -195,7 +192,7 @@ impl Round {
             } else if self.confirm_claims(&executed).await? {
                 return Ok((executed, later_ms));
             }
-            if self.jobs.is_empty() || self.node.0.env.now() >= self.deadline() {
+            if self.jobs.is_empty() || self.node.env.now() >= self.deadline() {
                 break;
             }
         }
@@ -259,7 +256,7 @@ impl Round {
         };
         let node = &self.node;
         executed.outcomes.iter().any(has_failed)
-            && node.0.env.now().since(self.began) < node.timeouts().unavailable_retry()
+            && node.env.now().since(self.began) < node.timeouts().unavailable_retry()
             && node
                 .live()
                 .members()
@@ -301,7 +298,7 @@ impl Round {
         if jobs.is_empty() {
             return;
         }
-        self.node.0.env.probe(if placement == Placement::Shard {
+        self.node.env.probe(if placement == Placement::Shard {
             Probe::RoundSplit
         } else {
             Probe::RoundOnThread
@@ -309,7 +306,7 @@ impl Round {
         claim::forget_requests(&mut jobs);
         let mut round = Round::new(&self.node, jobs, Vec::new(), self.owner.age);
         round.placement = placement;
-        self.node.0.env.spawn("round", Box::pin(round.run()) as crate::env::Task);
+        self.node.env.spawn("round", Box::pin(round.run()) as crate::env::Task);
     }
 
     /// Halves the round, because its commands together read too many bytes.
@@ -334,7 +331,7 @@ impl Round {
 
     /// Refuses the jobs that are past their deadline, or can no longer get their locks. Returns whether any are left.
     fn drop_overdue_jobs(&mut self) -> bool {
-        let now = self.node.0.env.now();
+        let now = self.node.env.now();
         for job in self.jobs.extract_if(.., |job| now >= job.deadline) {
             queue::refuse(&self.node, job, Reason::Unavailable);
         }
@@ -379,14 +376,14 @@ impl Round {
         self.release();
         self.leave_queue();
         self.turn.take().into_iter().for_each(|turn| coalesce::end_turn(&self.node, turn));
-        self.node.0.rounds.mailboxes.borrow_mut().remove(&self.owner.round);
+        self.node.rounds.mailboxes.borrow_mut().remove(&self.owner.round);
         self.discard_locks();
     }
 
     /// The grants of a large round may be many, or have the last reference to a large collection.
     fn discard_locks(&mut self) {
         if self.placement != Placement::Shard || self.attempt.locks.len() >= BULK_FROM {
-            self.node.0.env.discard(std::mem::take(&mut self.attempt.locks));
+            self.node.env.discard(std::mem::take(&mut self.attempt.locks));
         }
     }
 

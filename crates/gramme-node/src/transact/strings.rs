@@ -10,7 +10,7 @@ use crate::coordinate::{self, Origin, PendingWrite};
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::request::Get;
-use crate::shard::Node;
+use crate::transact::Transactor;
 use bytes::Bytes;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
 use gramme_core::record::checksum;
@@ -20,13 +20,13 @@ use gramme_wire::transact::{Command, FirstAttempt, Ran, Receipt, Run};
 use gramme_wire::{Failure, Op, Put, Reason};
 
 pub(crate) async fn get(
-    node: &Node,
+    node: &Transactor,
     partition: PartitionId,
     get: Get,
     deadline: Mono,
 ) -> Result<Reply, Failure> {
     let (key, r) = (get.key.clone(), get.r);
-    let (settings, n) = (node.settings(key.bucket()), node.0.live.borrow().reads().n());
+    let (settings, n) = (node.settings(key.bucket()), node.live.borrow().reads().n());
     let count = |level: Level| level.resolve(n).unwrap_or(n);
     // A client whose quorums do not overlap has chosen speed over consistency.
     let is_strict = count(r.unwrap_or(settings.r)) + count(settings.w) > n;
@@ -36,9 +36,9 @@ pub(crate) async fn get(
         false => !node.is_silent(primary) && !deposed::notify(node, primary),
     });
     if skips_round && node.commands_region(key.bucket()).is_none() {
-        let (_in_flight, resignations) = (node.track_in_flight(), node.0.locks.resignations.get());
+        let (_in_flight, resignations) = (node.track_in_flight(), node.locks.resignations.get());
         match coordinate::get_string(node, partition, get, primary, deadline).await {
-            Ok(_) if primary == Some(node.id()) && node.0.locks.resignations.get() != resignations => {}
+            Ok(_) if primary == Some(node.id()) && node.locks.resignations.get() != resignations => {}
             Ok(reply) => return Ok(reply),
             // This node may have just started, and not have contacted enough homes yet. Fall back to a round, in which the primary reads
             // the key.
@@ -47,7 +47,7 @@ pub(crate) async fn get(
             Err(_) => {}
         }
     }
-    let arrival = Arrival::from_here(node.0.env.now());
+    let arrival = Arrival::from_here(node.env.now());
     Box::pin(get_in_run(&key, r, async |run| submit(node, run, arrival, None).await)).await
 }
 
@@ -61,13 +61,13 @@ pub(crate) async fn get_in_run(
 }
 
 pub(crate) async fn set(
-    node: &Node,
+    node: &Transactor,
     partition: PartitionId,
     mut put: Put,
     arrival: Arrival,
     deadline: Mono,
 ) -> Result<Option<Receipt>, Failure> {
-    put.request = RequestId::for_blind_set(node.0.env.random());
+    put.request = RequestId::for_blind_set(node.env.random());
     let in_flight = node.track_in_flight();
     let result = match node.first_reachable(partition, &[]).filter(|&primary| primary != node.id()) {
         _ if node.commands_region(put.key.bucket()).is_some() => Err(Failure::not_applied(Reason::Locked)),
@@ -123,7 +123,7 @@ pub(crate) async fn set_in_run(
 
 /// Stores a SET at its primary, and sends it to the other homes.
 pub(super) async fn begin_as_primary<'n>(
-    node: &'n Node,
+    node: &'n Transactor,
     partition: PartitionId,
     put: &Put,
     arrival: Arrival,
@@ -135,7 +135,7 @@ pub(super) async fn begin_as_primary<'n>(
     };
     if !node.may_overwrite(partition, &put.key)
         || !node.is_fit()
-        || node.0.reach.borrow().has_silent_peers() && lacks_quorum()
+        || node.reach.borrow().has_silent_peers() && lacks_quorum()
     {
         return Err(Failure::not_applied(Reason::Locked));
     }

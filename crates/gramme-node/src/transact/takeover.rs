@@ -7,7 +7,7 @@
 use super::grant::wound;
 use super::{deposed, send, send_local, send_to_partition, split_by_shard};
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::transact::Transactor;
 use gramme_core::locks::{Address, Owner};
 use gramme_core::terms::Term;
 use gramme_core::{NodeId, PartitionId, Seen, Stamp};
@@ -26,7 +26,7 @@ pub(super) enum Role {
 
 /// Decides whether this node serves a partition. Starts a term if it should be the primary and is not.
 pub(super) fn resolve_role(
-    node: &Node,
+    node: &Transactor,
     partition: PartitionId,
     insist: Insist,
     needs_disk: bool,
@@ -50,15 +50,15 @@ pub(super) fn resolve_role(
 }
 
 /// Returns another node that should be the primary: one that has started a term under a newer layout, or the first reachable home.
-fn better_primary(node: &Node, partition: PartitionId) -> Option<NodeId> {
-    let term = node.0.locks.primary_state(partition).primacy.term();
+fn better_primary(node: &Transactor, partition: PartitionId) -> Option<NodeId> {
+    let term = node.locks.primary_state(partition).primacy.term();
     let is_ahead = term.layout > node.layout_number() && node.reaches(term.node);
     (if is_ahead { Some(term.node) } else { node.first_reachable(partition, &[]) })
         .filter(|&first| first != node.id())
 }
 
-fn may_start_term(node: &Node, partition: PartitionId) -> bool {
-    let (now, office) = (node.0.env.now(), node.0.locks.primary_state(partition));
+fn may_start_term(node: &Transactor, partition: PartitionId) -> bool {
+    let (now, office) = (node.env.now(), node.locks.primary_state(partition));
     // After yielding to another node, give it time to serve its waiting requests.
     let has_just_yielded = office.primacy.term().node != node.id()
         && office.changed_at.is_some_and(|at| now.since(at) < YIELD_BACKOFF);
@@ -66,7 +66,7 @@ fn may_start_term(node: &Node, partition: PartitionId) -> bool {
 }
 
 /// Starts a term for this partition, and for the shard's other partitions whose first reachable home is this node. One message covers all.
-fn start_terms(node: &Node, wanted: PartitionId, is_fit: bool) {
+fn start_terms(node: &Transactor, wanted: PartitionId, is_fit: bool) {
     let is_due = |&other: &PartitionId| {
         is_fit
             && !node.is_primary(other)
@@ -76,24 +76,24 @@ fn start_terms(node: &Node, wanted: PartitionId, is_fit: bool) {
     let partitions: BTreeSet<PartitionId> = node.own_partitions().filter(is_due).chain([wanted]).collect();
     renew_outdated_terms(node);
     for &partition in &partitions {
-        let (layout, mut office) = (node.layout_number(), node.0.locks.primary_state(partition));
+        let (layout, mut office) = (node.layout_number(), node.locks.primary_state(partition));
         office.primacy.start_term(node.id(), layout);
-        office.changed_at = Some(node.0.env.now());
+        office.changed_at = Some(node.env.now());
     }
-    node.0.rounds.candidacies.borrow_mut().extend(&partitions);
-    node.0.rounds.keep_ticking();
+    node.rounds.candidacies.borrow_mut().extend(&partitions);
+    node.locks.keep_ticking();
     propose_terms(node, &partitions);
     serve_accepted(node);
 }
 
 /// Starts this node's pending terms again if other members are lost than before, because each acceptance fences only the members that
 /// were lost at the time. Returns the reachable and the lost members.
-fn renew_outdated_terms(node: &Node) -> (Vec<NodeId>, Vec<NodeId>) {
+fn renew_outdated_terms(node: &Transactor) -> (Vec<NodeId>, Vec<NodeId>) {
     let (members, lost): (Vec<NodeId>, Vec<NodeId>) = node.peers().partition(|&peer| node.reaches(peer));
-    let left_out = node.0.rounds.left_out.replace(lost.clone());
+    let left_out = node.rounds.left_out.replace(lost.clone());
     if lost.iter().any(|member| !left_out.contains(member)) {
-        for &partition in node.0.rounds.candidacies.borrow().iter() {
-            let primacy = &mut node.0.locks.primary_state(partition).primacy;
+        for &partition in node.rounds.candidacies.borrow().iter() {
+            let primacy = &mut node.locks.primary_state(partition).primacy;
             if primacy.is_candidate() {
                 primacy.start_term(node.id(), node.layout_number());
             }
@@ -103,16 +103,16 @@ fn renew_outdated_terms(node: &Node) -> (Vec<NodeId>, Vec<NodeId>) {
 }
 
 /// Resends this node's terms to the members that have not accepted them.
-pub(super) fn resend_terms(node: &Node) {
+pub(super) fn resend_terms(node: &Transactor) {
     serve_accepted(node);
-    let partitions = node.0.rounds.candidacies.borrow().clone();
+    let partitions = node.rounds.candidacies.borrow().clone();
     if !partitions.is_empty() {
         propose_terms(node, &partitions);
     }
 }
 
-fn propose_terms(node: &Node, partitions: &BTreeSet<PartitionId>) {
-    let (now, locks) = (node.0.env.now(), &node.0.locks);
+fn propose_terms(node: &Transactor, partitions: &BTreeSet<PartitionId>) {
+    let (now, locks) = (node.env.now(), &node.locks);
     let (members, lost): (Vec<NodeId>, Vec<NodeId>) = node.peers().partition(|&peer| node.reaches(peer));
     for member in members {
         let awaited = partitions
@@ -127,7 +127,7 @@ fn propose_terms(node: &Node, partitions: &BTreeSet<PartitionId>) {
             continue;
         };
         let waits_for_lost = now.since(began)
-            < if node.0.env.has_failover(member) {
+            < if node.env.has_failover(member) {
                 // A member still hears the lost node. If no relay has worked by this time, availability comes first.
                 node.timeouts().down_after()
             } else {
@@ -144,7 +144,7 @@ fn propose_terms(node: &Node, partitions: &BTreeSet<PartitionId>) {
             if now > began {
                 node.probe(member);
                 // The member may be waiting because it still hears one of the lost.
-                if let Some(position) = (node.0.env.random() as usize).checked_rem(lost.len()) {
+                if let Some(position) = (node.env.random() as usize).checked_rem(lost.len()) {
                     node.search_through(member, lost[position], false);
                 }
             }
@@ -158,16 +158,16 @@ fn propose_terms(node: &Node, partitions: &BTreeSet<PartitionId>) {
 }
 
 /// Starts serving the partitions whose terms all reachable members have accepted.
-fn serve_accepted(node: &Node) {
-    if node.0.rounds.candidacies.borrow().is_empty() {
+fn serve_accepted(node: &Transactor) {
+    if node.rounds.candidacies.borrow().is_empty() {
         return;
     }
     let (members, lost) = renew_outdated_terms(node);
-    let mut candidacies = node.0.rounds.candidacies.borrow_mut();
-    let has_settled = lost.iter().all(|&peer| node.0.reach.borrow().has_settled(peer, node.0.env.now()));
+    let mut candidacies = node.rounds.candidacies.borrow_mut();
+    let has_settled = lost.iter().all(|&peer| node.reach.borrow().has_settled(peer, node.env.now()));
     let mut took_over = false;
     candidacies.retain(|&partition| {
-        let state = || node.0.locks.primary_state(partition);
+        let state = || node.locks.primary_state(partition);
         if has_settled && state().primacy.try_to_serve(&members) {
             let term = state().primacy.term();
             deposed::accept(node, partition, term, &lost);
@@ -177,21 +177,20 @@ fn serve_accepted(node: &Node) {
     });
     drop(candidacies);
     if took_over {
-        node.0.env.probe(Probe::TookOver);
-        node.0.locks.took_over.notify();
+        node.env.probe(Probe::TookOver);
+        node.locks.took_over.notify();
     }
 }
 
 /// Waits until this node has taken over some partitions, or until the timeout.
-pub(super) async fn await_takeover(node: &Node, timeout: Duration) {
-    let (env, mut polls) = (&node.0.env, 0..);
+pub(super) async fn await_takeover(node: &Transactor, timeout: Duration) {
+    let (env, mut polls) = (&node.env, 0..);
     // The second poll is caused by a notification or by the timer.
-    node.wait_until(env.now() + timeout, &node.0.locks.took_over, || polls.next().filter(|&nth| nth > 0))
-        .await;
+    node.wait_until(env.now() + timeout, &node.locks.took_over, || polls.next().filter(|&nth| nth > 0)).await;
 }
 
 /// Handles `Recover` from a node that has started terms.
-pub(super) fn handle_recover(node: &Node, from: Address, mut recover: Recover) {
+pub(super) fn handle_recover(node: &Transactor, from: Address, mut recover: Recover) {
     recover.terms.retain(|(partition, _)| usize::from(partition.0) < node.live().partitions());
     for (shard, terms) in split_by_shard(node, &mut recover.terms, |(partition, _)| *partition) {
         send_local(
@@ -199,12 +198,12 @@ pub(super) fn handle_recover(node: &Node, from: Address, mut recover: Recover) {
             shard,
             from,
             Transact::Recover(Recover { terms, ..recover.clone() }),
-            node.0.env.now(),
+            node.env.now(),
         );
     }
-    let (locks, was_left_out) = (&node.0.locks, recover.lost.contains(&node.id()));
+    let (locks, was_left_out) = (&node.locks, recover.lost.contains(&node.id()));
     // New rounds at the candidate must not overtake the changes that it has left unfinished.
-    if !was_left_out && node.0.reach.borrow().was_just_lost(from.node, node.0.env.now()) {
+    if !was_left_out && node.reach.borrow().was_just_lost(from.node, node.env.now()) {
         return;
     }
     let (mut replies, mut owners) = (Vec::new(), BTreeSet::<Owner>::new());
@@ -221,7 +220,7 @@ pub(super) fn handle_recover(node: &Node, from: Address, mut recover: Recover) {
             replies.push((partition, known, None));
             continue;
         }
-        office.changed_at = Some(node.0.env.now());
+        office.changed_at = Some(node.env.now());
         drop(office);
         owners.extend(locks.table.borrow().owners_in(partition));
         if may_accept && locks.is_drained(partition) {
@@ -237,16 +236,16 @@ pub(super) fn handle_recover(node: &Node, from: Address, mut recover: Recover) {
     });
     wound(node, owners);
     if !replies.is_empty() && !was_left_out {
-        send(node, from, Transact::Recovered { clock: node.0.hlc.borrow().last(), terms: replies });
+        send(node, from, Transact::Recovered { clock: node.hlc.borrow().last(), terms: replies });
     }
 }
 
 /// Returns the writes of a partition that this node has, as a home, or as a former home and in hints.
-fn seen_here(node: &Node, partition: PartitionId) -> Option<Seen> {
+fn seen_here(node: &Transactor, partition: PartitionId) -> Option<Seen> {
     if let Some(home) = node.home(partition) {
         return Some(home.seen().clone());
     }
-    let hints = node.0.hints.get(partition).map(|hints| hints.replica().clone());
+    let hints = node.hints.get(partition).map(|hints| hints.replica().clone());
     let all = hints.into_iter().chain(node.former_home(partition)).map(|replica| replica.seen().clone());
     all.reduce(|mut seen, other| {
         seen.join(&other);
@@ -255,14 +254,14 @@ fn seen_here(node: &Node, partition: PartitionId) -> Option<Seen> {
 }
 
 /// Whether this node agrees that a member is lost, as a candidate reports. If not, the candidate can reach the member through this node.
-fn has_lost(node: &Node, member: NodeId) -> bool {
+fn has_lost(node: &Transactor, member: NodeId) -> bool {
     node.suspect(member);
-    !node.reaches(member) && node.0.reach.borrow().has_settled(member, node.0.env.now())
+    !node.reaches(member) && node.reach.borrow().has_settled(member, node.env.now())
 }
 
 /// Handles a member's reply to `Recover`.
 pub(super) fn handle_recovered(
-    node: &Node,
+    node: &Transactor,
     from: NodeId,
     clock: Stamp,
     terms: Vec<(PartitionId, Term, Option<Seen>)>,
@@ -271,7 +270,7 @@ pub(super) fn handle_recovered(
     for (partition, term, seen) in
         terms.into_iter().filter(|(partition, ..)| usize::from(partition.0) < node.live().partitions())
     {
-        let mut office = node.0.locks.primary_state(partition);
+        let mut office = node.locks.primary_state(partition);
         if term > office.primacy.term() {
             // Requests that wait for the partition may start a higher term immediately.
             office.primacy.follow(term);
@@ -281,16 +280,16 @@ pub(super) fn handle_recovered(
         }
     }
     serve_accepted(node);
-    node.0.locks.took_over.notify();
+    node.locks.took_over.notify();
 }
 
 /// Resigns all of this shard's terms when a member becomes reachable, since that member may have been acting as primary too. Also tells the
 /// member about these terms, which started without it.
-pub(super) fn resign_on_return(node: &Node, member: NodeId) {
+pub(super) fn resign_on_return(node: &Transactor, member: NodeId) {
     deposed::notify(node, member);
-    let served = node.0.locks.resign().into_iter();
+    let served = node.locks.resign().into_iter();
     let terms: Vec<(PartitionId, Term)> =
-        served.map(|partition| (partition, node.0.locks.primary_state(partition).primacy.term())).collect();
+        served.map(|partition| (partition, node.locks.primary_state(partition).primacy.term())).collect();
     if let Some(&(first, _)) = terms.first() {
         let recover = Recover { terms, lost: vec![member], waits_for_lost: false };
         send_to_partition(
@@ -298,7 +297,7 @@ pub(super) fn resign_on_return(node: &Node, member: NodeId) {
             member,
             first,
             Transact::Recover(recover),
-            node.0.env.now() + node.timeouts().silence(),
+            node.env.now() + node.timeouts().silence(),
         );
     }
 }

@@ -4,7 +4,7 @@
 //! and asks the shard for anything else.
 
 use super::read::empty_grant;
-use crate::shard::Node;
+use crate::transact::Transactor;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use gramme_commands::round::{Conditions, Executed, Locks, Outside, Program, execute};
@@ -27,7 +27,7 @@ pub(crate) enum Call {
 
 /// Starts the thread, which holds `slot` until it ends. Unless it `waits` for the locks of new keys, it assumes that they are missing.
 pub(crate) fn spawn(
-    node: &Node,
+    node: &Transactor,
     programs: &[&Program],
     locks: Locks,
     conditions: Conditions,
@@ -37,7 +37,7 @@ pub(crate) fn spawn(
 ) -> UnboundedReceiver<Call> {
     let (shard, calls) = unbounded_channel();
     let runs: Vec<_> = programs.iter().map(|program| program.for_thread()).collect();
-    node.0.env.spawn_thread(Box::new(move || {
+    node.env.spawn_thread(Box::new(move || {
         let _slot = slot;
         KillSwitch::install(kill_switch);
         let programs: Vec<Program> = runs.into_iter().map(|parse| parse()).collect();
@@ -51,8 +51,8 @@ pub(crate) fn spawn(
 }
 
 /// Returns `None` if the operating system could not start the thread. In a simulation, dropping this future loses the call.
-pub(crate) async fn next_call(node: &Node, calls: &mut UnboundedReceiver<Call>) -> Option<Call> {
-    let env = &node.0.env;
+pub(crate) async fn next_call(node: &Transactor, calls: &mut UnboundedReceiver<Call>) -> Option<Call> {
+    let env = &node.env;
     if !env.waits_for_threads() {
         return calls.recv().await;
     }

@@ -5,16 +5,21 @@
 
 use super::send;
 use crate::env::Mono;
-use crate::shard::Node;
 use crate::shard::state::Mail;
+use crate::transact::Transactor;
 use gramme_core::locks::{Address, Owner};
 use gramme_wire::transact::{Proposal, Transact, Vote, Voter};
 use std::time::Duration;
 
 /// Asks the voters for `wanted`, and returns their decision; `None` if there is none in time. The proposal was made after `made_after`.
-pub(super) async fn poll(node: &Node, proposal: &Proposal, wanted: Vote, made_after: Mono) -> Option<Vote> {
-    let (env, owner, mut awaited) = (&node.0.env, proposal.commit.owner, proposal.voters.clone());
-    let ((poll, mailbox), began) = (node.0.rounds.open_mailbox(), env.now());
+pub(super) async fn poll(
+    node: &Transactor,
+    proposal: &Proposal,
+    wanted: Vote,
+    made_after: Mono,
+) -> Option<Vote> {
+    let (env, owner, mut awaited) = (&node.env, proposal.commit.owner, proposal.voters.clone());
+    let ((poll, mailbox), began) = (node.open_mailbox(), env.now());
     let mut ask_at = began;
     let decision = loop {
         if env.now() >= ask_at {
@@ -37,12 +42,19 @@ pub(super) async fn poll(node: &Node, proposal: &Proposal, wanted: Vote, made_af
             break None;
         }
     };
-    node.0.rounds.mailboxes.borrow_mut().remove(&poll);
+    node.rounds.mailboxes.borrow_mut().remove(&poll);
     decision
 }
 
-pub(super) fn handle_poll(node: &Node, from: Address, poll: u64, owner: Owner, wanted: Vote, is_door: bool) {
-    let (mut votes, now) = (node.0.rounds.votes.borrow_mut(), node.0.env.now());
+pub(super) fn handle_poll(
+    node: &Transactor,
+    from: Address,
+    poll: u64,
+    owner: Owner,
+    wanted: Vote,
+    is_door: bool,
+) {
+    let (mut votes, now) = (node.rounds.votes.borrow_mut(), node.env.now());
     let vote = votes.cast(owner, wanted, is_door, now);
     let memory_ms = now.since(votes.complete_since()).as_millis() as u64;
     drop(votes);

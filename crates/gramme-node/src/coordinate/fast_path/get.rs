@@ -1,11 +1,11 @@
 //! Starts gets on the fast path.
 
 use super::{Client, forces_slow_path, on_own_durable, other_homes, send_to_peers};
+use crate::coordinate::Coordinator;
 use crate::coordinate::get::{self as general};
 use crate::env::Mono;
 use crate::probe::{Operation, Probe};
 use crate::request::{Get, Got};
-use crate::shard::Node;
 use crate::shard::state::{AskedPeer, FastOp, FastRequest, Stage};
 use crate::store::StoredRecord;
 use gramme_commands::{Current, get_reply};
@@ -18,7 +18,7 @@ use std::rc::Rc;
 
 /// Coordinates a get.
 pub(crate) async fn get(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     get: Get,
     deadline: Mono,
@@ -32,7 +32,7 @@ pub(crate) async fn get(
 /// Coordinates a Redis GET, whose replies must include that of `primary`. Fails with [`gramme_wire::Reason::Locked`] if that node refuses
 /// or is silent. It does not decode the record of a simple string.
 pub(crate) async fn get_string(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     get: Get,
     primary: Option<NodeId>,
@@ -40,7 +40,7 @@ pub(crate) async fn get_string(
 ) -> Result<Reply, Failure> {
     let mut got = match read(node, partition, get, primary, deadline).await? {
         ReadResult::Confirmed(_, ref own, _) if let Some(string) = own.as_bare_string() => {
-            node.0.env.probe(Probe::Found { versions: 1 });
+            node.env.probe(Probe::Found { versions: 1 });
             let value = string.value.filter(|_| string.expires_ms().is_none_or(|at| at > node.reading_ms()));
             return Ok(value.map_or(Reply::Null, |value| Reply::Value(own.encoded.slice_ref(value))));
         }
@@ -59,13 +59,13 @@ enum ReadResult {
 
 /// The general path's futures are boxed, since they are far larger than the fast path's.
 async fn read(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     get: Get,
     primary: Option<NodeId>,
     deadline: Mono,
 ) -> Result<ReadResult, Failure> {
-    let began = node.0.env.now();
+    let began = node.env.now();
     node.touch(partition, &get.key);
     let Some((client, own)) = begin_get(node, partition, &get, primary, began, deadline) else {
         return Box::pin(general::get_with(node, partition, get, primary, deadline))
@@ -78,12 +78,12 @@ async fn read(
             return Box::pin(general::resume(node, get, primary, *handover)).await.map(ReadResult::General);
         }
     };
-    node.0.hedges.set(node.0.hedges.get().saturating_sub(1));
-    node.coordinated(Operation::Get, node.0.env.now().since(began), true);
+    node.hedges.set(node.hedges.get().saturating_sub(1));
+    node.coordinated(Operation::Get, node.env.now().since(began), true);
     Ok(ReadResult::Confirmed(get, own, acks))
 }
 
-fn to_got(node: &Node, get: &Get, own: &StoredRecord, acks: Acks) -> Got {
+fn to_got(node: &Coordinator, get: &Get, own: &StoredRecord, acks: Acks) -> Got {
     let mut record = own.record().clone();
     record.collapse_retries();
     node.count_versions(&record);
@@ -99,14 +99,14 @@ fn to_got(node: &Node, get: &Get, own: &StoredRecord, acks: Acks) -> Got {
 
 /// If the get qualifies for the fast path, sends it to as many homes as it needs, and returns this node's own record.
 fn begin_get<'n>(
-    node: &'n Node,
+    node: &'n Coordinator,
     partition: PartitionId,
     get: &Get,
     primary: Option<NodeId>,
     now: Mono,
     deadline: Mono,
 ) -> Option<(Client<'n>, Rc<StoredRecord>)> {
-    if get.explain || get.min.is_some() || node.0.fast_path.len() >= IN_FLIGHT_MAX || forces_slow_path(node) {
+    if get.explain || get.min.is_some() || node.fast_path.len() >= IN_FLIGHT_MAX || forces_slow_path(node) {
         return None;
     }
     let live = node.live();
@@ -114,7 +114,7 @@ fn begin_get<'n>(
     let need = get.r.unwrap_or(node.settings(get.key.bucket()).r).resolve(homes.len()).ok()?;
     let replica = node.home(partition).filter(|home| node.is_complete(home))?;
     let mut asked = other_homes(node, homes, now)?;
-    let (own, batch) = node.0.store.cached_for_read(&replica.row(&get.key))?;
+    let (own, batch) = node.store.cached_for_read(&replica.row(&get.key))?;
     let is_intact = match own.as_bare_string() {
         Some(string) => string.has_intact_value(),
         None => {
@@ -147,7 +147,7 @@ fn begin_get<'n>(
         stage: Stage::Waiting,
         op: FastOp::Get(own.clone()),
     };
-    let number = node.0.fast_path.begin(request);
+    let number = node.fast_path.begin(request);
     let have = mark_of(&own.encoded);
     let base = own.large_collections().next().map(|elements| elements.checksum());
     send_to_peers(node, number, (partition, now, deadline), asked, |peer| match Some(peer) == primary {
@@ -156,18 +156,18 @@ fn begin_get<'n>(
     });
     if batch > 0 {
         let here = node.clone();
-        node.0.store.when_durable(batch, move |result| on_own_durable(&here, number, result));
+        node.store.when_durable(batch, move |result| on_own_durable(&here, number, result));
     }
     Some((Client { node, number }, own))
 }
 
 /// Breaks ties at random.
-fn move_fastest_first(node: &Node, peers: &mut [Option<AskedPeer>], now: Mono) {
-    let detector = node.0.detector.borrow();
+fn move_fastest_first(node: &Coordinator, peers: &mut [Option<AskedPeer>], now: Mono) {
+    let detector = node.detector.borrow();
     let cost = |asked: &Option<AskedPeer>| asked.map_or(u64::MAX, |asked| detector.cost(asked.peer, now));
     for position in 1..peers.len() {
         let (first, other) = (cost(&peers[0]), cost(&peers[position]));
-        if other < first || (other == first && node.0.env.random() & 1 == 1) {
+        if other < first || (other == first && node.env.random() & 1 == 1) {
             peers.swap(0, position);
         }
     }

@@ -1,14 +1,15 @@
 //! Starts puts on the fast path.
 
 use super::{Client, forces_slow_path, on_own_durable, other_homes, poll_once, send_to_peers};
+use crate::coordinate::Coordinator;
 use crate::coordinate::put::{Origin, builds_on, check};
 use crate::env::Mono;
 use crate::live::LiveLayouts;
 use crate::peers::Arrival;
 use crate::probe::Operation;
 use crate::replica::{Minted, Replica, Sent};
+use crate::shard::local;
 use crate::shard::state::{AskedPeer, FastOp, FastRequest, PEERS_MAX, Stage, Written};
-use crate::shard::{Node, local};
 use crate::store::BatchId;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::limits::IN_FLIGHT_MAX;
@@ -18,7 +19,7 @@ use std::rc::Rc;
 
 /// Coordinates a put. Returns `None`, without writing anything, if it must take the general path from the start.
 pub(crate) async fn put(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     put: &Put,
     arrival: Arrival,
@@ -45,7 +46,7 @@ impl FastPut<'_> {
         match done.await {
             Ok(done) => {
                 let (done, began) = done.expect("a put has written something");
-                node.coordinated(Operation::Put, node.0.env.now().since(began), true);
+                node.coordinated(Operation::Put, node.env.now().since(began), true);
                 Ok(done)
             }
             Err(handover) => crate::coordinate::put::resume(node, *handover, is_primary).await,
@@ -62,13 +63,13 @@ impl FastPut<'_> {
             }
             _ => None,
         };
-        self.0.node.0.fast_path.with(self.0.number, local_write)?
+        self.0.node.fast_path.with(self.0.number, local_write)?
     }
 }
 
 /// If the put qualifies for the fast path, stores it locally and sends it to the other homes.
 pub(in crate::coordinate) fn begin_put<'n>(
-    node: &'n Node,
+    node: &'n Coordinator,
     partition: PartitionId,
     put: &Put,
     origin: Origin,
@@ -90,18 +91,18 @@ pub(super) struct LocalPut {
 impl LocalPut {
     /// Stores the put if it qualifies for the fast path. Unless it is a simple overwrite, `may_decode` must agree too.
     pub(super) fn store(
-        node: &Node,
+        node: &Coordinator,
         partition: PartitionId,
         put: &Put,
         origin: Origin,
         deadline: Mono,
         may_decode: impl FnOnce(&Replica) -> bool,
     ) -> Option<LocalPut> {
-        let (now, is_from_client) = (node.0.env.now(), origin.decided().is_none());
+        let (now, is_from_client) = (node.env.now(), origin.decided().is_none());
         let needs_a_read = put.retry || put.reads_first() || (put.context.is_none() && put.op.is_delete());
         if matches!(origin, Origin::Client(_)) && (needs_a_read || put.needs_first_home())
             || put.explain
-            || node.0.fast_path.len() >= IN_FLIGHT_MAX
+            || node.fast_path.len() >= IN_FLIGHT_MAX
             || forces_slow_path(node)
         {
             return None;
@@ -137,12 +138,12 @@ impl LocalPut {
     }
 
     /// Sends the record to the other homes.
-    fn replicate(self, node: &Node, deadline: Mono) -> FastPut<'_> {
-        let (now, missing) = (node.0.env.now(), self.written.need - 1);
+    fn replicate(self, node: &Coordinator, deadline: Mono) -> FastPut<'_> {
+        let (now, missing) = (node.env.now(), self.written.need - 1);
         let LocalPut { partition, live, asked, sender_frontier, written } = self;
         let (key, buffered, batch) = (written.key.clone(), written.buffered, written.minted.batch);
         let (fence, Sent { record, after, changes }) = (live.fence(), written.minted.sent.clone());
-        let number = node.0.fast_path.begin(FastRequest {
+        let number = node.fast_path.begin(FastRequest {
             partition,
             live,
             began: now,
@@ -166,7 +167,7 @@ impl LocalPut {
         });
         if !buffered {
             let here = node.clone();
-            node.0.store.when_durable(batch, move |result| on_own_durable(&here, number, result));
+            node.store.when_durable(batch, move |result| on_own_durable(&here, number, result));
         }
         FastPut(Client { node, number })
     }
@@ -174,7 +175,7 @@ impl LocalPut {
 
 /// Applies a put to the decoded record. Returns `None` if that would have to wait, or fails.
 fn mint(
-    node: &Node,
+    node: &Coordinator,
     replica: &Replica,
     put: &Put,
     settings: &BucketSettings,

@@ -3,6 +3,7 @@
 
 use super::forces_slow_path;
 use super::put::LocalPut;
+use crate::coordinate::Coordinator;
 use crate::coordinate::OVERDUE;
 use crate::coordinate::batch::{Batch, split_for_peers};
 use crate::coordinate::put::{self, Origin, Writing};
@@ -10,7 +11,7 @@ use crate::env::Mono;
 use crate::peers::merge_reply;
 use crate::probe::Operation;
 use crate::replica::Replica;
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::shard::state::Unconfirmed;
 use futures_util::future::join_all;
 use gramme_core::limits::MERGE_BATCH_BYTES_MAX;
@@ -23,7 +24,7 @@ pub(crate) type WriteResults = Vec<(Key, Result<Receipt, Box<Failure>>)>;
 
 /// Stores the changes of a commit locally, and collects them into batches.
 pub(crate) struct BatchBuilder<'n> {
-    node: &'n Node,
+    node: &'n Coordinator,
     deadline: Mono,
     writes: Vec<Write>,
     bytes: usize,
@@ -39,13 +40,13 @@ struct Write {
 impl<'n> BatchBuilder<'n> {
     /// Returns `None` unless a batch is worthwhile for this many changes.
     pub(crate) fn new(
-        node: &'n Node,
+        node: &'n Coordinator,
         changes: usize,
         timeout: std::time::Duration,
     ) -> Option<BatchBuilder<'n>> {
         (changes > 1).then(|| BatchBuilder {
             node,
-            deadline: node.0.env.now() + timeout,
+            deadline: node.env.now() + timeout,
             writes: Vec::with_capacity(changes),
             bytes: 0,
             sent: Vec::new(),
@@ -58,7 +59,7 @@ impl<'n> BatchBuilder<'n> {
         let node = self.node;
         // A large collection is replicated as a delta, and needs a longer timeout.
         let is_small = |home: &Replica| {
-            let stored = node.0.store.cached(&home.row(&put.key));
+            let stored = node.store.cached(&home.row(&put.key));
             put.work_ms() == 0 && stored.is_none_or(|stored| stored.large_collections().next().is_none())
         };
         let Some(put) = LocalPut::store(node, partition, put, origin, self.deadline, is_small) else {
@@ -66,7 +67,7 @@ impl<'n> BatchBuilder<'n> {
         };
         self.bytes += put.written.minted.sent.record.len();
         self.writes
-            .push(Write { put, unconfirmed: origin.decided().map(|_| node.0.locks.count_write(partition)) });
+            .push(Write { put, unconfirmed: origin.decided().map(|_| node.locks.count_write(partition)) });
         if self.bytes >= MERGE_BATCH_BYTES_MAX || forces_slow_path(node) {
             self.cut();
         }
@@ -89,7 +90,7 @@ impl<'n> BatchBuilder<'n> {
 
 /// Writes that have been stored locally and sent to their other homes.
 pub(crate) struct WriteBatch {
-    node: Node,
+    node: Coordinator,
     writes: Vec<Write>,
     batch: Batch,
     began: Mono,
@@ -99,8 +100,8 @@ pub(crate) struct WriteBatch {
 }
 
 impl WriteBatch {
-    fn send(node: &Node, writes: Vec<Write>, deadline: Mono) -> WriteBatch {
-        let (first, began) = (&writes[0].put, node.0.env.now());
+    fn send(node: &Coordinator, writes: Vec<Write>, deadline: Mono) -> WriteBatch {
+        let (first, began) = (&writes[0].put, node.env.now());
         let copies = writes
             .iter()
             .flat_map(|write| write.put.asked.iter().flatten().map(|asked| (asked.peer, &write.put)));
@@ -113,14 +114,14 @@ impl WriteBatch {
                 .gather
                 .awaited()
                 .into_iter()
-                .map(|peer| node.0.detector.borrow().fallback_after(peer))
+                .map(|peer| node.detector.borrow().fallback_after(peer))
                 .max(),
             false => None,
         };
         let last_durable = writes.iter().rfind(|write| !write.put.written.buffered);
         if let Some(Write { put, .. }) = last_durable {
             let own = batch.gather.ask_here(node.id());
-            node.0.store.when_durable(put.written.minted.batch, move |result| own(merge_reply(result)));
+            node.store.when_durable(put.written.minted.batch, move |result| own(merge_reply(result)));
         }
         let (is_local_done, late_at) = (last_durable.is_none(), began + timeout.unwrap_or(OVERDUE));
         WriteBatch { node: node.clone(), writes, batch, began, late_at, is_local_done }
@@ -133,7 +134,7 @@ impl WriteBatch {
             let leaving = self.next_reply(self.late_at).await;
             singles.extend(leaving.into_iter().map(|write| self.finish_alone(write)));
         }
-        let took = node.0.env.now().since(self.began);
+        let took = node.env.now().since(self.began);
         let mut results = Vec::with_capacity(self.writes.len() + singles.len());
         for Write { put, unconfirmed } in &mut self.writes {
             let acks = Acks { homes: 1 + put.acknowledged() as u8, fallbacks: 0 };

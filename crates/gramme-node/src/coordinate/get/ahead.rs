@@ -1,22 +1,22 @@
 //! Makes a primary's read wait for every reachable member that is ahead of it, in addition to its quorum.
 
 use super::Reading;
+use crate::coordinate::Coordinator;
 use crate::env::Mono;
 use crate::peers::PeerOutcome;
 use crate::request::{Get, Got};
-use crate::shard::Node;
 use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::{Failure, PeerReply, Reason};
 use std::time::Duration;
 
 pub(in crate::coordinate) async fn get_as_primary(
-    node: &Node,
+    node: &Coordinator,
     partition: PartitionId,
     get: Get,
     deadline: Mono,
 ) -> Result<Got, Failure> {
-    let began = node.0.env.now();
+    let began = node.env.now();
     let mut reading = Reading::begin(node, partition, get, Some(node.id()), deadline)?;
     reading.ask_members_ahead();
     reading.finish(began).await
@@ -66,7 +66,7 @@ impl Reading {
         for &member in &self.ahead {
             self.node.probe(member);
             self.listen_at =
-                self.listen_at.min(self.node.0.env.now() + Duration::from_millis(FALLBACK_AFTER_MS_MIN));
+                self.listen_at.min(self.node.env.now() + Duration::from_millis(FALLBACK_AFTER_MS_MIN));
         }
     }
 }

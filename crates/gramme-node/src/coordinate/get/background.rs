@@ -5,6 +5,7 @@ use crate::coordinate::repair::repair;
 use crate::peers::Step;
 use crate::probe::Probe;
 use crate::request::Health;
+use crate::shard::Layer;
 use gramme_core::{Context, Frontier, NodeId, reclaim};
 
 impl Reading {
@@ -14,7 +15,7 @@ impl Reading {
         if self.asked_peers == 0 {
             return;
         }
-        let hedges = &self.node.0.hedges;
+        let hedges = &self.node.hedges;
         hedges.set(hedges.get().saturating_sub(1));
         self.query_other_homes();
         if !self.gather.is_waiting() {
@@ -25,7 +26,7 @@ impl Reading {
         self.node.clone().spawn("late answers of a get", async move |_| {
             let _permit = permit;
             while let Step::Outcome(peer, reply) = self.gather.next(self.gather.deadline()).await {
-                self.node.0.env.probe(Probe::LateAnswer);
+                self.node.env.probe(Probe::LateAnswer);
                 self.take(peer, reply);
             }
             self.repair();
@@ -38,11 +39,11 @@ impl Reading {
             return;
         }
         if self.conflicts {
-            self.node.0.env.probe(Probe::Conflict);
+            self.node.env.probe(Probe::Conflict);
         }
         let stale = self.stale_homes();
         // While a large collection is changing, the latest change is probably still in flight to the stale homes.
-        let is_transient = || self.merged.siblings().len() == 1 && self.node.0.store.is_changing(&self.row);
+        let is_transient = || self.merged.siblings().len() == 1 && self.node.store.is_changing(&self.row);
         if !stale.is_empty() && !is_transient() {
             let replies = self.replies.into_iter().map(|reply| (reply.node, reply.record)).collect();
             repair(&self.node, self.partition, &self.get.key, self.merged, replies, stale);
@@ -65,8 +66,8 @@ impl Reading {
     /// If none of the queried homes has a record, also queries the others in the background: one of them may have a record that the queried
     /// homes have lost.
     fn query_other_homes(&mut self) {
-        let now = self.node.0.env.now();
-        if !self.merged.is_empty() || !self.node.0.repairs.borrow_mut().try_extra_read(now) {
+        let now = self.node.env.now();
+        if !self.merged.is_empty() || !self.node.repairs.borrow_mut().try_extra_read(now) {
             return;
         }
         let layout = self.live.reads().clone();

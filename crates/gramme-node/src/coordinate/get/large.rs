@@ -22,14 +22,14 @@ impl Reading {
             }
         }
         if let Some(elements) = self.merged.large_collections().next() {
-            self.node.0.store.borrow(&self.row, elements);
+            self.node.store.borrow(&self.row, elements);
         }
         true
     }
 
     /// Fills in the merged record's elements from memory. Returns the first sibling whose elements are still missing.
     fn next_missing(&mut self) -> Option<Dot> {
-        self.node.0.store.complete(&self.row, &mut self.merged, &[]);
+        self.node.store.complete(&self.row, &mut self.merged, &[]);
         self.merged.summaries().next().map(|(dot, _)| dot)
     }
 
@@ -46,12 +46,11 @@ impl Reading {
             let _ = sender.send(fetched.ok().map(|()| record));
         });
         loop {
-            if let Some(fetched) = within(node, deadline.min(node.0.env.now() + OVERDUE), &mut receiver).await
-            {
+            if let Some(fetched) = within(node, deadline.min(node.env.now() + OVERDUE), &mut receiver).await {
                 return fetched.ok().flatten();
             }
             node.detect_silence();
-            if node.is_silent(holder) || node.0.env.now() >= deadline {
+            if node.is_silent(holder) || node.env.now() >= deadline {
                 return None;
             }
             if holder != node.id() {

@@ -40,9 +40,8 @@ impl Reading {
     /// record. Otherwise a read that does not wait for this home's own reply would keep the flushed values of a third home.
     fn frontier_for_same(&self) -> Frontier {
         let (node, key) = (&self.node, &self.get.key);
-        let is_unchanged = || {
-            node.0.store.cached_bytes_for_read(self.partition, key).is_some_and(|(own, _)| own == self.have)
-        };
+        let is_unchanged =
+            || node.store.cached_bytes_for_read(self.partition, key).is_some_and(|(own, _)| own == self.have);
         let home = node.home(self.partition).filter(|home| node.is_complete(home));
         let frontier = home.map(|home| home.frontier_in(key.bucket()));
         frontier.filter(|frontier| cache::is_joined(frontier) && is_unchanged()).unwrap_or_default()
@@ -79,7 +78,7 @@ impl Reading {
             let filled = reclaim::fill(&replies, self.node.past_ms());
             // A home that is short of space removes expired values early.
             let is_live = |&dot: &Dot| {
-                filled.record.sibling(dot).is_some_and(|value| value.is_live(self.node.0.env.time_ms()))
+                filled.record.sibling(dot).is_some_and(|value| value.is_live(self.node.env.time_ms()))
             };
             (self.conflicts, self.merged) = (filled.conflicts.iter().any(is_live), filled.record);
         }
@@ -132,11 +131,11 @@ impl Reading {
             return Ok(Rc::default());
         }
         let mut record = decode_record(encoded).map_err(|bad| bad.to_string())?;
-        self.node.0.store.complete(&self.row, &mut record, changes);
+        self.node.store.complete(&self.row, &mut record, changes);
         match record.siblings().iter().find(|sibling| !sibling.verifies()) {
             None => Ok(Rc::new(record)),
             Some(broken) => {
-                self.node.0.env.probe(Probe::Corrupt);
+                self.node.env.probe(Probe::Corrupt);
                 Err(format!("its value {} fails its checksum", broken.dot))
             }
         }

@@ -1,5 +1,6 @@
 //! Waits until W nodes have a put's record, and then until each home or a fallback in its place has it.
 
+use crate::coordinate::Coordinator;
 use crate::coordinate::explain::Explain;
 use crate::coordinate::fast_path::Handover;
 use crate::coordinate::quorums::{Need, Quorums};
@@ -8,8 +9,8 @@ use crate::env::Mono;
 use crate::live::LiveLayouts;
 use crate::peers::{Gather, merge_reply};
 use crate::replica::Minted;
+use crate::shard::local;
 use crate::shard::state::{AskedPeer, FastRequest, PEERS_MAX, Written};
-use crate::shard::{Node, local};
 use crate::store::Standing;
 use gramme_core::{Key, Outcome, PartitionId, Verdict};
 use gramme_wire::{Done, Failure, PeerReply, Reason};
@@ -28,7 +29,7 @@ pub(in crate::coordinate) struct Writing {
 impl Writing {
     #[allow(clippy::too_many_arguments, reason = "the parts of one put, used once, on the line above")]
     pub(super) fn start(
-        node: &Node,
+        node: &Coordinator,
         key: Key,
         partition: PartitionId,
         minted: Minted,
@@ -37,13 +38,13 @@ impl Writing {
         deadline: Mono,
         explain: Explain,
     ) -> Writing {
-        let gather = node.0.routes.open(partition, deadline + FILL_SEATS);
+        let gather = node.routes.open(partition, deadline + FILL_SEATS);
         let own = gather.ask_here(node.id());
         if buffered {
             local::buffer(node, partition, &key, minted.batch);
             own(PeerReply::Merge);
         } else {
-            node.0.store.when_durable(minted.batch, move |result| own(merge_reply(result)));
+            node.store.when_durable(minted.batch, move |result| own(merge_reply(result)));
         }
         let stamp = node.home(partition).map(|home| node.frontier_for(&home, &minted)).unwrap_or_default();
         let live = node.live();
@@ -58,7 +59,7 @@ impl Writing {
     }
 
     /// Takes over a put that the fast path has sent to the other homes.
-    pub(super) fn resume(node: &Node, handover: Handover) -> Writing {
+    pub(super) fn resume(node: &Coordinator, handover: Handover) -> Writing {
         let Handover {
             request: FastRequest { partition, live, began, deadline, asked, op: what, .. },
             gather,
@@ -69,13 +70,13 @@ impl Writing {
 
     /// Takes over a write of a batch, and sends it again to the homes that have not acknowledged it.
     pub(in crate::coordinate) fn resend(
-        node: &Node,
+        node: &Coordinator,
         (partition, live): (PartitionId, Rc<LiveLayouts>),
         asked: [Option<AskedPeer>; PEERS_MAX],
         written: Written,
         deadline: Mono,
     ) -> Writing {
-        let (gather, now) = (node.0.routes.open(partition, deadline + FILL_SEATS), node.0.env.now());
+        let (gather, now) = (node.routes.open(partition, deadline + FILL_SEATS), node.env.now());
         let writing = Writing::take_over(node, (partition, live), asked, written, gather, now..deadline);
         asked
             .iter()
@@ -86,7 +87,7 @@ impl Writing {
     }
 
     fn take_over(
-        node: &Node,
+        node: &Coordinator,
         (partition, live): (PartitionId, Rc<LiveLayouts>),
         asked: [Option<AskedPeer>; PEERS_MAX],
         Written { key, minted, w, pw, buffered, .. }: Written,
@@ -97,7 +98,7 @@ impl Writing {
         if buffered {
             own(PeerReply::Merge);
         } else {
-            node.0.store.when_durable(minted.batch, move |result| own(merge_reply(result)));
+            node.store.when_durable(minted.batch, move |result| own(merge_reply(result)));
         }
         let stamp = node.home(partition).map(|home| node.frontier_for(&home, &minted)).unwrap_or_default();
         let quorum = Quorums::new(&live, partition, Need { nodes: w, homes: pw });
@@ -137,7 +138,7 @@ impl Writing {
                 }
                 _ => {}
             }
-            if self.spread.node.0.env.now() >= self.deadline || !self.spread.step(self.deadline).await {
+            if self.spread.node.env.now() >= self.deadline || !self.spread.step(self.deadline).await {
                 return Err(self.failure());
             }
         }
@@ -149,13 +150,13 @@ impl Writing {
         self.spread.replied_to_client = true;
         self.spread.gather.watch_silence(false);
         let Some(_permit) = self.spread.node.linger() else {
-            self.spread.seats.give_up_homes(self.spread.node.0.env.now());
+            self.spread.seats.give_up_homes(self.spread.node.env.now());
             return self.spread.fill_seats();
         };
         self.spread.seats.wait_for_homes(self.deadline);
         loop {
             self.spread.fill_seats();
-            let now = self.spread.node.0.env.now();
+            let now = self.spread.node.env.now();
             let in_time = now < self.deadline;
             // After the deadline, waits only for fallbacks that take a home's place.
             let end = if in_time { self.deadline } else { self.spread.gather.deadline() };
@@ -188,7 +189,7 @@ impl Writing {
         {
             announcement.cancel();
         }
-        let reason = match self.spread.node.0.store.check() {
+        let reason = match self.spread.node.store.check() {
             Err(cause) if self.spread.own_failed => Reason::Disk(cause.to_string()),
             _ => self.spread.shortfall.clone(),
         };

@@ -25,7 +25,7 @@ impl Spread {
             let (key, sender_frontier, fence) =
                 (self.key.clone(), self.sender_frontier.clone(), self.live.fence());
             let Sent { record, changes, .. } = self.sent.clone();
-            self.node.0.env.probe(Probe::ReserveAsked);
+            self.node.env.probe(Probe::ReserveAsked);
             self.asked_for_reserve.push(peer);
             self.quorum.asked(peer);
             self.gather.ask(

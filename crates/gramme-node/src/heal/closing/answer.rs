@@ -3,8 +3,9 @@
 //!
 //! Invariant: a promise is durable before it is sent, and the frozen set includes every write that the node had merged.
 
+use crate::heal::Healer;
 use crate::replica::{HintStore, Replica, beyond};
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::shard::former::scan_former_home;
 use crate::store::rows::{self, KIND_HINT};
 use crate::store::{Pages, disk};
@@ -19,11 +20,11 @@ use std::time::Duration;
 
 /// Replies to a leader with a [`report`]. Refuses during a restore, which may still bring writes of any incarnation.
 pub(crate) async fn survey(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     about: &[Incarnation],
 ) -> Result<PeerReply, Reason> {
-    if !about.is_empty() && node.0.holes.is_restoring(partition, node.0.env.now()) {
+    if !about.is_empty() && node.holes.is_restoring(partition, node.env.now()) {
         return Err(Reason::Unsuitable);
     }
     report(node, partition, about).await
@@ -32,26 +33,26 @@ pub(crate) async fn survey(
 /// Reports the incarnation that this node uses for its own writes, what it has durably seen of the incarnations in `about`, and which
 /// incarnations have ended.
 pub(crate) async fn report(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     about: &[Incarnation],
 ) -> Result<PeerReply, Reason> {
-    let ended = node.0.ended.get(&partition).ok_or(Reason::Unsuitable)?;
+    let ended = node.ended.get(&partition).ok_or(Reason::Unsuitable)?;
     let (home, active, seen) = local_state(node, partition, about);
     let live = active.iter().find(|live| about.contains(live)).or(active.first()).copied();
     let ends = ended.closed().clone();
-    node.0.store.wait_all().await.map_err(disk)?;
+    node.store.wait_all().await.map_err(disk)?;
     Ok(PeerReply::Survey { home, live, seen, ends })
 }
 
 /// Promises to refuse every new write of this incarnation that is not in `set`. Replies once the promise is durable.
 pub(crate) async fn freeze(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     incarnation: Incarnation,
     set: &SeenRow,
 ) -> Result<PeerReply, Reason> {
-    let ended = node.0.ended.get(&partition).ok_or(Reason::Unsuitable)?;
+    let ended = node.ended.get(&partition).ok_or(Reason::Unsuitable)?;
     let (home, active, seen) = local_state(node, partition, &[incarnation]);
     let row = seen.row(incarnation).cloned().unwrap_or_default();
     let is_complete = home.is_none_or(|generation| generation.complete);
@@ -64,20 +65,20 @@ pub(crate) async fn freeze(
     }
     // Check the store first. Otherwise the promise could change in memory while a full disk refuses its row, and nothing would write the
     // row later.
-    node.0.store.check().map_err(disk)?;
+    node.store.check().map_err(disk)?;
     let promise = ended.freeze(incarnation, set, &row);
     let frozen = promise.is_some();
     let mut all = row;
     all.join(&ended.closed().end(incarnation).map(|end| end.set.clone()).unwrap_or_default());
     // Even a refusal waits until what this node has seen is durable, because the leader then proposes a larger set and relies on the
     // smaller one never being accepted.
-    node.0.store.append_raw(promise).map_err(disk)?;
-    node.0.store.wait_all().await.map_err(disk)?;
+    node.store.append_raw(promise).map_err(disk)?;
+    node.store.wait_all().await.map_err(disk)?;
     Ok(PeerReply::Freeze { frozen, seen: all })
 }
 
 /// Notes the sets that a peer says are final.
-pub(crate) fn learn_all(node: &Node, partition: PartitionId, ends: &Closed) {
+pub(crate) fn learn_all(node: &Healer, partition: PartitionId, ends: &Closed) {
     for (incarnation, end) in ends.ends().filter(|(_, end)| end.closed) {
         // If the store refuses the row, it refuses writes too. The other homes resend the sets for as long as this node differs from them.
         let _ = learn(node, partition, incarnation, &end.set);
@@ -87,16 +88,16 @@ pub(crate) fn learn_all(node: &Node, partition: PartitionId, ends: &Closed) {
 /// Records that an incarnation's set of writes is final. If this node has a write outside the set, it must have lost its promise to freeze.
 /// A home then refills in a new generation, and a hint store drops every record with such a write.
 fn learn(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     incarnation: Incarnation,
     set: &SeenRow,
 ) -> Result<(), EngineError> {
-    let Some(ended) = node.0.ended.get(&partition) else { return Ok(()) };
+    let Some(ended) = node.ended.get(&partition) else { return Ok(()) };
     let (home, active, seen) = local_state(node, partition, &[incarnation]);
     // A node that was declared lost may come back as a former home, and find that the homes have closed its incarnation in the meantime.
     let is_over = || {
-        let former_homes = node.0.former_homes.borrow();
+        let former_homes = node.former_homes.borrow();
         former_homes
             .get(&partition)
             .is_some_and(|former| former.scanned.get() && former.replica().incarnation() == incarnation)
@@ -106,7 +107,7 @@ fn learn(
     }
     // Check the store first. Otherwise the set could change in memory while a full disk refuses its row, and nothing would write the row
     // later.
-    node.0.store.check()?;
+    node.store.check()?;
     let void = beyond(&seen, incarnation, set);
     let is_new = !ended.closed().is_closed(incarnation);
     let row = is_new.then(|| ended.close(incarnation, set.clone()));
@@ -114,7 +115,7 @@ fn learn(
         if let Some(replica) = node.home(partition).filter(|_| home.is_some() && is_new) {
             replica.begin_refill(0)?;
         }
-        if let Some(store) = node.0.hints.get(partition) {
+        if let Some(store) = node.hints.get(partition) {
             // If this fails, the next offer of the store, or the next start of the node, finds the remaining void
             // hints.
             node.spawn("drop void hints", async move |node| {
@@ -128,24 +129,24 @@ fn learn(
         }
     }
     if let Some(row) = row {
-        node.0.store.append_raw([row])?;
+        node.store.append_raw([row])?;
     }
     Ok(())
 }
 
 /// Removes every hint that has a void dot, then rebuilds the store's seen clock from the remaining hints, as at startup. The old clock
 /// includes writes that only the removed hints had. Homes would count those writes as seen, and never receive them.
-async fn drop_all_void(node: &Node, partition: PartitionId, store: &HintStore) -> Result<(), EngineError> {
+async fn drop_all_void(node: &Healer, partition: PartitionId, store: &HintStore) -> Result<(), EngineError> {
     let replica = store.replica();
     for _ in 0..VOID_SCANS_MAX {
         let before = store.usage().changes;
         let mut pages = Pages::new(rows::row(partition.0, KIND_HINT, &[]), 256, 1 << 20);
         let mut rebuilt = Seen::new();
-        node.0.store.wait_all().await?;
-        while let Some(page) = pages.next(|scan| node.0.env.engine().scan(scan)).await? {
+        node.store.wait_all().await?;
+        while let Some(page) = pages.next(|scan| node.env.engine().scan(scan)).await? {
             for (row, _) in &page.rows {
-                let _lock = node.0.store.lock(row).await;
-                let local = node.0.store.latest(row).await?;
+                let _lock = node.store.lock(row).await;
+                let local = node.store.latest(row).await?;
                 let remaining = replica.drop_if_void(row, local).await?;
                 remaining.record().siblings().iter().for_each(|s| _ = rebuilt.add(s.dot));
             }
@@ -160,7 +161,7 @@ async fn drop_all_void(node: &Node, partition: PartitionId, store: &HintStore) -
 
 /// Wraps a reply callback: if the reply refuses a record because of a void write, the peer is first sent the closed incarnations.
 pub(crate) fn send_closed_on_void(
-    node: &Node,
+    node: &Healer,
     peer: NodeId,
     partition: PartitionId,
     respond: impl FnOnce(PeerReply) + 'static,
@@ -176,25 +177,25 @@ pub(crate) fn send_closed_on_void(
 }
 
 /// Sends a peer the closed incarnations of a partition.
-pub(crate) fn send_closed(node: &Node, peer: NodeId, partition: PartitionId) {
-    let Some(ends) = node.0.ended.get(&partition).map(|ended| ended.closed().finals()) else { return };
+pub(crate) fn send_closed(node: &Healer, peer: NodeId, partition: PartitionId) {
+    let Some(ends) = node.ended.get(&partition).map(|ended| ended.closed().finals()) else { return };
     if !ends.is_empty() {
-        let deadline = node.0.env.now() + Duration::from_millis(CLOSING_MS);
-        node.0.routes.send(peer, partition, PeerRequest::Ends { ends }, deadline);
+        let deadline = node.env.now() + Duration::from_millis(CLOSING_MS);
+        node.routes.send(peer, partition, PeerRequest::Ends { ends }, deadline);
     }
 }
 
 /// Returns this node's generation as a home of the partition, the incarnations that it uses for its own writes, and what it has seen of the
 /// incarnations in `about`. The last two cover all its roles: home, former home and fallback.
 fn local_state(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     about: &[Incarnation],
 ) -> (Option<Generation>, Vec<Incarnation>, Seen) {
     let home = node.home(partition);
     let generation =
         home.as_ref().map(|home| Generation { complete: node.is_complete(home), ..node.generation_of(home) });
-    let hints = node.0.hints.get(partition).map(|store| store.replica().clone());
+    let hints = node.hints.get(partition).map(|store| store.replica().clone());
     let all: Vec<Rc<Replica>> = [home, node.former_home(partition), hints].into_iter().flatten().collect();
     let mut seen = Seen::new();
     for (&incarnation, replica) in about.iter().flat_map(|one| all.iter().map(move |replica| (one, replica)))

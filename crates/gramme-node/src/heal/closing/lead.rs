@@ -3,12 +3,12 @@
 //! Invariant: the leader closes an incarnation only after every member has confirmed, in the same round, that it has frozen the incarnation
 //! at that set. If a round is interrupted, the sets stay frozen and the next round asks every node again.
 
+use crate::heal::Healer;
 use crate::heal::closing::answer::{self, learn_all};
 use crate::heal::closing::plan::{Next, Report, next};
 use crate::heal::closing::regions;
 use crate::peers::{PeerOutcome, Step, refused};
 use crate::probe::Probe;
-use crate::shard::Node;
 use gramme_core::closed::{Closed, End};
 use gramme_core::limits::{CLOSING_MS, SURVEY_MS};
 use gramme_core::seen::SeenRow;
@@ -19,7 +19,11 @@ use std::time::Duration;
 
 /// Runs one round for the incarnations in `about`, which have holes in a partition's seen clocks. Returns the nodes whose missing replies
 /// kept an incarnation open.
-pub(super) async fn round(node: &Node, partition: PartitionId, about: Vec<Incarnation>) -> BTreeSet<NodeId> {
+pub(super) async fn round(
+    node: &Healer,
+    partition: PartitionId,
+    about: Vec<Incarnation>,
+) -> BTreeSet<NodeId> {
     let mut reports = match survey(node, partition, &about).await {
         Ok(reports) => reports,
         Err(waits_for) => return waits_for,
@@ -42,7 +46,7 @@ pub(super) async fn round(node: &Node, partition: PartitionId, about: Vec<Incarn
 
 /// Returns the reports of all nodes of this region, or else the nodes whose reports are missing.
 pub(super) async fn survey(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     about: &[Incarnation],
 ) -> Result<Vec<Report>, BTreeSet<NodeId>> {
@@ -52,7 +56,7 @@ pub(super) async fn survey(
     let reports: Vec<Report> = replies.into_iter().filter_map(|(from, body)| report(from, body)).collect();
     let waits_for = missing_reports(node, partition, &reports);
     if !waits_for.is_empty() {
-        node.0.env.probe(Probe::ClosingWaits);
+        node.env.probe(Probe::ClosingWaits);
         return Err(waits_for);
     }
     Ok(reports)
@@ -61,7 +65,7 @@ pub(super) async fn survey(
 /// Asks every node to freeze an incarnation, and closes the incarnation if all nodes have frozen it. Returns the nodes
 /// that have not.
 async fn close(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     incarnation: Incarnation,
     set: SeenRow,
@@ -76,10 +80,10 @@ async fn close(
             freeze_everywhere(node, partition, incarnation, &all).await;
         }
         None if is_complete => {
-            node.0.env.probe(Probe::IncarnationClosed);
+            node.env.probe(Probe::IncarnationClosed);
             announce(node, partition, incarnation, set);
         }
-        None => node.0.env.probe(Probe::ClosingWaits),
+        None => node.env.probe(Probe::ClosingWaits),
     }
     silent
 }
@@ -94,7 +98,7 @@ struct Frozen {
 }
 
 async fn freeze_everywhere(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     incarnation: Incarnation,
     set: &SeenRow,
@@ -108,7 +112,7 @@ async fn freeze_everywhere(
 /// Asks every node of this region to freeze an incarnation at this set. Returns the nodes that have not frozen it. If a node refused because
 /// it has seen writes outside the set, also returns what it has seen.
 pub(super) async fn freeze(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     incarnation: Incarnation,
     set: &SeenRow,
@@ -131,18 +135,18 @@ pub(super) async fn freeze(
 }
 
 /// Records locally that a set is final, and notifies all other nodes. A node that misses the message learns of the set from a home later.
-fn announce(node: &Node, partition: PartitionId, incarnation: Incarnation, set: SeenRow) {
+fn announce(node: &Healer, partition: PartitionId, incarnation: Incarnation, set: SeenRow) {
     let mut ends = Closed::new();
     ends.set(incarnation, End { set, closed: true });
     learn_all(node, partition, &ends);
-    let deadline = node.0.env.now() + Duration::from_millis(CLOSING_MS);
+    let deadline = node.env.now() + Duration::from_millis(CLOSING_MS);
     for peer in node.peers() {
-        node.0.routes.send(peer, partition, PeerRequest::Ends { ends: ends.clone() }, deadline);
+        node.routes.send(peer, partition, PeerRequest::Ends { ends: ends.clone() }, deadline);
     }
 }
 
 /// Asks a peer which incarnations are closed, and records them locally.
-pub(crate) async fn learn_from(node: &Node, partition: PartitionId, peer: NodeId) -> Result<(), Reason> {
+pub(crate) async fn learn_from(node: &Healer, partition: PartitionId, peer: NodeId) -> Result<(), Reason> {
     let replies =
         ask_all(node, partition, &[peer], PeerRequest::Survey { about: Vec::new(), fence: 0 }).await;
     match replies.into_iter().find_map(|(from, body)| report(from, body)) {
@@ -156,13 +160,13 @@ pub(crate) async fn learn_from(node: &Node, partition: PartitionId, peer: NodeId
 
 /// Sends a request to these members, which may include this node. Returns the replies that arrive in time.
 async fn ask_all(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     members: &[NodeId],
     request: PeerRequest,
 ) -> Vec<(NodeId, PeerReply)> {
-    let deadline = node.0.env.now() + Duration::from_millis(SURVEY_MS);
-    let mut gather = node.0.routes.open(partition, deadline);
+    let deadline = node.env.now() + Duration::from_millis(SURVEY_MS);
+    let mut gather = node.routes.open(partition, deadline);
     let mut replies = Vec::new();
     for &peer in members.iter().filter(|&&member| member != node.id()) {
         gather.ask(peer, request.clone());
@@ -193,7 +197,7 @@ fn report(node: NodeId, reply: PeerReply) -> Option<Report> {
 }
 
 /// The members that have not reported, and the homes whose copies are incomplete.
-fn missing_reports(node: &Node, partition: PartitionId, reports: &[Report]) -> BTreeSet<NodeId> {
+fn missing_reports(node: &Healer, partition: PartitionId, reports: &[Report]) -> BTreeSet<NodeId> {
     let live = node.live();
     let is_home = |member| live.is_home(partition, member);
     let is_usable = |report: &&Report| match report.home {
@@ -210,7 +214,7 @@ fn missing_reports(node: &Node, partition: PartitionId, reports: &[Report]) -> B
 /// The required nodes are the members of all live layouts, and former members that are still handing over data. Between a forced commit and
 /// the next ring change, they also include the nodes that the commit declared lost. A forced commit needs no majority, so those nodes may
 /// still be accepting writes, and closing without them would make those writes void.
-fn required_nodes(node: &Node) -> Vec<NodeId> {
+fn required_nodes(node: &Healer) -> Vec<NodeId> {
     let live = node.live();
     let is_forced = live.newest_decree().lineage > 0;
     let lost = live.newest().lost().iter().filter(|_| is_forced);

@@ -7,8 +7,8 @@
 use super::answer::learn_all;
 use super::lead;
 use super::plan::Report;
+use crate::heal::Healer;
 use crate::heal::regions::reply;
-use crate::shard::Node;
 use crate::shard::state::Remote;
 use gramme_core::closed::Closed;
 use gramme_core::seen::SeenRow;
@@ -16,11 +16,11 @@ use gramme_core::{Incarnation, PartitionId, RegionId};
 use gramme_wire::{PeerReply, Reason, RegionReply, RegionRequest};
 
 /// Returns the ids of this region and of all others in order, if all of them can take part in closing.
-pub(super) fn participants(node: &Node) -> Option<Vec<RegionId>> {
+pub(super) fn participants(node: &Healer) -> Option<Vec<RegionId>> {
     let (mut regions, connected, live) = (node.current_regions(), node.connected_regions(), node.live());
     let is_asking = |region: &RegionId| live.newest().regions().get(*region).is_none();
     if regions.iter().any(|region| !connected.contains(region))
-        || node.0.regions.contacts().keys().any(is_asking)
+        || node.regions.contacts().keys().any(is_asking)
     {
         return None;
     }
@@ -30,7 +30,7 @@ pub(super) fn participants(node: &Node) -> Option<Vec<RegionId>> {
 
 /// Asks one node of each other region, and returns the replies; `None` unless all have replied.
 async fn ask_regions(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     request: impl Fn(Vec<RegionId>) -> RegionRequest,
 ) -> Option<Vec<PeerReply>> {
@@ -44,7 +44,7 @@ async fn ask_regions(
 
 /// Returns the reports of the nodes of all other regions; `None` unless all have reported.
 pub(super) async fn survey(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     about: &[Incarnation],
 ) -> Option<Vec<Report>> {
@@ -62,7 +62,7 @@ pub(super) async fn survey(
 
 /// Has all nodes of all other regions freeze an incarnation. Returns whether they have, and the writes that they have seen outside the set.
 pub(super) async fn freeze(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     incarnation: Incarnation,
     set: &SeenRow,
@@ -80,7 +80,7 @@ pub(super) async fn freeze(
 
 /// Surveys this region's nodes for the leader in another.
 pub(crate) async fn survey_for_region(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     about: Vec<Incarnation>,
     regions: Vec<RegionId>,
@@ -104,7 +104,7 @@ pub(crate) async fn survey_for_region(
 
 /// Has this region's nodes freeze an incarnation for the leader in another.
 pub(crate) async fn freeze_for_region(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     (incarnation, set): (Incarnation, SeenRow),
     regions: Vec<RegionId>,
@@ -117,13 +117,13 @@ pub(crate) async fn freeze_for_region(
     }
 }
 
-fn check_participants(node: &Node, regions: Vec<RegionId>) -> Result<(), Reason> {
+fn check_participants(node: &Healer, regions: Vec<RegionId>) -> Result<(), Reason> {
     if participants(node) == Some(regions) { Ok(()) } else { Err(Reason::StaleLayout) }
 }
 
 /// Asks another region which incarnations are closed, and records them locally.
 pub(crate) async fn learn_from_region(
-    node: &Node,
+    node: &Healer,
     remote: &Remote,
     partition: PartitionId,
 ) -> Result<(), Reason> {
@@ -136,7 +136,7 @@ pub(crate) async fn learn_from_region(
 }
 
 /// Tells another region which incarnations are closed.
-pub(crate) fn ends_for_region(node: &Node, partition: PartitionId) -> Result<PeerReply, Reason> {
-    let ended = node.0.ended.get(&partition).ok_or(Reason::Unsuitable)?;
+pub(crate) fn ends_for_region(node: &Healer, partition: PartitionId) -> Result<PeerReply, Reason> {
+    let ended = node.ended.get(&partition).ok_or(Reason::Unsuitable)?;
     Ok(reply(RegionReply::Ends { ends: ended.closed().finals() }))
 }

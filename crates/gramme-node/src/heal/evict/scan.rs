@@ -1,19 +1,20 @@
 //! Adds the keys that a cache already has to the LRU indexes: after a start, and when a bucket's policy changes. Such a key counts as last
 //! used when it was written.
 
+use crate::heal::Healer;
 use crate::probe::Work;
 use crate::replica::Replica;
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::store::rows::{self, KIND_DATA};
 use gramme_core::codec::decode_record;
 use gramme_core::limits::RECLAIM_SLICE_BYTES;
 use gramme_storage::{EngineError, Scan};
 
 /// Starts a task that scans all buckets that need it, unless one is running.
-pub(super) fn start_if_needed(node: &Node) {
+pub(super) fn start_if_needed(node: &Healer) {
     let is_needed =
-        node.0.homes.borrow().values().any(|home| home.with_lru(|lru| lru.is_complete()) == Some(false));
-    if !is_needed || node.0.eviction.is_scanning.replace(true) {
+        node.homes.borrow().values().any(|home| home.with_lru(|lru| lru.is_complete()) == Some(false));
+    if !is_needed || node.eviction.is_scanning.replace(true) {
         return;
     }
     node.spawn("index caches", async |node| {
@@ -27,16 +28,16 @@ pub(super) fn start_if_needed(node: &Node) {
                 home.with_lru(|lru| lru.mark_scanned(&bucket, &policies));
             }
         }
-        node.0.eviction.is_scanning.set(false);
+        node.eviction.is_scanning.set(false);
     });
 }
 
-async fn scan(node: &Node, home: &Replica, bucket: &str) -> Result<(), EngineError> {
+async fn scan(node: &Healer, home: &Replica, bucket: &str) -> Result<(), EngineError> {
     let prefix =
         rows::row(home.partition().0, KIND_DATA, &[&[bucket.len() as u8], bucket.as_bytes()].concat());
     let mut scan = Scan { prefix, after: None, rows_max: 256, bytes_max: RECLAIM_SLICE_BYTES as usize };
     // The engine must list the keys that were written before the index existed.
-    node.0.store.wait_all().await?;
+    node.store.wait_all().await?;
     loop {
         let page = home.scan(scan.clone()).await?;
         for (key, encoded) in &page.rows {
@@ -47,8 +48,8 @@ async fn scan(node: &Node, home: &Replica, bucket: &str) -> Result<(), EngineErr
             }
         }
         let Some((last, _)) = page.rows.last() else { return Ok(()) };
-        match node.0.eviction.is_short.get() {
-            true => node.0.env.yield_now().await,
+        match node.eviction.is_short.get() {
+            true => node.env.yield_now().await,
             false => {
                 node.admission()
                     .slice(Work::Rebuild, page.rows.iter().map(|(_, encoded)| encoded.len() as u64).sum())

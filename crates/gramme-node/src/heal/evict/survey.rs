@@ -1,9 +1,9 @@
 //! Measures what the evictable keys of a shard's partitions use, and picks candidates among the oldest of them.
 
 use crate::caches::{self, CacheUsage, Space};
+use crate::heal::Healer;
 use crate::heal::reclaim;
 use crate::replica::{Lru, Replica, Rows};
-use crate::shard::Node;
 use gramme_core::gossip::level::CACHE_FRONTIERS_FROM;
 use gramme_core::limits::EVICTED_TOGETHER_MAX;
 use gramme_core::{Key, PartitionId};
@@ -35,8 +35,8 @@ pub(super) struct Candidates {
 }
 
 impl Survey {
-    pub(super) fn take(node: &Node) -> Survey {
-        let (hint_bytes, reserved_bytes) = (node.0.hints.bytes(), node.0.store.unfilled_cache_bytes());
+    pub(super) fn take(node: &Healer) -> Survey {
+        let (hint_bytes, reserved_bytes) = (node.hints.bytes(), node.store.unfilled_cache_bytes());
         let usage = CacheUsage { stored_bytes: hint_bytes, reserved_bytes, ..CacheUsage::default() };
         let mut survey = Survey { usage, is_complete: true, frees_at_once: false, partitions: Vec::new() };
         for (partition, home) in node.homes() {
@@ -47,7 +47,7 @@ impl Survey {
             let is_waiting = home.has_absent()
                 || !node.is_complete(&home)
                 || !reclaim::blocked_by(node, partition, &home).is_empty();
-            let is_blocked = home.is_incomplete() || is_waiting && node.0.env.level() < CACHE_FRONTIERS_FROM;
+            let is_blocked = home.is_incomplete() || is_waiting && node.env.level() < CACHE_FRONTIERS_FROM;
             let evictable = freed_by(node, rows, is_blocked);
             let of_tombstones = tombstone_memory(node, Rows { keys: home.tombstones(), ..tombstones });
             let tombstone_bytes = match () {
@@ -79,10 +79,10 @@ impl Survey {
 
     /// Returns how much to free on behalf of absent homes that have less memory than this node. The caches would otherwise outgrow them,
     /// and flood them when they return. If there is an excess, skips the partitions without one.
-    pub(super) fn excess_for_absent_homes(&mut self, node: &Node) -> Space {
-        let (layout, own_bytes) = (node.layout(), node.0.env.memory().limits.limit_bytes);
+    pub(super) fn excess_for_absent_homes(&mut self, node: &Healer) -> Space {
+        let (layout, own_bytes) = (node.layout(), node.env.memory().limits.limit_bytes);
         let is_smaller = |limit_bytes: u64| limit_bytes < own_bytes - own_bytes / 8;
-        let capacities = node.0.capacities.borrow();
+        let capacities = node.capacities.borrow();
         let absent = capacities
             .limits_bytes
             .iter()
@@ -108,7 +108,7 @@ impl Survey {
 
     /// Returns old keys whose eviction frees about `wanted`, or less if one step cannot find enough. Visits the partitions by their
     /// [`turn`], beginning at `first`.
-    pub(super) fn candidates(mut self, node: &Node, mut wanted: Space, first: u16) -> Vec<Candidates> {
+    pub(super) fn candidates(mut self, node: &Healer, mut wanted: Space, first: u16) -> Vec<Candidates> {
         self.partitions.retain(|partition| wanted.is_reduced_by(partition.evictable));
         let Some(cutoff_ms) = self.cutoff_ms(node) else { return Vec::new() };
         self.partitions
@@ -134,9 +134,9 @@ impl Survey {
     }
 
     /// Estimates the time since which the oldest eighth of the keys has not been used.
-    fn cutoff_ms(&self, node: &Node) -> Option<u64> {
+    fn cutoff_ms(&self, node: &Healer) -> Option<u64> {
         let sample = |_| {
-            let random = node.0.env.random();
+            let random = node.env.random();
             let position = (random >> 32).checked_rem(self.partitions.len() as u64)?;
             self.partitions[position as usize]
                 .home
@@ -155,8 +155,8 @@ pub(super) fn turn(partition: PartitionId) -> u16 {
 }
 
 /// Estimates what evicting keys of this total size frees. In a blocked partition their tombstones stay, so it may free no memory at all.
-fn freed_by(node: &Node, rows: Rows, is_blocked: bool) -> Space {
-    let (engine, record_bytes) = (node.0.env.engine(), rows.bytes + rows.keys * RECORD_OVERHEAD_BYTES);
+fn freed_by(node: &Healer, rows: Rows, is_blocked: bool) -> Space {
+    let (engine, record_bytes) = (node.env.engine(), rows.bytes + rows.keys * RECORD_OVERHEAD_BYTES);
     let in_engine =
         engine.memory_bytes(rows.keys, rows.key_bytes, record_bytes.saturating_sub(rows.key_bytes))
             + engine.memory_bytes(
@@ -175,13 +175,13 @@ fn element_overhead_bytes(rows: Rows) -> u64 {
 }
 
 /// Each tombstone has two rows: its record, and its entry in the reclaim queue.
-fn tombstone_memory(node: &Node, Rows { keys, key_bytes, .. }: Rows) -> u64 {
-    node.0.env.engine().memory_bytes(2 * keys, 2 * key_bytes, keys * RECORD_OVERHEAD_BYTES)
+fn tombstone_memory(node: &Healer, Rows { keys, key_bytes, .. }: Rows) -> u64 {
+    node.env.engine().memory_bytes(2 * keys, 2 * key_bytes, keys * RECORD_OVERHEAD_BYTES)
 }
 
 /// Estimates the disk space that a partition's live data needs. The engine's own figure would include data that awaits compaction.
-fn stored_bytes(node: &Node, partition: PartitionId) -> u64 {
-    let sum = node.0.trees.with(partition, |state| {
+fn stored_bytes(node: &Healer, partition: PartitionId) -> u64 {
+    let sum = node.trees.with(partition, |state| {
         Some(state.sizes()?.iter().map(|(_, size)| size.bytes + size.keys * RECORD_OVERHEAD_BYTES).sum())
     });
     sum.flatten().unwrap_or(0)

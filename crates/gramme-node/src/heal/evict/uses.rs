@@ -3,11 +3,11 @@
 //! A read reaches only some of a key's homes, and only in its own region, so no home knows all uses. Before it evicts a key, a home
 //! therefore asks the others. Reads cost no extra message that way, and a node that has restarted does not evict the hottest keys.
 
+use crate::heal::Healer;
 use crate::peers::{PeerOutcome, Step};
 use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::request::Health;
-use crate::shard::Node;
 use futures_util::future::{join, join_all};
 use gramme_core::gossip::level::CACHE_FRONTIERS_FROM;
 use gramme_core::limits::EVICTED_TOGETHER_MAX;
@@ -16,18 +16,18 @@ use gramme_wire::{PeerReply, PeerRequest, Reason, RegionRequest};
 use std::time::Duration;
 
 /// Records in the index when the other homes and regions last saw these keys used. Returns the keys that no other home here has indexed.
-pub(super) async fn learn<'k>(node: &Node, home: &Replica, keys: &'k [Key]) -> Vec<&'k Key> {
+pub(super) async fn learn<'k>(node: &Healer, home: &Replica, keys: &'k [Key]) -> Vec<&'k Key> {
     let regions =
-        if node.0.env.level() >= CACHE_FRONTIERS_FROM { node.connected_regions() } else { Vec::new() };
+        if node.env.level() >= CACHE_FRONTIERS_FROM { node.connected_regions() } else { Vec::new() };
     let regions = join_all(regions.into_iter().map(|region| ask_region(node, region, home, keys)));
     join(ask_homes(node, home, keys), regions).await.0
 }
 
-async fn ask_homes<'k>(node: &Node, home: &Replica, keys: &'k [Key]) -> Vec<&'k Key> {
+async fn ask_homes<'k>(node: &Healer, home: &Replica, keys: &'k [Key]) -> Vec<&'k Key> {
     let mut peers = node.co_homes(home.partition());
     peers.retain(|&peer| node.reaches(peer) && node.health(peer) != Health::Down);
-    let (request, deadline) = (PeerRequest::LastUsed { keys: keys.to_vec() }, node.0.env.now() + WAIT);
-    let mut gather = node.0.routes.fan_out(&peers, home.partition(), request, deadline);
+    let (request, deadline) = (PeerRequest::LastUsed { keys: keys.to_vec() }, node.env.now() + WAIT);
+    let mut gather = node.routes.fan_out(&peers, home.partition(), request, deadline);
     let mut unknown: Option<Vec<&Key>> = None;
     while let Step::Outcome(_, outcome) = gather.next(deadline).await {
         if let PeerOutcome::Replied(PeerReply::LastUsed { times_ms }) = outcome {
@@ -41,22 +41,22 @@ async fn ask_homes<'k>(node: &Node, home: &Replica, keys: &'k [Key]) -> Vec<&'k 
     unknown.unwrap_or_default()
 }
 
-async fn ask_region(node: &Node, region: RegionId, home: &Replica, keys: &[Key]) {
+async fn ask_region(node: &Healer, region: RegionId, home: &Replica, keys: &[Key]) {
     let Some(remote) = node.remote_home(region, home.partition()) else { return };
     // A slow region must not stop eviction here.
-    let deadline = node.0.env.now() + node.contact(region).round_trip.min(ROUND_TRIP_MAX) + 2 * WAIT;
+    let deadline = node.env.now() + node.contact(region).round_trip.min(ROUND_TRIP_MAX) + 2 * WAIT;
     let request = RegionRequest::LastUsed { keys: keys.to_vec() };
     if let Ok(PeerReply::LastUsed { times_ms }) =
         node.call_region(&remote, home.partition(), request, deadline).await
         && record_uses(node, home, keys, &times_ms)
     {
-        node.0.env.probe(Probe::UsedInOtherRegion);
+        node.env.probe(Probe::UsedInOtherRegion);
     }
 }
 
 /// Returns whether any of the uses was news.
-fn record_uses(node: &Node, home: &Replica, keys: &[Key], times_ms: &[u64]) -> bool {
-    let (now_ms, mut has_news) = (node.0.env.time_ms(), false);
+fn record_uses(node: &Healer, home: &Replica, keys: &[Key], times_ms: &[u64]) -> bool {
+    let (now_ms, mut has_news) = (node.env.time_ms(), false);
     home.with_lru(|lru| {
         for (key, &used_ms) in keys.iter().zip(times_ms) {
             let before_ms = lru.last_used_ms(key);
@@ -68,7 +68,7 @@ fn record_uses(node: &Node, home: &Replica, keys: &[Key], times_ms: &[u64]) -> b
 }
 
 /// Replies to another home's `LastUsed`.
-pub(crate) fn last_used(node: &Node, partition: PartitionId, keys: &[Key]) -> Vec<u64> {
+pub(crate) fn last_used(node: &Healer, partition: PartitionId, keys: &[Key]) -> Vec<u64> {
     // Otherwise a large node would keep the tombstones for an absent home, and flood it with them.
     node.note_shortage();
     let home = node.home(partition);
@@ -79,7 +79,7 @@ pub(crate) fn last_used(node: &Node, partition: PartitionId, keys: &[Key]) -> Ve
 
 /// Replies to another region's `LastUsed`, for all homes here.
 pub(crate) async fn last_used_in_region(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     keys: &[Key],
 ) -> Result<PeerReply, Reason> {

@@ -6,12 +6,14 @@
 //! Under load, writes in flight mean that two clocks are rarely equal. So a home pulls only if it still lacks something that it lacked in
 //! the previous round. On a new connection it pulls immediately.
 
+use crate::heal::Healer;
 use crate::heal::closing;
 use crate::heal::exchange::{receive, refill};
 use crate::probe::Probe;
 use crate::replica::Replica;
+use crate::shard::Layer;
+use crate::shard::now_or_later;
 use crate::shard::state::Purpose;
-use crate::shard::{Node, now_or_later};
 use gramme_core::limits::{EXCHANGE_MS, SERVED_MAX};
 use gramme_core::{Frontier, NodeId, PartitionId};
 use gramme_wire::{Compared, Difference, Digest, Message, PeerReply, PeerRequest};
@@ -20,7 +22,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Sends these peers digests of what this shard has durably seen in the partitions that it shares with them.
-pub(crate) async fn compare(node: &Node, peers: &[NodeId], purpose: Purpose) {
+pub(crate) async fn compare(node: &Healer, peers: &[NodeId], purpose: Purpose) {
     let digests: Vec<(Digest, Frontier)> = node
         .homes()
         .into_iter()
@@ -30,8 +32,8 @@ pub(crate) async fn compare(node: &Node, peers: &[NodeId], purpose: Purpose) {
             (Digest { partition, generation, awaits_handoff, seen }, replica.bases_of(&replica.seen()))
         })
         .collect();
-    let should_skip = node.0.store.check().is_err() || node.0.served.get() >= SERVED_MAX;
-    if digests.is_empty() || should_skip || node.0.store.wait_all().await.is_err() {
+    let should_skip = node.store.check().is_err() || node.waiting_peer_requests() >= SERVED_MAX;
+    if digests.is_empty() || should_skip || node.store.wait_all().await.is_err() {
         return;
     }
     let live = node.live();
@@ -46,39 +48,39 @@ pub(crate) async fn compare(node: &Node, peers: &[NodeId], purpose: Purpose) {
             continue;
         }
         let digests = digests.iter().filter(shared).map(|(digest, _)| *digest).collect();
-        let deadline = node.0.env.now() + Duration::from_millis(EXCHANGE_MS);
-        let asked = node.0.routes.announce(peer, PeerRequest::Digests { digests }, deadline);
+        let deadline = node.env.now() + Duration::from_millis(EXCHANGE_MS);
+        let asked = node.routes.announce(peer, PeerRequest::Digests { digests }, deadline);
         if let Some(correlation) = asked {
-            node.0.env.probe(Probe::DigestsSent);
-            node.0.exchange.asked(peer, correlation, purpose, sent);
+            node.env.probe(Probe::DigestsSent);
+            node.exchange.asked(peer, correlation, purpose, sent);
         }
     }
 }
 
 /// Replies to a peer's digests. Each shard replies for its own partitions.
-pub(crate) fn on_digests(node: &Node, from: NodeId, correlation: u64, digests: &[Digest]) {
-    node.0.exchange.note_generations(from, digests.iter().map(|digest| digest.generation));
+pub(crate) fn on_digests(node: &Healer, from: NodeId, correlation: u64, digests: &[Digest]) {
+    node.exchange.note_generations(from, digests.iter().map(|digest| digest.generation));
     let compared: Vec<Compared> =
         digests.iter().filter_map(|digest| compare_digest(node, from, *digest)).collect();
-    let should_skip = node.0.store.check().is_err() || node.0.served.get() >= SERVED_MAX;
+    let should_skip = node.store.check().is_err() || node.waiting_peer_requests() >= SERVED_MAX;
     if compared.is_empty() || should_skip {
         return;
     }
     now_or_later(node, "compare answer", async move |node| {
-        if node.0.store.wait_all().await.is_err() {
+        if node.store.wait_all().await.is_err() {
             return;
         }
         for part in compared.chunks(COMPARED_MAX) {
             let body = PeerReply::Digests { compared: part.to_vec() }.into();
-            let sent_ns = node.0.env.now().0;
+            let sent_ns = node.env.now().0;
             let partition = Message::NO_PARTITION;
             // If the reply cannot be sent, the peer asks again in the next round.
-            let _ = node.0.env.send(from, Message { correlation, partition, remaining_us: 0, sent_ns, body });
+            let _ = node.env.send(from, Message { correlation, partition, remaining_us: 0, sent_ns, body });
         }
     });
 }
 
-fn compare_digest(node: &Node, from: NodeId, digest: Digest) -> Option<Compared> {
+fn compare_digest(node: &Healer, from: NodeId, digest: Digest) -> Option<Compared> {
     let Digest { partition, generation: theirs, awaits_handoff, seen } = digest;
     let replica = co_home(node, partition, from)?;
     let generation = node.generation_of(&replica);
@@ -99,8 +101,8 @@ fn compare_digest(node: &Node, from: NodeId, digest: Digest) -> Option<Compared>
 
 /// Handles a peer's reply to this shard's digests: records what the peer has seen, and pulls what is missing here. Starts a refill if the
 /// peer remembers writes or a later generation that this replica does not know.
-pub(crate) fn on_reply(node: &Node, from: NodeId, correlation: u64, compared: Vec<Compared>) {
-    let exchange = &node.0.exchange;
+pub(crate) fn on_reply(node: &Healer, from: NodeId, correlation: u64, compared: Vec<Compared>) {
+    let exchange = &node.exchange;
     let Some((purpose, mut sent)) = exchange.match_reply(from, correlation, &compared) else { return };
     exchange.note_generations(from, compared.iter().map(|compared| compared.generation));
     let mut has_lost = false;
@@ -132,7 +134,7 @@ pub(crate) fn on_reply(node: &Node, from: NodeId, correlation: u64, compared: Ve
                 if difference.closed != replica.ended().closed().digest() {
                     learn(node, partition, from);
                 }
-                let now = node.0.env.now();
+                let now = node.env.now();
                 if purpose != Purpose::Reclaim
                     && (exchange.fall_behind(&replica, partition, from, difference.seen, purpose, now)
                         || purpose == Purpose::First)
@@ -155,14 +157,14 @@ pub(crate) fn on_reply(node: &Node, from: NodeId, correlation: u64, compared: Ve
 }
 
 /// Asks a peer which incarnations are closed, because the peer's set of them differs from this node's.
-fn learn(node: &Node, partition: PartitionId, peer: NodeId) {
+fn learn(node: &Healer, partition: PartitionId, peer: NodeId) {
     node.spawn("learn what has ended", async move |node| {
         // The next round tries again.
         let _ = closing::learn_from(&node, partition, peer).await;
     });
 }
 
-fn co_home(node: &Node, partition: PartitionId, peer: NodeId) -> Option<Rc<Replica>> {
+fn co_home(node: &Healer, partition: PartitionId, peer: NodeId) -> Option<Rc<Replica>> {
     node.home(partition).filter(|_| node.live().is_counted_home(partition, peer))
 }
 

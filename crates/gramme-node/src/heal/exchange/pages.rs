@@ -1,11 +1,12 @@
 //! Requests and merges the pages of a pull session, from a member or from another region.
 
 use crate::caches;
+use crate::heal::Healer;
 use crate::heal::regions::pace;
 use crate::probe::Work;
 use crate::replica::{PurgeGuard, Replica};
+use crate::shard::fetch;
 use crate::shard::state::Source;
-use crate::shard::{Node, fetch};
 use crate::store::Standing::Requested;
 use crate::store::{Pages, disk, element_bytes, rows};
 use gramme_core::codec::decode_record;
@@ -27,7 +28,7 @@ pub(crate) struct PullStats {
 
 /// The receiver's state of one session.
 pub(in crate::heal) struct PullReceiver<'a> {
-    pub(super) node: &'a Node,
+    pub(super) node: &'a Healer,
     pub(super) replica: &'a Rc<Replica>,
     partition: PartitionId,
     sender: Source,
@@ -50,7 +51,11 @@ pub(in crate::heal) struct PullReceiver<'a> {
 }
 
 impl<'a> PullReceiver<'a> {
-    pub(in crate::heal) fn new(node: &'a Node, replica: &'a Rc<Replica>, sender: Source) -> PullReceiver<'a> {
+    pub(in crate::heal) fn new(
+        node: &'a Healer,
+        replica: &'a Rc<Replica>,
+        sender: Source,
+    ) -> PullReceiver<'a> {
         PullReceiver {
             node,
             replica,
@@ -87,13 +92,13 @@ impl<'a> PullReceiver<'a> {
 
     /// Whether this home needs the session to free memory. Until it ends, stale values and all new tombstones stay.
     fn is_urgent(&self) -> bool {
-        self.purge.is_some() && caches::is_pressed(&self.node.0.env.memory())
+        self.purge.is_some() && caches::is_pressed(&self.node.env.memory())
     }
 
     pub(super) async fn page(&self, peer: NodeId, request: PeerRequest) -> Result<PullPage, Reason> {
         self.pace().await;
         let timeout = Duration::from_millis(PULL_PAGE_MS);
-        match self.node.0.routes.ask(peer, self.partition, request, timeout).await {
+        match self.node.routes.ask(peer, self.partition, request, timeout).await {
             Some(PeerReply::Pull(page)) => Ok(page),
             Some(PeerReply::Refused { failure }) => Err(failure.reason),
             _ => Err(Reason::Unavailable),
@@ -162,7 +167,7 @@ impl<'a> PullReceiver<'a> {
         if are_stored.iter().filter(|&&is_stored| !is_stored).count() < 2 {
             return are_stored;
         }
-        self.node.0.store.preload(pulled.iter().map(|pulled| (self.partition, &pulled.key))).await;
+        self.node.store.preload(pulled.iter().map(|pulled| (self.partition, &pulled.key))).await;
         are_stored.into_iter().zip(store()).map(|(at_first, now)| at_first || now).collect()
     }
 
@@ -175,7 +180,7 @@ impl<'a> PullReceiver<'a> {
     ) -> Result<Option<Record>, Reason> {
         let decoded = decode_record(record).ok();
         let local_bytes =
-            self.node.0.store.base(&self.replica.row(key)).map_or(0, |base| base.bytes() as usize);
+            self.node.store.base(&self.replica.row(key)).map_or(0, |base| base.bytes() as usize);
         let merged = self.merge(key, record, &self.frontier_of(key, frontier)).await;
         // Fetched elements are charged to the budget only afterwards. Waiting first could outlast the sender's short-lived snapshot of
         // them.
@@ -187,7 +192,7 @@ impl<'a> PullReceiver<'a> {
             self.charge((fetched - local_bytes) as u64).await;
         }
         if let Err(Reason::OutOfMemory(_)) = merged {
-            self.node.0.exchange.out_of_memory_at.borrow_mut().insert(self.partition, self.node.0.env.now());
+            self.node.exchange.out_of_memory_at.borrow_mut().insert(self.partition, self.node.env.now());
         }
         self.void |= matches!(merged, Err(Reason::Void));
         match (merged, &decoded) {
@@ -196,7 +201,7 @@ impl<'a> PullReceiver<'a> {
                 self.stats.bytes += record.len() as u64;
             }
             (Err(Reason::Overloaded), _) => return Err(Reason::Overloaded),
-            (Err(cause), _) if self.node.0.store.broken().is_some() => return Err(cause),
+            (Err(cause), _) if self.node.store.broken().is_some() => return Err(cause),
             // The record has a void write, or is damaged, or could not be stored. The writes in its clock do not
             // count as seen.
             (Err(cause), broken) => {
@@ -220,7 +225,7 @@ impl<'a> PullReceiver<'a> {
                     .await?;
             match self.replica.merge(Requested, key, incoming, frontier, &[], || Ok(())).await {
                 Err(Reason::Overloaded) => {
-                    let env = &self.node.0.env;
+                    let env = &self.node.env;
                     env.sleep_until(env.now() + OVERLOAD_PAUSE).await;
                 }
                 merged => return merged.map(|_| ()),
@@ -240,11 +245,11 @@ impl<'a> PullReceiver<'a> {
     ) -> Result<(), Reason> {
         let prefix = rows::row(self.partition.0, rows::KIND_DATA, &[]);
         let mut pages = Pages::new(prefix.clone(), 256, 1 << 20).after(from.map(|key| self.replica.row(key)));
-        while let Some(page) = pages.next(|scan| self.node.0.store.scan(scan)).await.map_err(disk)? {
+        while let Some(page) = pages.next(|scan| self.node.store.scan(scan)).await.map_err(disk)? {
             if page.damaged {
                 // Rows are missing from the page, so this session cannot purge their old values. Evict them from the cache as well: a read
                 // then finds the damage, and the row is repaired from the other homes.
-                self.node.0.store.forget_all_cached(&prefix);
+                self.node.store.forget_all_cached(&prefix);
             }
             for (row, _) in &page.rows {
                 let Ok(key) = Key::from_joined(rows::rest(row)) else { continue };
@@ -263,7 +268,7 @@ impl<'a> PullReceiver<'a> {
                     _ => (None, &nothing),
                 };
                 match self.replica.settle(row, remote, below).await {
-                    Err(cause) if self.node.0.store.broken().is_some() => return Err(cause),
+                    Err(cause) if self.node.store.broken().is_some() => return Err(cause),
                     // If this home's own record cannot be read, an audit finds and repairs it later.
                     _ => {}
                 }

@@ -27,7 +27,7 @@ impl PullReceiver<'_> {
         if self.has_unreadable {
             return Ok(());
         }
-        let (store, nothing) = (&self.node.0.store, Outline::default());
+        let (store, nothing) = (&self.node.store, Outline::default());
         let pulled = pulled
             .iter()
             .filter_map(|(key, record)| Some((key.clone(), Outline::from_record(record.as_ref()?))));
@@ -49,7 +49,7 @@ impl PullReceiver<'_> {
                     self.replica.purge(&key, theirs.get(&key).unwrap_or(&nothing), cache).await?;
                 }
             }
-            self.node.0.env.yield_now().await;
+            self.node.env.yield_now().await;
         }
         Ok(())
     }

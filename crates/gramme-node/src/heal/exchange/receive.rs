@@ -10,13 +10,14 @@
 //! one per partition from other homes. If either side has clients, each page waits for a slice of the background budget.
 
 use super::pages::{PullReceiver, PullStats};
+use crate::heal::Healer;
 use crate::heal::closing;
 use crate::heal::exchange::refill;
 use crate::heal::regions::pace;
 use crate::memory::Pressure;
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::store::disk;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::{PeerRequest, PullOptions, PullSource, Reason};
@@ -25,11 +26,11 @@ use std::time::Duration;
 
 /// Starts as many of the queued sessions as the limit allows. Starts none while the disk is full: missing records need disk space, and
 /// deletes still arrive by hinted handoff.
-pub(crate) fn next(node: &Node) {
-    if node.0.store.is_full() {
+pub(crate) fn next(node: &Healer) {
+    if node.store.is_full() {
         return;
     }
-    let exchange = &node.0.exchange;
+    let exchange = &node.exchange;
     while let Some((partition, peer)) = exchange.next_wanted() {
         let Some(replica) = node.home(partition) else { continue };
         let full = replica.is_incomplete();
@@ -40,14 +41,14 @@ pub(crate) fn next(node: &Node) {
             continue;
         }
         // While transfers are paused, a new home does not start pulling. The next round queues this session again.
-        if full && replica.is_filling() && node.0.transfers.paused.get() {
+        if full && replica.is_filling() && node.transfers.paused.get() {
             continue;
         }
         // Take the session's slot before spawning its task. Otherwise this loop would start all queued sessions at once.
         let Some(slot) = PullSlot::take(node, (partition, peer, PullSource::Home)) else { continue };
         node.spawn("pull", async move |node| {
             let result = run(&node, &replica, partition, peer, PullSource::Home, full).await;
-            node.0.env.probe(Probe::PullEnded { whole: result.is_ok() });
+            node.env.probe(Probe::PullEnded { whole: result.is_ok() });
             if full && result.is_ok() {
                 refill::mark_pulled(&node, &replica, peer).await;
             }
@@ -63,27 +64,27 @@ pub(crate) fn next(node: &Node) {
 
 /// Whether a session should be delayed for lack of memory. A node that is out of memory still pulls occasionally: it needs the deletes that
 /// it has missed, and no home can reclaim a tombstone before all have seen it.
-pub(in crate::heal) fn waits_for_memory(node: &Node, partition: PartitionId) -> bool {
-    let refused_at = node.0.exchange.out_of_memory_at.borrow().get(&partition).copied();
-    let was_refused = refused_at.is_some_and(|at| node.0.env.now().since(at) < OUT_OF_MEMORY_PAUSE);
-    was_refused && node.0.store.is_under_pressure(Pressure::Critical)
+pub(in crate::heal) fn waits_for_memory(node: &Healer, partition: PartitionId) -> bool {
+    let refused_at = node.exchange.out_of_memory_at.borrow().get(&partition).copied();
+    let was_refused = refused_at.is_some_and(|at| node.env.now().since(at) < OUT_OF_MEMORY_PAUSE);
+    was_refused && node.store.is_under_pressure(Pressure::Critical)
 }
 
 /// Queues a failed session again after a delay, unless a retry is already pending.
-async fn retry_later(node: &Node, partition: PartitionId, peer: NodeId) {
-    if !node.0.exchange.backing_off.borrow_mut().insert((partition, peer)) {
+async fn retry_later(node: &Healer, partition: PartitionId, peer: NodeId) {
+    if !node.exchange.backing_off.borrow_mut().insert((partition, peer)) {
         return;
     }
-    node.0.env.sleep_until(node.0.env.now() + RETRY_DELAY).await;
-    node.0.exchange.backing_off.borrow_mut().remove(&(partition, peer));
-    node.0.exchange.want(partition, peer);
+    node.env.sleep_until(node.env.now() + RETRY_DELAY).await;
+    node.exchange.backing_off.borrow_mut().remove(&(partition, peer));
+    node.exchange.want(partition, peer);
     next(node);
 }
 
 /// Pulls the records of a partition that a peer has and this home has not seen. If the session fails, the home keeps what has arrived, but
 /// counts nothing as seen.
 pub(crate) async fn pull(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     peer: NodeId,
     source: PullSource,
@@ -94,31 +95,31 @@ pub(crate) async fn pull(
     }
     let _slot = PullSlot::take(node, (partition, peer, source)).ok_or(Reason::Overloaded)?;
     let result = run(node, &replica, partition, peer, source, false).await;
-    node.0.env.probe(Probe::PullEnded { whole: result.is_ok() });
+    node.env.probe(Probe::PullEnded { whole: result.is_ok() });
     result
 }
 
 /// A guard for one running session. While it exists, no other session with the same partition, peer and [`PullSource`] can start.
 struct PullSlot {
-    node: Node,
+    node: Healer,
     id: (PartitionId, NodeId, PullSource),
 }
 
 impl PullSlot {
-    fn take(node: &Node, id: (PartitionId, NodeId, PullSource)) -> Option<PullSlot> {
-        let is_free = node.0.exchange.pulling.borrow_mut().insert(id);
+    fn take(node: &Healer, id: (PartitionId, NodeId, PullSource)) -> Option<PullSlot> {
+        let is_free = node.exchange.pulling.borrow_mut().insert(id);
         is_free.then(|| PullSlot { node: node.clone(), id })
     }
 }
 
 impl Drop for PullSlot {
     fn drop(&mut self) {
-        self.node.0.exchange.pulling.borrow_mut().remove(&self.id);
+        self.node.exchange.pulling.borrow_mut().remove(&self.id);
     }
 }
 
 async fn run(
-    node: &Node,
+    node: &Healer,
     replica: &Rc<Replica>,
     partition: PartitionId,
     peer: NodeId,
@@ -129,7 +130,7 @@ async fn run(
         // This home must know which writes are void before its "not found" counts again.
         closing::learn_from(node, partition, peer).await?;
     }
-    let (generation, seen) = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?;
+    let (generation, seen) = replica.durably_seen(node.directory.get()).await.map_err(disk)?;
     let work = if source == PullSource::Home { Work::Exchange } else { Work::Handoff };
     let mut receiver = PullReceiver::new(node, replica, peer.into());
     receiver.work = work;
@@ -169,15 +170,15 @@ async fn run(
         }
         let records = receiver.merge_page(&page, &page.frontier).await?;
         if full {
-            node.0.transfers.record_page(partition, &page.pulled, node.0.env.now());
+            node.transfers.record_page(partition, &page.pulled, node.env.now());
         }
         if full && !page.has_same_root {
             // `settle` scans the engine, which shows the merged records only once they are durable.
-            node.0.store.wait_all().await.map_err(disk)?;
+            node.store.wait_all().await.map_err(disk)?;
             let is_intact = page.unreadable == 0;
             receiver.settle(after.as_ref(), page.next.as_ref(), &records, &page.frontier, is_intact).await?;
         }
-        node.0.store.wait_all().await.map_err(disk)?;
+        node.store.wait_all().await.map_err(disk)?;
         let Some(next) = page.next else { break page.frontier };
         if node.generation_of(replica).number != generation.number {
             return Err(Reason::Unsuitable);
@@ -210,7 +211,7 @@ async fn run(
         // too.
         replica.advance_frontier(&frontier).map_err(disk)?;
     }
-    node.0.exchange.caught_up(replica, partition, peer);
+    node.exchange.caught_up(replica, partition, peer);
     Ok(receiver.stats)
 }
 

@@ -3,16 +3,17 @@
 //!
 //! Two homes that have both lost data also pull from each other, so each recovers what the other still has.
 
+use crate::heal::Healer;
 use crate::heal::exchange::receive;
 use crate::probe::Probe;
 use crate::replica::Replica;
-use crate::shard::Node;
+use crate::shard::Layer;
 use gramme_core::{NodeId, PartitionId};
 use std::rc::Rc;
 
 /// Resumes all refills of this shard, by pulling from the connected homes that are still outstanding. Also marks a replica as complete if
 /// it has already pulled from every other home, in case the node crashed before that mark was durable.
-pub(crate) fn continue_all(node: &Node) {
+pub(crate) fn continue_all(node: &Healer) {
     for (partition, replica) in node.homes() {
         let co_homes = node.co_homes(partition);
         let awaited = replica.awaited(&co_homes);
@@ -26,8 +27,8 @@ pub(crate) fn continue_all(node: &Node) {
             node.spawn("end a refill", async move |node| mark_pulled(&node, &replica, last).await);
         }
         for home in awaited {
-            if node.0.detector.borrow().is_connected(home) {
-                node.0.exchange.want(partition, home);
+            if node.detector.borrow().is_connected(home) {
+                node.exchange.want(partition, home);
             }
         }
     }
@@ -39,7 +40,7 @@ pub(crate) fn continue_all(node: &Node) {
 ///
 /// Do not call this right at startup: the node may have lost the layout that names the other homes, and needs time to get it from its
 /// peers.
-pub(crate) fn end_without_others(node: &Node) {
+pub(crate) fn end_without_others(node: &Healer) {
     let is_alone = |(partition, replica): &(PartitionId, Rc<Replica>)| {
         replica.is_incomplete() && node.co_homes(*partition).is_empty()
     };
@@ -47,7 +48,7 @@ pub(crate) fn end_without_others(node: &Node) {
     if alone.is_empty() {
         return;
     }
-    node.0.env.probe(Probe::NobodyToRefillFrom);
+    node.env.probe(Probe::NobodyToRefillFrom);
     node.spawn("end refills", async move |node| {
         for (_, replica) in alone {
             mark_pulled(&node, &replica, node.id()).await;
@@ -56,7 +57,7 @@ pub(crate) fn end_without_others(node: &Node) {
 }
 
 /// Notes that this home has merged everything that another home holds.
-pub(crate) async fn mark_pulled(node: &Node, replica: &Replica, home: NodeId) {
+pub(crate) async fn mark_pulled(node: &Healer, replica: &Replica, home: NodeId) {
     // If the store refuses the new state, the refill continues later from the durable state.
     let _ = replica.pulled_all_of(home, &node.co_homes(replica.partition())).await;
 }

@@ -7,10 +7,10 @@
 //! Invariant: the number of open sessions is bounded, and an abandoned session times out.
 
 use crate::data_state::DataState;
+use crate::heal::Healer;
 use crate::heal::regions::pace;
 use crate::probe::Probe;
 use crate::replica::HintGuard;
-use crate::shard::Node;
 use crate::shard::state::Session;
 use crate::store::disk;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
@@ -31,7 +31,7 @@ use std::time::Duration;
 
 /// Opens a session for a peer. `request` is a [`PeerRequest::Pull`].
 pub(crate) async fn begin(
-    node: &Node,
+    node: &Healer,
     from: NodeId,
     partition: PartitionId,
     request: PeerRequest,
@@ -48,7 +48,7 @@ pub(crate) async fn begin(
         return Err(Reason::Unsuitable);
     }
     // Keeps the hint store from being destroyed during the session. Otherwise the receiver would count hints that it never got as seen.
-    let reading = if source == PullSource::Hints { node.0.hints.read(partition) } else { None };
+    let reading = if source == PullSource::Hints { node.hints.read(partition) } else { None };
     let selected = match source {
         // The receiver may still use a cancelled layout in which this node was a home, and then waits for this node's data.
         PullSource::Home if full => node.home(partition).or_else(|| node.former_home(partition)),
@@ -58,7 +58,7 @@ pub(crate) async fn begin(
         PullSource::FormerHome => node.former_home(partition),
     };
     let Some(replica) = selected else {
-        let is_all = source == PullSource::Home && full && !node.0.layout_switch.under_way.get();
+        let is_all = source == PullSource::Home && full && !node.opens_homes.get();
         return if is_all { Ok(empty_session(node)) } else { Err(Reason::Unsuitable) };
     };
     let is_home = source == PullSource::Home && node.home(partition).is_some();
@@ -67,11 +67,11 @@ pub(crate) async fn begin(
     if full && is_home && !node.is_verified(&replica) {
         return Err(Reason::Unsuitable);
     }
-    let now = node.0.env.now();
-    if !node.0.exchange.may_serve(now) {
+    let now = node.env.now();
+    if !node.exchange.may_serve(now) {
         return Err(Reason::Overloaded);
     }
-    let number = node.0.env.random();
+    let number = node.env.random();
     replica.serve_session(number, now, LEASE);
     if is_home {
         let bases = replica.bases_of(&seen);
@@ -85,7 +85,7 @@ pub(crate) async fn begin(
     };
     let caches = replica.cache_frontiers().beyond(&replica.bases_of(&seen));
     let has_same_root = full && caches.is_empty() && options.root.is_some_and(|root| replica.has_root(root));
-    let directory = if is_home { node.0.directory.get() } else { DataState::Unverified };
+    let directory = if is_home { node.directory.get() } else { DataState::Unverified };
     // Waits until all appended writes are durable. Only then may they be reported to the receiver, and only then does a scan return them
     // all.
     let (generation, sender_seen) = replica.durably_seen(directory).await.map_err(disk)?;
@@ -107,7 +107,7 @@ pub(crate) async fn begin(
         generation,
     };
     session.rows = lacking_rows(node, &session, &sender_seen);
-    node.0.env.probe(match session.rows {
+    node.env.probe(match session.rows {
         _ if has_same_root => Probe::PullServedByRoot,
         Some(_) => Probe::PullServedByKeys,
         None => Probe::PullServedByScan,
@@ -117,25 +117,25 @@ pub(crate) async fn begin(
 
 /// Opens a session for a home of another region that has `seen` these writes.
 pub(crate) async fn begin_for_region(
-    node: &Node,
+    node: &Healer,
     region: RegionId,
     partition: PartitionId,
     seen: Seen,
 ) -> Result<PeerReply, Reason> {
     let replica =
         node.home(partition).filter(|replica| node.is_complete(replica)).ok_or(Reason::Unsuitable)?;
-    let (number, now) = (node.0.env.random(), node.0.env.now());
-    if !node.0.exchange.may_serve(now) {
+    let (number, now) = (node.env.random(), node.env.now());
+    if !node.exchange.may_serve(now) {
         return Err(Reason::Overloaded);
     }
     replica.serve_session(number, now, LEASE);
     let (frontier, caches) = (replica.frontier(), replica.cache_frontiers().beyond(&replica.bases_of(&seen)));
-    let (generation, sender_seen) = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?;
+    let (generation, sender_seen) = replica.durably_seen(node.directory.get()).await.map_err(disk)?;
     let mut session = Session {
         receiver: NodeId(region.0),
         is_remote: true,
         has_same_root: false,
-        accepts_large_pages: node.0.env.level() >= BULK_WRITES_FROM,
+        accepts_large_pages: node.env.level() >= BULK_WRITES_FROM,
         replica,
         _reading: None,
         partition,
@@ -152,22 +152,22 @@ pub(crate) async fn begin_for_region(
 
 /// Returns the rows that the receiver lacks, if the log of recent writes has them all. A full pull and a purge need a scan, and so do
 /// the tombstones for a receiver with the same root.
-fn lacking_rows(node: &Node, session: &Session, sender_seen: &Seen) -> Option<BTreeSet<Bytes>> {
+fn lacking_rows(node: &Healer, session: &Session, sender_seen: &Seen) -> Option<BTreeSet<Bytes>> {
     let may_have_tombstones = || {
-        let (due, soon_ms) = (session.replica.due(), node.0.env.time_ms() + RECLAIM_AGAIN_MS);
+        let (due, soon_ms) = (session.replica.due(), node.env.time_ms() + RECLAIM_AGAIN_MS);
         !due.is_complete() || due.has_due((soon_ms / 1000) as u32)
     };
     let needs_scan = !session.caches.is_empty() || session.has_same_root && may_have_tombstones();
     let seen = session.seen.as_ref().filter(|_| !needs_scan)?;
     let prefix = rows::row(session.partition.0, session.kind, &[]);
-    node.0.store.recent().rows_of(seen.lacking(sender_seen), &prefix, PULL_KEYS_MAX)
+    node.store.recent().rows_of(seen.lacking(sender_seen), &prefix, PULL_KEYS_MAX)
 }
 
 /// Returns an empty session, for a former home that has deleted its data. That is safe, because it deleted the data only after every home,
 /// including the receiver, had all of it.
-fn empty_session(node: &Node) -> PeerReply {
+fn empty_session(node: &Healer) -> PeerReply {
     PeerReply::Pull(PullPage {
-        session: node.0.env.random(),
+        session: node.env.random(),
         pulled: Vec::new(),
         next: None,
         sender_seen: Some(Box::default()),
@@ -181,8 +181,8 @@ fn empty_session(node: &Node) -> PeerReply {
 }
 
 /// Returns the next page of a session.
-pub(crate) async fn more(node: &Node, from: NodeId, number: u64, after: Key) -> Result<PeerReply, Reason> {
-    match node.0.exchange.session(number, from, node.0.env.now()) {
+pub(crate) async fn more(node: &Healer, from: NodeId, number: u64, after: Key) -> Result<PeerReply, Reason> {
+    match node.exchange.session(number, from, node.env.now()) {
         Some(session) => page(node, number, session, Some(after), None).await,
         None => {
             Err(Reason::Invalid("the pull session is unknown or has expired: start a new one".to_string()))
@@ -191,7 +191,7 @@ pub(crate) async fn more(node: &Node, from: NodeId, number: u64, after: Key) -> 
 }
 
 async fn page(
-    node: &Node,
+    node: &Healer,
     number: u64,
     session: Rc<Session>,
     after: Option<Key>,
@@ -202,15 +202,15 @@ async fn page(
         None => page_from_scan(node, &session, after.as_ref()).await,
     };
     let PageBuilder { pulled, bytes, kept, next, unreadable } = batch.map_err(disk)?;
-    let now = node.0.env.now();
+    let now = node.env.now();
     if next.is_some() {
         let lease =
             LEASE + Duration::from_millis(if session.is_remote { transfer_ms(bytes as u64) } else { 0 });
         session.replica.serve_session(number, now, lease);
-        node.0.exchange.keep_session(number, &session, now + lease);
+        node.exchange.keep_session(number, &session, now + lease);
     } else {
         session.replica.end_session(number);
-        node.0.exchange.end_session(number);
+        node.exchange.end_session(number);
     }
     Ok(PeerReply::Pull(PullPage {
         session: number,
@@ -227,12 +227,12 @@ async fn page(
     }))
 }
 
-fn records_max(node: &Node, session: &Session) -> usize {
+fn records_max(node: &Healer, session: &Session) -> usize {
     let records = match session.accepts_large_pages && node.admission().is_idle() {
         true => PULL_LARGE_PAGE_RECORDS_MAX,
         false => pace::page_records_max(node, session.receiver),
     };
-    records.min(node.0.options.upkeep.page_records_max)
+    records.min(node.options.upkeep.page_records_max)
 }
 
 #[derive(Default)]
@@ -247,7 +247,7 @@ struct PageBuilder {
 
 /// Makes a page of the records in these rows.
 async fn page_from_rows(
-    node: &Node,
+    node: &Healer,
     session: &Session,
     rows: &BTreeSet<Bytes>,
     after: Option<&Key>,
@@ -259,7 +259,7 @@ async fn page_from_rows(
     while let Some(row) = remaining.next() {
         let Ok(key) = Key::from_joined(rows::rest(row)) else { continue };
         pace::yield_for_row(node, page.pulled.len()).await;
-        match node.0.store.durable(row).await {
+        match node.store.durable(row).await {
             Ok(stored) if session.wants(stored.record()) => {
                 page.bytes += stored.encoded.len() + stored.element_bytes();
                 page.pulled.push(Pulled { key: key.clone(), record: stored.encoded.clone() });
@@ -280,7 +280,7 @@ async fn page_from_rows(
 
 /// Makes a page of the partition's next records.
 async fn page_from_scan(
-    node: &Node,
+    node: &Healer,
     session: &Session,
     after: Option<&Key>,
 ) -> Result<PageBuilder, EngineError> {
@@ -292,7 +292,7 @@ async fn page_from_scan(
         // A session that wants every row would read the rest again for its next page.
         bytes_max: if session.seen.is_none() { PULL_PAGE_BYTES_MAX } else { PULL_SCAN_BYTES_MAX },
     };
-    let scanned = node.0.store.scan(scan).await?;
+    let scanned = node.store.scan(scan).await?;
     let last = scanned.rows.len();
     let mut last_key = None;
     page.unreadable += u32::from(scanned.damaged);
@@ -311,7 +311,7 @@ async fn page_from_scan(
         last_key = Some(key.clone());
         pace::yield_for_row(node, index).await;
         // The engine may have returned a state that is not yet durable. If so, this waits until it is.
-        let current = match node.0.store.once_durable(&row).await? {
+        let current = match node.store.once_durable(&row).await? {
             Some(stored) => Some((stored.record().clone(), stored.encoded.clone())),
             None => decode(session.kind, value),
         };
@@ -320,7 +320,6 @@ async fn page_from_scan(
                 // The receiver will fetch the elements of a large collection, so they must be readable.
                 let loaded = match record.summaries().next() {
                     Some(_) => node
-                        .0
                         .store
                         .durable(&row)
                         .await
@@ -343,7 +342,7 @@ async fn page_from_scan(
             }
             Some(_) => {}
             None => {
-                node.0.store.damaged(&row, "a record that was to be sent to a peer".to_string());
+                node.store.damaged(&row, "a record that was to be sent to a peer".to_string());
                 page.unreadable += 1;
             }
         }

@@ -11,9 +11,9 @@
 
 use super::verify::{DoubtfulPages, lacking_at};
 use super::{complete_home, healthy_homes_ahead, push, requests};
+use crate::heal::Healer;
 use crate::heal::runner;
 use crate::probe::Probe;
-use crate::shard::Node;
 use crate::shard::state::Remote;
 use crate::store::disk;
 use gramme_core::codec::Reader;
@@ -24,21 +24,21 @@ use gramme_wire::{Appended, PeerReply, Pulled, Reason, RegionReply, RegionReques
 use std::time::Duration;
 
 /// Audits this shard's partitions one after another, forever. It starts at a random one, so that restarts do not starve any.
-pub(crate) async fn run_loop(node: Node) {
+pub(crate) async fn run_loop(node: Healer) {
     let partitions: Vec<PartitionId> = node.own_partitions().collect();
-    let Some(pause_ms) = node.0.options.upkeep.region_audit_ms.checked_div(partitions.len() as u64) else {
+    let Some(pause_ms) = node.options.upkeep.region_audit_ms.checked_div(partitions.len() as u64) else {
         return;
     };
-    for &partition in partitions.iter().cycle().skip(node.0.env.random() as usize % partitions.len()) {
+    for &partition in partitions.iter().cycle().skip(node.env.random() as usize % partitions.len()) {
         let pause = Duration::from_millis(pause_ms.max(1));
-        node.0.env.sleep_until(node.0.env.now() + pause).await;
+        node.env.sleep_until(node.env.now() + pause).await;
         runner::run(&node, "region audit", partition, pause, async || audit_all(&node, partition).await)
             .await;
     }
 }
 
 /// Audits a partition against all connected regions, and returns the first error.
-async fn audit_all(node: &Node, partition: PartitionId) -> Result<(), String> {
+async fn audit_all(node: &Healer, partition: PartitionId) -> Result<(), String> {
     let mut result = Ok(());
     for region in node.connected_regions() {
         let audited = audit(node, region, partition).await;
@@ -60,10 +60,10 @@ fn describe(reason: &Reason) -> &str {
 }
 
 /// Does nothing if the audit is up to another home, or if the region has no frontier yet.
-async fn audit(node: &Node, region: RegionId, partition: PartitionId) -> Result<(), Reason> {
+async fn audit(node: &Healer, region: RegionId, partition: PartitionId) -> Result<(), Reason> {
     let is_first = |_: &_| healthy_homes_ahead(node, partition).is_empty();
     let Some(replica) = complete_home(node, partition).filter(is_first) else { return Ok(()) };
-    let reported = node.0.regions.links().get(&(region, partition)).map(|link| link.frontier.clone());
+    let reported = node.regions.links().get(&(region, partition)).map(|link| link.frontier.clone());
     let Some(frontier) = reported.filter(|frontier| !frontier.is_none()) else { return Ok(()) };
     let remote = node.remote_home(region, partition).ok_or(Reason::Unavailable)?;
     let trees = match compare_trees(node, &remote, partition, &frontier).await? {
@@ -79,15 +79,15 @@ async fn audit(node: &Node, region: RegionId, partition: PartitionId) -> Result<
         let lacking = lacking_at(node, &remote, partition, siblings, &frontier).await?;
         for siblings in lacking.chunk_by(|one, next| one.0 == next.0) {
             let (key, sender_frontier) = (siblings[0].0.clone(), replica.bases_of(&replica.seen()));
-            node.0.store.wait_all().await.map_err(disk)?;
+            node.store.wait_all().await.map_err(disk)?;
             let record = push::durable_record(node, &replica.row(&key)).await.map_err(disk)?;
             if !record.is_empty() && node.is_complete(&replica) {
-                node.0.env.probe(Probe::RegionRepairSent);
+                node.env.probe(Probe::RegionRepairSent);
                 let records = vec![Pulled { key: key.clone(), record }];
                 let (overwritten, deltas) = Default::default();
                 let repair = RegionRequest::Push { records, sender_frontier, overwritten, deltas };
                 node.ask_region(&remote, partition, repair).await?;
-                let deadline = node.0.env.now() + Duration::from_millis(REGION_REQUEST_MS);
+                let deadline = node.env.now() + Duration::from_millis(REGION_REQUEST_MS);
                 // A key that cannot be read must not hold up the audit of the others.
                 let _ =
                     requests::read_from(node, region, (partition, &key), Clock::default(), deadline).await;
@@ -106,12 +106,12 @@ enum Trees {
 }
 
 async fn compare_trees(
-    node: &Node,
+    node: &Healer,
     remote: &Remote,
     partition: PartitionId,
     frontier: &Frontier,
 ) -> Result<Trees, Reason> {
-    let Some(own) = node.0.trees.tree(partition, |tree| tree.folded(DEPTH_MAX)) else {
+    let Some(own) = node.trees.tree(partition, |tree| tree.folded(DEPTH_MAX)) else {
         return Ok(Trees::Unknown);
     };
     let root = Appended(Some((own.depth(), own.root())));
@@ -123,7 +123,7 @@ async fn compare_trees(
         return Ok(Trees::Unknown);
     };
     if encoded.is_empty() {
-        node.0.env.probe(Probe::RegionAuditEqual);
+        node.env.probe(Probe::RegionAuditEqual);
         return Ok(Trees::Equal);
     }
     let theirs = read_tree(&mut Reader::new(&encoded)).map_err(|_| Reason::Unavailable)?;

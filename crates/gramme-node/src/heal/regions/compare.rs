@@ -5,9 +5,10 @@
 //! reporting region has linked. Otherwise a value could reach a third region, and its delete be forgotten here before that region is linked.
 
 use super::{complete_home, healthy_homes_ahead, pull, reply, third};
+use crate::heal::Healer;
 use crate::heal::{closing, reclaim};
 use crate::replica::Replica;
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::shard::state::{Missed, PartitionLink, Remote};
 use crate::store::disk;
 use futures_util::future::join_all;
@@ -18,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Compares this shard's partitions with all connected regions, forever. A round begins at once when a region connects.
-pub(crate) async fn run_loop(node: Node) {
+pub(crate) async fn run_loop(node: Healer) {
     for round in 0.. {
         let regions = node.connected_regions();
         forget_obsolete(&node);
@@ -27,26 +28,26 @@ pub(crate) async fn run_loop(node: Node) {
         regions.iter().for_each(|&region| want_missed(&node, region));
         pull::start_wanted(&node);
         let usual_ms = if reclaim::is_urgent(&node) { REGION_COMPARE_URGENT_MS } else { REGION_COMPARE_MS };
-        let pause_ms = usual_ms * 3 / 4 + node.0.env.random() % (usual_ms / 2);
+        let pause_ms = usual_ms * 3 / 4 + node.env.random() % (usual_ms / 2);
         let has_new =
             || node.connected_regions().iter().any(|region| !regions.contains(region)).then_some(());
-        let until = node.0.env.now() + Duration::from_millis(pause_ms);
-        node.wait_until(until, &node.0.regions.news, has_new).await;
+        let until = node.env.now() + Duration::from_millis(pause_ms);
+        node.wait_until(until, &node.regions.news, has_new).await;
     }
 }
 
-fn forget_obsolete(node: &Node) {
+fn forget_obsolete(node: &Healer) {
     let current = node.current_regions();
-    let mut links = node.0.regions.links_mut();
+    let mut links = node.regions.links_mut();
     links.retain(|(region, partition), _| current.contains(region) && node.home(*partition).is_some());
 }
 
 /// Sends one request to each remote shard that has partitions which are due.
-async fn compare_with(node: &Node, region: RegionId, round: u64) {
+async fn compare_with(node: &Healer, region: RegionId, round: u64) {
     let mut requests: BTreeMap<(Remote, PartitionId), Vec<(PartitionId, u64)>> = BTreeMap::new();
     let since = Some(node.contact(region).since);
     for (partition, replica) in node.homes() {
-        let links = node.0.regions.links();
+        let links = node.regions.links();
         let link = links.get(&(region, partition));
         let is_current = link.is_some_and(|link| link.contact_since == since && link.unpushed.is_none());
         // The other homes need a report only for reclaiming, and to notice if the first home does not pull.
@@ -65,7 +66,7 @@ async fn compare_with(node: &Node, region: RegionId, round: u64) {
     join_all(requests.into_iter().map(|((remote, shard), digests)| ask(node, remote, shard, digests))).await;
 }
 
-async fn ask(node: &Node, remote: Remote, shard: PartitionId, digests: Vec<(PartitionId, u64)>) {
+async fn ask(node: &Healer, remote: Remote, shard: PartitionId, digests: Vec<(PartitionId, u64)>) {
     let request = RegionRequest::Compare { digests: digests.clone() };
     let Ok(PeerReply::Region(answer)) = node.ask_region(&remote, shard, request).await else { return };
     let RegionReply::Compared { linked, unanswered, reports, .. } = *answer else { return };
@@ -77,7 +78,7 @@ async fn ask(node: &Node, remote: Remote, shard: PartitionId, digests: Vec<(Part
     let since = node.contact(remote.region).since;
     for (partition, _) in digests {
         let Some(replica) = node.home(partition) else { continue };
-        let mut links = node.0.regions.links_mut();
+        let mut links = node.regions.links_mut();
         let link = links.entry((remote.region, partition)).or_default();
         if unanswered.contains(&partition) {
             link.turn += 1;
@@ -136,8 +137,8 @@ fn note_differences(link: &mut PartitionLink, own: &Seen, has_reconnected: bool)
 
 /// Queues the pulls that are up to this home. It also pulls in place of a home that is up but seems to pull nothing, for example because it
 /// cannot reach the region.
-fn want_missed(node: &Node, region: RegionId) {
-    let mut links = node.0.regions.links_mut();
+fn want_missed(node: &Healer, region: RegionId) {
+    let mut links = node.regions.links_mut();
     let mut overdue = Vec::new();
     let mut progressing: BTreeSet<Option<NodeId>> = BTreeSet::new();
     for (&(_, partition), link) in links.iter_mut().filter(|((other, _), _)| *other == region) {
@@ -151,22 +152,22 @@ fn want_missed(node: &Node, region: RegionId) {
             overdue.push((partition, ahead, missed));
         }
     }
-    let is_link_slow = node.0.regions.pulls.may_be_queued(node.0.env.now());
+    let is_link_slow = node.regions.pulls.may_be_queued(node.env.now());
     let stalled_rounds_max = if is_link_slow { STALLED_ROUNDS_ON_SLOW_LINK } else { STALLED_ROUNDS };
     for (partition, ahead, missed) in overdue {
         let is_progressing = progressing.contains(&ahead.first().copied());
         missed.stalled_rounds = if is_progressing { 0 } else { missed.stalled_rounds + 1 };
         if missed.stalled_rounds >= ahead.len() * stalled_rounds_max {
-            node.0.regions.pulls.enqueue(partition, region);
+            node.regions.pulls.enqueue(partition, region);
         } else {
             // A home ahead may have started since. On a slow link the queue is long, and both would fetch the same records.
-            node.0.regions.pulls.dequeue(partition, region);
+            node.regions.pulls.dequeue(partition, region);
         }
     }
 }
 
 /// Answers another region's comparison.
-pub(crate) async fn answer(node: &Node, digests: Vec<(PartitionId, u64)>) -> Result<PeerReply, Reason> {
+pub(crate) async fn answer(node: &Healer, digests: Vec<(PartitionId, u64)>) -> Result<PeerReply, Reason> {
     let (mut unanswered, mut reports) = (Vec::new(), Vec::new());
     for (partition, known) in digests {
         match complete_home(node, partition) {
@@ -176,12 +177,12 @@ pub(crate) async fn answer(node: &Node, digests: Vec<(PartitionId, u64)>) -> Res
             None => unanswered.push(partition),
         }
     }
-    let (shards, linked) = (node.0.options.shards as u8, node.awaited_regions().into_iter().collect());
-    node.0.store.wait_all().await.map_err(disk)?;
+    let (shards, linked) = (node.options.shards as u8, node.awaited_regions().into_iter().collect());
+    node.store.wait_all().await.map_err(disk)?;
     Ok(reply(RegionReply::Compared { shards, linked, unanswered, reports }))
 }
 
-fn report(node: &Node, replica: &Replica) -> PartitionReport {
+fn report(node: &Healer, replica: &Replica) -> PartitionReport {
     let seen = replica.seen().clone();
     let homes = reclaim::report_of_homes(node, replica, &seen);
     let (frontier, closed) = (replica.frontier(), replica.ended().closed().digest());

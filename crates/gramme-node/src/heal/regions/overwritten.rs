@@ -6,8 +6,9 @@
 
 use super::complete_home;
 use crate::env::Mono;
+use crate::heal::Healer;
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::shard::Layer;
 use gramme_core::codec::decode_record;
 use gramme_core::limits::RECENT_DOTS_MAX;
 use gramme_core::{Clock, Dot, PartitionId, Seen};
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 
 /// Returns those of this shard's writes to a key that its record has overwritten, if there are any.
 pub(super) fn find(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     pushed: &Pulled,
     dots: &[Dot],
@@ -31,7 +32,7 @@ pub(super) fn find(
 }
 
 /// Passes the overwritten writes of a push on to all their homes. Called once its records are stored.
-pub(super) fn spread(node: &Node, overwritten: Vec<Overwritten>, deadline: Mono) {
+pub(super) fn spread(node: &Healer, overwritten: Vec<Overwritten>, deadline: Mono) {
     let mut by_partition: BTreeMap<PartitionId, Vec<Overwritten>> = BTreeMap::new();
     for one in overwritten {
         by_partition.entry(node.partition_of(&one.key)).or_default().push(one);
@@ -41,7 +42,7 @@ pub(super) fn spread(node: &Node, overwritten: Vec<Overwritten>, deadline: Mono)
         let call = RegionCall { from: own, to: own, reply_to: String::new(), request };
         for home in node.co_homes(partition) {
             // If the message is lost, that home pulls from this one.
-            node.0.routes.send(home, partition, PeerRequest::Region(Box::new(call.clone())), deadline);
+            node.routes.send(home, partition, PeerRequest::Region(Box::new(call.clone())), deadline);
         }
         node.spawn("count overwritten writes", async move |node| {
             count_as_seen(&node, partition, overwritten).await
@@ -49,14 +50,14 @@ pub(super) fn spread(node: &Node, overwritten: Vec<Overwritten>, deadline: Mono)
     }
 }
 
-pub(crate) async fn count_as_seen(node: &Node, partition: PartitionId, overwritten: Vec<Overwritten>) {
+pub(crate) async fn count_as_seen(node: &Healer, partition: PartitionId, overwritten: Vec<Overwritten>) {
     let Some(replica) = complete_home(node, partition) else { return };
     let (generation, mut seen, mut room) =
         (node.generation_of(&replica).number, Seen::new(), RECENT_DOTS_MAX as u64);
     for Overwritten { key, clock, writes } in overwritten {
         let row = replica.row(&key);
         let is_merged =
-            node.0.store.durable(&row).await.is_ok_and(|stored| stored.record().clock.contains(&clock));
+            node.store.durable(&row).await.is_ok_and(|stored| stored.record().clock.contains(&clock));
         if !is_merged || !clock.contains(&writes) || writes.span() > room {
             continue;
         }
@@ -67,10 +68,10 @@ pub(crate) async fn count_as_seen(node: &Node, partition: PartitionId, overwritt
             .flat_map(|run| (run.lo..run.hi).map(|n| Dot::new(run.incarnation, n + 1)))
         {
             seen.add(dot);
-            node.0.store.recent().note(dot, &row);
+            node.store.recent().note(dot, &row);
         }
     }
     if !seen.is_empty() && replica.join_seen(&seen, generation).await.is_ok_and(|has_joined| has_joined) {
-        node.0.env.probe(Probe::RegionOverwrittenSeen);
+        node.env.probe(Probe::RegionOverwrittenSeen);
     }
 }

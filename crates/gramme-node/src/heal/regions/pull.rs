@@ -5,11 +5,12 @@
 //! values against that frontier, and those of [third regions](third) too.
 
 use super::{complete_home, third, verify};
+use crate::heal::Healer;
 use crate::heal::closing;
 use crate::heal::exchange::{self, PullReceiver, waits_for_memory};
 use crate::probe::Probe;
 use crate::replica::Replica;
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::shard::state::{Remote, Source};
 use crate::store::{disk, element_bytes};
 use gramme_core::limits::{PULL_LEASE_MS, PULL_PAGE_BYTES_MAX, REGION_PULLS_MAX};
@@ -20,47 +21,47 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Starts as many of the queued pulls as the limit allows.
-pub(super) fn start_wanted(node: &Node) {
+pub(super) fn start_wanted(node: &Healer) {
     let has_memory = |partition| !waits_for_memory(node, partition);
-    while !node.0.store.is_full()
-        && let Some((partition, region)) = node.0.regions.pulls.start_next(pulls_max(node), has_memory)
+    while !node.store.is_full()
+        && let Some((partition, region)) = node.regions.pulls.start_next(pulls_max(node), has_memory)
     {
         node.spawn("pull from a region", async move |node| {
             let is_whole = pull(&node, region, partition).await.is_ok();
-            node.0.env.probe(Probe::RegionPulled { whole: is_whole });
-            node.0.regions.end_pull(region, partition, is_whole);
+            node.env.probe(Probe::RegionPulled { whole: is_whole });
+            node.regions.end_pull(region, partition, is_whole);
             start_wanted(&node);
         });
     }
 }
 
 /// Under a bandwidth limit, a shard runs so few sessions that each gets a page every second or two. The sender ends an idle session.
-fn pulls_max(node: &Node) -> usize {
+fn pulls_max(node: &Healer) -> usize {
     let pages_per_s = |bytes_per_s: NonZeroU64| bytes_per_s.get() as usize / PULL_PAGE_BYTES_MAX;
     bytes_per_s(node).map_or(REGION_PULLS_MAX, |limit| pages_per_s(limit).clamp(1, REGION_PULLS_MAX))
 }
 
 /// This shard's share of the node's bandwidth limit.
-fn bytes_per_s(node: &Node) -> Option<NonZeroU64> {
-    NonZeroU64::new(node.0.options.upkeep.region_bytes_per_s / node.0.options.shards as u64)
+fn bytes_per_s(node: &Healer) -> Option<NonZeroU64> {
+    NonZeroU64::new(node.options.upkeep.region_bytes_per_s / node.options.shards as u64)
 }
 
 /// Waits as long as these bytes take at the bandwidth limit, but not until the sender ends the session.
-async fn limit_bandwidth(node: &Node, bytes: usize) {
+async fn limit_bandwidth(node: &Healer, bytes: usize) {
     let Some(bytes_per_s) = bytes_per_s(node) else { return };
-    let (takes, now) = (Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s), node.0.env.now());
-    let next = node.0.regions.pulls.charge_page(takes, now);
-    node.0.env.sleep_until(next.min(now + Duration::from_millis(PULL_LEASE_MS / 2))).await;
+    let (takes, now) = (Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s), node.env.now());
+    let next = node.regions.pulls.charge_page(takes, now);
+    node.env.sleep_until(next.min(now + Duration::from_millis(PULL_LEASE_MS / 2))).await;
 }
 
-async fn pull(node: &Node, region: RegionId, partition: PartitionId) -> Result<(), Reason> {
+async fn pull(node: &Healer, region: RegionId, partition: PartitionId) -> Result<(), Reason> {
     let replica =
         complete_home(node, partition).filter(|_| node.is_linked(region)).ok_or(Reason::Unsuitable)?;
     let homes = node.remote_homes(region, partition);
     let remote = homes.first().ok_or(Reason::Unavailable)?;
     let generation = node.generation_of(&replica).number;
     let reported =
-        node.0.regions.links().get(&(region, partition)).map(|link| (link.frontier.clone(), link.closed));
+        node.regions.links().get(&(region, partition)).map(|link| (link.frontier.clone(), link.closed));
     let ((frontier, closed), thirds) =
         (reported.unwrap_or_default(), third::to_verify(node, region, partition));
     if closed != replica.ended().closed().digest() {
@@ -72,7 +73,7 @@ async fn pull(node: &Node, region: RegionId, partition: PartitionId) -> Result<(
         if unverified.is_none() {
             gather_from_co_homes(node, &replica).await?;
             unverified = third::gather_values(node, &replica, thirds).await.err();
-            node.0.store.wait_all().await.map_err(disk)?;
+            node.store.wait_all().await.map_err(disk)?;
             deleted = verify::find_deleted(node, &replica, &homes, &frontier).await?;
         }
     }
@@ -93,11 +94,11 @@ async fn pull(node: &Node, region: RegionId, partition: PartitionId) -> Result<(
 
 /// Fetches the values that only the other homes here have. They will take over this home's seen clock, so it must verify their values too.
 /// A new region has no old values, and does not wait for nodes that are down.
-async fn gather_from_co_homes(node: &Node, replica: &Replica) -> Result<(), Reason> {
+async fn gather_from_co_homes(node: &Healer, replica: &Replica) -> Result<(), Reason> {
     let (partition, is_new) = (replica.partition(), replica.frontier().is_none());
     for home in node.co_homes(partition) {
         let pulled = exchange::pull(node, partition, home, PullSource::Home).await;
-        if !is_new || node.0.detector.borrow().is_connected(home) {
+        if !is_new || node.detector.borrow().is_connected(home) {
             pulled?;
         }
     }
@@ -107,18 +108,18 @@ async fn gather_from_co_homes(node: &Node, replica: &Replica) -> Result<(), Reas
 /// Runs a pull session, and merges its records durably. `verified` is a frontier of the other region whose forgotten deletes this home
 /// knows, or `None` if the caller will not count the session's writes as seen.
 pub(super) async fn pull_records<'a>(
-    node: &'a Node,
+    node: &'a Healer,
     replica: &'a Rc<Replica>,
     remote: &Remote,
     verified: Option<&Frontier>,
 ) -> Result<PullReceiver<'a>, Reason> {
-    let (_, seen) = replica.durably_seen(node.0.directory.get()).await.map_err(disk)?;
+    let (_, seen) = replica.durably_seen(node.directory.get()).await.map_err(disk)?;
     let known = verified.map(|verified| replica.bases_of(&seen).join(verified));
     let mut receiver = PullReceiver::new(node, replica, Source::Region(remote.clone()));
     let mut request = RegionRequest::Pull { seen };
     loop {
         receiver.pace().await;
-        let began = node.0.env.now();
+        let began = node.env.now();
         let PeerReply::Pull(mut page) = node.ask_region(remote, replica.partition(), request).await? else {
             return Err(Reason::Unavailable);
         };
@@ -135,13 +136,13 @@ pub(super) async fn pull_records<'a>(
         let element_bytes: usize = records.values().flatten().map(element_bytes).sum();
         if element_bytes > 0 {
             // The merge has fetched the elements of large collections, with a round trip for each at least.
-            transfer.ended = node.0.env.now().0;
+            transfer.ended = node.env.now().0;
             transfer.round_trip *= 1 + records.len() as u64;
         }
-        node.0.regions.pulls.note_page(transfer);
+        node.regions.pulls.note_page(transfer);
         start_wanted(node);
         limit_bandwidth(node, Pulled::bytes_of_all(&page.pulled) + element_bytes).await;
-        node.0.store.wait_all().await.map_err(disk)?;
+        node.store.wait_all().await.map_err(disk)?;
         let Some(after) = page.next else { return Ok(receiver) };
         request = RegionRequest::PullMore { session: page.session, after };
     }

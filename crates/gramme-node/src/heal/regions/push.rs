@@ -10,11 +10,13 @@
 use super::{overwritten, reply};
 use crate::coordinate;
 use crate::env::Mono;
+use crate::heal::Healer;
 use crate::probe::Probe;
 use crate::replica::Sent;
 use crate::request::Restore;
+use crate::shard::Layer;
+use crate::shard::fetch;
 use crate::shard::state::{Remote, Source};
-use crate::shard::{Node, fetch};
 use crate::store::Standing::Requested;
 use crate::store::{StoredRecord, rows};
 use bytes::Bytes;
@@ -45,12 +47,12 @@ struct Write {
 type WrittenRows = BTreeMap<Bytes, (PartitionId, Vec<Dot>)>;
 
 /// Pushes new writes, forever.
-pub(crate) async fn run_loop(node: Node) {
-    let mut position = node.0.store.recent().end();
+pub(crate) async fn run_loop(node: Healer) {
+    let mut position = node.store.recent().end();
     loop {
-        poll_fn(|cx| node.0.store.recent().poll_entry(position, cx)).await;
-        let began = node.0.env.now();
-        node.0.env.sleep_until(began + Duration::from_millis(PUSH_MS)).await;
+        poll_fn(|cx| node.store.recent().poll_entry(position, cx)).await;
+        let began = node.env.now();
+        node.env.sleep_until(began + Duration::from_millis(PUSH_MS)).await;
         let rows = own_writes(&node, &mut position);
         if !rows.is_empty() && !node.awaited_regions().is_empty() {
             node.spawn("push", async move |node| push_rows(&node, rows, began).await);
@@ -59,8 +61,8 @@ pub(crate) async fn run_loop(node: Node) {
 }
 
 /// Returns the rows that this shard's homes have written since `position` in the log.
-fn own_writes(node: &Node, position: &mut u64) -> WrittenRows {
-    let (recent, homes, mut written) = (node.0.store.recent(), node.0.homes.borrow(), WrittenRows::new());
+fn own_writes(node: &Healer, position: &mut u64) -> WrittenRows {
+    let (recent, homes, mut written) = (node.store.recent(), node.homes.borrow(), WrittenRows::new());
     for (dot, row) in recent.since(std::mem::replace(position, recent.end())) {
         if let Some(partition) = rows::partition_of_home_data(row)
             && homes.get(partition).is_some_and(|home| home.incarnation() == dot.incarnation)
@@ -71,11 +73,11 @@ fn own_writes(node: &Node, position: &mut u64) -> WrittenRows {
     written
 }
 
-async fn push_rows(node: &Node, rows: WrittenRows, began: Mono) {
+async fn push_rows(node: &Healer, rows: WrittenRows, began: Mono) {
     let connected = node.connected_regions();
-    let memory_share = node.0.env.memory().limits.limit_bytes / 16 / node.0.options.shards as u64;
+    let memory_share = node.env.memory().limits.limit_bytes / 16 / node.options.shards as u64;
     let bytes_max = memory_share.min(PUSHES_UNCONFIRMED_BYTES_MAX);
-    let is_congested = |region: &RegionId| node.0.regions.pushes.unconfirmed_bytes(*region) > bytes_max;
+    let is_congested = |region: &RegionId| node.regions.pushes.unconfirmed_bytes(*region) > bytes_max;
     let (open, closed): (Vec<RegionId>, Vec<RegionId>) = node
         .awaited_regions()
         .into_iter()
@@ -94,7 +96,7 @@ async fn push_rows(node: &Node, rows: WrittenRows, began: Mono) {
     let mut writes = Vec::with_capacity(rows.len());
     for (row, (partition, dots)) in rows {
         // If the record cannot be read, a pull brings it once it has been repaired.
-        if let (Ok(key), Ok(stored)) = (Key::from_joined(rows::rest(&row)), node.0.store.durable(&row).await)
+        if let (Ok(key), Ok(stored)) = (Key::from_joined(rows::rest(&row)), node.store.durable(&row).await)
             && !stored.encoded.is_empty()
         {
             let Sent { record, changes, .. } = with_delta(node, &row, &stored);
@@ -108,24 +110,24 @@ async fn push_rows(node: &Node, rows: WrittenRows, began: Mono) {
 }
 
 /// Returns what to push of a record.
-pub(super) fn with_delta(node: &Node, row: &Bytes, stored: &StoredRecord) -> Sent {
-    match node.0.store.replace_push_base(row, stored) {
+pub(super) fn with_delta(node: &Healer, row: &Bytes, stored: &StoredRecord) -> Sent {
+    match node.store.replace_push_base(row, stored) {
         Some(bases) => Sent::since(stored, &Vec::from_iter(&bases)),
         None => Sent::without_delta(stored.encoded.clone()),
     }
 }
 
 /// Returns a row's record once it is durable. Keeps the state of a large collection for a while, since the receiver will fetch it.
-pub(super) async fn durable_record(node: &Node, row: &Bytes) -> Result<Bytes, gramme_storage::EngineError> {
-    let stored = node.0.store.durable(row).await?;
+pub(super) async fn durable_record(node: &Healer, row: &Bytes) -> Result<Bytes, gramme_storage::EngineError> {
+    let stored = node.store.durable(row).await?;
     if stored.element_bytes() > 0 {
-        stored.record().large_collections().for_each(|elements| node.0.store.keep_state(row, elements));
+        stored.record().large_collections().for_each(|elements| node.store.keep_state(row, elements));
     }
     Ok(stored.encoded.clone())
 }
 
 /// Groups writes by the remote shard that should get them.
-fn batches(node: &Node, region: RegionId, writes: &[Write]) -> Vec<(Remote, PartitionId, Vec<Write>)> {
+fn batches(node: &Healer, region: RegionId, writes: &[Write]) -> Vec<(Remote, PartitionId, Vec<Write>)> {
     let mut open: BTreeMap<(Remote, PartitionId), (usize, Vec<Write>)> = BTreeMap::new();
     let mut full = Vec::new();
     for writes in writes.chunk_by(|one, next| one.partition == next.partition) {
@@ -147,7 +149,7 @@ fn batches(node: &Node, region: RegionId, writes: &[Write]) -> Vec<(Remote, Part
     full.into_iter().chain(rest).filter(|(.., batch)| !batch.is_empty()).collect()
 }
 
-async fn send(node: &Node, remote: Remote, shard: PartitionId, writes: Vec<Write>, began: Mono) {
+async fn send(node: &Healer, remote: Remote, shard: PartitionId, writes: Vec<Write>, began: Mono) {
     let cost =
         |write: &Write| (write.record.record.len() + write.changes.len()) as u64 + PUSHED_RECORD_COST_BYTES;
     let (region, bytes) = (remote.region, writes.iter().map(cost).sum::<u64>());
@@ -156,7 +158,7 @@ async fn send(node: &Node, remote: Remote, shard: PartitionId, writes: Vec<Write
     let changed = writes.iter().filter(|write| !write.changes.is_empty());
     let deltas = Deltas(changed.map(|write| (write.record.key.clone(), write.changes.clone())).collect());
     let request = RegionRequest::Push { records, sender_frontier: Frontier::none(), overwritten, deltas };
-    let (env, pushes) = (&node.0.env, &node.0.regions.pushes);
+    let (env, pushes) = (&node.env, &node.regions.pushes);
     let (push, mut transfer, mut is_stored) =
         (pushes.begin(region, began, bytes, request.is_bulk()), None, false);
     let give_up_at = env.now() + Duration::from_millis(PUSH_WAIT_MS);
@@ -173,7 +175,7 @@ async fn send(node: &Node, remote: Remote, shard: PartitionId, writes: Vec<Write
     if !is_stored {
         note_unpushed(node, region, writes.iter().map(|write| (write.partition, write.dot)), began);
     }
-    node.0.env.probe(Probe::RegionPushed { took: is_stored.then(|| now.since(began)) });
+    node.env.probe(Probe::RegionPushed { took: is_stored.then(|| now.since(began)) });
 }
 
 pub(super) fn is_confirmed(answer: Result<PeerReply, Reason>) -> bool {
@@ -181,12 +183,12 @@ pub(super) fn is_confirmed(answer: Result<PeerReply, Reason>) -> bool {
 }
 
 fn note_unpushed(
-    node: &Node,
+    node: &Healer,
     region: RegionId,
     writes: impl Iterator<Item = (PartitionId, Dot)>,
     began: Mono,
 ) {
-    let mut links = node.0.regions.links_mut();
+    let mut links = node.regions.links_mut();
     for (partition, dot) in writes {
         let (since, last) =
             links.entry((region, partition)).or_default().unpushed.get_or_insert((began, dot));
@@ -199,7 +201,7 @@ fn note_unpushed(
 
 /// Stores the records that another region has pushed.
 pub(crate) async fn receive(
-    node: &Node,
+    node: &Healer,
     from: Remote,
     (records, deltas): (Vec<Pulled>, Deltas),
     sender_frontier: &Frontier,
@@ -217,18 +219,18 @@ pub(crate) async fn receive(
         is_stored &= join_all(stored).await.iter().all(Result::is_ok);
     }
     overwritten::spread(node, overwritten, deadline);
-    reply(RegionReply::Pushed { shards: node.0.options.shards as u8, is_stored })
+    reply(RegionReply::Pushed { shards: node.options.shards as u8, is_stored })
 }
 
 /// Replicates a record from another region within this one. Returns once W nodes have it.
 pub(super) async fn store(
-    node: &Node,
+    node: &Healer,
     from: &Remote,
     pulled: Pulled,
     (sender_frontier, changes): (&Frontier, Bytes),
     deadline: Mono,
 ) -> Result<(), Reason> {
-    let (Pulled { key, record }, options) = (pulled, &node.0.options);
+    let (Pulled { key, record }, options) = (pulled, &node.options);
     let partition = node.partition_of(&key);
     if usize::from(partition.0) % options.shards != options.shard {
         return Err(Reason::Unsuitable);

@@ -4,10 +4,10 @@
 use super::{fill, push};
 use crate::coordinate;
 use crate::env::Mono;
+use crate::heal::Healer;
 use crate::probe::Probe;
 use crate::replica::Sent;
 use crate::request::{Get, Got};
-use crate::shard::Node;
 use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// Reads a key, with the help of the other regions if this one is behind.
 pub(crate) async fn get(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     get: Get,
     deadline: Mono,
@@ -35,7 +35,12 @@ pub(crate) async fn get(
 }
 
 /// Reads a key. If this region lacks something that the client has already seen, fetches the key from the other regions first.
-async fn get_at_least(node: &Node, partition: PartitionId, get: Get, deadline: Mono) -> Result<Got, Failure> {
+async fn get_at_least(
+    node: &Healer,
+    partition: PartitionId,
+    get: Get,
+    deadline: Mono,
+) -> Result<Got, Failure> {
     let mut result = coordinate::get(node, partition, get.clone(), deadline).await;
     let min = get.min.as_ref().map(|min| &min.clock);
     let read =
@@ -45,7 +50,7 @@ async fn get_at_least(node: &Node, partition: PartitionId, get: Get, deadline: M
         && let Some(fetched) = reads.next().await
     {
         if fetched.is_ok() {
-            node.0.env.probe(Probe::RegionRead);
+            node.env.probe(Probe::RegionRead);
             result = coordinate::get(node, partition, get.clone(), deadline).await;
         }
     }
@@ -54,7 +59,7 @@ async fn get_at_least(node: &Node, partition: PartitionId, get: Get, deadline: M
 
 /// Has another region read a key, and stores the result in this one.
 pub(super) async fn read_from(
-    node: &Node,
+    node: &Healer,
     region: RegionId,
     (partition, key): (PartitionId, &Key),
     min: Clock,
@@ -79,7 +84,7 @@ pub(super) async fn read_from(
 
 /// Reads a key for another region. The client may have written in both regions, so a record that has only part of `min` helps too.
 pub(crate) async fn answer_read(
-    node: &Node,
+    node: &Healer,
     key: Key,
     min: Clock,
     needs_all_homes: bool,
@@ -101,14 +106,14 @@ pub(crate) async fn answer_read(
 /// Waits until enough other regions have a write that has succeeded: `requested` of them, or else as many as its bucket requires. Returns
 /// how many have confirmed it.
 pub(crate) async fn replicate(
-    node: &Node,
+    node: &Healer,
     key: Key,
     dot: Dot,
     requested: Option<u8>,
     deadline: Mono,
 ) -> Result<u8, Failure> {
     let (_in_flight, needed) = (node.track_in_flight(), node.regions_needed(&key, requested));
-    let (env, mut pause) = (&node.0.env, FIRST_RETRY_PAUSE);
+    let (env, mut pause) = (&node.env, FIRST_RETRY_PAUSE);
     let mut confirmed = send_to_regions(node, key.clone(), dot, needed, deadline).await;
     // A region that is connected refuses only briefly, for example because it has just started or is overloaded.
     while confirmed.len() < needed && node.connected_regions().len() >= needed && env.now() + pause < deadline
@@ -129,7 +134,7 @@ pub(crate) async fn replicate(
 
 /// Sends a record that has this write, or has replaced it, to all connected regions. Returns those in which W nodes have it, as soon as
 /// there are `needed` of them, or else at the deadline.
-async fn send_to_regions(node: &Node, key: Key, dot: Dot, needed: usize, deadline: Mono) -> Vec<RegionId> {
+async fn send_to_regions(node: &Healer, key: Key, dot: Dot, needed: usize, deadline: Mono) -> Vec<RegionId> {
     let (partition, mut written) = (node.partition_of(&key), Context::blind());
     // A write whose dot is unknown was stored by an earlier attempt, and only a read from all homes is sure to find it.
     let r = (dot.n == 0).then_some(Level::All);
@@ -160,7 +165,7 @@ async fn send_to_regions(node: &Node, key: Key, dot: Dot, needed: usize, deadlin
 
 /// Pushes a record to a region's homes, one more whenever there is no confirmation in time. Returns the region if one confirms.
 async fn send_to(
-    node: &Node,
+    node: &Healer,
     region: RegionId,
     partition: PartitionId,
     request: &RegionRequest,
@@ -169,9 +174,9 @@ async fn send_to(
     let hedge_delay = 2 * node.contact(region).round_trip + HEDGE_DELAY_EXTRA;
     let send = async |(position, remote)| {
         if position > 0 {
-            node.0.env.sleep_until(deadline.min(node.0.env.now() + hedge_delay * position)).await;
+            node.env.sleep_until(deadline.min(node.env.now() + hedge_delay * position)).await;
         }
-        node.0.env.now() < deadline
+        node.env.now() < deadline
             && push::is_confirmed(
                 node.call_region(&remote, partition, request.clone(), deadline)
                     .await
@@ -186,9 +191,9 @@ async fn send_to(
 }
 
 /// Encodes a record that a read has found, and keeps its large collections for the fetches that follow. `None` if the record is empty.
-fn encode(node: &Node, partition: PartitionId, key: &Key, record: &Record) -> Option<Bytes> {
+fn encode(node: &Healer, partition: PartitionId, key: &Key, record: &Record) -> Option<Bytes> {
     let row = rows::key_row(partition, KIND_DATA, key);
-    record.large_collections().for_each(|elements| node.0.store.keep_state(&row, elements));
+    record.large_collections().for_each(|elements| node.store.keep_state(&row, elements));
     (!record.is_empty()).then(|| StoredRecord::new(record).encoded.clone())
 }
 

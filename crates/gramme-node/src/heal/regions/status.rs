@@ -1,16 +1,16 @@
 //! Reports a shard's view of the other regions.
 
 use super::{fill, healthy_homes_ahead};
+use crate::heal::Healer;
 use crate::request::RegionStatus;
-use crate::shard::Node;
 use crate::shard::state::PartitionLink;
 use gramme_core::region::LinkState;
 use gramme_core::{Frontier, RegionId, Seen};
 use std::time::Duration;
 
 /// Returns the regions that are linked or parked, and those that ask to be linked.
-pub(crate) fn status(node: &Node) -> Vec<RegionStatus> {
-    let (live, contacts) = (node.live(), node.0.regions.contacts());
+pub(crate) fn status(node: &Healer) -> Vec<RegionStatus> {
+    let (live, contacts) = (node.live(), node.regions.contacts());
     let regions = live.newest().regions();
     let current = regions.current().map(|region| (region.id, region.name.clone(), Some(region.state)));
     let unknown = contacts.iter().filter(|(id, _)| regions.get(**id).is_none());
@@ -19,13 +19,13 @@ pub(crate) fn status(node: &Node) -> Vec<RegionStatus> {
     current.chain(asking).map(|(id, name, state)| region_status(node, id, name, state)).collect()
 }
 
-fn region_status(node: &Node, id: RegionId, name: String, state: Option<LinkState>) -> RegionStatus {
+fn region_status(node: &Healer, id: RegionId, name: String, state: Option<LinkState>) -> RegionStatus {
     let contact = node.contact(id);
     let mut status = RegionStatus {
         id,
         name,
         state,
-        unchanged_for: node.0.env.now().since(contact.since),
+        unchanged_for: node.env.now().since(contact.since),
         contact,
         lag: Duration::ZERO,
         outgoing_writes: 0,
@@ -41,22 +41,22 @@ fn region_status(node: &Node, id: RegionId, name: String, state: Option<LinkStat
     status
 }
 
-fn lag(node: &Node, region: RegionId) -> Duration {
-    let (links, now) = (node.0.regions.links(), node.0.env.now());
+fn lag(node: &Healer, region: RegionId) -> Duration {
+    let (links, now) = (node.regions.links(), node.env.now());
     let unpushed = links
         .iter()
         .filter(|((other, _), _)| *other == region)
         .filter_map(|(_, link)| Some(link.unpushed?.0));
     unpushed
         .map(|since| now.since(since))
-        .chain(node.0.regions.pushes.lag(region, now))
+        .chain(node.regions.pushes.lag(region, now))
         .max()
         .unwrap_or_default()
 }
 
-fn count_backlog(node: &Node, status: &mut RegionStatus) {
+fn count_backlog(node: &Healer, status: &mut RegionStatus) {
     let is_connected = node.connected_regions().contains(&status.id);
-    let links = node.0.regions.links();
+    let links = node.regions.links();
     for (partition, replica) in node.homes() {
         if !healthy_homes_ahead(node, partition).is_empty() {
             continue;

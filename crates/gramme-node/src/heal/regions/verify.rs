@@ -8,9 +8,9 @@
 //! silently lost is not mistaken for a delete.
 
 use super::{complete_home, pace, reply};
+use crate::heal::Healer;
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
-use crate::shard::Node;
 use crate::shard::state::Remote;
 use crate::store::{disk, rows};
 use bytes::Bytes;
@@ -24,7 +24,7 @@ use gramme_wire::{Appended, PeerReply, Reason, RegionReply, RegionRequest};
 
 /// Returns the siblings here that a region with these homes and this frontier has deleted.
 pub(super) async fn find_deleted(
-    node: &Node,
+    node: &Healer,
     replica: &Replica,
     homes: &[Remote],
     frontier: &Frontier,
@@ -54,7 +54,7 @@ impl<'a> DoubtfulPages<'a> {
     }
 
     /// Returns the siblings of the next page of keys, or `None` after the last page.
-    pub(super) async fn next(&mut self, node: &Node) -> Result<Option<Vec<(Key, Dot)>>, Reason> {
+    pub(super) async fn next(&mut self, node: &Healer) -> Result<Option<Vec<(Key, Dot)>>, Reason> {
         let Some(scan) = self.next.take() else { return Ok(None) };
         let page = self.replica.scan(scan.clone()).await.map_err(disk)?;
         if !page.is_intact {
@@ -76,7 +76,7 @@ impl<'a> DoubtfulPages<'a> {
 
 /// Returns those of the siblings that a remote home lacks.
 pub(super) async fn lacking_at(
-    node: &Node,
+    node: &Healer,
     home: &Remote,
     partition: PartitionId,
     siblings: Vec<(Key, Dot)>,
@@ -99,25 +99,25 @@ pub(super) async fn lacking_at(
 
 /// Removes those of the deleted siblings that the records still have after the pull.
 pub(super) async fn remove_deleted(
-    node: &Node,
+    node: &Healer,
     replica: &Replica,
     deleted: Vec<(Key, Dot)>,
 ) -> Result<(), Reason> {
     for siblings in deleted.chunk_by(|one, next| one.0 == next.0) {
         let dots: Vec<Dot> = siblings.iter().map(|(_, dot)| *dot).collect();
-        let request = node.0.env.new_request_id();
+        let request = node.env.new_request_id();
         node.admission().slice(Work::Exchange, ROW_COST_BYTES).await;
         if let Some(dot) = replica.remove_deleted(&siblings[0].0, &dots, request).await? {
-            node.0.env.probe(Probe::RegionDeleteApplied { dot });
+            node.env.probe(Probe::RegionDeleteApplied { dot });
         }
     }
-    node.0.store.wait_all().await.map_err(disk)
+    node.store.wait_all().await.map_err(disk)
 }
 
 /// Tells another region which of these siblings this home lacks. Refuses unless the home has seen everything below `frontier`, since the
 /// region may have lost its data after it reported that frontier.
 pub(crate) async fn answer(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     frontier: &Frontier,
     siblings: Vec<(Key, Dot)>,
@@ -127,7 +127,7 @@ pub(crate) async fn answer(
         || complete_home(node, partition).filter(|home| home.bases_of(&home.seen()).reaches(frontier));
     let (replica, mut lacking) = (has_seen_all().ok_or(Reason::Stale)?, Vec::new());
     for (position, (key, dot)) in siblings.iter().enumerate() {
-        let encoded = node.0.store.durable_bytes(&replica.row(key)).await.map_err(disk)?;
+        let encoded = node.store.durable_bytes(&replica.row(key)).await.map_err(disk)?;
         if encoded.is_empty() || decode_record(&encoded).map_err(|_| Reason::Damaged)?.sibling(*dot).is_none()
         {
             lacking.push(position as u32);
@@ -139,10 +139,10 @@ pub(crate) async fn answer(
 }
 
 /// Encodes this home's Merkle tree for an audit. It is empty if it has this root, and `None` if it is not built yet.
-fn encode_tree(node: &Node, replica: &Replica, (depth, root): (u8, Item)) -> Option<Bytes> {
+fn encode_tree(node: &Healer, replica: &Replica, (depth, root): (u8, Item)) -> Option<Bytes> {
     let mut w = Writer::new();
     if !replica.has_root(root) {
-        write_tree(&mut w, &node.0.trees.tree(replica.partition(), |tree| tree.folded(depth))?);
+        write_tree(&mut w, &node.trees.tree(replica.partition(), |tree| tree.folded(depth))?);
     }
     Some(w.into_bytes())
 }

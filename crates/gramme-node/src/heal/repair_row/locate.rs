@@ -8,8 +8,8 @@
 //! damaged file stays on disk until the engine compacts it.
 
 use crate::env::Mono;
+use crate::heal::Healer;
 use crate::probe::Work;
-use crate::shard::Node;
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
 use gramme_core::limits::{
@@ -21,12 +21,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Searches the partitions with damaged pages for unreadable rows, forever.
-pub(crate) async fn run_loop(node: Node) {
-    let env = node.0.env.clone();
+pub(crate) async fn run_loop(node: Healer) {
+    let env = node.env.clone();
     let mut searched_at: BTreeMap<PartitionId, Mono> = BTreeMap::new();
     loop {
         node.sleep_with_jitter(UNKNOWN_KEYS_MS).await;
-        let damaged = node.0.store.partitions_with_damage();
+        let damaged = node.store.partitions_with_damage();
         searched_at.retain(|partition, _| damaged.contains(partition));
         for partition in damaged {
             let again_at =
@@ -40,7 +40,7 @@ pub(crate) async fn run_loop(node: Node) {
 
 /// Asks all other homes of the partition for their keys, and reads each key from this node's disk. Returns whether each
 /// of the homes has sent all its keys.
-async fn read_all(node: &Node, partition: PartitionId) -> bool {
+async fn read_all(node: &Healer, partition: PartitionId) -> bool {
     let homes = node.co_homes(partition);
     let mut all = !homes.is_empty();
     for home in homes {
@@ -55,18 +55,18 @@ async fn read_all(node: &Node, partition: PartitionId) -> bool {
 
 /// Asks another home for its keys, page by page, and reads each key from this node's disk. Returns `None` if the home
 /// did not send all its keys.
-async fn read_keys_of(node: &Node, partition: PartitionId, home: NodeId) -> Option<()> {
+async fn read_keys_of(node: &Healer, partition: PartitionId, home: NodeId) -> Option<()> {
     let mut after: Option<Bytes> = None;
     loop {
         node.admission().slice(Work::Rebuild, LIST_PAGE_BYTES_MAX as u64).await;
         let body = PeerRequest::Copy { after: after.clone(), keys_max: LIST_PAGE_KEYS_MAX as u32 };
-        let reply = node.0.routes.ask(home, partition, body, Duration::from_millis(PULL_PAGE_MS)).await;
+        let reply = node.routes.ask(home, partition, body, Duration::from_millis(PULL_PAGE_MS)).await;
         let Some(PeerReply::Copy { entries, more, .. }) = reply else { return None };
         for entry in &entries {
             let row = rows::row(partition.0, KIND_DATA, &entry.key);
-            node.0.store.forget_cached(&row);
+            node.store.forget_cached(&row);
             // If this fails, the store remembers the row as damaged.
-            let _ = node.0.store.durable(&row).await;
+            let _ = node.store.durable(&row).await;
         }
         let last = entries.into_iter().next_back().map(|entry| entry.key);
         match last.filter(|last| more && after.as_ref().is_none_or(|after| after < last)) {

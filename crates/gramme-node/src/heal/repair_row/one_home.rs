@@ -8,15 +8,15 @@
 //! - only elements are damaged, and those of the home complete the others to the checksum that the record here has.
 
 use super::read_from;
+use crate::heal::Healer;
 use crate::replica::Replica;
-use crate::shard::Node;
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record, Seen};
 use gramme_wire::{PeerReply, PeerRequest};
 use std::time::Duration;
 
 /// Returns a record that can replace the damaged one without any loss, and its frontier.
-pub(super) async fn read(node: &Node, replica: &Replica, key: &Key) -> Option<(Record, Frontier)> {
-    let (env, store, partition, row) = (&node.0.env, &node.0.store, replica.partition(), replica.row(key));
+pub(super) async fn read(node: &Healer, replica: &Replica, key: &Key) -> Option<(Record, Frontier)> {
+    let (env, store, partition, row) = (&node.env, &node.store, replica.partition(), replica.row(key));
     // Only the seen clock of a complete home covers all its rows.
     node.home(partition).filter(|home| node.is_complete(home))?;
     let seen = replica.seen().clone();
@@ -44,9 +44,9 @@ pub(super) async fn read(node: &Node, replica: &Replica, key: &Key) -> Option<(R
 
 /// Asks a home whether it has durably seen these writes. The offer of a former home asks just that, and this node refuses the pull with
 /// which the home tries to get the rest.
-async fn has_seen(node: &Node, home: NodeId, partition: PartitionId, seen: &Seen) -> bool {
+async fn has_seen(node: &Healer, home: NodeId, partition: PartitionId, seen: &Seen) -> bool {
     let offer = PeerRequest::Offer { seen: seen.clone(), former_home: true };
-    let reply = node.0.routes.ask(home, partition, offer, node.timeouts().request()).await;
+    let reply = node.routes.ask(home, partition, offer, node.timeouts().request()).await;
     reply == Some(PeerReply::Offer { covered: true })
 }
 

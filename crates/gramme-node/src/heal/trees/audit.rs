@@ -19,14 +19,15 @@
 //!
 //! Incomplete copies are not compared: a refill repairs them, not an audit.
 
+use crate::heal::Healer;
 use crate::heal::regions::pace;
 use crate::heal::trees::roots::{send_roots, verified};
 use crate::heal::trees::scan;
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
 use crate::request::Health;
+use crate::shard::fetch;
 use crate::shard::local::read_home;
-use crate::shard::{Node, fetch};
 use crate::store::Standing::Requested;
 use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
@@ -41,14 +42,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Sends the roots every few minutes and audits whatever differs, forever.
-pub(crate) async fn run_loop(node: Node) {
-    let env = node.0.env.clone();
-    let audits = &node.0.audits;
-    let interval_ms = node.0.options.upkeep.audit_ms.max(4);
+pub(crate) async fn run_loop(node: Healer) {
+    let env = node.env.clone();
+    let audits = &node.audits;
+    let interval_ms = node.options.upkeep.audit_ms.max(4);
     // The pause is random, so that nodes that were started together do not all compare at once.
     let pause = || Duration::from_millis(interval_ms / 4 * 3 + env.random() % (interval_ms / 2));
     let mut round_at = env.now() + pause() / 2;
-    while node.0.store.broken().is_none() {
+    while node.store.broken().is_none() {
         let is_wanted = || (audits.now.get() || audits.waiting() > 0).then_some(());
         node.wait_until(round_at, &audits.changed, is_wanted).await;
         let now = audits.now.take();
@@ -64,7 +65,7 @@ pub(crate) async fn run_loop(node: Node) {
 
 /// The audit of one partition with one peer.
 struct Audit<'a> {
-    node: &'a Node,
+    node: &'a Healer,
     replica: Rc<Replica>,
     partition: PartitionId,
     peer: NodeId,
@@ -79,7 +80,7 @@ struct Audit<'a> {
 /// The error that ends an audit early, because the peer did not reply as expected or this home has no tree for the partition.
 struct Aborted;
 
-async fn audit(node: &Node, partition: PartitionId, peer: NodeId) {
+async fn audit(node: &Healer, partition: PartitionId, peer: NodeId) {
     let Some(replica) = node.home(partition) else { return };
     let is_other =
         |&home: &NodeId| home != peer && node.health(home) != Health::Down && !node.is_silent(home);
@@ -89,10 +90,10 @@ async fn audit(node: &Node, partition: PartitionId, peer: NodeId) {
     if finished.is_ok() && !audit.is_partial {
         verified(node, partition, peer);
         // If this message is lost, the peer notes the partition as verified when it next compares roots.
-        let _ = node.0.routes.send(peer, partition, PeerRequest::AuditDone, node.0.env.now() + AUDIT_TIMEOUT);
+        let _ = node.routes.send(peer, partition, PeerRequest::AuditDone, node.env.now() + AUDIT_TIMEOUT);
     } else {
-        let now = node.0.env.now();
-        node.0.trees.with(partition, |watched| {
+        let now = node.env.now();
+        node.trees.with(partition, |watched| {
             watched.audits.entry(peer).or_default().differs_since.get_or_insert(now);
         });
     }
@@ -102,14 +103,14 @@ impl Audit<'_> {
     async fn run(&mut self) -> Result<(), Aborted> {
         let mut leaves = self.differing_leaves().await?;
         if !leaves.is_empty() {
-            let env = &self.node.0.env;
+            let env = &self.node.env;
             env.sleep_until(env.now() + Duration::from_millis(AUDIT_PAUSE_MS)).await;
             leaves = self.still_differing(leaves).await?;
         }
         if leaves.is_empty() {
             return Ok(());
         }
-        self.node.0.env.probe(Probe::AuditDiffered);
+        self.node.env.probe(Probe::AuditDiffered);
         self.exchange(leaves).await
     }
 
@@ -177,7 +178,7 @@ impl Audit<'_> {
             for key in differing {
                 pace::wait_for_record(self.node).await;
                 match self.exchange_key(&key).await {
-                    Some(()) => self.node.0.env.probe(Probe::AuditRepaired),
+                    Some(()) => self.node.env.probe(Probe::AuditRepaired),
                     None => self.skip(),
                 }
             }
@@ -225,8 +226,8 @@ impl Audit<'_> {
     /// some of it. If only two homes took part, one could give the other a value that a third home knows to be deleted.
     async fn exchange_key(&mut self, key: &Key) -> Option<()> {
         // The replicas of a busy collection always differ, and rereading it from disk would stall its clients.
-        if !self.node.0.store.is_changing(&self.replica.row(key)) {
-            self.node.0.store.forget_cached(&self.replica.row(key));
+        if !self.node.store.is_changing(&self.replica.row(key)) {
+            self.node.store.forget_cached(&self.replica.row(key));
         }
         let theirs = self.pull_record(self.peer, key).await?;
         let mut others = BTreeMap::new();
@@ -267,7 +268,7 @@ impl Audit<'_> {
                 fetch::receive(Requested, self.node, home, self.partition, key, &encoded, &[]).await.ok()?;
             let merged =
                 self.replica.merge(Requested, key, incoming, &frontier, &[], || Ok(())).await.ok()?;
-            self.node.0.store.wait(merged.batch).await.ok()?;
+            self.node.store.wait(merged.batch).await.ok()?;
         }
         Some(theirs)
     }
@@ -294,7 +295,7 @@ impl Audit<'_> {
 
     /// Counts differences that cannot occur between intact replicas: a value that fails its checksum, and a value that one home has lost.
     fn report(&self, mine: Reply<'_>, theirs: Reply<'_>) {
-        let env = &self.node.0.env;
+        let env = &self.node.env;
         let both = mine.record.siblings().iter().filter_map(|s| Some((s, theirs.record.sibling(s.dot)?)));
         if both.into_iter().any(|(here, there)| here.checksum != there.checksum)
             || !is_intact(mine.record)
@@ -316,11 +317,11 @@ impl Audit<'_> {
 
     fn skip(&mut self) {
         self.is_partial = true;
-        self.node.0.env.probe(Probe::AuditSkipped);
+        self.node.env.probe(Probe::AuditSkipped);
     }
 
     fn tree<T>(&self, read: impl FnOnce(&gramme_core::merkle::Tree) -> T) -> Result<T, Aborted> {
-        self.node.0.trees.tree(self.partition, read).ok_or(Aborted)
+        self.node.trees.tree(self.partition, read).ok_or(Aborted)
     }
 
     async fn slice(&self, bytes: u64) {
@@ -332,7 +333,7 @@ impl Audit<'_> {
     }
 
     async fn ask_home(&self, home: NodeId, request: PeerRequest) -> Result<PeerReply, Aborted> {
-        self.node.0.routes.ask(home, self.partition, request, AUDIT_TIMEOUT).await.ok_or(Aborted)
+        self.node.routes.ask(home, self.partition, request, AUDIT_TIMEOUT).await.ok_or(Aborted)
     }
 }
 

@@ -4,20 +4,21 @@
 //! A command only starts the work. The work runs at the pace of all background work, and the status shows its progress.
 
 use crate::env::Mono;
+use crate::heal::Healer;
 use crate::heal::{exchange, runner, scrub};
 use crate::probe::Work;
 use crate::replica::AuditState;
 use crate::request::{AuditsStatus, Findings, PartitionRepair, PeerRepair, RepairStatus, Verify};
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::store::rows;
 use crate::strict;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::Failure;
 
 /// Returns how this shard's home partitions compare with the other homes, and the progress of the last verification.
-pub(crate) fn status(node: &Node) -> RepairStatus {
-    let trees = &node.0.trees;
-    let now = node.0.env.now();
+pub(crate) fn status(node: &Healer) -> RepairStatus {
+    let trees = &node.trees;
+    let now = node.env.now();
     let lags = exchange::behind(node);
     let ms = |at: Mono| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX);
     let partition_status = |partition: PartitionId| {
@@ -46,26 +47,25 @@ pub(crate) fn status(node: &Node) -> RepairStatus {
     };
     RepairStatus {
         partitions: trees.partitions().into_iter().filter_map(partition_status).collect(),
-        audits_waiting: node.0.audits.waiting(),
-        damaged_rows: node.0.store.damaged_count(),
+        audits_waiting: node.audits.waiting(),
+        damaged_rows: node.store.damaged_count(),
         damaged_keys: node
-            .0
             .store
             .damaged_rows(DAMAGED_KEYS_SHOWN)
             .iter()
             .filter_map(|row| Key::from_joined(rows::rest(row)).ok())
             .collect(),
-        asked_ms: node.0.audits.asked_at.get().map(ms),
-        verify: node.0.verify.borrow().clone(),
+        asked_ms: node.audits.asked_at.get().map(ms),
+        verify: node.verify.borrow().clone(),
         tasks: runner::status(node),
     }
 }
 
 /// Returns how long ago this shard's partitions were last found equal to the other homes' copies, and how many differ.
-pub(crate) fn audits(node: &Node) -> AuditsStatus {
-    let trees = &node.0.trees;
-    let now = node.0.env.now();
-    let mut status = AuditsStatus { interval_ms: node.0.options.upkeep.audit_ms, ..AuditsStatus::default() };
+pub(crate) fn audits(node: &Healer) -> AuditsStatus {
+    let trees = &node.trees;
+    let now = node.env.now();
+    let mut status = AuditsStatus { interval_ms: node.options.upkeep.audit_ms, ..AuditsStatus::default() };
     for partition in trees.partitions() {
         for peer in node.co_homes(partition) {
             let AuditState { verified_at, differs_since } = trees.audited(partition, peer);
@@ -82,28 +82,28 @@ pub(crate) fn audits(node: &Node) -> AuditsStatus {
 }
 
 /// Compares seen clocks and Merkle trees with every other home as soon as possible.
-pub(crate) fn now(node: &Node) -> RepairStatus {
+pub(crate) fn now(node: &Healer) -> RepairStatus {
     exchange::compare_now(node);
-    node.0.audits.want_now(node.0.env.now());
+    node.audits.want_now(node.env.now());
     status(node)
 }
 
 /// Rereads a bucket, or rereads everything and builds every tree again. Only one verification runs at a time.
-pub(crate) fn verify(node: &Node, bucket: Option<String>) -> Result<RepairStatus, Failure> {
+pub(crate) fn verify(node: &Healer, bucket: Option<String>) -> Result<RepairStatus, Failure> {
     if let Some(bucket) = &bucket {
         gramme_core::id::check_bucket(bucket).map_err(Failure::invalid)?;
     }
-    if node.0.verify.borrow().as_ref().is_some_and(|verify| verify.running) {
+    if node.verify.borrow().as_ref().is_some_and(|verify| verify.running) {
         return Err(Failure::invalid(
             "this node is already verifying: see `gramme repair status`".to_string(),
         ));
     }
     let partitions: Vec<PartitionId> =
-        node.0.options.own_partitions().filter(|&partition| scrub::has_data(node, partition)).collect();
+        node.options.own_partitions().filter(|&partition| scrub::has_data(node, partition)).collect();
     let mut strict_buckets = strict::replicated_here(node);
     strict_buckets.retain(|name| bucket.as_ref().is_none_or(|bucket| bucket == name));
     let total = partitions.len() + strict_buckets.len();
-    node.0.verify.replace(Some(Verify { bucket: bucket.clone(), running: true, total, ..Verify::default() }));
+    node.verify.replace(Some(Verify { bucket: bucket.clone(), running: true, total, ..Verify::default() }));
     let before = mismatches(node);
     node.spawn("verify", async move |node| {
         let note = |findings: Findings, is_complete: bool| {
@@ -129,13 +129,13 @@ pub(crate) fn verify(node: &Node, bucket: Option<String>) -> Result<RepairStatus
 }
 
 /// Counts this shard's scans whose rebuilt tree differed from the incrementally updated one.
-fn mismatches(node: &Node) -> u64 {
-    let trees = &node.0.trees;
+fn mismatches(node: &Healer) -> u64 {
+    let trees = &node.trees;
     trees.partitions().into_iter().filter_map(|p| trees.with(p, |watched| watched.mismatches)).sum()
 }
 
-fn update_progress(node: &Node, change: impl FnOnce(&mut Verify)) {
-    if let Some(verify) = node.0.verify.borrow_mut().as_mut() {
+fn update_progress(node: &Healer, change: impl FnOnce(&mut Verify)) {
+    if let Some(verify) = node.verify.borrow_mut().as_mut() {
         change(verify);
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! An incomplete replica takes no part, because it is repaired by a refill, not by an audit.
 
+use crate::heal::Healer;
 use crate::heal::trees::audit::AUDIT_TIMEOUT;
 use crate::heal::trees::scan;
 use crate::probe::Probe;
-use crate::shard::Node;
 use crate::store::rows::{self, KIND_DATA};
 use gramme_core::merkle::{FAN_OUT, Item, item, leaf_of};
 use gramme_core::{Key, NodeId, PartitionId};
@@ -13,8 +13,8 @@ use gramme_wire::{Message, PeerReply, PeerRequest, TreeRoot};
 use std::collections::BTreeSet;
 
 /// Sends a peer the roots of the shared partitions. If `reply` is set, the peer responds with its own roots.
-pub(crate) fn send_roots(node: &Node, peer: NodeId, reply: bool) {
-    let trees = &node.0.trees;
+pub(crate) fn send_roots(node: &Healer, peer: NodeId, reply: bool) {
+    let trees = &node.trees;
     let live = node.live();
     let shared = |p: &PartitionId| live.is_counted_home(*p, peer) && is_complete(node, *p);
     let root = |partition| trees.tree(partition, |tree| TreeRoot { partition, root: tree.root() });
@@ -24,53 +24,58 @@ pub(crate) fn send_roots(node: &Node, peer: NodeId, reply: bool) {
     }
     let body = PeerRequest::TreeRoots { reply, roots };
     // A peer that is not connected gets the roots in the next round.
-    let _ = node.0.routes.send(peer, Message::NO_PARTITION, body, node.0.env.now() + AUDIT_TIMEOUT);
+    let _ = node.routes.send(peer, Message::NO_PARTITION, body, node.env.now() + AUDIT_TIMEOUT);
 }
 
 /// Compares a peer's roots with those of this shard. A partition with equal roots is marked as verified with that peer. Otherwise the home
 /// with the lower id audits it. If the peer has the lower id, this shard sends it its own roots now, so that the peer need not wait for the
 /// next round to notice the difference.
-pub(crate) fn compare(node: &Node, from: NodeId, reply: bool, roots: &[TreeRoot]) {
-    let trees = &node.0.trees;
+pub(crate) fn compare(node: &Healer, from: NodeId, reply: bool, roots: &[TreeRoot]) {
+    let trees = &node.trees;
     let mut peer_audits = false;
     for &TreeRoot { partition, root } in roots {
         let is_shared = node.live().is_counted_home(partition, from) && is_complete(node, partition);
         match trees.tree(partition, |tree| tree.root() == root).filter(|_| is_shared) {
             Some(true) => verified(node, partition, from),
-            Some(false) if node.id() < from => node.0.audits.differs(partition, from),
+            Some(false) if node.id() < from => node.audits.differs(partition, from),
             Some(false) => peer_audits = true,
             None => {}
         }
     }
-    node.0.audits.changed.notify();
+    node.audits.changed.notify();
     if reply || peer_audits {
         send_roots(node, from, false);
     }
 }
 
 /// Notes that a peer has audited this partition with this node, and that both copies are equal.
-pub(crate) fn done(node: &Node, partition: PartitionId, from: NodeId) {
+pub(crate) fn done(node: &Healer, partition: PartitionId, from: NodeId) {
     if node.live().is_counted_home(partition, from) {
         verified(node, partition, from);
     }
 }
 
-pub(crate) fn verified(node: &Node, partition: PartitionId, peer: NodeId) {
-    let now = node.0.env.now();
-    node.0.trees.with(partition, |watched| {
+pub(crate) fn verified(node: &Healer, partition: PartitionId, peer: NodeId) {
+    let now = node.env.now();
+    node.trees.with(partition, |watched| {
         let audited = watched.audits.entry(peer).or_default();
         (audited.verified_at, audited.differs_since) = (Some(now), None);
     });
-    node.0.env.probe(Probe::AuditVerified);
+    node.env.probe(Probe::AuditVerified);
 }
 
-pub(crate) fn is_complete(node: &Node, partition: PartitionId) -> bool {
+pub(crate) fn is_complete(node: &Healer, partition: PartitionId) -> bool {
     node.home(partition).is_some_and(|replica| node.is_complete(&replica))
 }
 
 /// Returns the hashes of the children of these tree nodes, for a peer's audit.
-pub(crate) fn nodes_here(node: &Node, partition: PartitionId, level: u8, nodes: &[u32]) -> Option<PeerReply> {
-    let reply = node.0.trees.tree(partition, |tree| {
+pub(crate) fn nodes_here(
+    node: &Healer,
+    partition: PartitionId,
+    level: u8,
+    nodes: &[u32],
+) -> Option<PeerReply> {
+    let reply = node.trees.tree(partition, |tree| {
         let children: Option<Vec<[Item; FAN_OUT]>> =
             nodes.iter().map(|&node| tree.children(level, node)).collect();
         Some(PeerReply::TreeNodes { depth: tree.depth(), hashes: children.unwrap_or_default().concat() })
@@ -80,7 +85,7 @@ pub(crate) fn nodes_here(node: &Node, partition: PartitionId, level: u8, nodes: 
 
 /// Returns one page of the keys in these leaves, with their hashes, for a peer's audit.
 pub(crate) async fn keys_here(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     depth: u8,
     leaves: &BTreeSet<u32>,

@@ -4,11 +4,11 @@
 //! A shard scans one partition at a time, and each page is charged to the background budget. An unreadable row is counted and skipped, so
 //! it blocks neither the tree nor the other rows.
 
+use crate::heal::Healer;
 use crate::heal::runner;
 use crate::probe::{Probe, Work};
 use crate::replica::Footprint;
 use crate::request::Findings;
-use crate::shard::Node;
 use crate::store::page_cost;
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
@@ -20,11 +20,11 @@ use gramme_storage::{EngineError, Scan};
 use std::time::Duration;
 
 /// Scans the partitions that need it, one at a time, forever.
-pub(crate) async fn run_loop(node: Node) {
-    let env = node.0.env.clone();
-    while node.0.store.broken().is_none() {
+pub(crate) async fn run_loop(node: Healer) {
+    let env = node.env.clone();
+    while node.store.broken().is_none() {
         let Some(partition) = next(&node) else {
-            node.wait_until(env.now() + POLL_INTERVAL, &node.0.trees.added, || next(&node)).await;
+            node.wait_until(env.now() + POLL_INTERVAL, &node.trees.added, || next(&node)).await;
             continue;
         };
         let step =
@@ -38,8 +38,8 @@ pub(crate) async fn run_loop(node: Node) {
 
 /// Chooses the partition to scan next, by priority: one without a tree, one that was marked for a scan, and one whose tree has too many
 /// keys per leaf.
-fn next(node: &Node) -> Option<PartitionId> {
-    let trees = &node.0.trees;
+fn next(node: &Healer) -> Option<PartitionId> {
+    let trees = &node.trees;
     let partitions = trees.partitions();
     let first = |wanted: &dyn Fn(PartitionId) -> bool| partitions.iter().copied().find(|&p| wanted(p));
     let unbuilt = |p| trees.tree(p, |_| ()).is_none();
@@ -74,24 +74,24 @@ impl Scanned {
 }
 
 /// Reads a partition's records, builds a new tree from them, and replaces the old tree if the two differ.
-pub(crate) async fn scan(node: &Node, partition: PartitionId, work: Work) -> Result<Scanned, EngineError> {
-    let _scanning = node.0.trees.scanning.lock().await;
+pub(crate) async fn scan(node: &Healer, partition: PartitionId, work: Work) -> Result<Scanned, EngineError> {
+    let _scanning = node.trees.scanning.lock().await;
     let scanned = build_tree(node, partition, work).await;
     if scanned.is_err() {
-        node.0.trees.with(partition, |watched| watched.scan_failed());
+        node.trees.with(partition, |watched| watched.scan_failed());
     }
     scanned
 }
 
-async fn build_tree(node: &Node, partition: PartitionId, work: Work) -> Result<Scanned, EngineError> {
-    let trees = &node.0.trees;
+async fn build_tree(node: &Healer, partition: PartitionId, work: Work) -> Result<Scanned, EngineError> {
+    let trees = &node.trees;
     trees.with(partition, |watched| watched.begin_scan());
     let mut after = None;
     let mut scanned = Scanned::default();
     let mut is_intact = true;
     loop {
         trees.with(partition, |watched| watched.begin_page());
-        node.0.store.wait_all().await?;
+        node.store.wait_all().await?;
         let page = page(node, partition, after.take()).await?;
         scanned.add_page(&page);
         is_intact &= page.is_intact;
@@ -109,22 +109,22 @@ async fn build_tree(node: &Node, partition: PartitionId, work: Work) -> Result<S
         node.admission().slice(work, page.cost).await;
     }
     if is_intact {
-        node.0.store.mark_intact(partition);
+        node.store.mark_intact(partition);
     }
     let keys = trees.with(partition, |watched| watched.keys_scanned()).unwrap_or(0);
     let depth = trees.depth_for(keys);
-    let now = node.0.env.now();
+    let now = node.env.now();
     let differed = trees.with(partition, |watched| {
         watched.corrupt = scanned.findings.corrupt;
         watched.end_scan(depth, now, is_intact)
     });
-    node.0.env.probe(Probe::PartitionScanned);
+    node.env.probe(Probe::PartitionScanned);
     if differed == Some(true) {
         // The old tree was wrong, so the results of all audits that used it are dropped.
-        node.0.env.probe(Probe::TreeMismatch);
+        node.env.probe(Probe::TreeMismatch);
         trees.with(partition, |watched| watched.audits.clear());
         // The cache may have rows that the disk has lost. Another home's audit would read them, and find nothing to repair.
-        node.0.store.forget_all_cached(&rows::row(partition.0, KIND_DATA, &[]));
+        node.store.forget_all_cached(&rows::row(partition.0, KIND_DATA, &[]));
     }
     Ok(scanned)
 }
@@ -149,7 +149,7 @@ pub(crate) struct ScannedPage {
 
 /// Reads a page of a home partition. The page may or may not include writes that are not yet durable.
 pub(crate) async fn page(
-    node: &Node,
+    node: &Healer,
     partition: PartitionId,
     after: Option<Bytes>,
 ) -> Result<ScannedPage, EngineError> {
@@ -158,12 +158,12 @@ pub(crate) async fn page(
 
 /// Reads a page of the rows that begin with `prefix`.
 pub(crate) async fn page_within(
-    node: &Node,
+    node: &Healer,
     prefix: Bytes,
     after: Option<Bytes>,
 ) -> Result<ScannedPage, EngineError> {
     let scan = Scan { prefix, after, rows_max: TREE_PAGE_ROWS, bytes_max: TREE_PAGE_BYTES };
-    let page = node.0.store.scan(scan).await?;
+    let page = node.store.scan(scan).await?;
     let next = page.rows.last().filter(|_| page.more).map(|last| last.0.clone());
     let mut read = ScannedPage {
         rows: Vec::with_capacity(page.rows.len()),
@@ -179,17 +179,17 @@ pub(crate) async fn page_within(
         match record {
             Some((key, record)) => {
                 if record.siblings().iter().any(|sibling| !sibling.verifies()) {
-                    node.0.env.probe(Probe::Corrupt);
+                    node.env.probe(Probe::Corrupt);
                     read.corrupt.push(row.clone());
                 }
                 if record.siblings().len() > 1 {
-                    node.0.store.scanned(&row, &record);
+                    node.store.scanned(&row, &record);
                 }
                 read.rows.push((key, record));
                 read.encoded.push(value);
             }
             None => {
-                node.0.store.damaged(&row, "a record that cannot be decoded".to_string());
+                node.store.damaged(&row, "a record that cannot be decoded".to_string());
                 read.is_intact = false;
                 read.corrupt.push(row);
             }

@@ -25,6 +25,10 @@ use std::time::Duration;
 #[derive(Default)]
 pub(crate) struct ClusterGossip {
     known: RefCell<Gossip>,
+    /// Set when a peer rejects this node as removed. The node's own data directory may not know of the removal, if it is empty or an old
+    /// backup. Cleared once the node is connected to a majority of the members: a few connected peers prove nothing, because they may have
+    /// been removed too.
+    pub(crate) rejected: Cell<bool>,
     /// Entries that have arrived, and are not yet stored.
     waiting: RefCell<Vec<(Name, Entry)>>,
     waiting_bytes: Cell<usize>,

@@ -1,8 +1,8 @@
 //! A shard's progress in switching to new layouts.
 
-use crate::live::{NewLayouts, SwitchReport};
+use crate::live::{LiveLayouts, NewLayouts, SwitchReport};
 use crate::signal::Signal;
-use std::any::Any;
+use gramme_core::strict::StrictBuckets;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
@@ -15,11 +15,9 @@ pub(crate) struct LayoutSwitch {
     arrived: Signal,
     /// The epoch of the layouts that the shard uses.
     pub(crate) epoch: Cell<u64>,
-    /// Whether the shard is opening homes. Meanwhile this node may be neither a home nor a former home of a
-    /// partition.
-    pub(crate) under_way: Cell<bool>,
     /// Older layouts and lists of strict buckets, which requests that began with them may still hold.
-    older: RefCell<Vec<Weak<dyn Any>>>,
+    older_layouts: RefCell<Vec<Weak<LiveLayouts>>>,
+    older_strict_buckets: RefCell<Vec<Weak<StrictBuckets>>>,
     reported: Cell<Option<SwitchReport>>,
     reports: Cell<u64>,
 }
@@ -41,9 +39,13 @@ impl LayoutSwitch {
         }
     }
 
-    /// Notes that new requests no longer use these layouts or strict buckets. Older requests may still hold them.
-    pub(crate) fn retire(&self, older: Rc<dyn Any>) {
-        self.older.borrow_mut().push(Rc::downgrade(&older));
+    /// Notes that new requests no longer use these layouts. Older requests may still hold them.
+    pub(crate) fn retire(&self, older: Rc<LiveLayouts>) {
+        self.older_layouts.borrow_mut().push(Rc::downgrade(&older));
+    }
+
+    pub(crate) fn retire_strict_buckets(&self, older: Rc<StrictBuckets>) {
+        self.older_strict_buckets.borrow_mut().push(Rc::downgrade(&older));
     }
 
     /// Returns the shard's progress, if that has changed since its last report.
@@ -67,8 +69,10 @@ impl LayoutSwitch {
     }
 
     fn is_drained(&self) -> bool {
-        let mut older = self.older.borrow_mut();
-        older.retain(|live| live.strong_count() > 0);
-        older.is_empty()
+        fn are_dropped<T>(older: &RefCell<Vec<Weak<T>>>) -> bool {
+            older.borrow_mut().retain(|one| one.strong_count() > 0);
+            older.borrow().is_empty()
+        }
+        are_dropped(&self.older_layouts) & are_dropped(&self.older_strict_buckets)
     }
 }

@@ -26,6 +26,12 @@ pub(crate) struct Locks {
     pub(crate) resignations: Cell<u64>,
     /// How often this shard has been frozen.
     pub(crate) thaws: Cell<u64>,
+    /// The last number assigned to a run, a ticket or a round. It starts at a random value, so that a restarted process does not mistake a
+    /// message to its predecessor for its own.
+    last_number: Cell<u64>,
+    /// Whether the task that enforces timeouts is awake.
+    pub(crate) is_ticking: Cell<bool>,
+    pub(crate) has_work: Signal,
 }
 
 /// The locks of one owner at this shard.
@@ -70,7 +76,34 @@ impl Locks {
     pub(crate) fn new(partitions: usize) -> Rc<Locks> {
         let (table, tenures, took_over, resignations, thaws) = Default::default();
         let primaries = RefCell::new(vec![PrimaryState::default(); partitions]);
-        Rc::new(Locks { table, tenures, primaries, took_over, resignations, thaws })
+        let (last_number, is_ticking, has_work) = Default::default();
+        Rc::new(Locks {
+            table,
+            tenures,
+            primaries,
+            took_over,
+            resignations,
+            thaws,
+            last_number,
+            is_ticking,
+            has_work,
+        })
+    }
+
+    pub(crate) fn start_numbers(&self, random: u64) {
+        assert_eq!(self.last_number.replace(random >> 16), 0, "no number was assigned yet");
+    }
+
+    pub(crate) fn next_number(&self) -> u64 {
+        self.last_number.set(self.last_number.get() + 1);
+        self.last_number.get()
+    }
+
+    /// Wakes the task that enforces timeouts, if it is asleep.
+    pub(crate) fn keep_ticking(&self) {
+        if !self.is_ticking.replace(true) {
+            self.has_work.notify();
+        }
     }
 
     pub(crate) fn primary_state(&self, partition: PartitionId) -> RefMut<'_, PrimaryState> {

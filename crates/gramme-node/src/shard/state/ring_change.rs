@@ -4,7 +4,6 @@ use crate::env::{Mono, Ring};
 use crate::live::{LiveLayouts, NewLayouts, SwitchReport};
 use crate::signal::Signal;
 use gramme_core::NodeId;
-use gramme_core::change::Chain;
 use gramme_core::paxos::{Acceptor, Decree};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,14 +11,13 @@ use std::sync::Arc;
 
 /// What shard 0 knows of the ring change that is under way.
 pub(crate) struct RingChange {
-    pub(crate) chain: RefCell<Chain>,
     /// This member's Paxos acceptor for the next layout. `None` if its state was lost from disk, in which case the member abstains.
     pub(crate) acceptor: RefCell<Option<Acceptor>>,
     /// Whether the acceptor was rebuilt for the open decree only.
     pub(crate) is_provisional: Cell<bool>,
     /// Whether this node's proposer may have replies from an acceptor whose state was lost since.
     pub(crate) must_restart_round: Cell<bool>,
-    /// The latest layout that this process has committed. It enters `chain` once it is durable.
+    /// The latest layout that this process has committed. It enters the chain once it is durable.
     pub(crate) published: Cell<Decree>,
     /// The layouts that shard 0 last sent to the shards.
     installed: RefCell<Arc<LiveLayouts>>,
@@ -45,9 +43,8 @@ pub(crate) struct RingChange {
 }
 
 impl RingChange {
-    pub(crate) fn new(chain: Chain, acceptor: Option<Acceptor>, live: LiveLayouts) -> RingChange {
+    pub(crate) fn new(acceptor: Option<Acceptor>, live: LiveLayouts) -> RingChange {
         RingChange {
-            chain: RefCell::new(chain),
             acceptor: RefCell::new(acceptor),
             is_provisional: Cell::new(false),
             must_restart_round: Cell::new(false),

@@ -22,9 +22,6 @@ use std::task::Waker;
 use tokio::sync::{Semaphore, oneshot};
 
 pub(crate) struct Rounds {
-    /// The last number assigned to a run, a ticket or a round. It starts at a random value, so that a restarted process does not mistake a
-    /// message to its predecessor for its own.
-    last_number: Cell<u64>,
     /// The runs of this shard's clients, by number.
     pub(crate) submitted: RefCell<BTreeMap<u64, Submitted>>,
     /// The jobs that wait for a round. A queue exists while one of its rounds has yet to commit.
@@ -51,9 +48,6 @@ pub(crate) struct Rounds {
     pub(crate) threads: Semaphore,
     /// Resolves when the last round that publishes messages has done so.
     pub(crate) last_publisher: RefCell<Option<oneshot::Receiver<()>>>,
-    /// Whether the task that enforces timeouts is awake.
-    pub(crate) is_ticking: Cell<bool>,
-    pub(crate) has_work: Signal,
 }
 
 /// The terms that have started without one node.
@@ -179,11 +173,9 @@ pub(crate) enum Mail {
 }
 
 impl Rounds {
-    pub(crate) fn new(random: u64, now: Mono) -> Rounds {
+    pub(crate) fn new(now: Mono) -> Rounds {
         let (submitted, queues, mailboxes, kept, candidacies, scripts) = Default::default();
-        let (last_publisher, is_ticking, has_work) = Default::default();
         Rounds {
-            last_number: Cell::new(random >> 16),
             submitted,
             queues,
             mailboxes,
@@ -199,29 +191,7 @@ impl Rounds {
             contention: Contention::default(),
             scripts,
             threads: Semaphore::new(SCRIPT_THREADS_MAX),
-            last_publisher,
-            is_ticking,
-            has_work,
-        }
-    }
-
-    pub(crate) fn next_number(&self) -> u64 {
-        self.last_number.set(self.last_number.get() + 1);
-        self.last_number.get()
-    }
-
-    /// Registers a mailbox, which gets ticks until it is removed. Also returns its number.
-    pub(crate) fn open_mailbox(&self) -> (u64, Rc<Mailbox>) {
-        let (number, mailbox) = (self.next_number(), Rc::<Mailbox>::default());
-        self.mailboxes.borrow_mut().insert(number, mailbox.clone());
-        self.keep_ticking();
-        (number, mailbox)
-    }
-
-    /// Wakes the task that enforces timeouts, if it is asleep.
-    pub(crate) fn keep_ticking(&self) {
-        if !self.is_ticking.replace(true) {
-            self.has_work.notify();
+            last_publisher: RefCell::default(),
         }
     }
 }

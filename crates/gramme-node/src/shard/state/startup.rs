@@ -1,6 +1,5 @@
 //! What a shard has learned of the layouts since its start; see `ring/startup.rs`.
 
-use crate::env::Mono;
 use crate::signal::Signal;
 use gramme_core::NodeId;
 use gramme_core::gossip::Line;
@@ -10,7 +9,6 @@ use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(crate) struct Startup {
-    pub(crate) began: Cell<Mono>,
     /// At shard 0, a peer's listing of its gossip, while some of these entries have yet to arrive.
     pub(crate) listing: RefCell<Option<Vec<Line>>>,
     /// The newest layout that this node knew, once it had caught up with a peer.

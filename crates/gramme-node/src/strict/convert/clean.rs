@@ -5,7 +5,7 @@
 
 use super::{Conversion, has_records, read_ordinary};
 use crate::coordinate::{delete_below, flush_below, flush_bound};
-use crate::shard::Node;
+use crate::strict::Strict;
 use crate::strict::pages::KeyRange;
 use gramme_core::limits::LIST_PAGE_KEYS_MAX;
 use gramme_core::strict::StrictBucket;
@@ -59,7 +59,7 @@ impl Conversion<'_> {
 
 /// Returns the least frontier that covers the bucket's ordinary values in a partition.
 pub(super) async fn newest_values(
-    node: &Node,
+    node: &Strict,
     bucket: &StrictBucket,
     partition: PartitionId,
 ) -> Option<Frontier> {

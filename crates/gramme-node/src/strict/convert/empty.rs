@@ -2,7 +2,7 @@
 //! empty one.
 
 use super::{is_adopted_by_all, read_ordinary};
-use crate::shard::Node;
+use crate::strict::Strict;
 use crate::strict::pages::KeyRange;
 use crate::strict::remote::ask_remote;
 use crate::strict::time::RoundTime;
@@ -16,7 +16,7 @@ use gramme_wire::strict::{StrictReply, StrictRequest};
 use std::time::Duration;
 
 /// Returns `None` until every region has ended its ordinary requests for the bucket, and has replied.
-pub(super) async fn is_empty_everywhere(node: &Node, bucket: &StrictBucket) -> Option<bool> {
+pub(super) async fn is_empty_everywhere(node: &Strict, bucket: &StrictBucket) -> Option<bool> {
     let regions = all_regions(node);
     let check = async |&region: &RegionId| {
         if region == node.region_id() {
@@ -36,7 +36,7 @@ pub(super) async fn is_empty_everywhere(node: &Node, bucket: &StrictBucket) -> O
 
 /// Serves [`StrictRequest::CheckEmpty`].
 pub(in crate::strict) async fn is_empty_here(
-    node: &Node,
+    node: &Strict,
     bucket: &StrictBucket,
     regions: &[RegionId],
 ) -> Option<bool> {
@@ -49,7 +49,7 @@ pub(in crate::strict) async fn is_empty_here(
 }
 
 /// Returns `None` unless all homes reply.
-pub(crate) async fn has_ordinary_values(node: &Node, bucket: &str) -> Option<bool> {
+pub(crate) async fn has_ordinary_values(node: &Strict, bucket: &str) -> Option<bool> {
     let check = |partition: usize| {
         let (partition, name) = (PartitionId(partition as u16), bucket.to_owned());
         node.on_shard(node.shard_of(partition), async move |node| has_values(&node, &name, partition).await)
@@ -64,7 +64,7 @@ pub(crate) async fn has_ordinary_values(node: &Node, bucket: &str) -> Option<boo
     Some(false)
 }
 
-async fn has_values(node: &Node, bucket: &str, partition: PartitionId) -> Option<bool> {
+async fn has_values(node: &Strict, bucket: &str, partition: PartitionId) -> Option<bool> {
     let start = KeyRange::new(bucket).start;
     // The first page is small, since it usually belongs to the next bucket.
     let (mut after, mut keys_max) = (Some(start.clone()), 1);
@@ -83,7 +83,7 @@ async fn has_values(node: &Node, bucket: &str, partition: PartitionId) -> Option
     Some(false)
 }
 
-fn all_regions(node: &Node) -> Vec<RegionId> {
+fn all_regions(node: &Strict) -> Vec<RegionId> {
     let mut regions = node.current_regions();
     regions.insert(node.region_id());
     regions.into_iter().collect()

@@ -5,7 +5,7 @@ use super::clean::newest_values;
 use super::read_ordinary;
 use crate::coordinate::delete_below;
 use crate::request::{ListPage, Listed};
-use crate::shard::Node;
+use crate::strict::Strict;
 use crate::strict::inspect;
 use crate::strict::pages::KeyRange;
 use gramme_core::PartitionId;
@@ -14,7 +14,7 @@ use gramme_core::strict::StrictBucket;
 use gramme_wire::strict::Stage;
 use gramme_wire::{Failure, Reason};
 
-pub(crate) async fn list_hidden(node: &Node, page: ListPage) -> Result<Listed, Failure> {
+pub(crate) async fn list_hidden(node: &Strict, page: ListPage) -> Result<Listed, Failure> {
     strict_bucket(node, &page.bucket)?;
     let listed = node.on_shard(node.shard_of(page.partition), async move |node| list_page(&node, page).await);
     listed.await.flatten().ok_or_else(|| {
@@ -25,7 +25,7 @@ pub(crate) async fn list_hidden(node: &Node, page: ListPage) -> Result<Listed, F
 }
 
 async fn list_page(
-    node: &Node,
+    node: &Strict,
     ListPage { partition, bucket, prefix, after, keys_max, .. }: ListPage,
 ) -> Option<Listed> {
     let start = KeyRange::new(&bucket).start;
@@ -50,7 +50,7 @@ async fn list_page(
 }
 
 /// Returns how many keys it has deleted.
-pub(crate) async fn remove_hidden(node: &Node, name: &str) -> Result<u64, Failure> {
+pub(crate) async fn remove_hidden(node: &Strict, name: &str) -> Result<u64, Failure> {
     if !node.current_regions().is_empty() {
         return Err(Failure::invalid(
             "hidden values cannot be deleted while other regions are linked: they take only space",
@@ -71,19 +71,19 @@ pub(crate) async fn remove_hidden(node: &Node, name: &str) -> Result<u64, Failur
     Ok(keys)
 }
 
-async fn remove_from(node: &Node, bucket: &StrictBucket, partition: PartitionId) -> Option<u64> {
+async fn remove_from(node: &Strict, bucket: &StrictBucket, partition: PartitionId) -> Option<u64> {
     let values = newest_values(node, bucket, partition).await?;
     if values.is_none() {
         return Some(0);
     }
     // Otherwise they may be the values that a conversion has yet to copy, or those of a bucket that is ordinary again.
-    let (state, _) = inspect(node, &bucket.name, node.0.env.now() + node.timeouts().request()).await.ok()?;
+    let (state, _) = inspect(node, &bucket.name, node.env.now() + node.timeouts().request()).await.ok()?;
     (state.stage == Stage::Open).then_some(())?;
     let keys = delete_below(node, partition, &bucket.name, &values).await?;
     newest_values(node, bucket, partition).await?.is_none().then_some(keys)
 }
 
-fn strict_bucket(node: &Node, name: &str) -> Result<StrictBucket, Failure> {
+fn strict_bucket(node: &Strict, name: &str) -> Result<StrictBucket, Failure> {
     let bucket = node.strict_buckets().get(name).cloned();
     bucket.ok_or_else(|| {
         Failure::invalid(format!("the bucket {name} is not strict, so it has no hidden values"))

@@ -5,7 +5,7 @@ use super::types::{Id, Mirror, Types};
 use super::{HEARTBEAT_INTERVAL, Raft};
 use crate::coordinate::within;
 use crate::env::Mono;
-use crate::shard::Node;
+use crate::strict::Strict;
 use crate::strict::replica::Parts;
 use crate::strict::{copy, is_responsive};
 use futures_util::future::{Either, ready, select};
@@ -32,7 +32,7 @@ use std::time::Duration;
 
 #[derive(Clone)]
 pub(super) struct Network {
-    pub(super) node: Node,
+    pub(super) node: Strict,
     pub(super) parts: Parts,
 }
 
@@ -85,7 +85,7 @@ impl Link {
         let (Network { node, parts }, to) = (&self.network, self.to);
         let request = StrictRequest::Raft { to, request };
         let storing = Duration::from_millis(request.row_bytes() as u64 / SLOW_BYTES_PER_MS);
-        let election_time = current_scope().pace.election_time(node.0.env.now());
+        let election_time = current_scope().pace.election_time(node.env.now());
         parts.ask(node, to, request, node.timeouts().scale(timeout).max(3 * election_time) + storing).await
     }
 
@@ -103,7 +103,7 @@ impl Link {
         let (node, mut pending) = (&self.network.node, FuturesUnordered::new());
         while !self.is_cut_off() {
             pending.push(self.ask(heartbeat.clone(), APPEND_TIMEOUT));
-            let next_at = node.0.env.now() + node.timeouts().scale(HEARTBEAT_INTERVAL) * 3 / 2;
+            let next_at = node.env.now() + node.timeouts().scale(HEARTBEAT_INTERVAL) * 3 / 2;
             if let Some(reply) = within(node, next_at, pending.next()).await {
                 return reply?;
             }
@@ -113,7 +113,7 @@ impl Link {
 
     /// Whether a heartbeat has no news for another region. Its learners begin no election, so they need few.
     fn is_redundant(&mut self, heartbeat: &RaftRequest) -> bool {
-        let now = self.network.node.0.env.now();
+        let now = self.network.node.env.now();
         let is_same = |(last, at): &(RaftRequest, Mono)| {
             last == heartbeat && now.since(*at) < REMOTE_HEARTBEAT_INTERVAL
         };
@@ -142,9 +142,9 @@ impl Link {
         let (vote, last) = (Mirror::from_raft(&request.vote), Mirror::from_raft(&request.last_log_id));
         // A leader that has announced long work may miss heartbeats.
         let Network { node, parts } = &self.network;
-        let is_busy = is_pre_vote && node.0.reach.borrow().is_busy(node.0.env.now());
+        let is_busy = is_pre_vote && node.reach.borrow().is_busy(node.env.now());
         // Two candidates at once would split the vote.
-        let (now, scope) = (node.0.env.now(), current_scope());
+        let (now, scope) = (node.env.now(), current_scope());
         let is_recent = |at| now.since(at) < 2 * scope.pace.election_time(now);
         let has_rival = is_pre_vote && parts.contacts.supported_at.get().is_some_and(is_recent);
         if is_busy || has_rival || parts.disk.has_damaged_log.get() || !parts.startup.may_support(last) {
@@ -195,7 +195,7 @@ impl RaftNetworkV2<Types> for Link {
         match reply {
             Some(StrictReply::Appended(matched)) => {
                 let Network { node, parts } = &self.network;
-                parts.contacts.accepted_at.borrow_mut().insert(self.to, node.0.env.now());
+                parts.contacts.accepted_at.borrow_mut().insert(self.to, node.env.now());
                 Ok(Ok(matched.into_raft()))
             }
             Some(StrictReply::Conflict { previous, samples }) => {

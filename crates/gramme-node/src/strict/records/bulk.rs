@@ -14,13 +14,13 @@ use gramme_wire::{Put, Reason};
 
 impl Records<'_> {
     pub(super) fn rehearses_from(&self) -> usize {
-        rehearses_from(&self.node.0.env, self.node.0.options.mixes_paths)
+        rehearses_from(&self.node.env, self.node.options.mixes_paths)
     }
 
     /// Yields now and then during a pass over many keys.
     pub(super) async fn pause_before(&self, nth: usize) {
         if nth > 0 && nth.is_multiple_of(2 * BULK_STEP_KEYS) {
-            self.node.0.env.yield_now().await;
+            self.node.env.yield_now().await;
         }
     }
 
@@ -42,10 +42,10 @@ impl Records<'_> {
             let sibling = overwrite_alone(&before, &put, (&settings, Standing::Committed), origin, now_ms);
             sibling.map(|sibling| (with_history(&before, sibling), put))
         };
-        let (record, put) = node.0.env.offload(write).await?;
-        let events = events_of(&node.0.env, &put, [loaded.before.record(), &record], Mode::Lww, now_ms);
+        let (record, put) = node.env.offload(write).await?;
+        let events = events_of(&node.env, &put, [loaded.before.record(), &record], Mode::Lww, now_ms);
         loaded.after = Some((record, events));
-        node.0.env.discard(put);
+        node.env.discard(put);
         Ok(())
     }
 
@@ -60,7 +60,7 @@ impl Records<'_> {
             return changed_elements(row, before, after);
         }
         let (row, before, after) = (row.clone(), before.record().clone(), after.clone());
-        Box::pin(self.node.0.env.offload(move || changed_elements(&row, &StoredRecord::new(&before), &after)))
+        Box::pin(self.node.env.offload(move || changed_elements(&row, &StoredRecord::new(&before), &after)))
             .await
     }
 }

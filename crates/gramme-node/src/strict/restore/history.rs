@@ -5,7 +5,7 @@ use super::marker;
 use crate::env::Mono;
 use crate::request::StrictRestore;
 use crate::saved::{dots_of, valid_dot};
-use crate::shard::Node;
+use crate::strict::Strict;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use gramme_core::limits::{SURVEY_MAX, SURVEY_MS};
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// Returns for each row whether the bucket has had its value.
 pub(super) async fn known_rows(
-    node: &Node,
+    node: &Strict,
     bucket: &StrictBucket,
     restore: &StrictRestore,
     deadline: Mono,
@@ -48,8 +48,8 @@ pub(super) async fn known_rows(
 
 /// Returns the groups of this region's buckets that were converted back, as far as the ring's history goes. Only an empty bucket can be, so
 /// all that they have written was deleted. Only shard 0 knows.
-pub(crate) fn closed_groups(node: &Node) -> BTreeSet<Incarnation> {
-    let chain = node.0.ring_change.chain.borrow();
+pub(crate) fn closed_groups(node: &Strict) -> BTreeSet<Incarnation> {
+    let chain = node.chain.borrow();
     let (mut groups, mut is_closed_by_first) = (BTreeSet::new(), BTreeMap::new());
     for (decree, layout) in chain.line().rev() {
         for bucket in layout.strict_buckets().all() {
@@ -63,7 +63,7 @@ pub(crate) fn closed_groups(node: &Node) -> BTreeSet<Incarnation> {
 }
 
 /// Adds the rows that the bucket has had while it was an ordinary one, under their own dots or those that a restore gives them.
-async fn add_converted(node: &Node, restore: &StrictRestore, known: &mut [bool]) -> Result<(), Failure> {
+async fn add_converted(node: &Strict, restore: &StrictRestore, known: &mut [bool]) -> Result<(), Failure> {
     let mut by_partition: BTreeMap<PartitionId, Vec<usize>> = BTreeMap::new();
     for (position, (row, _)) in restore.rows.iter().enumerate().filter(|&(position, _)| !known[position]) {
         by_partition.entry(node.partition_of(&row.key)).or_default().push(position);
@@ -72,7 +72,7 @@ async fn add_converted(node: &Node, restore: &StrictRestore, known: &mut [bool])
         let rows = || positions.iter().map(|&position| &restore.rows[position]);
         let dots = rows().flat_map(|(row, id)| dots_of(&row.record).chain(id.map(|id| id.dot_in(partition))));
         let dots: Vec<Dot> = dots.collect();
-        let ask = async move |node: Node| seen_among(&node, partition, dots).await;
+        let ask = async move |node: Strict| seen_among(&node, partition, dots).await;
         let seen = node.on_shard(node.shard_of(partition), ask).await??;
         let was_seen = rows().map(|(row, id)| {
             dots_of(&row.record).all(|dot| seen.contains(&dot))
@@ -91,8 +91,8 @@ async fn add_converted(node: &Node, restore: &StrictRestore, known: &mut [bool])
 }
 
 /// Returns those of the saved dots that some home of the partition has seen; `None` if no home replies.
-async fn seen_among(node: &Node, partition: PartitionId, dots: Vec<Dot>) -> Option<BTreeSet<Dot>> {
-    let ended = node.0.ended.get(&partition)?;
+async fn seen_among(node: &Strict, partition: PartitionId, dots: Vec<Dot>) -> Option<BTreeSet<Dot>> {
+    let ended = node.ended.get(&partition)?;
     let valid: Vec<Dot> = dots.iter().map(|&dot| valid_dot(dot, &ended.closed())).collect();
     let incarnations = Vec::from_iter(BTreeSet::from_iter(valid.iter().map(|dot| dot.incarnation)));
     let (homes, mut seen) = (node.live().homes(partition), Seen::new());
@@ -104,7 +104,7 @@ async fn seen_among(node: &Node, partition: PartitionId, dots: Vec<Dot>) -> Opti
     Some(dots.into_iter().zip(valid).filter_map(|(dot, valid)| seen.has(valid).then_some(dot)).collect())
 }
 
-async fn seen_at(node: &Node, home: NodeId, partition: PartitionId, about: &[Incarnation]) -> Option<Seen> {
+async fn seen_at(node: &Strict, home: NodeId, partition: PartitionId, about: &[Incarnation]) -> Option<Seen> {
     if home == node.id() {
         return Some(node.home(partition)?.seen().clone());
     }
@@ -112,7 +112,7 @@ async fn seen_at(node: &Node, home: NodeId, partition: PartitionId, about: &[Inc
         return None;
     }
     let survey = PeerRequest::Survey { about: about.to_vec(), fence: 0 };
-    match node.0.routes.ask(home, partition, survey, Duration::from_millis(SURVEY_MS)).await? {
+    match node.routes.ask(home, partition, survey, Duration::from_millis(SURVEY_MS)).await? {
         PeerReply::Survey { home: Some(_), seen, .. } => Some(seen),
         _ => None,
     }

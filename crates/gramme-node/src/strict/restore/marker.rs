@@ -9,7 +9,7 @@ use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::request::{Get, Got};
 use crate::saved::RowId;
-use crate::shard::Node;
+use crate::strict::Strict;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use gramme_core::{Content, Incarnation, Key, Record, RequestId};
@@ -31,7 +31,7 @@ impl RestoredRows {
 
 /// Reads the markers that cover these rows.
 pub(super) async fn restored_rows(
-    node: &Node,
+    node: &Strict,
     bucket: &str,
     rows: impl Iterator<Item = RowId>,
     deadline: Mono,
@@ -45,7 +45,7 @@ pub(super) async fn restored_rows(
 }
 
 pub(super) async fn add_rows(
-    node: &Node,
+    node: &Strict,
     bucket: &str,
     rows: &[RowId],
     deadline: Mono,
@@ -68,7 +68,7 @@ fn with_rows(bitmap: &[u8], rows: impl Iterator<Item = RowId>) -> Vec<u8> {
 
 /// Returns the last index that has survived of each of these groups, if it is a former group of the bucket.
 pub(super) async fn surviving_indexes(
-    node: &Node,
+    node: &Strict,
     bucket: &str,
     groups: BTreeSet<Incarnation>,
     deadline: Mono,
@@ -82,7 +82,7 @@ pub(super) async fn surviving_indexes(
 }
 
 pub(super) async fn set_surviving_index(
-    node: &Node,
+    node: &Strict,
     bucket: &str,
     group: Incarnation,
     index: u64,
@@ -93,7 +93,7 @@ pub(super) async fn set_surviving_index(
 
 /// Changes a marker, until it reads back with the change. Other restores may be changing it too.
 async fn update(
-    node: &Node,
+    node: &Strict,
     key: Key,
     change: impl Fn(&[u8]) -> Vec<u8>,
     deadline: Mono,
@@ -107,7 +107,7 @@ async fn update(
             return Ok(());
         }
         let marker = marker_put(node, key.clone(), &got, &after);
-        match put(node, marker, Some(0), Arrival::from_here(node.0.env.now()), deadline).await {
+        match put(node, marker, Some(0), Arrival::from_here(node.env.now()), deadline).await {
             Ok(_) | Err(Failure { reason: Reason::Unexpected, .. }) => {}
             Err(failure) => return Err(failure),
         }
@@ -116,11 +116,11 @@ async fn update(
 }
 
 /// Returns the put that replaces the marker which was read.
-fn marker_put(node: &Node, key: Key, got: &Got, contents: &[u8]) -> Put {
+fn marker_put(node: &Strict, key: Key, got: &Got, contents: &[u8]) -> Put {
     // A tombstone counts as absent too. But a second put that would create the marker counts as a retry of the first, and changes nothing.
     let (request, expect) = match got.record.is_empty() {
         true => (CREATION, Expect::Absent),
-        false => (new_request(node), Expect::Tag(got.etag(node.0.env.level()))),
+        false => (new_request(node), Expect::Tag(got.etag(node.env.level()))),
     };
     Put {
         meta: vec![(Bytes::from_static(NAME), [&[VERSION], contents].concat().into())],

@@ -2,8 +2,9 @@
 //!
 //! Invariant: an executor gets the claim for a pop only once a second node has a copy of the elements, unless no other node is reachable.
 
+use crate::shard::now_or_later;
 use crate::shard::state::RemoteCopy;
-use crate::shard::{Node, now_or_later};
+use crate::transact::Transactor;
 use crate::transact::send;
 use crate::transact::watch::TICK;
 use futures_util::future::join_all;
@@ -13,14 +14,14 @@ use gramme_core::locks::Address;
 use gramme_wire::transact::{ClaimReply, DeliveryMessage, Taken, Transact};
 use std::time::Duration;
 
-pub(super) fn boot(node: &Node) -> u64 {
-    *node.0.deliveries.boot.get_or_init(|| node.0.env.random())
+pub(super) fn boot(node: &Transactor) -> u64 {
+    *node.deliveries.boot.get_or_init(|| node.env.random())
 }
 
 /// Sends an executor the reply to its claims, once the pops among them are protected. A remote executor is itself the keeper, which saves a
 /// round trip.
-pub(in crate::transact) fn reply_to_claim(node: &Node, executor: Address, reply: Transact) {
-    let deliveries = node.0.deliveries.claimed.take();
+pub(in crate::transact) fn reply_to_claim(node: &Transactor, executor: Address, reply: Transact) {
+    let deliveries = node.deliveries.claimed.take();
     if deliveries.is_empty() {
         send(node, executor, reply);
         return;
@@ -39,15 +40,15 @@ pub(in crate::transact) fn reply_to_claim(node: &Node, executor: Address, reply:
 }
 
 /// Asks one peer after another to keep copies of these deliveries, until one confirms or none is reachable.
-pub(super) async fn place(node: &Node, deliveries: Vec<u64>) {
+pub(super) async fn place(node: &Transactor, deliveries: Vec<u64>) {
     if deliveries.is_empty() {
         return;
     }
     let mut timeout = FIRST_TIMEOUT;
     loop {
         let mut peers: Vec<NodeId> = node.peers().filter(|&peer| node.reaches(peer)).collect();
-        let (now, mut has_asked) = (node.0.env.now(), false);
-        peers.sort_by_cached_key(|&peer| (node.is_silent(peer), node.0.detector.borrow().cost(peer, now)));
+        let (now, mut has_asked) = (node.env.now(), false);
+        peers.sort_by_cached_key(|&peer| (node.is_silent(peer), node.detector.borrow().cost(peer, now)));
         for peer in peers {
             let keeper = Address { node: peer, ..node.address() };
             let copies = assign(node, &deliveries, keeper);
@@ -66,18 +67,18 @@ pub(super) async fn place(node: &Node, deliveries: Vec<u64>) {
     }
 }
 
-fn place_at_older_release(node: &Node, deliveries: &[u64], has_keeper: bool) {
+fn place_at_older_release(node: &Transactor, deliveries: &[u64], has_keeper: bool) {
     for number in deliveries.iter().filter(|_| !has_keeper) {
-        if let Some(delivery) = node.0.deliveries.open.borrow_mut().get_mut(number) {
-            let copy = node.0.env.copy_to_older_release(&delivery.taken).map(RemoteCopy::Legacy);
+        if let Some(delivery) = node.deliveries.open.borrow_mut().get_mut(number) {
+            let copy = node.env.copy_to_older_release(&delivery.taken).map(RemoteCopy::Legacy);
             discard(node, std::mem::replace(&mut delivery.copy, copy));
         }
     }
 }
 
 /// Makes a shard the keeper of the deliveries that are still open, and returns the copies to send to it.
-fn assign(node: &Node, deliveries: &[u64], keeper: Address) -> Vec<(u64, Taken)> {
-    let state = &node.0.deliveries;
+fn assign(node: &Transactor, deliveries: &[u64], keeper: Address) -> Vec<(u64, Taken)> {
+    let state = &node.deliveries;
     state.keepers.borrow_mut().insert(keeper);
     let mut open = state.open.borrow_mut();
     let copies = deliveries.iter().filter_map(|delivery| {
@@ -96,11 +97,11 @@ fn assign(node: &Node, deliveries: &[u64], keeper: Address) -> Vec<(u64, Taken)>
     copies.collect()
 }
 
-async fn is_acknowledged(node: &Node, keeper: NodeId, number: u64, timeout: Duration) -> bool {
-    let state = &node.0.deliveries;
+async fn is_acknowledged(node: &Transactor, keeper: NodeId, number: u64, timeout: Duration) -> bool {
+    let state = &node.deliveries;
     state.unacknowledged.borrow_mut().insert(number);
     let has_reply = || (!state.unacknowledged.borrow().contains(&number)).then_some(());
-    node.wait_until(node.0.env.now() + timeout, &state.acknowledged, has_reply).await;
+    node.wait_until(node.env.now() + timeout, &state.acknowledged, has_reply).await;
     let is_missing = state.unacknowledged.borrow_mut().remove(&number);
     if is_missing {
         node.probe(keeper);
@@ -108,19 +109,19 @@ async fn is_acknowledged(node: &Node, keeper: NodeId, number: u64, timeout: Dura
     !is_missing
 }
 
-pub(super) fn acknowledged(node: &Node, door_boot: u64, number: u64) {
-    if door_boot == boot(node) && node.0.deliveries.unacknowledged.borrow_mut().remove(&number) {
-        node.0.deliveries.acknowledged.notify();
+pub(super) fn acknowledged(node: &Transactor, door_boot: u64, number: u64) {
+    if door_boot == boot(node) && node.deliveries.unacknowledged.borrow_mut().remove(&number) {
+        node.deliveries.acknowledged.notify();
     }
 }
 
 /// Ends a delivery whose elements are with their client, or in their collection.
-pub(super) fn close(node: &Node, delivery: u64) {
-    let closed = node.0.deliveries.open.borrow_mut().remove(&delivery);
+pub(super) fn close(node: &Transactor, delivery: u64) {
+    let closed = node.deliveries.open.borrow_mut().remove(&delivery);
     discard(node, closed.and_then(|delivery| delivery.copy));
 }
 
-fn discard(node: &Node, copy: Option<RemoteCopy>) {
+fn discard(node: &Transactor, copy: Option<RemoteCopy>) {
     match copy {
         // If this is lost, the keeper inquires.
         Some(RemoteCopy::Kept { keeper, number }) => {
@@ -132,8 +133,8 @@ fn discard(node: &Node, copy: Option<RemoteCopy>) {
 }
 
 /// Lists the copies that a peer must go on keeping. `below` must be a fresh number.
-pub(super) fn needed(node: &Node, peer: NodeId, below: u64) -> DeliveryMessage {
-    let open = node.0.deliveries.open.borrow();
+pub(super) fn needed(node: &Transactor, peer: NodeId, below: u64) -> DeliveryMessage {
+    let open = node.deliveries.open.borrow();
     let numbers = open.values().filter_map(|delivery| match delivery.copy {
         Some(RemoteCopy::Kept { keeper, number }) if keeper.node == peer => Some(number),
         _ => None,
@@ -142,8 +143,8 @@ pub(super) fn needed(node: &Node, peer: NodeId, below: u64) -> DeliveryMessage {
 }
 
 /// Before this node stops, gives its deliveries time to end, and makes sure that the keepers know which have.
-pub(crate) async fn finish_deliveries(node: &Node) {
-    let (env, state) = (&node.0.env, &node.0.deliveries);
+pub(crate) async fn finish_deliveries(node: &Transactor) {
+    let (env, state) = (&node.env, &node.deliveries);
     let end = env.now() + FINISH_TIMEOUT;
     while !state.open.borrow().is_empty() && env.now() < end {
         env.sleep_until(env.now() + TICK).await;

@@ -5,8 +5,9 @@
 
 use super::Delivery;
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::shard::Layer;
 use crate::shard::state::{DoorId, WatchedDoor};
+use crate::transact::Transactor;
 use crate::transact::send;
 use gramme_core::NodeId;
 use gramme_core::limits::DELIVERY_MS;
@@ -15,8 +16,8 @@ use gramme_wire::transact::{DeliveryMessage, Taken};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub(super) fn keep(node: &Node, door: DoorId, copies: Vec<(u64, Taken)>) {
-    let mut kept = node.0.deliveries.kept.borrow_mut();
+pub(super) fn keep(node: &Transactor, door: DoorId, copies: Vec<(u64, Taken)>) {
+    let mut kept = node.deliveries.kept.borrow_mut();
     if !copies.is_empty() && !kept.doors.contains_key(&door) {
         node.spawn("watch a door", async move |node| watch(&node, door).await);
     }
@@ -24,10 +25,10 @@ pub(super) fn keep(node: &Node, door: DoorId, copies: Vec<(u64, Taken)>) {
 }
 
 /// Polls a door for as long as this shard has copies for it.
-async fn watch(node: &Node, door: DoorId) {
+async fn watch(node: &Transactor, door: DoorId) {
     loop {
-        node.0.env.sleep_until(node.0.env.now() + Duration::from_millis(POLL_MS)).await;
-        let mut kept = node.0.deliveries.kept.borrow_mut();
+        node.env.sleep_until(node.env.now() + Duration::from_millis(POLL_MS)).await;
+        let mut kept = node.deliveries.kept.borrow_mut();
         let watched = kept.doors.get_mut(&door).expect("only this task removes the door");
         if watched.copies.is_empty() {
             kept.doors.remove(&door);
@@ -41,7 +42,7 @@ async fn watch(node: &Node, door: DoorId) {
 }
 
 /// Counts the result of the last poll, and starts the next.
-fn poll(node: &Node, (door, boot): DoorId, watched: &mut WatchedDoor) {
+fn poll(node: &Transactor, (door, boot): DoorId, watched: &mut WatchedDoor) {
     let others: Vec<NodeId> = node.peers().filter(|&peer| peer != door.node).collect();
     let witnesses = std::mem::take(&mut watched.witnesses).len();
     // With two members, there is nobody to ask.
@@ -58,8 +59,8 @@ fn poll(node: &Node, (door, boot): DoorId, watched: &mut WatchedDoor) {
     }
 }
 
-pub(super) fn witnessed(node: &Node, witness: NodeId, door: NodeId, is_reachable: bool) {
-    let mut kept = node.0.deliveries.kept.borrow_mut();
+pub(super) fn witnessed(node: &Transactor, witness: NodeId, door: NodeId, is_reachable: bool) {
+    let mut kept = node.deliveries.kept.borrow_mut();
     for (_, watched) in kept.doors.iter_mut().filter(|((address, _), _)| address.node == door) {
         match is_reachable {
             true => watched.mark_alive(),
@@ -69,8 +70,8 @@ pub(super) fn witnessed(node: &Node, witness: NodeId, door: NodeId, is_reachable
 }
 
 /// Handles a door's list of the copies that it still needs.
-pub(super) fn retain(node: &Node, door: DoorId, below: u64, needed: BTreeSet<u64>) {
-    let mut kept = node.0.deliveries.kept.borrow_mut();
+pub(super) fn retain(node: &Transactor, door: DoorId, below: u64, needed: BTreeSet<u64>) {
+    let mut kept = node.deliveries.kept.borrow_mut();
     kept.extract(door, |number| number < below && !needed.contains(&number));
     if let Some(watched) = kept.doors.get_mut(&door) {
         watched.unanswered_polls = 0;
@@ -78,8 +79,8 @@ pub(super) fn retain(node: &Node, door: DoorId, below: u64, needed: BTreeSet<u64
     }
 }
 
-pub(super) fn door_restarted(node: &Node, peer: NodeId, boot: u64) {
-    let mut kept = node.0.deliveries.kept.borrow_mut();
+pub(super) fn door_restarted(node: &Transactor, peer: NodeId, boot: u64) {
+    let mut kept = node.deliveries.kept.borrow_mut();
     // The reply comes from another shard if the node now has fewer.
     if let Some(&door) = kept.doors.keys().find(|door| (door.0.node, door.1) == (peer, boot)) {
         take_over(node, kept.extract(door, |_| true));
@@ -87,9 +88,9 @@ pub(super) fn door_restarted(node: &Node, peer: NodeId, boot: u64) {
 }
 
 /// Turns a dead door's copies into failed deliveries of this shard.
-fn take_over(node: &Node, copies: Vec<Taken>) {
+fn take_over(node: &Transactor, copies: Vec<Taken>) {
     for taken in copies {
-        node.0.env.probe(Probe::DeliveryTakenOver);
+        node.env.probe(Probe::DeliveryTakenOver);
         drop(Delivery::begin(node, taken));
     }
 }

@@ -28,7 +28,7 @@ impl Round {
     pub(super) async fn confirm_claims(&mut self, executed: &Executed) -> Result<bool, Abort> {
         // If this node was frozen, a door may have given up since it granted its claim.
         self.node.beat();
-        let valid = ClaimState::Granted(self.node.0.locks.thaws.get());
+        let valid = ClaimState::Granted(self.node.locks.thaws.get());
         // Under overload, its client may have left while the round waited for its locks.
         let may_have_left = self.node.drops_departed();
         for (job, outcome) in self.jobs.iter_mut().zip(&executed.outcomes) {
@@ -49,7 +49,7 @@ impl Round {
     }
 
     fn claim(&mut self, is_wanted: impl Fn(&Job) -> bool) {
-        let (now, mut by_door) = (self.node.0.env.now(), BTreeMap::<Address, Vec<Claim>>::new());
+        let (now, mut by_door) = (self.node.env.now(), BTreeMap::<Address, Vec<Claim>>::new());
         for job in self.jobs.iter_mut().filter(|job| is_wanted(job)) {
             job.claim = ClaimState::Asked(now);
             by_door.entry(job.door).or_default().push(Claim {
@@ -64,7 +64,7 @@ impl Round {
     }
 
     pub(super) fn handle_claims(&mut self, tickets: &[(u64, bool)]) {
-        let granted = ClaimState::Granted(self.node.0.locks.thaws.get());
+        let granted = ClaimState::Granted(self.node.locks.thaws.get());
         for job in self.jobs.iter_mut().filter(|job| matches!(job.claim, ClaimState::Asked(_))) {
             if let Some((_, is_granted)) = tickets.iter().find(|(ticket, _)| *ticket == job.ticket) {
                 job.claim = if *is_granted { granted } else { ClaimState::Denied };
@@ -76,7 +76,7 @@ impl Round {
     pub(super) async fn await_claims(&mut self) -> Result<(), Abort> {
         self.drain_mailbox().await?;
         loop {
-            let (node, now) = (&self.node, self.node.0.env.now());
+            let (node, now) = (&self.node, self.node.env.now());
             let is_lost = |job: &mut Job| match job.claim {
                 ClaimState::Asked(at) => {
                     job.door.node != node.id()

@@ -3,8 +3,8 @@
 
 use super::{Round, claim};
 use crate::probe::Probe;
-use crate::shard::Node;
 use crate::shard::state::{Job, QueueName, Turn};
+use crate::transact::Transactor;
 use crate::transact::coalesce::key_of;
 use crate::transact::committer::{Receipts, ResultsByKey};
 use gramme_core::{Key, Outcome};
@@ -15,7 +15,7 @@ use std::time::Duration;
 impl Round {
     /// `jobs` has one job from each of `queues`, which are sorted.
     pub(in crate::transact) fn coalesced(
-        node: &Node,
+        node: &Transactor,
         jobs: Vec<Job>,
         queues: Vec<QueueName>,
         turn: Turn,
@@ -39,7 +39,7 @@ impl Round {
     /// Whether some keys of a coalesced round have held up the others for too long. Under overload all locks take long, and separate rounds
     /// would add to the load.
     pub(super) fn is_held_up(&self) -> bool {
-        let waited = self.node.0.env.now().since(self.began);
+        let waited = self.node.env.now().since(self.began);
         self.is_coalesced
             && !self.attempt.requests.is_empty()
             && waited >= LOCK_WAIT_MAX + 2 * self.node.latency_under_overload()
@@ -47,14 +47,14 @@ impl Round {
 
     /// Gives each job a round of its own, with the same age.
     pub(super) fn dissolve(mut self) {
-        self.node.0.env.probe(Probe::RoundDissolved);
+        self.node.env.probe(Probe::RoundDissolved);
         claim::forget_requests(&mut self.jobs);
         for job in std::mem::take(&mut self.jobs) {
             let queue = self.queues.extract_if(.., |(name, ..)| name.as_ref() == key_of(&job)).collect();
             // Only a first attempt may rely on the door's copy.
             let jobs = vec![Job { door_copy: DoorCopy::UNKNOWN, ..job }];
             let round = Round::new(&self.node, jobs, queue, self.owner.age);
-            self.node.0.env.spawn("round", Box::pin(round.run()) as crate::env::Task);
+            self.node.env.spawn("round", Box::pin(round.run()) as crate::env::Task);
         }
         self.end();
     }

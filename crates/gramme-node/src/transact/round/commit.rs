@@ -40,7 +40,7 @@ impl Round {
         let (owner, stamp) = (self.owner, self.node.next_stamp());
         let (mut changes, work_ms) = self.changes(executed);
         self.replace_first_attempts(&mut changes, stamp);
-        let ended_below = self.node.0.rounds.mailboxes.borrow().keys().next().copied().unwrap_or_default();
+        let ended_below = self.node.rounds.mailboxes.borrow().keys().next().copied().unwrap_or_default();
         let commit =
             Commit { owner, stamp, now_ms, changes, again: None, is_last: false, batch: 0, ended_below };
         Plan { commit, unsynced_reads, work_ms }
@@ -97,7 +97,7 @@ impl Round {
 
     /// Turns each change into a put. Also returns how many milliseconds of work they may cause a node.
     fn changes(&self, executed: &mut Executed) -> (Vec<Arc<Change>>, u64) {
-        let (env, mut work_ms, mut kept_bytes) = (&self.node.0.env, 0, 0);
+        let (env, mut work_ms, mut kept_bytes) = (&self.node.env, 0, 0);
         let w = self.jobs.first().and_then(|job| job.program.run().w);
         // A SET in a script or after WATCH may depend on values that its change does not name.
         let has_hidden_reads = self
@@ -162,7 +162,7 @@ impl Round {
     /// Returns a receiver that resolves once the previous round has published, and a sender that this round drops once it has.
     fn line_up_to_publish(&self) -> (Option<oneshot::Receiver<()>>, oneshot::Sender<()>) {
         let (done, next) = oneshot::channel();
-        (self.node.0.rounds.last_publisher.replace(Some(next)), done)
+        (self.node.rounds.last_publisher.replace(Some(next)), done)
     }
 
     /// Waits until W nodes have each change, and the primaries have synced everything that the replies show. If a coalesced round has
@@ -186,7 +186,7 @@ impl Round {
         committer.wait_for_batches(&self.mailbox, &unsynced_reads).await;
         let result = committer.finish(&unsynced_reads).await;
         if self.placement != Placement::Shard {
-            self.node.0.env.discard(changes);
+            self.node.env.discard(changes);
         }
         let is_partial = result.as_ref().is_err_and(|failure| failure.outcome != Outcome::NotApplied);
         (result, (self.is_coalesced && is_partial).then(|| committer.into_results_by_key()))
@@ -213,7 +213,7 @@ impl Round {
         for (nth, (to, changes)) in remote.into_iter().chain(own).enumerate() {
             // Let the remote messages go out first. If this node then dies, either another node has all changes, or none is stored.
             if nth == first_own && !keepers.is_empty() {
-                node.0.env.yield_now().await;
+                node.env.yield_now().await;
             }
             committer.send(to, changes, is_last, unsynced.get(&to).copied().unwrap_or_default());
         }

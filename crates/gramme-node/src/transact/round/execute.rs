@@ -1,7 +1,7 @@
 //! Runs the commands of a round once.
 
 use super::{Abort, Placement, Round};
-use crate::shard::Node;
+use crate::transact::Transactor;
 use crate::transact::execute::{GUESSING_EXECUTIONS_MAX, conditions, execute_on_shard};
 use crate::transact::read::{empty_grant, grant_from_record};
 use bytes::Bytes;
@@ -28,19 +28,19 @@ impl Round {
 }
 
 /// Guesses a key's value at a given time from this shard's cache. An uncached key is assumed to be missing.
-struct Guesses<'n>(&'n Node, u64);
+struct Guesses<'n>(&'n Transactor, u64);
 
 impl Outside for Guesses<'_> {
     fn look_up(&mut self, key: &Key) -> Result<Grant, Box<Failure>> {
         let Guesses(node, now_ms) = *self;
         let own =
-            node.home(node.partition_of(key)).and_then(|home| node.0.store.cached_for_read(&home.row(key)));
+            node.home(node.partition_of(key)).and_then(|home| node.store.cached_for_read(&home.row(key)));
         Ok(own.map_or_else(empty_grant, |(stored, _)| {
             grant_from_record(node, key, stored.record(), Read::Value, now_ms)
         }))
     }
 
     fn subscribers(&mut self, subject: Subject, channel: &Bytes) -> u64 {
-        self.0.0.env.subscribers(subject, channel)
+        self.0.env.subscribers(subject, channel)
     }
 }

@@ -3,9 +3,10 @@
 use super::{Abort, Placement, Round, keys_per_step};
 use crate::env::Mono;
 use crate::probe::Probe;
+use crate::shard::fetch;
 use crate::shard::state::{Job, Mail};
-use crate::shard::{Node, fetch};
 use crate::store::rows::{self, KIND_DATA};
+use crate::transact::Transactor;
 use crate::transact::read::{latest_for_primary, reread_siblings};
 use crate::transact::refusals::store_limits;
 use crate::transact::send_to_partition;
@@ -52,7 +53,7 @@ impl Round {
                 self.handle(mail).await?;
             }
             if keys.len() >= BULK_FROM {
-                self.node.0.env.yield_now().await;
+                self.node.env.yield_now().await;
             }
         }
         Ok(())
@@ -87,7 +88,7 @@ impl Round {
                 return Err(Abort::Retry);
             }
             Mail::Lost(_) => {}
-            Mail::Tick if self.node.0.env.now() >= self.deadline() || self.is_held_up() => {
+            Mail::Tick if self.node.env.now() >= self.deadline() || self.is_held_up() => {
                 return Err(Abort::Retry);
             }
             Mail::Tick if self.jobs.iter().any(|job| is_for_strict_bucket(&self.node, job)) => {
@@ -99,19 +100,19 @@ impl Round {
     }
 
     fn abort_wounded(&self) -> Abort {
-        self.node.0.env.probe(Probe::RoundWounded);
+        self.node.env.probe(Probe::RoundWounded);
         Abort::Retry
     }
 
     /// Sends the unsent requests that `is_due` selects, in one message per shard.
     fn send_requests(&mut self, is_due: impl Fn(&Request) -> bool) {
-        let (node, now, deadline) = (self.node.clone(), self.node.0.env.now(), self.deadline());
+        let (node, now, deadline) = (self.node.clone(), self.node.env.now(), self.deadline());
         let mut messages: BTreeMap<(Address, Insist), (PartitionId, Vec<Wanted>)> = BTreeMap::new();
         let is_checked = |request: &Request| {
             request.node != node.id() && request.read != Read::Nothing && request.heard_at.is_none()
         };
         let checked = self.attempt.requests.iter().filter(|(_, request)| is_checked(request));
-        node.0.store.prefetch(checked.map(|(key, request)| (request.partition, key)));
+        node.store.prefetch(checked.map(|(key, request)| (request.partition, key)));
         let mut requests = std::mem::take(&mut self.attempt.requests);
         for (key, request) in
             requests.iter_mut().filter(|(_, request)| request.heard_at.is_none() && is_due(request))
@@ -119,7 +120,7 @@ impl Round {
             request.heard_at = Some(now);
             let is_remote = request.node != node.id() && request.read == Read::Value;
             let base = is_remote
-                .then(|| node.0.store.base(&rows::key_row(request.partition, KIND_DATA, key)))
+                .then(|| node.store.base(&rows::key_row(request.partition, KIND_DATA, key)))
                 .flatten();
             let latest = match request.node == node.id() {
                 true if self.owner.attempt == 0 => {
@@ -169,7 +170,7 @@ impl Round {
 
     /// Returns the doors that a primary may still count as lost, although this node has regained them.
     fn returned_doors(&self, primary: NodeId, now: Mono) -> Vec<NodeId> {
-        let (node, reach) = (&self.node, self.node.0.reach.borrow());
+        let (node, reach) = (&self.node, self.node.reach.borrow());
         let doors = self.jobs.iter().map(|job| job.door.node);
         let is_new = |&door: &NodeId| {
             reach.has_just_returned(door, now) && node.reaches(door) && node.has_failover(primary)
@@ -193,10 +194,10 @@ impl Round {
         let Some(request) = self.attempt.requests.get(key).filter(|request| request.node == from) else {
             return;
         };
-        let now = self.node.0.env.now();
+        let now = self.node.env.now();
         // This node may have just started and not be connected to the primary yet. Until it is, retry at every tick.
         let awaits_connection =
-            to.is_some_and(|to| !self.node.reaches(to) && !self.node.0.reach.borrow().has_settled(to, now));
+            to.is_some_and(|to| !self.node.reaches(to) && !self.node.reach.borrow().has_settled(to, now));
         let redirects = if awaits_connection { QUICK_REDIRECTS_MAX + 1 } else { request.redirects + 1 };
         let (node, insist) = match to {
             None => self.avoided.choose_primary(&self.node, request.partition),
@@ -219,8 +220,8 @@ impl Round {
 
     /// Probes the primaries that have not replied, and resends requests that may have been lost.
     fn watch_requests(&mut self) {
-        let now = self.node.0.env.now();
-        let may_resend = !self.node.0.reach.borrow().is_busy(now);
+        let now = self.node.env.now();
+        let may_resend = !self.node.reach.borrow().is_busy(now);
         for request in self.attempt.requests.values_mut() {
             let waited = request.heard_at.map_or(Duration::ZERO, |at| now.since(at));
             if waited >= PROBE_AFTER {
@@ -235,7 +236,7 @@ impl Round {
 
     /// Splits off the jobs that need none of these blocked keys, so that they can continue.
     fn handle_blocked(&mut self, from: Address, keys: &[Key]) -> Result<(), Abort> {
-        let now = self.node.0.env.now();
+        let now = self.node.env.now();
         self.attempt.contacts.insert(from);
         self.attempt.has_waited = true;
         let waiting = self.attempt.requests.values_mut().filter(|request| request.node == from.node);
@@ -268,7 +269,7 @@ impl Round {
         if granted.is_too_large {
             return Err(Abort::TooLarge);
         }
-        let (own, now) = (self.node.0.store.capacity(), self.node.0.env.now());
+        let (own, now) = (self.node.store.capacity(), self.node.env.now());
         let w = self.jobs.first().and_then(|job| job.program.run().w);
         let is_older_release = !self.node.has_failover(from.node);
         for (key, mut grant) in granted.grants {
@@ -325,7 +326,7 @@ impl Round {
         let fetching = fetch::complete(node, primary, partition, key, &mut record, &grant.changes, |_| true);
         unless_lost(node, primary, self.deadline(), fetching).await.unwrap_or(Err(Reason::Unavailable))?;
         let row = rows::key_row(partition, KIND_DATA, key);
-        record.large_collections().for_each(|elements| node.0.store.borrow(&row, elements));
+        record.large_collections().for_each(|elements| node.store.borrow(&row, elements));
         grant.value = record.siblings().first().cloned();
         Ok(())
     }
@@ -333,9 +334,9 @@ impl Round {
 
 /// Returns the latest write of a queue's key, if the doors of all jobs are homes that have reported the same one. Each job needs a report
 /// of its own, because a report shows only the writes that were acknowledged before it.
-fn shared_door_copy(node: &Node, key: &Key, jobs: &[Job]) -> Option<Latest> {
+fn shared_door_copy(node: &Transactor, key: &Key, jobs: &[Job]) -> Option<Latest> {
     let DoorCopy(latest) = jobs.first().map(|job| job.door_copy).filter(|&copy| copy != DoorCopy::UNKNOWN)?;
-    let (live, partition) = (node.0.live.borrow(), node.partition_of(key));
+    let (live, partition) = (node.live.borrow(), node.partition_of(key));
     let agrees = |job: &Job| job.door_copy.0 == latest && live.reads().is_home(partition, job.door.node);
     jobs.iter().all(agrees).then_some(latest)
 }
@@ -347,8 +348,8 @@ pub(super) fn value_bytes_max(run: &Run) -> usize {
 
 /// Whether this node has taken a job for an ordinary one, because it had started on an empty or old directory. Its peers ignore the job's
 /// requests for locks.
-pub(super) fn is_for_strict_bucket(node: &Node, job: &Job) -> bool {
-    let live = node.0.live.borrow();
+pub(super) fn is_for_strict_bucket(node: &Transactor, job: &Job) -> bool {
+    let live = node.live.borrow();
     !live.strict_buckets().is_empty()
         && job.program.run().commands.iter().any(|command| live.is_strict_everywhere(command.bucket()))
 }

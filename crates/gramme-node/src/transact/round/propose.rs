@@ -7,8 +7,8 @@ use super::Round;
 use super::commit::Plan;
 use crate::probe::Probe;
 use crate::request::Health;
-use crate::shard::Node;
 use crate::shard::state::{ClaimState, Job, Mail};
+use crate::transact::Transactor;
 use crate::transact::{queue, send, votes};
 use gramme_commands::round::{Executed, Finished, Outcome};
 use gramme_core::limits::KEPT_COMMIT_BYTES_MAX;
@@ -30,7 +30,7 @@ pub(super) enum Decision {
 
 /// Whether a job's claim is requested with a proposal. A door on the executor's own node would not survive it. One that is lost
 /// would leave the round in doubt, with its keys locked.
-pub(super) fn takes_proposal(node: &Node, job: &Job) -> bool {
+pub(super) fn takes_proposal(node: &Transactor, job: &Job) -> bool {
     let door = job.door.node;
     job.claim == ClaimState::None && door != node.id() && node.reaches(door) && node.has_failover(door)
 }
@@ -91,7 +91,7 @@ impl Round {
         }
         let (commit, unsynced_reads) = (plan.commit.clone(), plan.unsynced_reads.clone());
         let proposal = Arc::new(Proposal { commit, voters, unsynced_reads, publishers });
-        self.attempt.proposal = Some((proposal.clone(), self.node.0.env.now()));
+        self.attempt.proposal = Some((proposal.clone(), self.node.env.now()));
         let tickets = by_door.values().map(|runs| runs[0].0.ticket).collect();
         for (door, runs) in by_door {
             send(&self.node, door, Transact::Propose { proposal: proposal.clone(), runs });
@@ -103,7 +103,7 @@ impl Round {
     /// door may then have given up.
     async fn await_doors(&mut self, mut awaited: Vec<u64>) -> Option<Vote> {
         let node = &self.node;
-        let (began, thaws) = (node.0.env.now(), node.0.locks.thaws.get());
+        let (began, thaws) = (node.env.now(), node.locks.thaws.get());
         while !awaited.is_empty() {
             match self.mailbox.next().await {
                 Mail::Message(_, Transact::Claimed { tickets, .. })
@@ -117,20 +117,20 @@ impl Round {
                 Mail::Message(from, Transact::Granted(_)) => _ = self.attempt.contacts.insert(from),
                 Mail::Message(..) => {}
                 Mail::Lost(_) => return None,
-                Mail::Tick if node.0.env.now().since(began) >= node.timeouts().claim() => {
+                Mail::Tick if node.env.now().since(began) >= node.timeouts().claim() => {
                     return None;
                 }
                 Mail::Tick => {}
             }
         }
         node.beat();
-        (node.0.locks.thaws.get() == thaws).then_some(Vote::Commit)
+        (node.locks.thaws.get() == thaws).then_some(Vote::Commit)
     }
 
     /// Tries to keep the doors from finishing this attempt's proposal, if there is one. Returns whether none of them will.
     pub(super) async fn withdraw(&self) -> bool {
         let Some((proposal, made_at)) = &self.attempt.proposal else { return true };
-        self.node.0.env.probe(Probe::ProposalWithdrawn);
+        self.node.env.probe(Probe::ProposalWithdrawn);
         Box::pin(votes::poll(&self.node, proposal, Vote::Abort, *made_at)).await == Some(Vote::Abort)
     }
 
@@ -163,8 +163,8 @@ fn fits_proposal<'e>(plan: &Plan, results: impl Iterator<Item = &'e Finished>) -
 }
 
 /// Chooses a third node as a voter, so that the executor can withdraw a proposal whose only door has died.
-fn witness(node: &Node, door: NodeId, partition: PartitionId) -> Option<Voter> {
-    let live = node.0.live.borrow();
+fn witness(node: &Transactor, door: NodeId, partition: PartitionId) -> Option<Voter> {
+    let live = node.live.borrow();
     let candidates = live.reads().homes(partition).iter().chain(live.members().iter()).copied();
     let mut eligible = candidates.filter(|&member| {
         member != node.id() && member != door && node.reaches(member) && node.has_failover(member)

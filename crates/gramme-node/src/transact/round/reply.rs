@@ -1,7 +1,7 @@
 //! Builds the reply to a job's door from the job's result and the outcome of the commit.
 
-use crate::shard::Node;
 use crate::shard::state::Job;
+use crate::transact::Transactor;
 use crate::transact::committer::{Receipts, add_receipt};
 use gramme_commands::round::Finished;
 use gramme_core::gossip::level::TRACKING_FROM;
@@ -12,7 +12,7 @@ use gramme_wire::{Failure, Reason};
 
 /// Builds the result to send to a job's door.
 pub(super) fn job_result(
-    node: &Node,
+    node: &Transactor,
     job: &Job,
     finished: Finished,
     stored: &Result<Receipts, Box<Failure>>,
@@ -46,7 +46,7 @@ pub(super) fn job_result(
 }
 
 /// Adds the receipts for the keys that a job may have written. If `is_shared`, `all` must be sorted by key.
-fn with_receipts(node: &Node, mut ran: Ran, job: &Job, all: &Receipts, is_shared: bool) -> Ran {
+fn with_receipts(node: &Transactor, mut ran: Ran, job: &Job, all: &Receipts, is_shared: bool) -> Ran {
     ran.is_shared = is_shared && job.program.run().level >= TRACKING_FROM;
     let mut add = |stored: &(Key, Receipt)| add_receipt(node, &mut ran, stored);
     if is_shared && !job.program.may_use_any_key() {

@@ -19,7 +19,7 @@ impl Round {
         if self.placement != Placement::Shard
             && self.slot.is_none()
             && !self.jobs.is_empty()
-            && let Some(slots) = self.node.0.env.thread_slots()
+            && let Some(slots) = self.node.env.thread_slots()
         {
             self.slot = slots.acquire_owned().await.ok().map(Arc::new);
         }
@@ -34,7 +34,7 @@ impl Round {
             match self.next_call(&mut calls).await? {
                 Some(Call::Done(executed)) => return Ok(*executed),
                 Some(Call::Subscribers(subject, channel, reply)) => {
-                    _ = reply.send(self.node.0.env.subscribers(subject, &channel))
+                    _ = reply.send(self.node.env.subscribers(subject, &channel))
                 }
                 Some(Call::Lock(key, reply)) => {
                     if !self.attempt.locks.contains_key(&key) {
@@ -52,7 +52,7 @@ impl Round {
     }
 
     async fn next_call(&mut self, calls: &mut UnboundedReceiver<Call>) -> Result<Option<Call>, Abort> {
-        if self.node.0.env.waits_for_threads() {
+        if self.node.env.waits_for_threads() {
             let call = thread::next_call(&self.node, calls).await;
             return self.drain_mailbox().await.map(|()| call);
         }
