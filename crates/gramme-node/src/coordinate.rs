@@ -48,17 +48,16 @@ pub(crate) use watch::{watch, watch_here};
 
 use crate::env::Mono;
 use crate::peers::Arrival;
-use crate::shard::Layer;
+use crate::shard::{Layer, Shard, layer};
+use fast_path::state::FastPath;
 use gramme_core::limits::FALLBACK_AFTER_MS_MAX;
 use gramme_core::{PartitionId, Quorum};
 use gramme_wire::{Acks, Done, Failure, Put, Reason};
-use std::time::Duration;
-use tokio::sync::oneshot;
-
-use crate::shard::state::{FastPath, Repairs};
-use crate::shard::{Shard, layer};
+use repair::budget::Repairs;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::oneshot;
 
 layer! {
     /// A shard that runs gets, puts and listings across the replicas.

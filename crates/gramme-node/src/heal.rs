@@ -33,10 +33,14 @@ pub(crate) mod trees;
 
 use crate::request::Verify;
 use crate::shard::layer;
-use crate::shard::state::{Audits, Exchange, Holes, Outcomes, Transfers};
 use crate::strict::Strict;
+use closing::holes::Holes;
+use exchange::state::Exchange;
+use exchange::transfers::Transfers;
+use runner::outcomes::Outcomes;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use trees::queue::Audits;
 
 layer! {
     /// A shard that repairs and cleans up in the background.

@@ -7,11 +7,14 @@
 //! strict      strict buckets, on Raft
 //! transact    runs Redis commands in rounds, with locks
 //! coordinate  runs a get, put or listing across the replicas
-//! shard       the state of one shard, including that of its background tasks
+//! shard       the state that all layers above share
 //! peers       requests to other nodes, and failure detection
 //! replica     all changes to a partition's durable state
 //! store       write batches and the row cache
 //! ```
+//!
+//! From `shard` upwards, a layer has a handle with its own state, which dereferences to the handle below: [`Node`], `Membership`,
+//! `Healer`, `Strict`, `Transactor`, `Coordinator` and `Shard`.
 //!
 //! The other modules are basic types and clocks, which every layer may use.
 //!

@@ -30,6 +30,7 @@
 //! a node that is new or has lost its disk: it immediately reports the layout that the others use for reads ([`gramme_core::change::catch_up`]).
 
 pub(crate) mod bucket_gossip;
+mod change;
 pub(crate) mod cluster_gossip;
 pub(crate) mod commit;
 mod copies;
@@ -53,8 +54,10 @@ pub(crate) mod votes;
 use crate::heal::Healer;
 use crate::live::LiveLayouts;
 use crate::shard::layer;
-use crate::shard::state::{LayoutSwitch, RingChange, Startup};
+use change::RingChange;
 use gramme_core::paxos::Acceptor;
+use install::switch::LayoutSwitch;
+use startup::state::Startup;
 use std::rc::Rc;
 
 layer! {

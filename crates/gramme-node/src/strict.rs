@@ -82,12 +82,12 @@ pub(crate) use restore::{closed_groups, mark_recovery, mark_restored, restore, s
 pub(crate) use scripts::kill_script;
 pub(crate) use status::{best_survivor, locate, own_replica, statuses};
 
-use crate::env::Mono;
+use crate::env::{Fact, Mono, ShardTask};
 use crate::peers::refused;
 use crate::request::Findings;
-use crate::shard::Layer;
-use crate::shard::now_or_later;
+use crate::shard::{Layer, layer, now_or_later};
 use crate::signal::Signal;
+use crate::transact::Transactor;
 use disk::Disk;
 use futures_util::future::{Either, join_all, select};
 use gramme_core::strict::{GroupId, StrictBucket};
@@ -97,16 +97,12 @@ use gramme_wire::{PeerReply, PeerRequest, Reason};
 use raft::{Scope, Scoped};
 use replica::Replica;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
+use std::rc::Weak;
 use std::time::Duration;
 use tokio::sync::Mutex;
-
-use crate::env::{Fact, ShardTask};
-use crate::shard::layer;
-use crate::transact::Transactor;
-use std::collections::BTreeMap;
-use std::rc::Weak;
 use tokio::sync::oneshot;
 
 layer! {

@@ -4,8 +4,7 @@
 //! the same condition is applied. While nodes disagree about which home that is (during a failure or a network partition), the condition
 //! may hold for two writers at two coordinators. Both writes are then kept, as siblings.
 
-use crate::coordinate::Coordinator;
-use crate::coordinate::get;
+use crate::coordinate::{Coordinator, get};
 use crate::env::Mono;
 use crate::request::{Get, Got, Health};
 use gramme_core::bucket::Level;

@@ -4,10 +4,9 @@
 //! A batch handles only the case where all homes are up, and have no record of the key, not even a tombstone. The caller sends the other
 //! puts one by one, as [conditional writes](super::condition) with the same request ids.
 
-use crate::coordinate::Coordinator;
 use crate::coordinate::batch::split_for_peers;
 use crate::coordinate::latest::are_absent;
-use crate::coordinate::{BatchBuilder, Origin, WriteBatch};
+use crate::coordinate::{BatchBuilder, Coordinator, Origin, WriteBatch};
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::request::Health;

@@ -13,6 +13,7 @@
 
 mod get;
 mod put;
+pub(super) mod state;
 mod write_batch;
 
 pub(crate) use get::{get, get_string};
@@ -20,19 +21,18 @@ pub(crate) use put::put;
 pub(super) use put::{FastPut, begin_put};
 pub(crate) use write_batch::{BatchBuilder, WriteBatch};
 
-use crate::coordinate::Coordinator;
-use crate::coordinate::OVERDUE;
 use crate::coordinate::get::HEDGE_BURST;
 use crate::coordinate::spread::FILL_SEATS;
+use crate::coordinate::{Coordinator, OVERDUE};
 use crate::env::Mono;
 use crate::peers::{Detector, Gather, PeerOutcome, RequestKind, is_peer_failure, request_kind};
 use crate::request::Health;
 use crate::shard::Layer;
-use crate::shard::state::{AskedPeer, FastOp, FastRequest, PEERS_MAX, Stage};
 use gramme_core::limits::HEDGE_AFTER_MS_MIN;
 use gramme_core::{NodeId, PartitionId};
 use gramme_storage::EngineError;
 use gramme_wire::{Acks, Message, PeerReply, PeerRequest};
+use state::{AskedPeer, FastOp, FastRequest, PEERS_MAX, Stage};
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};

@@ -2,8 +2,7 @@
 //!
 //! That covers only what all homes have seen, and only while all of them reply. The caller deletes the remaining keys one by one.
 
-use crate::coordinate::Coordinator;
-use crate::coordinate::within;
+use crate::coordinate::{Coordinator, within};
 use crate::peers::Arrival;
 use crate::replica::Flush;
 use crate::request::{Flushed, Health};

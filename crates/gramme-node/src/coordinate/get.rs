@@ -12,19 +12,18 @@ mod replies;
 
 pub(super) use ahead::get_as_primary;
 
-use crate::coordinate::Coordinator;
 use crate::coordinate::choose::readers;
 use crate::coordinate::explain::Explain;
 use crate::coordinate::fast_path::Handover;
+use crate::coordinate::fast_path::state::{AskedPeer, FastOp};
 use crate::coordinate::outdated::{is_outdated, may_repeat};
-use crate::coordinate::{OVERDUE, acks};
+use crate::coordinate::{Coordinator, OVERDUE, acks};
 use crate::env::Mono;
 use crate::live::LiveLayouts;
 use crate::peers::{Gather, PeerOutcome, Step};
 use crate::probe::{Operation, Probe};
 use crate::request::{Get, Got};
 use crate::shard::local;
-use crate::shard::state::{AskedPeer, FastOp};
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
 use gramme_core::bucket::Mode;

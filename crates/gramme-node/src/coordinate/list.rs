@@ -1,9 +1,8 @@
 //! Lists one page of a partition's keys, merged from the pages of R replicas. If any of those pages were truncated, the merged page ends at
 //! the smallest of their last keys, because later keys would not have been read from all R replicas. The next page starts after that key.
 
-use crate::coordinate::Coordinator;
 use crate::coordinate::outdated::{is_outdated, may_repeat};
-use crate::coordinate::{OVERDUE, acks};
+use crate::coordinate::{Coordinator, OVERDUE, acks};
 use crate::env::Mono;
 use crate::live::LiveLayouts;
 use crate::peers::{PeerOutcome, Step};

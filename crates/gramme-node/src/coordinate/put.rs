@@ -9,12 +9,11 @@
 
 mod writing;
 
-use crate::coordinate::Coordinator;
 use crate::coordinate::explain::Explain;
 use crate::coordinate::fast_path::Handover;
 use crate::coordinate::get::get;
 use crate::coordinate::quorums::Need;
-use crate::coordinate::{condition, within};
+use crate::coordinate::{Coordinator, condition, within};
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::probe::Operation;

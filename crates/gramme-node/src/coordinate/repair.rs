@@ -3,11 +3,12 @@
 //! A shard runs one repair per key at a time, so a hundred readers of a stale key cause only one. It also limits its repairs overall, so
 //! that they cannot crowd out client requests. If it skips a repair, the next read or anti-entropy repairs the home.
 
+pub(super) mod budget;
+
 use crate::coordinate::Coordinator;
 use crate::peers::Step;
 use crate::probe::Probe;
-use crate::shard::Layer;
-use crate::shard::{fetch, local};
+use crate::shard::{Layer, fetch, local};
 use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record};

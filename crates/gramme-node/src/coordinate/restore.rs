@@ -5,14 +5,13 @@
 //! the dots of its writes, so restoring a backup twice changes nothing. A write that the homes have declared lost gets the
 //! [same new dot](crate::saved) in every restore.
 
-use crate::coordinate::Coordinator;
 use crate::coordinate::batch::{Batch, split_for_peers};
 use crate::coordinate::explain::Explain;
 use crate::coordinate::fast_path::forces_slow_path;
 use crate::coordinate::latest::are_absent;
 use crate::coordinate::quorums::{Need, Quorums};
 use crate::coordinate::spread::Spread;
-use crate::coordinate::{OVERDUE, get};
+use crate::coordinate::{Coordinator, OVERDUE, get};
 use crate::env::Mono;
 use crate::replica::Sent;
 use crate::request::{Get, Health, Restore};

@@ -11,6 +11,7 @@ mod reserve;
 
 use crate::coordinate::Coordinator;
 use crate::coordinate::explain::Explain;
+use crate::coordinate::fast_path::state::AskedPeer;
 use crate::coordinate::quorums::Quorums;
 use crate::coordinate::seats::{Need, Seats};
 use crate::env::Mono;
@@ -19,7 +20,6 @@ use crate::peers::{Gather, PeerOutcome, Step};
 use crate::probe::Probe;
 use crate::replica::Sent;
 use crate::request::Health;
-use crate::shard::state::AskedPeer;
 use gramme_core::limits::{COLLECTION_HINT_BYTES_MAX, FALLBACK_AFTER_MS_MAX};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Verdict};
 use gramme_wire::{PeerReply, PeerRequest, Reason};

@@ -1,14 +1,12 @@
 //! Handles the events that reach a shard, and runs its heartbeat.
 
-use crate::coordinate;
 use crate::data_state::DataState;
 use crate::env::{Event, Fact};
-use crate::front::Node;
-use crate::front::{regions, relay, serve};
+use crate::front::{Node, regions, relay, serve};
 use crate::heal::exchange::{self, refill};
 use crate::heal::{evict, handoff, trees};
 use crate::ring::{bucket_gossip, cluster_gossip, greetings, install, startup, steps, votes};
-use crate::transact;
+use crate::{coordinate, transact};
 use gramme_core::NodeId;
 use gramme_core::limits::FREEZE_MS;
 use gramme_core::locks::Address;

@@ -1,13 +1,12 @@
 //! Dispatches the calls that concern strict buckets, and keeps ordinary requests away from them.
 
-use crate::coordinate;
 use crate::env::Mono;
 use crate::front::Node;
 use crate::peers::Arrival;
 use crate::request::{BucketSize, Call, PartitionSizes, Request, Response};
 use crate::ring::startup;
 use crate::shard::Layer;
-use crate::{strict, transact};
+use crate::{coordinate, strict, transact};
 use futures_util::stream::{self, StreamExt};
 use gramme_commands::script::Query;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;

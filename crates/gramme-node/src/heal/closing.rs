@@ -24,6 +24,7 @@
 //! status` names the node.
 
 mod answer;
+pub(super) mod holes;
 mod lead;
 mod plan;
 mod regions;

@@ -23,6 +23,8 @@ mod purge;
 mod receive;
 pub(crate) mod refill;
 mod send;
+pub(super) mod state;
+pub(super) mod transfers;
 
 pub(crate) use compare::{on_digests, on_reply};
 pub(super) use pages::PullReceiver;
@@ -34,9 +36,9 @@ use crate::heal::Healer;
 use crate::replica::Replica;
 use crate::request::{Lag, Refilling};
 use crate::shard::Layer;
-use crate::shard::state::{Behind, Purpose};
 use gramme_core::limits::EXCHANGE_MS;
 use gramme_core::{NodeId, PartitionId, Seen};
+use state::{Behind, Purpose};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

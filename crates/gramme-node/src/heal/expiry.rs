@@ -7,14 +7,13 @@
 //!
 //! A node that is short of space also [removes expired values early](remove_early), so that they push out no live ones.
 
-use crate::caches;
-use crate::coordinate;
 use crate::heal::Healer;
 use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::request::Health;
 use crate::store::Pages;
 use crate::store::rows::{self, KIND_DUE};
+use crate::{caches, coordinate};
 use bytes::Bytes;
 use gramme_core::limits::{EXPIRY_HELD_BACK_MS, RECLAIM_SLICE_BYTES};
 use gramme_core::notifications::Event;

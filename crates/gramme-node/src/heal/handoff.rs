@@ -13,14 +13,12 @@
 //!
 //! Handoff does not wait until the node is idle, and a fallback never drops a store before all homes have confirmed.
 
-use crate::heal::Healer;
-use crate::heal::{closing, exchange};
+use crate::heal::{Healer, closing, exchange};
 use crate::probe::{Probe, Work};
 use crate::replica::HintStore;
 use crate::request::Health;
-use crate::shard::Layer;
-use crate::shard::fetch;
 use crate::shard::former::{next_page, pages_of, remove_rows};
+use crate::shard::{Layer, fetch};
 use crate::store::Standing::Requested;
 use crate::store::disk;
 use crate::store::rows::{self, KIND_HINT, KIND_HINT_ELEMENT, KIND_HINT_STORE, KIND_HINTS_SINCE};

@@ -18,14 +18,12 @@
 //! node. Only caches [go on without it](gramme_core::cache). Nothing is reclaimed while a pull session reads from this home: the receiver
 //! would miss a removed record, but still count its writes as seen.
 
-use crate::caches;
-use crate::heal::Healer;
-use crate::heal::{closing, exchange, expiry, regions, retention};
+use crate::heal::{Healer, closing, exchange, expiry, regions, retention};
 use crate::probe::{Probe, Work};
 use crate::replica::{EntryOutcome, Replica};
 use crate::store::Pages;
 use crate::store::rows::{self, KIND_DATA, KIND_DUE};
-use crate::transact;
+use crate::{caches, transact};
 use futures_util::future::join_all;
 use gramme_core::gossip::level::CACHE_FRONTIERS_FROM;
 use gramme_core::limits::{

@@ -1,5 +1,7 @@
 //! Runs the steps of recurring background tasks: retries them with backoff, and keeps their errors for `gramme repair status`.
 
+pub(super) mod outcomes;
+
 use crate::heal::Healer;
 use crate::probe::Probe;
 use crate::request::TaskStatus;

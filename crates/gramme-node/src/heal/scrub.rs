@@ -3,9 +3,8 @@
 //!
 //! Strict buckets scrub their own rows.
 
-use crate::heal::Healer;
-use crate::heal::runner;
 use crate::heal::trees::scan::{self, Scanned};
+use crate::heal::{Healer, runner};
 use crate::probe::Work;
 use crate::request::Findings;
 use crate::store::rows::{self, KIND_DATA, KIND_ELEMENT, KIND_HINT, KIND_HINT_ELEMENT};

@@ -15,12 +15,12 @@
 //! any other records from a peer.
 
 pub(crate) mod audit;
+pub(super) mod queue;
 pub(crate) mod repair;
 pub(crate) mod roots;
 pub(crate) mod scan;
 
-use crate::heal::Healer;
-use crate::heal::scrub;
+use crate::heal::{Healer, scrub};
 use futures_util::future::{FutureExt, join};
 use gramme_core::limits::TREE_CHECKPOINT_MS;
 use std::time::Duration;

@@ -12,8 +12,7 @@
 //! and entries about nodes that were removed long ago.
 
 use crate::probe::Probe;
-use crate::ring::Membership;
-use crate::ring::{bucket_gossip, notifications, startup, steps, upgrade, users, votes};
+use crate::ring::{Membership, bucket_gossip, notifications, startup, steps, upgrade, users, votes};
 use crate::shard::state::row;
 use crate::store::rows::{self, KIND_CLUSTER};
 use gramme_core::NodeId;

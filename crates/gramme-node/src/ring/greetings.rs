@@ -7,8 +7,7 @@
 use crate::env::{Fact, Mono};
 use crate::heal::regions::reply;
 use crate::request::{Contact, Contacts, Health};
-use crate::ring::Membership;
-use crate::ring::{bucket_gossip, cluster_gossip, stage, strict_regions, upgrade};
+use crate::ring::{Membership, bucket_gossip, cluster_gossip, stage, strict_regions, upgrade};
 use crate::shard::Layer;
 use crate::shard::state::Remote;
 use bytes::Bytes;

@@ -4,6 +4,8 @@
 //! Invariant: whichever layouts a request uses, the replicas that they assign to this shard are open. While the disk is full or unreadable,
 //! the shard waits.
 
+pub(super) mod switch;
+
 use crate::env::Fact;
 use crate::heal::exchange;
 use crate::live::{LiveLayouts, NewLayouts};

@@ -1,8 +1,7 @@
 //! Changes the cluster's keyspace notification setting. It is a gossip entry, so the last write wins.
 
 use crate::peers::Step;
-use crate::ring::Membership;
-use crate::ring::cluster_gossip;
+use crate::ring::{Membership, cluster_gossip};
 use gramme_core::NodeId;
 use gramme_core::gossip::level::GROUPS_FROM;
 use gramme_core::gossip::{Entry, Name};

@@ -2,8 +2,7 @@
 //! gossiped. If a change is declined, for example because it names an unknown node, nothing is staged and the error says why.
 
 use crate::request::{ChangeRequest, Health, Planned};
-use crate::ring::Membership;
-use crate::ring::{cluster_gossip, commit, copies, region_changes};
+use crate::ring::{Membership, cluster_gossip, commit, copies, region_changes};
 use gramme_core::gossip::level::COPIES_FROM;
 use gramme_core::gossip::{Entry, Name, NodeFact};
 use gramme_core::layout::plan::{self, BadPlan, min_zones};

@@ -7,6 +7,8 @@
 //! That peer may be empty too. So a node also remembers the strict buckets outside its data directory. It refuses those that it has
 //! *forgotten* until it has their layout again, or all members turn out to have lost it.
 
+pub(super) mod state;
+
 use super::stage;
 use crate::env::Fact;
 use crate::probe::Probe;

@@ -6,8 +6,7 @@
 
 use crate::env::Fact;
 use crate::request::Health;
-use crate::ring::Membership;
-use crate::ring::{cluster_gossip, stage};
+use crate::ring::{Membership, cluster_gossip, stage};
 use gramme_core::gossip::level::{ALL_COMMANDS_FROM, LEVEL, Levels, features_of, founded_level_of, level_of};
 use gramme_core::gossip::{Entry, Gossip, Name, NodeFact};
 use gramme_core::paxos::Decree;

@@ -1,8 +1,7 @@
 //! Changes the users of the cluster, and passes them to the runtime. [`gramme_core::gossip::user::join`] merges concurrent changes.
 
 use crate::env::Accounts;
-use crate::ring::Membership;
-use crate::ring::{cluster_gossip, stage};
+use crate::ring::{Membership, cluster_gossip, stage};
 use gramme_core::gossip::level::USER_EDITS_FROM;
 use gramme_core::gossip::user::{User, is_user_name};
 use gramme_core::gossip::{Entry, Gossip, Name};

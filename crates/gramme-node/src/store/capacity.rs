@@ -2,7 +2,7 @@
 //!
 //! The engine reports when only its reserve is left, and the environment when memory is full. From then on the store refuses every change
 //! that grows a record. Deletes, expiry and TTL changes continue, as do the few rows that a node writes about itself. So the users of a
-//! full cluster can still empty it. The changes of rounds are checked before their commit instead (`transact/refusals.rs`).
+//! full cluster can still empty it. The changes of rounds are checked before their commit instead (`transact/primary/refusals.rs`).
 
 use super::{Store, disk};
 use crate::caches;

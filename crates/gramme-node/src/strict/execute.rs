@@ -2,7 +2,8 @@
 
 use super::records::Records;
 use crate::strict::Strict;
-use crate::transact::thread::{self, Call};
+use crate::transact::executor::thread;
+use crate::transact::executor::thread::Call;
 use crate::transact::{GUESSING_EXECUTIONS_MAX, conditions, empty_grant, execute_on_shard};
 use bytes::Bytes;
 use gramme_commands::round::{Conditions, Executed, Outcome, Outside, Program};

@@ -18,7 +18,7 @@ use crate::probe::Probe;
 use crate::store::rows::{self, KIND_DUE, KIND_STRICT_BUCKET};
 use crate::strict::Strict;
 use crate::transact::announce_work;
-use crate::transact::regions::publish_in_all_regions;
+use crate::transact::door::regions::publish_in_all_regions;
 use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::limits::elements_ms;

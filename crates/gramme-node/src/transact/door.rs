@@ -2,13 +2,28 @@
 //!
 //! An executor needs the door's claim to commit a run, and the door grants one claim at a time. While no executor holds the claim, the door
 //! may resend the run elsewhere, or report `not_applied`. A remote executor requests the claim with a proposal, which the door
-//! [finishes](super::finish) if it loses the executor.
+//! [finishes](finish) if it loses the executor.
+//!
+//! ```text
+//! finish    finishes a proposal whose executor is lost
+//! strings   GET and SET, which need a round only if their key is locked
+//! forward   passes a SET to its primary
+//! regions   sends a run to the region that runs its database's commands
+//! delivery  puts back the elements of blocking pops that miss their client
+//! ```
 
-use super::read::latest_for_primary;
-use super::{announce_work, delivery, finish, regions, send_to_partition};
+pub(super) mod delivery;
+pub(super) mod finish;
+pub(super) mod forward;
+pub(crate) mod regions;
+pub(super) mod state;
+pub(super) mod strings;
+
+use super::announce_work;
+use super::primary::read::latest_for_primary;
+use super::send::send_to_partition;
 use crate::env::Mono;
 use crate::peers::Arrival;
-use crate::shard::state::{Accepted, Guard, RunUpdate, Submitted};
 use crate::transact::Transactor;
 use gramme_commands::round::{Route, is_put_back, route};
 use gramme_core::gossip::level::COUNTERS_FROM;
@@ -17,6 +32,7 @@ use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, Outcome, PartitionId};
 use gramme_wire::transact::{Claim, DoorCopy, End, FirstAttempt, Proposal, Ran, Run, Transact, Vote};
 use gramme_wire::{Failure, Reason};
+use state::{Accepted, Guard, RunUpdate, Submitted};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -72,7 +88,7 @@ pub(super) async fn submit_after(
     let deadline = now + Duration::from_millis(allowed_ms(node, &route, work_ms));
     if route.queue.is_none()
         && bytes <= RUN_RESENT_BYTES_MAX
-        && node.rounds.contention.is_high(now)
+        && node.executor.contention.is_high(now)
         && !is_put_back(&run)
     {
         route.queue = run.commands.first().and_then(|command| Key::new(command.bucket(), SHARED_QUEUE).ok());
@@ -90,7 +106,7 @@ pub(super) async fn submit_after(
         update: None,
         waker: None,
     };
-    node.rounds.submitted.borrow_mut().insert(id, submitted);
+    node.door.submitted.borrow_mut().insert(id, submitted);
     node.locks.keep_ticking();
     Submission { node, id, route, run: Arc::new(run), first_attempt, deadline }.finish().await
 }
@@ -190,7 +206,7 @@ impl Submission<'_> {
     fn with_state<T>(&self, access: impl FnOnce(&mut Submitted) -> T) -> T {
         access(
             self.node
-                .rounds
+                .door
                 .submitted
                 .borrow_mut()
                 .get_mut(&self.id)
@@ -213,7 +229,7 @@ fn wait<T>(submitted: &mut Submitted, cx: &std::task::Context<'_>) -> Poll<T> {
 
 impl Drop for Submission<'_> {
     fn drop(&mut self) {
-        self.node.rounds.submitted.borrow_mut().remove(&self.id);
+        self.node.door.submitted.borrow_mut().remove(&self.id);
     }
 }
 
@@ -237,36 +253,36 @@ pub(super) fn claim(node: &Transactor, from: Address, round: u64, claims: Vec<Cl
 
 /// Handles a request for claims that comes with a proposal. The door accepts the proposal if it can grant all of them.
 pub(super) fn propose(node: &Transactor, from: Address, proposal: Arc<Proposal>, runs: Vec<(Claim, Ran)>) {
-    let (owner, now, rounds) = (proposal.commit.owner, node.env.now(), &node.rounds);
+    let (owner, now) = (proposal.commit.owner, node.env.now());
     // This is a duplicate, or a poll has overtaken it and aborted the proposal.
-    if rounds.votes.borrow().knows(owner) {
+    if node.failover.votes.borrow().knows(owner) {
         return;
     }
     let mut tickets = Vec::with_capacity(runs.len());
     for (claim, ran) in runs {
         let (id, ticket) = (claim.id, claim.ticket);
         let is_granted = grant_claim(node, from, claim);
-        if let Some(submitted) = rounds.submitted.borrow_mut().get_mut(&id).filter(|_| is_granted) {
+        if let Some(submitted) = node.door.submitted.borrow_mut().get_mut(&id).filter(|_| is_granted) {
             submitted.accepted = Some(Accepted { proposal: proposal.clone(), ran, at: now });
         }
         tickets.push((ticket, is_granted));
     }
     if tickets.iter().any(|(_, is_granted)| !is_granted) {
-        rounds.votes.borrow_mut().cast(owner, Vote::Abort, true, now);
+        node.failover.votes.borrow_mut().cast(owner, Vote::Abort, true, now);
     } else {
-        rounds.votes.borrow_mut().accept(owner, now);
+        node.failover.votes.borrow_mut().accept(owner, now);
     }
     delivery::reply_to_claim(node, from, Transact::Claimed { round: owner.round, tickets });
 }
 
 fn grant_claim(node: &Transactor, executor: Address, Claim { id, ticket, taken }: Claim) -> bool {
-    let Some(arrival) = node.rounds.submitted.borrow().get(&id).map(|submitted| submitted.arrival) else {
+    let Some(arrival) = node.door.submitted.borrow().get(&id).map(|submitted| submitted.arrival) else {
         return false;
     };
     // While this node was frozen, the client may have given up and written elsewhere.
     let is_stale = node.may_have_waited(arrival) && !node.reach.borrow().is_busy(node.env.now());
     let is_abandoned = node.is_abandoned(arrival);
-    let mut runs = node.rounds.submitted.borrow_mut();
+    let mut runs = node.door.submitted.borrow_mut();
     let Some(submitted) = runs.get_mut(&id) else { return false };
     let has_ended =
         matches!(submitted.update, Some(RunUpdate::Ran(_) | RunUpdate::Lost | RunUpdate::TimedOut));
@@ -287,7 +303,7 @@ fn grant_claim(node: &Transactor, executor: Address, Claim { id, ticket, taken }
 
 /// Handles an executor's final result for a run.
 pub(super) fn ran(node: &Transactor, from: Address, id: u64, ticket: u64, result: Result<Ran, Box<Failure>>) {
-    let mut runs = node.rounds.submitted.borrow_mut();
+    let mut runs = node.door.submitted.borrow_mut();
     let Some(submitted) = runs.get_mut(&id) else { return };
     submitted.failed_tickets.extend(result.is_err().then_some((from, ticket)));
     if submitted.claim.is_some_and(|claim| claim != (from, ticket)) {

@@ -2,11 +2,11 @@
 
 use super::{Client, forces_slow_path, on_own_durable, other_homes, send_to_peers};
 use crate::coordinate::Coordinator;
+use crate::coordinate::fast_path::state::{AskedPeer, FastOp, FastRequest, Stage};
 use crate::coordinate::get::{self as general};
 use crate::env::Mono;
 use crate::probe::{Operation, Probe};
 use crate::request::{Get, Got};
-use crate::shard::state::{AskedPeer, FastOp, FastRequest, Stage};
 use crate::store::StoredRecord;
 use gramme_commands::{Current, get_reply};
 use gramme_core::codec::mark_of;

@@ -2,6 +2,7 @@
 
 use super::{Client, forces_slow_path, on_own_durable, other_homes, poll_once, send_to_peers};
 use crate::coordinate::Coordinator;
+use crate::coordinate::fast_path::state::{AskedPeer, FastOp, FastRequest, PEERS_MAX, Stage, Written};
 use crate::coordinate::put::{Origin, builds_on, check};
 use crate::env::Mono;
 use crate::live::LiveLayouts;
@@ -9,7 +10,6 @@ use crate::peers::Arrival;
 use crate::probe::Operation;
 use crate::replica::{Minted, Replica, Sent};
 use crate::shard::local;
-use crate::shard::state::{AskedPeer, FastOp, FastRequest, PEERS_MAX, Stage, Written};
 use crate::store::BatchId;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::limits::IN_FLIGHT_MAX;

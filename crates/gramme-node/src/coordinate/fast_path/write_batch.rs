@@ -3,10 +3,9 @@
 
 use super::forces_slow_path;
 use super::put::LocalPut;
-use crate::coordinate::Coordinator;
-use crate::coordinate::OVERDUE;
 use crate::coordinate::batch::{Batch, split_for_peers};
 use crate::coordinate::put::{self, Origin, Writing};
+use crate::coordinate::{Coordinator, OVERDUE};
 use crate::env::Mono;
 use crate::peers::merge_reply;
 use crate::probe::Operation;

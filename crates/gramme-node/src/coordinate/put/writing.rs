@@ -3,6 +3,7 @@
 use crate::coordinate::Coordinator;
 use crate::coordinate::explain::Explain;
 use crate::coordinate::fast_path::Handover;
+use crate::coordinate::fast_path::state::{AskedPeer, FastRequest, PEERS_MAX, Written};
 use crate::coordinate::quorums::{Need, Quorums};
 use crate::coordinate::spread::{FILL_SEATS, Spread};
 use crate::env::Mono;
@@ -10,7 +11,6 @@ use crate::live::LiveLayouts;
 use crate::peers::{Gather, merge_reply};
 use crate::replica::Minted;
 use crate::shard::local;
-use crate::shard::state::{AskedPeer, FastRequest, PEERS_MAX, Written};
 use crate::store::Standing;
 use gramme_core::{Key, Outcome, PartitionId, Verdict};
 use gramme_wire::{Done, Failure, PeerReply, Reason};

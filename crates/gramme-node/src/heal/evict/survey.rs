@@ -1,8 +1,7 @@
 //! Measures what the evictable keys of a shard's partitions use, and picks candidates among the oldest of them.
 
 use crate::caches::{self, CacheUsage, Space};
-use crate::heal::Healer;
-use crate::heal::reclaim;
+use crate::heal::{Healer, reclaim};
 use crate::replica::{Lru, Replica, Rows};
 use gramme_core::gossip::level::CACHE_FRONTIERS_FROM;
 use gramme_core::limits::EVICTED_TOGETHER_MAX;

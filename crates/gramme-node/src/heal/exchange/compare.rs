@@ -6,14 +6,12 @@
 //! Under load, writes in flight mean that two clocks are rarely equal. So a home pulls only if it still lacks something that it lacked in
 //! the previous round. On a new connection it pulls immediately.
 
-use crate::heal::Healer;
-use crate::heal::closing;
+use crate::heal::exchange::state::Purpose;
 use crate::heal::exchange::{receive, refill};
+use crate::heal::{Healer, closing};
 use crate::probe::Probe;
 use crate::replica::Replica;
-use crate::shard::Layer;
-use crate::shard::now_or_later;
-use crate::shard::state::Purpose;
+use crate::shard::{Layer, now_or_later};
 use gramme_core::limits::{EXCHANGE_MS, SERVED_MAX};
 use gramme_core::{Frontier, NodeId, PartitionId};
 use gramme_wire::{Compared, Difference, Digest, Message, PeerReply, PeerRequest};

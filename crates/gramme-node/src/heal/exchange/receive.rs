@@ -10,10 +10,9 @@
 //! one per partition from other homes. If either side has clients, each page waits for a slice of the background budget.
 
 use super::pages::{PullReceiver, PullStats};
-use crate::heal::Healer;
-use crate::heal::closing;
 use crate::heal::exchange::refill;
 use crate::heal::regions::pace;
+use crate::heal::{Healer, closing};
 use crate::memory::Pressure;
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;

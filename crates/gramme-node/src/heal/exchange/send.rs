@@ -8,10 +8,10 @@
 
 use crate::data_state::DataState;
 use crate::heal::Healer;
+use crate::heal::exchange::state::Session;
 use crate::heal::regions::pace;
 use crate::probe::Probe;
 use crate::replica::HintGuard;
-use crate::shard::state::Session;
 use crate::store::disk;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
 use bytes::Bytes;

@@ -11,8 +11,7 @@
 
 use super::verify::{DoubtfulPages, lacking_at};
 use super::{complete_home, healthy_homes_ahead, push, requests};
-use crate::heal::Healer;
-use crate::heal::runner;
+use crate::heal::{Healer, runner};
 use crate::probe::Probe;
 use crate::shard::state::Remote;
 use crate::store::disk;

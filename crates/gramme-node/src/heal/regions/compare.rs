@@ -5,8 +5,7 @@
 //! reporting region has linked. Otherwise a value could reach a third region, and its delete be forgotten here before that region is linked.
 
 use super::{complete_home, healthy_homes_ahead, pull, reply, third};
-use crate::heal::Healer;
-use crate::heal::{closing, reclaim};
+use crate::heal::{Healer, closing, reclaim};
 use crate::replica::Replica;
 use crate::shard::Layer;
 use crate::shard::state::{Missed, PartitionLink, Remote};

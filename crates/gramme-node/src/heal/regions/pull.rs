@@ -5,9 +5,8 @@
 //! values against that frontier, and those of [third regions](third) too.
 
 use super::{complete_home, third, verify};
-use crate::heal::Healer;
-use crate::heal::closing;
 use crate::heal::exchange::{self, PullReceiver, waits_for_memory};
+use crate::heal::{Healer, closing};
 use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::shard::Layer;

@@ -4,8 +4,7 @@
 //! A command only starts the work. The work runs at the pace of all background work, and the status shows its progress.
 
 use crate::env::Mono;
-use crate::heal::Healer;
-use crate::heal::{exchange, runner, scrub};
+use crate::heal::{Healer, exchange, runner, scrub};
 use crate::probe::Work;
 use crate::replica::AuditState;
 use crate::request::{AuditsStatus, Findings, PartitionRepair, PeerRepair, RepairStatus, Verify};

@@ -4,8 +4,7 @@
 //! A shard scans one partition at a time, and each page is charged to the background budget. An unreadable row is counted and skipped, so
 //! it blocks neither the tree nor the other rows.
 
-use crate::heal::Healer;
-use crate::heal::runner;
+use crate::heal::{Healer, runner};
 use crate::probe::{Probe, Work};
 use crate::replica::Footprint;
 use crate::request::Findings;

@@ -1,0 +1,168 @@
+//! Forwards a SET from its door to the key's primary.
+//!
+//! If the door is a home and W is 2, the primary replies as soon as its own copy is durable, and the door counts its own copy as the
+//! second. That takes one round trip instead of two.
+
+use super::strings::begin_as_primary;
+use crate::coordinate::{self, confirm, within};
+use crate::env::Mono;
+use crate::peers::{Arrival, PeerOutcome, Step};
+use crate::probe::Probe;
+use crate::request::{Get, Restore};
+use crate::transact::Transactor;
+use crate::transact::failover::deposed;
+use crate::transact::failover::watch::unless_lost;
+use gramme_core::bucket::Level;
+use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
+use gramme_core::{Dot, Frontier, Key, NodeId, PartitionId};
+use gramme_wire::transact::Receipt;
+use gramme_wire::{Failure, PeerReply, PeerRequest, Put, Reason};
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The door's side: sends the SET to the primary, and waits until W nodes have it.
+pub(in crate::transact) async fn forward(
+    node: &Transactor,
+    partition: PartitionId,
+    primary: NodeId,
+    put: &Put,
+    arrival: Arrival,
+    deadline: Mono,
+) -> Result<Receipt, Failure> {
+    if node.may_have_waited(arrival) {
+        return Err(Failure::not_applied(Reason::Frozen));
+    }
+    if deposed::notify(node, primary) {
+        return Err(Failure::not_applied(Reason::Locked));
+    }
+    let depositions = deposed::count(node, primary);
+    // The primary must not start the write after this node has given up on it, or it would hide later writes.
+    let sent_at = node.env.now();
+    let begin_by = sent_at + node.timeouts().silence();
+    let mut gather = node.routes.open(partition, begin_by);
+    gather.ask(primary, PeerRequest::Set { put: Box::new(put.clone()) });
+    let reply = std::future::poll_fn(|cx| gather.poll_reply(cx));
+    let reply = unless_lost(node, primary, deadline + node.timeouts().silence(), reply).await;
+    match reply {
+        Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Stored { dot }))) => {
+            // If the primary's sync was slow, this node's probably is too.
+            let timeout = OWN_COPY_TIMEOUT_MIN.max(node.env.now().since(sent_at));
+            let receipt = await_second_copy(node, partition, &put.key, dot, timeout, deadline).await;
+            if deposed::count(node, primary) == depositions {
+                receipt
+            } else {
+                Err(Failure::maybe_applied(Reason::Locked))
+            }
+        }
+        Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Forward { result }))) => {
+            result.map(|done| Receipt::new(partition, &done)).map_err(|failure| *failure)
+        }
+        Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Refused { failure }))) => Err(*failure),
+        Some(Step::Outcome(_, PeerOutcome::Unsent)) => Err(Failure::not_applied(Reason::Locked)),
+        _ => {
+            drop(gather);
+            Box::pin(finish_unanswered(node, partition, put)).await
+        }
+    }
+}
+
+/// Completes a SET whose primary has not replied, if other clients may have seen it. Running it again would undo the writes that have built
+/// on it. Otherwise fails as `Locked`, so that the door runs it in a round.
+async fn finish_unanswered(node: &Transactor, partition: PartitionId, put: &Put) -> Result<Receipt, Failure> {
+    let env = &node.env;
+    let get = Get { r: Some(Level::Quorum), ..Get::new(put.key.clone()) };
+    let got = coordinate::get(node, partition, get, env.now() + node.timeouts().silence()).await;
+    let locked = || Failure::maybe_applied(Reason::Locked);
+    let record = got.map_err(|_| locked())?.record;
+    let is_current = |dot| record.last_written().is_some_and(|last| last.dot == dot);
+    let dot =
+        put.find_in(&record).filter(|&dot| dot == Dot::default() || is_current(dot)).ok_or_else(locked)?;
+    let (restore, deadline) =
+        (Restore { key: put.key.clone(), record }, env.now() + node.timeouts().request());
+    let acks =
+        coordinate::restore(node, restore, put.w, (&Frontier::none(), Default::default()), deadline).await;
+    let copies = acks.map_err(|_| Failure::maybe_applied(Reason::Unavailable))?.total();
+    Ok(Receipt {
+        partition,
+        incarnation: dot.incarnation,
+        first: dot.n,
+        last: dot.n,
+        copies,
+        durable: copies,
+    })
+}
+
+/// Waits until a home other than the primary has the write on disk. That is nearly always this node. If its copy is late, asks the others.
+async fn await_second_copy(
+    node: &Transactor,
+    partition: PartitionId,
+    key: &Key,
+    Dot { incarnation, n }: Dot,
+    mut timeout: Duration,
+    deadline: Mono,
+) -> Result<Receipt, Failure> {
+    let receipt = Receipt { partition, incarnation, first: n, last: n, copies: 2, durable: 2 };
+    loop {
+        let until = node.env.now() + timeout;
+        let own_copy = await_own_copy(node, partition, key, Dot::new(incarnation, n), until);
+        if within(node, until, own_copy).await == Some(true) {
+            return Ok(receipt);
+        }
+        node.env.probe(Probe::OwnCopyLate);
+        let until = node.env.now() + 2 * timeout;
+        if Box::pin(confirm(node, receipt, 2, until)).await >= 2 {
+            return Ok(receipt);
+        }
+        if node.env.now() >= deadline {
+            return Err(Failure::maybe_applied(Reason::Unavailable));
+        }
+        node.env.sleep_until(until).await;
+        timeout = (2 * timeout).min(node.timeouts().silence());
+    }
+}
+
+/// Returns whether this home has the write on disk. Waits until `until` for the write to arrive.
+async fn await_own_copy(node: &Transactor, partition: PartitionId, key: &Key, dot: Dot, until: Mono) -> bool {
+    let Some(home) = node.home(partition) else { return false };
+    let (store, row) = (&node.store, home.row(key));
+    while !home.seen().has(dot) {
+        if !store.watch(&row).next(until).await {
+            return false;
+        }
+    }
+    store.check().is_ok() && store.wait(store.batch_of(&row)).await.is_ok()
+}
+
+/// The primary's side: coordinates a SET that `door` has forwarded.
+pub(crate) async fn set_for_peer(
+    node: &Transactor,
+    door: NodeId,
+    partition: PartitionId,
+    put: Put,
+    arrival: Arrival,
+    respond: impl FnOnce(PeerReply) + 'static,
+) {
+    let _in_flight = node.track_in_flight();
+    let deadline = arrival.at + node.timeouts().request() + node.extra_time();
+    let write = match begin_as_primary(node, partition, &put, arrival, deadline).await {
+        Ok(write) => write,
+        Err(failure) => return respond(PeerReply::Forward { result: Err(Box::new(failure)) }),
+    };
+    let respond = Rc::new(Cell::new(Some(respond)));
+    if let Some((dot, batch)) = write.completed_by(door) {
+        let respond = respond.clone();
+        node.store.when_durable(batch, move |synced| {
+            if let Some(respond) = synced.ok().and_then(|()| respond.take()) {
+                respond(PeerReply::Stored { dot });
+            }
+        });
+    }
+    let result = write.finish().await;
+    if let Some(respond) = respond.take() {
+        respond(PeerReply::Forward { result: result.map(Box::new).map_err(Box::new) });
+    }
+}
+
+/// A door waits at least this long for its own copy before it asks the other homes.
+const OWN_COPY_TIMEOUT_MIN: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MIN);

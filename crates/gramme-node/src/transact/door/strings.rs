@@ -1,0 +1,170 @@
+//! GET and SET, which skip rounds unless their key is locked (`docs/rounds.md#get-and-set`).
+//!
+//! A GET includes the primary in its quorum. Otherwise one GET could see a transaction's first key changed, and the next its second key
+//! unchanged. A SET is coordinated by the primary. At another home, it could land between a script's read and its write, and be lost.
+
+use super::forward::forward;
+use super::{submit, submit_after};
+use crate::coordinate::{self, Origin, PendingWrite};
+use crate::env::Mono;
+use crate::peers::Arrival;
+use crate::request::Get;
+use crate::transact::Transactor;
+use crate::transact::failover::deposed;
+use bytes::Bytes;
+use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
+use gramme_core::record::checksum;
+use gramme_core::{Content, Key, Outcome, PartitionId, RequestId};
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::{Command, FirstAttempt, Ran, Receipt, Run};
+use gramme_wire::{Failure, Op, Put, Reason};
+
+pub(crate) async fn get(
+    node: &Transactor,
+    partition: PartitionId,
+    get: Get,
+    deadline: Mono,
+) -> Result<Reply, Failure> {
+    let (key, r) = (get.key.clone(), get.r);
+    let (settings, n) = (node.settings(key.bucket()), node.live.borrow().reads().n());
+    let count = |level: Level| level.resolve(n).unwrap_or(n);
+    // A client whose quorums do not overlap has chosen speed over consistency.
+    let is_strict = count(r.unwrap_or(settings.r)) + count(settings.w) > n;
+    let primary = node.first_reachable(partition, &[]).filter(|_| is_strict);
+    let skips_round = primary.is_none_or(|primary| match primary == node.id() {
+        true => node.may_read_unlocked(partition, &key),
+        false => !node.is_silent(primary) && !deposed::notify(node, primary),
+    });
+    if skips_round && node.commands_region(key.bucket()).is_none() {
+        let (_in_flight, resignations) = (node.track_in_flight(), node.locks.resignations.get());
+        match coordinate::get_string(node, partition, get, primary, deadline).await {
+            Ok(_) if primary == Some(node.id()) && node.locks.resignations.get() != resignations => {}
+            Ok(reply) => return Ok(reply),
+            // This node may have just started, and not have contacted enough homes yet. Fall back to a round, in which the primary reads
+            // the key.
+            Err(Failure { reason: Reason::Unproven(_), .. }) if primary.is_some() => {}
+            Err(failure) if failure.reason != Reason::Locked => return Err(failure),
+            Err(_) => {}
+        }
+    }
+    let arrival = Arrival::from_here(node.env.now());
+    Box::pin(get_in_run(&key, r, async |run| submit(node, run, arrival, None).await)).await
+}
+
+pub(crate) async fn get_in_run(
+    key: &Key,
+    r: Option<Level>,
+    submit: impl AsyncFnOnce(Run) -> Result<Ran, Failure>,
+) -> Result<Reply, Failure> {
+    let run = Run { r, ..single_command_run(key, "GET", [])? };
+    Ok(only_reply(submit(run).await?)?.0)
+}
+
+pub(crate) async fn set(
+    node: &Transactor,
+    partition: PartitionId,
+    mut put: Put,
+    arrival: Arrival,
+    deadline: Mono,
+) -> Result<Option<Receipt>, Failure> {
+    put.request = RequestId::for_blind_set(node.env.random());
+    let in_flight = node.track_in_flight();
+    let result = match node.first_reachable(partition, &[]).filter(|&primary| primary != node.id()) {
+        _ if node.commands_region(put.key.bucket()).is_some() => Err(Failure::not_applied(Reason::Locked)),
+        None => match begin_as_primary(node, partition, &put, arrival, deadline).await {
+            Ok(write) => write.finish().await.map(|done| Receipt::new(partition, &done)),
+            Err(failure) => Err(failure),
+        },
+        Some(primary) => Box::pin(forward(node, partition, primary, &put, arrival, deadline)).await,
+    };
+    drop(in_flight);
+    let outcome = match result {
+        Ok(receipt) => return Ok(Some(receipt)),
+        // The key is locked, another region runs the command, or the primary is lost, deposed or cannot store anything.
+        Err(failure) if matches!(failure.reason, Reason::Locked | Reason::Unexpected) => failure.outcome,
+        Err(failure) if failure.outcome == Outcome::NotApplied && failure.reason.retryable() => {
+            failure.outcome
+        }
+        Err(failure) => return Err(failure),
+    };
+    // A first attempt that has not been replaced could return after a later SET, and win by its timestamp.
+    let first_attempt = match (&put.op, outcome) {
+        (Op::Set(value), Outcome::MaybeApplied) => {
+            Some((put.request, checksum(&Content::Value(value.clone()))))
+        }
+        _ => None,
+    };
+    let submit = async |run| match first_attempt {
+        Some(_) => submit_after(node, FirstAttempt(first_attempt), run, arrival, None).await,
+        None => submit(node, run, arrival, None).await,
+    };
+    let result = Box::pin(set_in_run(put, submit)).await;
+    result.map_err(|failure| Failure { outcome: failure.outcome.max(outcome), ..failure })
+}
+
+pub(crate) async fn set_in_run(
+    put: Put,
+    submit: impl AsyncFnOnce(Run) -> Result<Ran, Failure>,
+) -> Result<Option<Receipt>, Failure> {
+    let Op::Set(value) = put.op else { return Err(Failure::invalid("a SET must have a value")) };
+    let expiry = match (put.expires_ms, put.ttl_ms) {
+        (Some(at), _) => Some(("PXAT", at)),
+        (None, ttl_ms) => ttl_ms.filter(|&ms| ms > 0).map(|ms| ("PX", ms)),
+    };
+    let options = expiry.into_iter().flat_map(|(name, ms)| [Bytes::from(name), ms.to_string().into()]);
+    let run = Run { w: put.w, ..single_command_run(&put.key, "SET", [value].into_iter().chain(options))? };
+    match only_reply(submit(run).await?)? {
+        (Reply::Error(text) | Reply::Unsupported(text), _) => {
+            Err(Failure::invalid(text.trim_start_matches("ERR ")))
+        }
+        (_, receipt) => Ok(receipt),
+    }
+}
+
+/// Stores a SET at its primary, and sends it to the other homes.
+pub(in crate::transact) async fn begin_as_primary<'n>(
+    node: &'n Transactor,
+    partition: PartitionId,
+    put: &Put,
+    arrival: Arrival,
+    deadline: Mono,
+) -> Result<PendingWrite<'n>, Failure> {
+    let lacks_quorum = || {
+        let w = put.w.unwrap_or_else(|| node.settings(put.key.bucket()).w);
+        coordinate::can_reach_w(node, partition, w).is_err()
+    };
+    if !node.may_overwrite(partition, &put.key)
+        || !node.is_fit()
+        || node.reach.borrow().has_silent_peers() && lacks_quorum()
+    {
+        return Err(Failure::not_applied(Reason::Locked));
+    }
+    coordinate::begin_as_primary(node, partition, put, Origin::Client(arrival), deadline).await
+}
+
+/// Builds a run with a single command on one key.
+fn single_command_run(
+    key: &Key,
+    name: &'static str,
+    args: impl IntoIterator<Item = Bytes>,
+) -> Result<Run, Failure> {
+    let database = BUCKETS_OF_DATABASES.iter().position(|bucket| *bucket == key.bucket());
+    let database = database.ok_or_else(|| Failure::invalid("the bucket is not a Redis database"))?;
+    let words = [Bytes::from(name), Bytes::copy_from_slice(key.key())].into_iter().chain(args).collect();
+    Ok(Run::pipeline(vec![Command::new(database as u8, words)]))
+}
+
+fn only_reply(mut ran: Ran) -> Result<(Reply, Option<Receipt>), Failure> {
+    match ran.replies.pop() {
+        Some(Reply::Failed(failure)) => Err(*failure),
+        Some(reply) => {
+            // As a range, the receipt says that other clients may have shared the write.
+            let widen = |receipt: Receipt| Receipt {
+                first: receipt.first - u64::from(ran.is_shared && receipt.first > 1),
+                ..receipt
+            };
+            Ok((reply, ran.receipts.pop().map(widen)))
+        }
+        None => Err(Failure::maybe_applied(Reason::Unavailable)),
+    }
+}

@@ -1,0 +1,274 @@
+//! Commits a round: sends its changes to their primaries, and replies to the doors.
+
+use super::reply::job_result;
+use super::{Attempt, Placement, Round, keys_per_step};
+use crate::transact::announce_work;
+use crate::transact::executor::coalesce::key_of;
+use crate::transact::executor::committer::{Committer, Receipts, ResultsByKey};
+use crate::transact::executor::queue;
+use crate::transact::primary::apply::bulk_ms;
+use crate::transact::send::is_long_work;
+use gramme_commands::Replaces;
+use gramme_commands::round::{Executed, Outcome as Ending};
+use gramme_core::collection::elements_of;
+use gramme_core::limits::{BULK_FROM, COMMIT_BYTES_MAX, KEPT_COMMIT_BYTES_MAX, SPENT_MAX, elements_ms};
+use gramme_core::locks::Address;
+use gramme_core::record::Spent;
+use gramme_core::{Clock, Key, Outcome, RequestId, Stamp};
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::{Change, Commit, FirstAttempt};
+use gramme_wire::{Failure, Op};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// The changes of an attempt, ready to be committed.
+pub(super) struct Plan {
+    pub(super) commit: Commit,
+    pub(super) unsynced_reads: Vec<(Key, Clock)>,
+    /// How many milliseconds of work the changes may cause a node.
+    pub(super) work_ms: u64,
+}
+
+impl Round {
+    pub(super) fn plan(&self, executed: &mut Executed, now_ms: u64) -> Plan {
+        let Attempt { locks, unsynced, .. } = &self.attempt;
+        let only_read = locks.iter().filter(|(key, locked)| {
+            unsynced.contains_key(&locked.primary) && !executed.changes.contains_key(*key)
+        });
+        let unsynced_reads = only_read
+            .filter_map(|(key, locked)| Some((key.clone(), locked.grant.as_ref().ok()?.clock.clone())))
+            .collect();
+        let (owner, stamp) = (self.owner, self.node.next_stamp());
+        let (mut changes, work_ms) = self.changes(executed);
+        self.replace_first_attempts(&mut changes, stamp);
+        let ended_below = self.node.mailboxes.borrow().keys().next().copied().unwrap_or_default();
+        let commit =
+            Commit { owner, stamp, now_ms, changes, again: None, is_last: false, batch: 0, ended_below };
+        Plan { commit, unsynced_reads, work_ms }
+    }
+
+    pub(super) async fn commit(mut self, executed: Executed, plan: Plan) {
+        // The bulk blocks no shard for long, so it is announced only if doors and locks might not wait for it.
+        let bulk_ms =
+            Some(bulk_ms(&plan.commit.changes)).filter(|&ms| is_long_work(&self.node, ms)).unwrap_or(0);
+        announce_work(&self.node, plan.work_ms + bulk_ms).await;
+        let publishing = (!executed.messages.is_empty()).then(|| self.line_up_to_publish());
+        let (mut result, mut by_key) = self.store(plan).await;
+        // As long as a door can finish the proposal, the changes may yet be applied.
+        if let Err(failure) = &mut result
+            && failure.outcome == Outcome::NotApplied
+            && !self.withdraw().await
+        {
+            failure.outcome = Outcome::MaybeApplied;
+        }
+        if let Some((earlier, _done)) = publishing {
+            if let Some(earlier) = earlier {
+                _ = earlier.await;
+            }
+            if result.is_ok() {
+                let runs = self.jobs.iter().map(|job| &**job.program.run());
+                crate::transact::door::regions::publish(&self.node, runs, &executed.messages);
+            }
+        }
+        let is_shared = self.jobs.len() > 1;
+        if let (Ok(receipts), true) = (&mut result, is_shared) {
+            receipts.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+        }
+        let steps = self.jobs.iter().any(|job| job.program.run().explain).then(|| self.steps());
+        for (job, ending) in std::mem::take(&mut self.jobs).into_iter().zip(executed.outcomes) {
+            let Ending::Finished(finished) = ending else {
+                unreachable!("the other jobs have left the round")
+            };
+            let own = by_key.as_mut().map(|results| self.own_result(&job, results));
+            let mut reply =
+                job_result(&self.node, &job, finished, own.as_ref().unwrap_or(&result), is_shared);
+            if let (Ok(ran), Some(steps), true) = (&mut reply, &steps, job.program.run().explain) {
+                ran.steps.clone_from(steps);
+            }
+            let bytes: usize = reply.iter().flat_map(|ran| &ran.replies).map(Reply::size).sum();
+            announce_work(
+                &self.node,
+                if job.door.node == self.node.id() { 0 } else { bytes as u64 / REPLY_BYTES_PER_MS },
+            )
+            .await;
+            queue::finish_job(&self.node, job, reply);
+        }
+        self.end();
+    }
+
+    /// Turns each change into a put. Also returns how many milliseconds of work they may cause a node.
+    fn changes(&self, executed: &mut Executed) -> (Vec<Arc<Change>>, u64) {
+        let (env, mut work_ms, mut kept_bytes) = (&self.node.env, 0, 0);
+        let w = self.jobs.first().and_then(|job| job.program.run().w);
+        // A SET in a script or after WATCH may depend on values that its change does not name.
+        let has_hidden_reads = self
+            .jobs
+            .iter()
+            .any(|job| job.program.may_use_any_key() || !job.program.run().watched.is_empty());
+        let mut changes = Vec::with_capacity(executed.changes.len());
+        for (key, change) in std::mem::take(&mut executed.changes) {
+            let locked = &self.attempt.locks[&key];
+            let grant =
+                locked.grant.as_ref().expect("a command does not change a key that could not be read");
+            let is_kept = executed.transaction_keys.contains(&key);
+            let is_blind = change.replaces == Replaces::Anything && !is_kept && !has_hidden_reads;
+            let drafted =
+                elements_of(&change.sibling).filter(|_| self.placement != Placement::Shard).cloned();
+            let mut put = change.into_put(key, RequestId::for_blind_set(env.random()), grant.clock.clone());
+            drafted
+                .into_iter()
+                .filter(|elements| elements.len() >= BULK_FROM)
+                .for_each(|elements| env.discard(elements));
+            if !(is_blind && matches!(put.op, Op::Set(_))) {
+                put.request = env.new_request_id();
+            }
+            put.w = w;
+            put.events =
+                executed.events.as_mut().map(|events| events.remove(&put.key).unwrap_or_default().into());
+            let replaces = put.op.edits().is_none_or(|edits| edits.clears);
+            let replaced = grant
+                .value
+                .as_ref()
+                .and_then(elements_of)
+                .filter(|_| replaces && put.op.kept_stamp().is_none());
+            work_ms += put.work_ms() + replaced.map_or(0, |elements| elements_ms(elements.len(), 0));
+            kept_bytes += if is_kept { put.bytes() } else { 0 };
+            changes.push(Arc::new(Change {
+                partition: locked.partition,
+                put,
+                primary: locked.primary,
+                is_kept,
+                id: grant.id,
+            }));
+        }
+        if kept_bytes > KEPT_COMMIT_BYTES_MAX || changes.iter().filter(|change| change.is_kept).count() == 1 {
+            changes.iter_mut().for_each(|change| Arc::make_mut(change).is_kept = false);
+        }
+        (changes, work_ms)
+    }
+
+    /// Has the change of each repeated SET replace its first attempt, whichever dot and timestamp that has got.
+    fn replace_first_attempts(&self, changes: &mut [Arc<Change>], stamp: Stamp) {
+        for job in &self.jobs {
+            if let FirstAttempt(Some((request, checksum))) = job.first_attempt
+                && let Some(change) = changes.iter_mut().find(|change| Some(&change.put.key) == key_of(job))
+                && let Some(context) = &mut Arc::make_mut(change).put.context
+                && context.requests.len() < SPENT_MAX
+            {
+                context.requests.push(Spent { request, checksum, stamp, sequence: 0, was_read: true });
+            }
+        }
+    }
+
+    /// Returns a receiver that resolves once the previous round has published, and a sender that this round drops once it has.
+    fn line_up_to_publish(&self) -> (Option<oneshot::Receiver<()>>, oneshot::Sender<()>) {
+        let (done, next) = oneshot::channel();
+        (self.node.executor.last_publisher.replace(Some(next)), done)
+    }
+
+    /// Waits until W nodes have each change, and the primaries have synced everything that the replies show. If a coalesced round has
+    /// failed in part, also returns the result of each change.
+    async fn store(
+        &mut self,
+        Plan { mut commit, unsynced_reads, work_ms }: Plan,
+    ) -> (Result<Receipts, Box<Failure>>, Option<ResultsByKey>) {
+        let changes = std::mem::take(&mut commit.changes);
+        let parts = split_into_parts(&changes);
+        let part_ms = work_ms + parts.iter().map(|part| bulk_ms(part)).max().unwrap_or(0);
+        let mut committer = Committer::new(&self.node, commit, part_ms, std::mem::take(&mut self.avoided));
+        for (nth, part) in parts.iter().enumerate() {
+            let is_last = nth + 1 == parts.len();
+            self.send_part(&mut committer, part, is_last).await;
+            if is_last {
+                self.leave_queue();
+            }
+            committer.wait(&self.mailbox).await;
+        }
+        committer.wait_for_batches(&self.mailbox, &unsynced_reads).await;
+        let result = committer.finish(&unsynced_reads).await;
+        if self.placement != Placement::Shard {
+            self.node.env.discard(changes);
+        }
+        let is_partial = result.as_ref().is_err_and(|failure| failure.outcome != Outcome::NotApplied);
+        (result, (self.is_coalesced && is_partial).then(|| committer.into_results_by_key()))
+    }
+
+    async fn send_part(&mut self, committer: &mut Committer, part: &[Arc<Change>], is_last: bool) {
+        let node = self.node.clone();
+        let mut messages: BTreeMap<Address, Vec<Arc<Change>>> = BTreeMap::new();
+        part.iter().for_each(|change| messages.entry(change.primary).or_default().push(change.clone()));
+        let keepers = self.keepers(part);
+        for &keeper in &keepers {
+            let others = part.iter().filter(|change| change.is_kept && change.primary != keeper);
+            messages.entry(keeper).or_default().extend(others.cloned());
+        }
+        let unsynced = if is_last { std::mem::take(&mut self.attempt.unsynced) } else { BTreeMap::new() };
+        unsynced.keys().for_each(|&primary| _ = messages.entry(primary).or_default());
+        committer.expect(part, unsynced.keys().copied().collect());
+        if is_last {
+            self.attempt.contacts.retain(|contact| !messages.contains_key(contact));
+            self.release();
+        }
+        let (own, remote): (Vec<_>, Vec<_>) = messages.into_iter().partition(|(to, _)| to.node == node.id());
+        let first_own = remote.len();
+        for (nth, (to, changes)) in remote.into_iter().chain(own).enumerate() {
+            // Let the remote messages go out first. If this node then dies, either another node has all changes, or none is stored.
+            if nth == first_own && !keepers.is_empty() {
+                node.env.yield_now().await;
+            }
+            committer.send(to, changes, is_last, unsynced.get(&to).copied().unwrap_or_default());
+        }
+    }
+
+    /// Returns the remote shards that keep a copy of the transactions' changes: every shard that stores one of them.
+    fn keepers(&self, changes: &[Arc<Change>]) -> BTreeSet<Address> {
+        let (node, mut keepers) = (&self.node, BTreeSet::new());
+        for change in changes.iter().filter(|change| change.is_kept) {
+            if change.primary.node != node.id() {
+                keepers.insert(change.primary);
+                continue;
+            }
+            let homes = node.co_homes(change.partition);
+            keepers.extend(homes.into_iter().map(|home| Address { node: home, ..change.primary }));
+        }
+        keepers.retain(|keeper| node.reaches(keeper.node));
+        keepers
+    }
+
+    /// Describes the round for GRAMME.EXPLAIN.
+    fn steps(&self) -> Vec<String> {
+        let node = &self.node;
+        let executor = node.name_of(node.id());
+        let first = format!(
+            "{executor} ran the command in a round of {}, at attempt {}",
+            self.jobs.len(),
+            self.owner.attempt + 1
+        );
+        let locked = self.attempt.locks.iter().map(|(key, locked)| {
+            format!(
+                "{}: locked at its primary {}",
+                String::from_utf8_lossy(key.key()),
+                node.name_of(locked.primary.node)
+            )
+        });
+        std::iter::once(first).chain(locked).take(gramme_core::limits::EXPLAIN_LINES_MAX).collect()
+    }
+}
+
+/// Splits the changes into parts that fit the send queues between nodes. Returns at least one part.
+fn split_into_parts(changes: &[Arc<Change>]) -> Vec<&[Arc<Change>]> {
+    let (mut parts, mut start, mut bytes) = (Vec::new(), 0, 0);
+    for (at, change) in changes.iter().enumerate() {
+        bytes += change.put.bytes();
+        if at > start && (at - start == keys_per_step(changes.len()) || bytes > COMMIT_BYTES_MAX) {
+            parts.push(&changes[start..at]);
+            (start, bytes) = (at, change.put.bytes());
+        }
+    }
+    parts.push(&changes[start..]);
+    parts
+}
+
+/// How fast a slow node encodes and decodes a reply.
+const REPLY_BYTES_PER_MS: u64 = 8 << 10;

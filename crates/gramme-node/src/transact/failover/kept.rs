@@ -1,0 +1,74 @@
+//! Completes the transactions of an executor that is lost in the middle of a commit.
+//!
+//! A transaction's commit carries all its changes to every node that stores one of them. If one of those nodes survives, all keys get their
+//! changes; if none received the commit, nothing was stored. So there is no commit log and no second sync. To give these nodes time, the
+//! primaries hold the lost executor's locks a moment longer. The nodes that take over its partitions wait just as long.
+
+use crate::env::Mono;
+use crate::probe::Probe;
+use crate::transact::Transactor;
+use crate::transact::primary::change_id;
+use crate::transact::send::send_to_partition;
+use gramme_core::NodeId;
+use gramme_core::limits::KEPT_COMMITS_MAX;
+use gramme_wire::transact::{Change, Commit, Insist, Transact};
+use std::sync::Arc;
+
+/// Keeps the changes of a commit that belong to transactions, and forgets the commits that its executor has finished.
+pub(in crate::transact) fn keep(node: &Transactor, commit: &Commit) {
+    let (executor, mut kept) = (commit.owner.executor, node.failover.kept.borrow_mut());
+    kept.extract_if((executor, 0)..(executor, commit.ended_below), |_, _| true).for_each(drop);
+    let changes: Vec<Arc<Change>> = commit.changes.iter().filter(|change| change.is_kept).cloned().collect();
+    if !changes.is_empty() && executor.node != node.id() && kept.len() < KEPT_COMMITS_MAX {
+        let again = Commit { changes, again: Some(Insist::IfFit), is_last: false, batch: 0, ..*commit };
+        kept.insert((executor, commit.owner.round), (node.env.now(), again));
+    }
+}
+
+/// Sends the kept changes of a lost executor to their primaries. Holds back those that would count twice.
+pub(in crate::transact) fn finish(node: &Transactor, lost: NodeId) {
+    expire(node, node.env.now());
+    let mut due = Vec::new();
+    for (_, (_, commit)) in
+        node.failover.kept.borrow_mut().iter_mut().filter(|((executor, _), _)| executor.node == lost)
+    {
+        for change in std::mem::take(&mut commit.changes) {
+            let first = Some(change.primary.node).filter(|&primary| primary != lost && node.reaches(primary));
+            let next = || {
+                node.first_reachable(change.partition, &[lost])
+                    .filter(|&next| change_id::may_resend(node, &change, next))
+            };
+            match first.or_else(next) {
+                Some(primary) => {
+                    due.push((primary, change.partition, Commit { changes: vec![change], ..*commit }))
+                }
+                None => commit.changes.push(change),
+            }
+        }
+    }
+    let deadline = node.env.now() + node.timeouts().request();
+    for (primary, partition, commit) in due {
+        node.env.probe(Probe::KeptChangeSent);
+        send_to_partition(node, primary, partition, Transact::Commit(commit), deadline);
+    }
+}
+
+/// Drops old commits. Their keys may since have been deleted and the tombstones reclaimed, and then the fence could not stop them.
+pub(in crate::transact) fn expire(node: &Transactor, now: Mono) {
+    let mut kept = node.failover.kept.borrow_mut();
+    if !kept.is_empty() {
+        // Check the system clock too: the monotonic clock may stop while a virtual machine is paused.
+        let time_ms = node.env.time_ms();
+        kept.retain(|(executor, _), (at, commit)| {
+            // The executor may have died since, without anything here waiting for it.
+            let is_in_doubt =
+                || node.detector.borrow().quiet_for(executor.node, now) >= node.timeouts().kept_commit() / 2;
+            let is_old = now.since(*at) >= node.timeouts().kept_commit();
+            if is_old && is_in_doubt() {
+                node.probe(executor.node);
+            }
+            (!is_old || is_in_doubt())
+                && time_ms < commit.stamp.ms() + node.timeouts().resend_horizon().as_millis() as u64
+        });
+    }
+}

@@ -1,0 +1,46 @@
+//! A partition's primary grants the locks of its keys, and stores their changes.
+//!
+//! ```text
+//! grant      grants locks, with the values under them
+//! read       reads these values, and checks them with other homes
+//! change_id  gives the changes their ids
+//! refusals   finds out what storing a change would refuse
+//! apply      stores the changes of a commit
+//! fence      stores those whose locks are gone
+//! expire     sends the event `expired`
+//! evict      evicts keys for a home that is short of space
+//! takeover   becomes the primary of partitions, and hands them over
+//! ```
+
+pub(super) mod apply;
+pub(super) mod change_id;
+pub(super) mod evict;
+pub(super) mod expire;
+pub(super) mod fence;
+pub(super) mod grant;
+pub(super) mod read;
+pub(super) mod refusals;
+pub(super) mod takeover;
+
+use expire::state::Expiring;
+use fence::queue::Fences;
+use gramme_core::{NodeId, PartitionId};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+#[derive(Default)]
+pub(super) struct Primary {
+    fences: Rc<Fences>,
+    /// The partitions for which this node has started a term that is not accepted yet.
+    candidacies: RefCell<BTreeSet<PartitionId>>,
+    /// The members that these terms leave out.
+    left_out: RefCell<Vec<NodeId>>,
+    expiring: Expiring,
+}
+
+impl Primary {
+    pub(super) fn is_candidate(&self) -> bool {
+        !self.candidacies.borrow().is_empty()
+    }
+}

@@ -1,0 +1,126 @@
+//! Evicts keys at their primary (`docs/caches.md#how-it-works`).
+//!
+//! The primary locks the keys, so no eviction comes between a command's read and its write. Each tombstone covers only the record that the
+//! primary has, and takes its stamp. So a newer write that the primary has missed survives.
+
+use super::apply::quorum_timeout;
+use super::expire::read_majority;
+use super::takeover;
+use super::takeover::Role;
+use crate::coordinate::{self, BatchBuilder, Origin, WriteBatch};
+use crate::probe::Probe;
+use crate::replica::{Decided, Replica};
+use crate::store::StoredRecord;
+use crate::transact::{Transactor, announce_work};
+use futures_util::future::{join, join_all};
+use gramme_core::limits::{EVICTED_TOGETHER_MAX, elements_ms};
+use gramme_core::notifications::Event;
+use gramme_core::{Context, Key, PartitionId, Record, RequestId};
+use gramme_wire::transact::Insist;
+use gramme_wire::{Op, Put, Reason};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Evicts those of a partition's keys that are not locked, and were last used here at or before `cutoff_ms`.
+pub(crate) async fn evict(
+    node: &Transactor,
+    partition: PartitionId,
+    keys: &[Key],
+    cutoff_ms: u64,
+) -> Result<(), Reason> {
+    let home =
+        node.home(partition).filter(|_| keys.len() <= EVICTED_TOGETHER_MAX).ok_or(Reason::Unsuitable)?;
+    node.admit()?;
+    let _in_flight = node.track_in_flight();
+    // Insist, because a node that is too full for other writes can still delete.
+    if takeover::resolve_role(node, partition, Insist::Always, true, node.is_fit()) == Role::TakingOver {
+        takeover::await_takeover(node, TAKEOVER_WAIT).await;
+    }
+    check_primary(node, partition)?;
+    let (mut victims, mut locks) = (Vec::new(), Vec::new());
+    for key in keys {
+        let is_idle =
+            home.with_lru(|lru| lru.last_used_ms(key)).flatten().is_none_or(|used_ms| used_ms <= cutoff_ms);
+        if is_idle && !node.locks.table.borrow().is_locked(partition, key) {
+            locks.push(node.lock_locally(partition, key, node.next_stamp()).await);
+            victims.push(key);
+        }
+    }
+    let records = join_all(victims.iter().map(|key| load(node, &home, key))).await;
+    let collections = records.iter().flatten().flat_map(|stored| stored.large_collections());
+    let work_ms = collections.map(|elements| elements_ms(elements.len(), 0)).sum();
+    announce_work(node, work_ms).await;
+    check_primary(node, partition)?;
+    let puts = victims
+        .iter()
+        .zip(&records)
+        .filter_map(|(key, stored)| tombstone(node, key, stored.as_ref()?.record()));
+    write(node, partition, puts.collect(), work_ms, locks).await
+}
+
+fn check_primary(node: &Transactor, partition: PartitionId) -> Result<(), Reason> {
+    if node.is_primary(partition) { Ok(()) } else { Err(Reason::Locked) }
+}
+
+/// Returns a key's record with all acknowledged writes, or `None` if it cannot be read. A primary that has just restarted or is being
+/// refilled must ask the other homes: if it waited until it has caught up, its partitions would crowd out all others.
+async fn load(node: &Transactor, home: &Replica, key: &Key) -> Option<Rc<StoredRecord>> {
+    if !node.has_caught_up(home.partition()) {
+        read_majority(node, home.partition(), key, node.env.now() + READ_WAIT).await?;
+    }
+    node.store.latest(&home.row(key)).await.ok()
+}
+
+/// Returns the write that evicts a record, or `None` if the key must stay.
+fn tombstone(node: &Transactor, key: &Key, record: &Record) -> Option<Put> {
+    let (settings, env) = (node.settings(key.bucket()), &node.env);
+    let stamp = record.last_written().filter(|_| settings.evict.applies_to(record))?.stamp;
+    coordinate::can_reach_w(node, node.partition_of(key), settings.w).ok()?;
+    let event = record.has_visible_value(settings.mode, env.time_ms()).then_some(Event::Evicted);
+    let request = RequestId::for_removal(false, env.time_ms(), env.random() as u32);
+    Some(Put {
+        context: Some(Context::from_record(record, None)),
+        ttl_ms: Some(0),
+        events: Some(event.into_iter().collect()),
+        ..Put::with_op(key.clone(), Op::Expire { stamp }, request)
+    })
+}
+
+/// Stores the tombstones, releases the locks, and waits until W nodes have each tombstone.
+async fn write(
+    node: &Transactor,
+    partition: PartitionId,
+    mut puts: Vec<Put>,
+    work_ms: u64,
+    locks: impl Sized,
+) -> Result<(), Reason> {
+    let decided = Decided::new(node.next_stamp(), node.env.time_ms());
+    let mut batches = Vec::new();
+    if let Some(mut builder) = BatchBuilder::new(node, puts.len(), node.timeouts().request()) {
+        puts.retain(|put| !builder.add(partition, put, Origin::Round(decided)));
+        batches = builder.send();
+    }
+    let (deadline, mut singles) = (node.env.now() + quorum_timeout(node, work_ms), Vec::new());
+    for put in &puts {
+        singles
+            .push(coordinate::begin_as_primary(node, partition, put, Origin::Round(decided), deadline).await);
+    }
+    drop(locks);
+    let singles = singles.into_iter().map(async |begun| begun?.finish().await);
+    let (batched, singles) =
+        join(join_all(batches.into_iter().map(WriteBatch::finish)), join_all(singles)).await;
+    let batched = batched.into_iter().flatten().map(|(_, result)| result.err().map(|failure| failure.reason));
+    let mut result = Ok(());
+    for failure in batched.chain(singles.into_iter().map(|result| result.err().map(|failure| failure.reason)))
+    {
+        match failure {
+            None => node.env.probe(Probe::Evicted),
+            Some(reason) => result = Err(reason),
+        }
+    }
+    result
+}
+
+const TAKEOVER_WAIT: Duration = Duration::from_millis(20);
+/// Short, because commands wait for the keys meanwhile.
+const READ_WAIT: Duration = Duration::from_millis(250);
