@@ -107,9 +107,10 @@ impl Sender {
     }
 
     async fn send(&self, chunk: &Chunk) -> Result<Json, Error> {
-        match self.client.give_back_from(chunk.rows.clone(), &self.restoring, chunk.origin.as_ref()).await {
+        match self.client.restore_rows_from(chunk.rows.clone(), &self.restoring, chunk.origin.as_ref()).await
+        {
             Err(error) if is_older_release(&error) && !chunk.needs_origin => {
-                self.client.give_back(chunk.rows.clone(), &self.restoring).await
+                self.client.restore_rows(chunk.rows.clone(), &self.restoring).await
             }
             result => result,
         }

@@ -109,19 +109,24 @@ impl Client {
 
     /// Restores rows of a backup (see docs/http-operators.md), and returns the rows that the cluster could not store. With `anew`, the
     /// values are stored as new writes in keys that have no value. Otherwise, values that were overwritten or deleted after the backup do
-    /// not come back. [`Client::give_back`] has more options, and deduplicates rows within a run.
+    /// not come back. [`Client::restore_rows`] has more options, and deduplicates rows within a run.
     pub async fn restore(&self, rows: Bytes, anew: bool) -> Result<Json, Error> {
         let back = if anew { Back::Anew } else { Back::Joined };
-        self.give_back(rows, &Restoring::begin(back)?).await
+        self.restore_rows(rows, &Restoring::begin(back)?).await
     }
 
     /// Restores rows of a backup (see docs/http-operators.md). Returns how many keys changed, and which rows the cluster could not store.
-    pub async fn give_back(&self, rows: Bytes, restoring: &Restoring) -> Result<Json, Error> {
-        self.give_back_from(rows, restoring, None).await
+    pub async fn restore_rows(&self, rows: Bytes, restoring: &Restoring) -> Result<Json, Error> {
+        self.restore_rows_from(rows, restoring, None).await
     }
 
-    /// Like [`Client::give_back`], for rows of a known origin. Nodes before release 0.4.0 refuse one with status 400.
-    pub async fn give_back_from(
+    /// The name of [`Client::restore_rows`] in release 0.3.0.
+    pub async fn give_back(&self, rows: Bytes, restoring: &Restoring) -> Result<Json, Error> {
+        self.restore_rows(rows, restoring).await
+    }
+
+    /// Like [`Client::restore_rows`], for rows of a known origin. Nodes before release 0.4.0 refuse one with status 400.
+    pub async fn restore_rows_from(
         &self,
         rows: Bytes,
         restoring: &Restoring,

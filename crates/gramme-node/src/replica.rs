@@ -18,7 +18,7 @@
 //! due            the reclaim queue (`timers`: the values that expire soon)
 //! evictable      keeps the LRU index of the keys of caches up to date (`lru`: that index)
 //! ended          the final write sets of dead incarnations
-//! trees          the Merkle trees and bucket sizes of a shard's partitions (`watched`: one of them)
+//! trees          the Merkle trees and bucket sizes of a shard's partitions (`tree_state`: one of them)
 //! hints          the hint stores of a shard (`hint_store`: one of them)
 //! load           opens a home's replica at startup
 //! ```
@@ -58,8 +58,8 @@ mod seen;
 mod sent;
 mod snapshots;
 mod timers;
+mod tree_state;
 mod trees;
-mod watched;
 
 pub(crate) use absent::PurgeGuard;
 pub(crate) use announcements::events_of;
@@ -71,13 +71,13 @@ pub(crate) use horizons::Retentions;
 pub(crate) use lru::{Lru, Policies, Rows};
 pub(crate) use merge::{Merged, receive};
 pub(crate) use put::counter_at;
-pub(crate) use put::{Decided, Minted, overwrite_alone};
+pub(crate) use put::{CommitInfo, StoredWrite, overwrite_alone};
 pub(crate) use reclaim::EntryOutcome;
 pub(crate) use rehearse::rehearses_from;
 pub(crate) use sent::Sent;
 pub(crate) use snapshots::SnapshotGuard;
+pub(crate) use tree_state::{AuditState, Footprint, TreeState};
 pub(crate) use trees::Trees;
-pub(crate) use watched::{AuditState, Footprint, TreeState};
 
 use crate::data_state::{DataState, HomeCopy, Verification};
 use crate::env::Env;

@@ -32,7 +32,7 @@ mod stored_record;
 mod watched;
 
 use cache::{ByRow, Cache};
-pub(crate) use capacity::{Standing, shortage_reason};
+pub(crate) use capacity::{LimitCheck, shortage_reason};
 pub(crate) use conflicts::Conflicts;
 use disk_pulse::DiskPulse;
 use large::{BulkRows, Large};

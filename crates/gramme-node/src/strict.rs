@@ -289,9 +289,7 @@ pub(crate) fn receive(
 ) {
     now_or_later(node, "strict request", async move |node| {
         let reply = serve_here(node, GroupId { partition, incarnation }, request, deadline).await;
-        respond(
-            reply.map_or_else(|| refused(Reason::Unsuitable), |reply| PeerReply::Strict(Box::new(reply))),
-        );
+        respond(reply.map_or_else(|| refused(Reason::WrongNode), |reply| PeerReply::Strict(Box::new(reply))));
     });
 }
 

@@ -23,11 +23,11 @@ pub(crate) use door::forward::set_for_peer;
 pub(crate) use door::strings::{get, get_in_run, set, set_in_run};
 pub(crate) use door::{allowed_ms, submit, submit_here};
 pub(crate) use executor::execute::{GUESSING_EXECUTIONS_MAX, conditions, execute_on_shard};
-pub(crate) use failover::deposed::{fence_reply, handle_deposed};
-pub(crate) use failover::watch::{
+pub(crate) use failover::deadlines::{
     connected, disconnected, finish_locks, give_up_on_down_peers, replied, report_slow_disk, requested,
     stopped, tick_loop,
 };
+pub(crate) use failover::deposed::{attach_terms, handle_deposed};
 pub(crate) use primary::evict::evict;
 pub(crate) use primary::expire::{read_majority, remove_expired_fields, watch_expiry};
 pub(crate) use primary::read::{empty_grant, grant_from_record};
@@ -41,7 +41,7 @@ use door::state::Door;
 use door::{delivery, finish};
 use executor::queue;
 use executor::state::Executor;
-use failover::{Failover, deposed, votes, watch};
+use failover::{Failover, deadlines, deposed, votes};
 use gramme_core::PartitionId;
 use gramme_core::locks::{Address, Owner};
 use gramme_wire::transact::Transact;
@@ -117,7 +117,7 @@ pub(crate) fn receive(node: &Transactor, from: Address, message: Transact, deadl
         Transact::Recovered { clock, terms } => takeover::handle_recovered(node, from.node, clock, terms),
         Transact::Deposed { terms } => handle_deposed(node, from, terms),
         Transact::Resigned { terms } => deposed::handle_resigned(node, from.node, terms),
-        Transact::SlowDisk { sync_ms } => watch::record_slow_disk(node, from, sync_ms),
+        Transact::SlowDisk { sync_ms } => deadlines::record_slow_disk(node, from, sync_ms),
         Transact::Busy { ms } => extend_timeouts(node, from.node, ms.into()),
         Transact::Claimed { round, .. } => _ = deliver_to_round(node, round, None, from, message),
         Transact::Inquire { owner } if !is_running(node, owner) => abandon(node, from, owner),

@@ -20,12 +20,12 @@ pub mod lists;
 pub mod no_loss;
 pub mod phantom;
 pub mod queue;
+pub mod quorum_reads;
 pub mod redis;
 pub mod resurrection;
 pub mod ring;
 pub mod sessions;
 pub mod siblings;
-pub mod strict;
 pub mod watches;
 
 use crate::check::evidence::{Evidence, Violation};
@@ -43,7 +43,7 @@ pub fn all(evidence: &Evidence) -> Vec<Violation> {
         coverage::check,
         resurrection::check,
         sessions::check,
-        strict::check,
+        quorum_reads::check,
         convergence::check,
         siblings::check,
         phantom::check,

@@ -167,7 +167,7 @@ pub struct Lock {
     pub exclusive: bool,
     /// Whether the round runs on a thread of its own, and may keep its locks for seconds.
     pub is_slow: bool,
-    pub insist: Insist,
+    pub insist: TakeoverPolicy,
     /// R and W; `None` uses the bucket's default.
     pub r: Option<Level>,
     pub w: Option<Level>,
@@ -180,7 +180,7 @@ pub struct Lock {
 
 /// Whether the receiver should take over as primary even though it can reach an earlier home.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Insist {
+pub enum TakeoverPolicy {
     No,
     /// Yes, if it can take writes.
     IfFit,
@@ -273,7 +273,7 @@ pub struct Commit {
     pub changes: Vec<Arc<Change>>,
     /// `None` on the first attempt, when a receiver stores only the changes that name it as their primary. On a resend, the receiver stores
     /// all the changes.
-    pub again: Option<Insist>,
+    pub again: Option<TakeoverPolicy>,
     /// Whether this message also releases the round's other locks at this shard.
     pub is_last: bool,
     /// A batch of the receiver's store that the round waits for; 0 for none.

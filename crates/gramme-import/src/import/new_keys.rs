@@ -84,7 +84,7 @@ impl<'a> NewKeys<'a> {
     async fn store(&mut self, body: Bytes, count: usize) -> bool {
         let (Some(restoring), mut backoff) = (self.restoring.take(), Backoff::new()) else { return false };
         let report = loop {
-            let response = self.client.give_back(body.clone(), &restoring).await;
+            let response = self.client.restore_rows(body.clone(), &restoring).await;
             let report = response.as_ref().ok().and_then(|json| parse::<RestoreReport>(json).ok());
             let is_transient = response.as_ref().is_err_and(Error::is_retryable)
                 || report.as_ref().is_some_and(|report| report.retryable().is_some());

@@ -6,7 +6,7 @@
 use super::OVERDUE;
 use crate::coordinate::Coordinator;
 use crate::env::Mono;
-use crate::peers::{Gather, PeerOutcome, Step};
+use crate::peers::{PeerOutcome, PendingReplies, Step};
 use crate::probe::Probe;
 use crate::shard::merge_batch::merge_batch;
 use gramme_core::{NodeId, PartitionId};
@@ -39,7 +39,7 @@ pub(super) fn split_for_peers<T>(
 /// Records that have been sent to their homes.
 pub(super) struct Batch {
     node: Coordinator,
-    pub(super) gather: Gather,
+    pub(super) gather: PendingReplies,
     /// The most records that one home has got.
     records_max: usize,
 }

@@ -37,7 +37,7 @@ pub(crate) async fn check(
         .await
         .map_err(|failure| Failure { outcome: Outcome::NotApplied, ..failure })?;
     let holds = put.find_in(&got.record).is_some() || is_met(put, &got, node.env.level());
-    if holds { Ok(got) } else { Err(Failure::not_applied(Reason::Unexpected)) }
+    if holds { Ok(got) } else { Err(Failure::not_applied(Reason::ConditionFailed)) }
 }
 
 /// Whether what was read satisfies the put's condition, if it has one.

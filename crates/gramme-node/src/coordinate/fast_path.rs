@@ -25,7 +25,7 @@ use crate::coordinate::get::HEDGE_BURST;
 use crate::coordinate::spread::FILL_SEATS;
 use crate::coordinate::{Coordinator, OVERDUE};
 use crate::env::Mono;
-use crate::peers::{Detector, Gather, PeerOutcome, RequestKind, is_peer_failure, request_kind};
+use crate::peers::{Detector, PeerOutcome, PendingReplies, RequestKind, is_peer_failure, request_kind};
 use crate::request::Health;
 use crate::shard::Layer;
 use gramme_core::limits::HEDGE_AFTER_MS_MIN;
@@ -41,7 +41,7 @@ use std::time::Duration;
 /// A request that has left the fast path, with its unexpected and outstanding replies.
 pub(super) struct Handover {
     pub(super) request: FastRequest,
-    pub(super) gather: Gather,
+    pub(super) gather: PendingReplies,
 }
 
 /// The client's handle to a fast-path request. Dropping it early cancels a get, while a put continues.

@@ -150,7 +150,7 @@ pub(crate) async fn flush_here(
     partition: PartitionId,
     request: PeerRequest,
 ) -> Result<PeerReply, Reason> {
-    let home = node.home(partition).filter(|home| node.is_complete(home)).ok_or(Reason::Unsuitable)?;
+    let home = node.home(partition).filter(|home| node.is_complete(home)).ok_or(Reason::WrongNode)?;
     // A new home may have copied the partition already, and would keep its values.
     if !node.live().is_stable() {
         return Err(Reason::StaleLayout);
@@ -159,7 +159,7 @@ pub(crate) async fn flush_here(
         // A home that could not take part must not let the others begin.
         node.store.check().map_err(disk)?;
         let writes = home.bases_of(&home.seen());
-        return if writes.is_crowded() { Err(Reason::Unsuitable) } else { Ok(PeerReply::Seen { writes }) };
+        return if writes.is_crowded() { Err(Reason::WrongNode) } else { Ok(PeerReply::Seen { writes }) };
     };
     check_bucket(&bucket).map_err(|error| Reason::Invalid(error.to_string()))?;
     let rows_max = FLUSH_PAGE_KEYS_MAX.min(node.options.upkeep.page_records_max);

@@ -20,7 +20,7 @@ use crate::coordinate::outdated::{is_outdated, may_repeat};
 use crate::coordinate::{Coordinator, OVERDUE, acks};
 use crate::env::Mono;
 use crate::live::LiveLayouts;
-use crate::peers::{Gather, PeerOutcome, Step};
+use crate::peers::{PeerOutcome, PendingReplies, Step};
 use crate::probe::{Operation, Probe};
 use crate::request::{Get, Got};
 use crate::shard::local;
@@ -107,7 +107,7 @@ struct Reading {
     incomplete: u32,
     fastest: Option<NodeId>,
     not_asked: VecDeque<NodeId>,
-    gather: Gather,
+    gather: PendingReplies,
     asked_peers: usize,
     hedge_at: Mono,
     /// When to check whether the replicas that have not replied are alive.
@@ -141,7 +141,12 @@ impl Reading {
     }
 
     /// Creates a read that has sent no requests yet. Fails if its options are invalid.
-    fn new(node: &Coordinator, partition: PartitionId, get: Get, gather: Gather) -> Result<Reading, Failure> {
+    fn new(
+        node: &Coordinator,
+        partition: PartitionId,
+        get: Get,
+        gather: PendingReplies,
+    ) -> Result<Reading, Failure> {
         let settings = node.settings(get.key.bucket());
         let n = node.live().reads().n();
         let need = get.r.unwrap_or(settings.r).resolve(n).map_err(|e| Failure::invalid(format!("r: {e}")))?;

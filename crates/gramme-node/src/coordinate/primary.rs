@@ -8,7 +8,7 @@ use crate::coordinate::Coordinator;
 use crate::env::Mono;
 use crate::request::{Get, Health};
 use crate::shard::state::Unconfirmed;
-use crate::store::Standing::Requested;
+use crate::store::LimitCheck::Requested;
 use crate::store::{BatchId, StoredRecord};
 use gramme_core::bucket::Level;
 use gramme_core::{Dot, Frontier, Key, NodeId, PartitionId, Record};

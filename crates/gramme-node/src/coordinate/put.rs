@@ -17,10 +17,10 @@ use crate::coordinate::{Coordinator, condition, within};
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::probe::Operation;
-use crate::replica::{Decided, HintGuard, Minted, Replica};
+use crate::replica::{CommitInfo, HintGuard, Replica, StoredWrite};
 use crate::request::{Get, Health};
 use crate::shard::Layer;
-use crate::store::{Standing, StoredRecord};
+use crate::store::{LimitCheck, StoredRecord};
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Evict, Level, Mode};
 use gramme_core::limits::{CONTENT_TYPE_BYTES_MAX, HINT_OVERHEAD_BYTES, META_BYTES_MAX, META_ENTRIES_MAX};
 use gramme_core::{
@@ -56,17 +56,17 @@ pub(crate) enum Origin {
     /// A client, and the key's first home has just found that no home has a record of the key.
     NewKey(Arrival),
     /// A round that holds the key's lock, and has read the key.
-    Round(Decided),
+    Round(CommitInfo),
 }
 
 impl Origin {
-    pub(super) fn decided(self) -> Option<Decided> {
+    pub(super) fn decided(self) -> Option<CommitInfo> {
         if let Origin::Round(decided) = self { Some(decided) } else { None }
     }
 
     pub(super) fn settings(self, node: &Coordinator, put: &Put) -> BucketSettings {
         let current = node.settings(put.key.bucket());
-        if self.decided().is_some() { Decided::settings(current, &put.op) } else { current }
+        if self.decided().is_some() { CommitInfo::settings(current, &put.op) } else { current }
     }
 
     /// See [`in_time`]. A round's change already has its stamp, so it cannot hide a newer write however late it is.
@@ -141,7 +141,7 @@ pub(super) async fn begin(
         check_reachable(node, partition, need, put.pw.into()).map_err(refuse)?;
     }
     let own =
-        OwnCopy::open(node, partition, put, Decided::standing(origin.decided())).await.map_err(refuse)?;
+        OwnCopy::open(node, partition, put, CommitInfo::standing(origin.decided())).await.map_err(refuse)?;
     let mut explain = Explain::new(node, put.explain);
     let found = match put.reads_first() && is_from_client {
         true => Some(read_and_check(node, &own, put, deadline, &mut explain).await?),
@@ -176,7 +176,7 @@ struct OwnCopy {
     hint_for: Vec<NodeId>,
     /// Keeps the hint store from being destroyed while the put is in progress.
     _kept: Option<HintGuard>,
-    standing: Standing,
+    standing: LimitCheck,
 }
 
 impl OwnCopy {
@@ -184,7 +184,7 @@ impl OwnCopy {
         node: &Coordinator,
         partition: PartitionId,
         put: &Put,
-        standing: Standing,
+        standing: LimitCheck,
     ) -> Result<OwnCopy, Reason> {
         if let Some(replica) = node.home(partition) {
             return Ok(OwnCopy { replica, hint_for: Vec::new(), _kept: None, standing });
@@ -251,11 +251,11 @@ async fn begin_own(
     node: &Coordinator,
     key: &Key,
     deadline: Mono,
-    mint: impl AsyncFnOnce(&Replica, RequestId) -> Result<Option<Minted>, Reason>,
+    mint: impl AsyncFnOnce(&Replica, RequestId) -> Result<Option<StoredWrite>, Reason>,
 ) -> Result<Option<Writing>, Failure> {
     let refuse = Failure::not_applied;
     let partition = node.partition_of(key);
-    let Some(replica) = node.home(partition) else { return Err(refuse(Reason::Unsuitable)) };
+    let Some(replica) = node.home(partition) else { return Err(refuse(Reason::WrongNode)) };
     let request = node.env.new_request_id();
     let minted = within(node, deadline, mint(&replica, request)).await;
     let Some(minted) = minted.unwrap_or(Err(Reason::TooLate)).map_err(refuse)? else { return Ok(None) };

@@ -16,7 +16,7 @@ use crate::coordinate::quorums::Quorums;
 use crate::coordinate::seats::{Need, Seats};
 use crate::env::Mono;
 use crate::live::LiveLayouts;
-use crate::peers::{Gather, PeerOutcome, Step};
+use crate::peers::{PeerOutcome, PendingReplies, Step};
 use crate::probe::Probe;
 use crate::replica::Sent;
 use crate::request::Health;
@@ -46,7 +46,7 @@ pub(super) struct Spread {
     asked_for_reserve: Vec<NodeId>,
     pub(super) quorum: Quorums,
     pub(super) seats: Seats,
-    pub(super) gather: Gather,
+    pub(super) gather: PendingReplies,
     pub(super) own_failed: bool,
     /// Whether a node has refused the record because one of its writes is void.
     pub(super) is_void: bool,
@@ -61,11 +61,11 @@ pub(super) struct Spread {
 }
 
 impl Spread {
-    /// Creates the state without sending anything. The caller must supply this node's own reply, with [`Gather::ask_here`].
+    /// Creates the state without sending anything. The caller must supply this node's own reply, with [`PendingReplies::ask_here`].
     pub(super) fn new(
         node: &Coordinator,
         (partition, key, sent): (PartitionId, Key, Sent),
-        gather: Gather,
+        gather: PendingReplies,
         (live, quorum): (Rc<LiveLayouts>, Quorums),
         buffered: bool,
         explain: Explain,
@@ -275,7 +275,7 @@ impl Spread {
     /// Whether a node has refused because of its layouts: it has adopted a later one, or it is a home but not in those that it uses.
     fn is_stale(&self, from: NodeId, reply: &PeerOutcome) -> bool {
         let PeerOutcome::Replied(PeerReply::Refused { failure }) = reply else { return false };
-        let is_new_home = failure.reason == Reason::Unsuitable && self.live.is_home(self.partition, from);
+        let is_new_home = failure.reason == Reason::WrongNode && self.live.is_home(self.partition, from);
         !self.replied_to_client && (failure.reason == Reason::StaleLayout || is_new_home)
     }
 

@@ -27,7 +27,7 @@ pub(crate) async fn serve(
             Ok(FeedReply::Seen(durably_seen(node, &*complete_home(node, partition)?).await?))
         }
         FeedRequest::Confirm(writes) => {
-            let home = node.home(partition).ok_or(Reason::Unsuitable)?;
+            let home = node.home(partition).ok_or(Reason::WrongNode)?;
             let is_confirmed =
                 has_soon(node, &home, &writes).await && durably_seen(node, &home).await?.contains(&writes);
             Ok(if is_confirmed { FeedReply::Confirmed } else { FeedReply::Behind })
@@ -76,7 +76,7 @@ async fn page(
     let after = if entries.is_empty() { before.clone() } else { durably_seen(node, &home).await? };
     // A conversion removes the ordinary records.
     if node.generation_of(&*complete_home(node, partition)?) != generation || node.is_strict(&bucket) {
-        return Err(Reason::Unsuitable);
+        return Err(Reason::WrongNode);
     }
     // A tombstone may have been removed while the page was read.
     let horizon = home.horizon(&bucket);
@@ -87,7 +87,7 @@ async fn page(
 }
 
 fn complete_home(node: &Strict, partition: PartitionId) -> Result<Rc<Replica>, Reason> {
-    node.home(partition).filter(|home| node.is_complete(home)).ok_or(Reason::Unsuitable)
+    node.home(partition).filter(|home| node.is_complete(home)).ok_or(Reason::WrongNode)
 }
 
 async fn durably_seen(node: &Strict, home: &Replica) -> Result<Seen, Reason> {

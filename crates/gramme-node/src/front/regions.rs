@@ -84,7 +84,7 @@ async fn serve(
     // A node that is stopping waits for such confirmations.
     let is_closed = node.is_leaving() && !matches!(request, RegionRequest::Received { .. });
     if to != node.region_id() || from == to || is_closed || is_for_node == is_in_range {
-        return Err(Reason::Unsuitable);
+        return Err(Reason::WrongNode);
     }
     match request {
         RegionRequest::Greet { known, description } if node.options.shard == 0 => {
@@ -98,7 +98,7 @@ async fn serve(
         RegionRequest::Greet { .. }
         | RegionRequest::Settings { .. }
         | RegionRequest::IsFilled
-        | RegionRequest::Overwritten(_) => Err(Reason::Unsuitable),
+        | RegionRequest::Overwritten(_) => Err(Reason::WrongNode),
         RegionRequest::Compare { digests } => compare::answer(node, digests).await,
         RegionRequest::Push { records, sender_frontier, overwritten, deltas } => {
             let from = Remote { region: from, address: reply_to.into() };
@@ -114,7 +114,7 @@ async fn serve(
         RegionRequest::Verify { frontier, siblings, root } => {
             verify::answer(node, partition, &frontier, siblings, root.0).await
         }
-        RegionRequest::Read { key, .. } if node.partition_of(&key) != partition => Err(Reason::Unsuitable),
+        RegionRequest::Read { key, .. } if node.partition_of(&key) != partition => Err(Reason::WrongNode),
         RegionRequest::Read { key, min, needs_all_homes } => {
             requests::answer_read(node, key, min, needs_all_homes, deadline).await
         }

@@ -170,7 +170,7 @@ pub(crate) fn serve(
         }),
         PeerRequest::Watch { key, tag } => node.spawn("watch", async move |node| {
             let tag = watch_here(&node, partition, &key, tag, deadline).await;
-            respond(tag.map_or_else(|| refused(Reason::Unsuitable), |tag| PeerReply::Watched { tag }));
+            respond(tag.map_or_else(|| refused(Reason::WrongNode), |tag| PeerReply::Watched { tag }));
         }),
         PeerRequest::List { .. } | PeerRequest::Copy { .. } => {
             serve_async(node, "list", respond, async move |node| rows_here(node, partition, &request).await)
@@ -234,12 +234,12 @@ pub(crate) fn serve(
         }
         PeerRequest::TreeNodes { level, nodes } => {
             let children = roots::nodes_here(node, partition, level, &nodes);
-            respond(children.unwrap_or_else(|| refused(Reason::Unsuitable)));
+            respond(children.unwrap_or_else(|| refused(Reason::WrongNode)));
         }
         PeerRequest::TreeKeys { depth, leaves, after } => {
             serve_async(node, "tree keys", respond, async move |node| {
                 let leaves = leaves.into_iter().collect();
-                roots::keys_here(node, partition, depth, &leaves, after).await.ok_or(Reason::Unsuitable)
+                roots::keys_here(node, partition, depth, &leaves, after).await.ok_or(Reason::WrongNode)
             })
         }
         PeerRequest::Strict(call)
@@ -256,7 +256,7 @@ pub(crate) fn serve(
                     overwritten::count_as_seen(&node, partition, writes).await
                 })
             }
-            _ => respond(refused(Reason::Unsuitable)),
+            _ => respond(refused(Reason::WrongNode)),
         },
         PeerRequest::Relay(relay) => super::relay::receive(node, from, partition, *relay),
         PeerRequest::AuditDone => roots::done(node, partition, from),
@@ -370,7 +370,7 @@ fn forward(
 }
 
 fn reply(node: &Node, to: NodeId, correlation: u64, partition: PartitionId, reply: PeerReply) {
-    let (sent_ns, body) = (node.env.now().0, transact::fence_reply(node, to, reply).into());
+    let (sent_ns, body) = (node.env.now().0, transact::attach_terms(node, to, reply).into());
     // If the reply cannot be sent, the peer's request times out.
     let _ = node.env.send(to, Message { correlation, partition, remaining_us: 0, sent_ns, body });
 }

@@ -19,7 +19,7 @@ use crate::replica::HintStore;
 use crate::request::Health;
 use crate::shard::former::{next_page, pages_of, remove_rows};
 use crate::shard::{Layer, fetch};
-use crate::store::Standing::Requested;
+use crate::store::LimitCheck::Requested;
 use crate::store::disk;
 use crate::store::rows::{self, KIND_HINT, KIND_HINT_ELEMENT, KIND_HINT_STORE, KIND_HINTS_SINCE};
 use gramme_core::limits::{HANDOFF_MS, HINT_PULLS_MAX, OFFER_MS, OFFERS_MAX};
@@ -111,7 +111,7 @@ async fn offer(node: &Healer, partition: PartitionId, store: &Rc<HintStore>, hom
 /// Merges the hints that this node kept as a fallback into its home data, since it has become a home of the partition.
 /// Returns whether the home has durably seen the whole store.
 async fn merge_own_hints(node: &Healer, partition: PartitionId, theirs: &Seen) -> Result<bool, Reason> {
-    let replica = node.home(partition).ok_or(Reason::Unsuitable)?;
+    let replica = node.home(partition).ok_or(Reason::WrongNode)?;
     let (generation, seen) = replica.durably_seen(node.directory.get()).await.map_err(disk)?;
     if seen.contains(theirs) {
         return Ok(true);
@@ -143,7 +143,7 @@ pub(crate) async fn on_offer(
     theirs: &Seen,
     source: PullSource,
 ) -> Result<PeerReply, Reason> {
-    let replica = node.home(partition).ok_or(Reason::Unsuitable)?;
+    let replica = node.home(partition).ok_or(Reason::WrongNode)?;
     if source == PullSource::Hints {
         replica.note_hint_holders(&[from]);
     }

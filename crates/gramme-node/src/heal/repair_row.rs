@@ -22,7 +22,7 @@ use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::shard::fetch;
 use crate::shard::state::Source;
-use crate::store::{Standing, is_hint, rows};
+use crate::store::{LimitCheck, is_hint, rows};
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
 use gramme_core::limits::ROW_REPAIR_RETRY_MS;
@@ -79,7 +79,7 @@ async fn repair_row(node: &Healer, row: &Bytes) -> Option<()> {
 
 /// A hint cannot simply be dropped: the homes that pull from its store would count its writes as seen.
 async fn repair_hint(node: &Healer, partition: PartitionId, key: &Key) -> Option<()> {
-    let hints = node.hints.reserve(partition, 0, Standing::Committed).await.ok()?;
+    let hints = node.hints.reserve(partition, 0, LimitCheck::Committed).await.ok()?;
     if hints.replica().rewrite(key).await.ok()? {
         return Some(());
     }

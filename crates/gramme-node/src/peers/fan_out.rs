@@ -1,6 +1,6 @@
 //! Sends a request to several peers at once. Each request has one correlation id, one timer and one queue of replies.
 //!
-//! A [`Gather`] yields the replies in order of arrival, at most one per peer and request, and reports when none is outstanding. Once it is
+//! A [`PendingReplies`] yields the replies in order of arrival, at most one per peer and request, and reports when none is outstanding. Once it is
 //! dropped, later replies are ignored.
 
 use crate::env::{Env, Mono};
@@ -41,11 +41,11 @@ impl fmt::Display for PeerOutcome {
     }
 }
 
-/// What [`Gather::next`] returns.
+/// What [`PendingReplies::next`] returns.
 #[derive(Debug)]
 pub(crate) enum Step {
     Outcome(NodeId, PeerOutcome),
-    /// The wait has timed out, or a peer has gone silent (see [`Gather::watch_silence`]).
+    /// The wait has timed out, or a peer has gone silent (see [`PendingReplies::watch_silence`]).
     Timeout,
     /// No reply is outstanding.
     Exhausted,
@@ -103,7 +103,7 @@ impl Routes {
         partition: PartitionId,
         request: PeerRequest,
         deadline: Mono,
-    ) -> Gather {
+    ) -> PendingReplies {
         let gather = self.open(partition, deadline);
         for &peer in peers {
             gather.ask(peer, request.clone());
@@ -127,7 +127,7 @@ impl Routes {
     }
 
     /// Opens a request without sending it to any peer yet.
-    pub(crate) fn open(self: &Rc<Self>, partition: PartitionId, deadline: Mono) -> Gather {
+    pub(crate) fn open(self: &Rc<Self>, partition: PartitionId, deadline: Mono) -> PendingReplies {
         let correlation = self.next.get();
         self.next.set(correlation + 1);
         self.take_over(correlation, partition, deadline)
@@ -139,10 +139,10 @@ impl Routes {
         correlation: u64,
         partition: PartitionId,
         deadline: Mono,
-    ) -> Gather {
+    ) -> PendingReplies {
         let route = Rc::new(Route::default());
         self.open.borrow_mut().insert(correlation, route.clone());
-        Gather { routes: self.clone(), correlation, partition, deadline, route, timer: None }
+        PendingReplies { routes: self.clone(), correlation, partition, deadline, route, timer: None }
     }
 
     /// Sends a one-way message.
@@ -258,7 +258,7 @@ impl Routes {
 }
 
 /// One request, and the replies to it.
-pub(crate) struct Gather {
+pub(crate) struct PendingReplies {
     routes: Rc<Routes>,
     correlation: u64,
     partition: PartitionId,
@@ -267,8 +267,8 @@ pub(crate) struct Gather {
     timer: Option<(Mono, Timer)>,
 }
 
-impl Gather {
-    /// Sends the request to one more peer. Returns `false` if it could not be sent, in which case [`Gather::next`] yields
+impl PendingReplies {
+    /// Sends the request to one more peer. Returns `false` if it could not be sent, in which case [`PendingReplies::next`] yields
     /// [`PeerOutcome::Unsent`] for this peer.
     pub(crate) fn ask(&self, peer: NodeId, request: PeerRequest) -> bool {
         let kind = request_kind(&request);
@@ -317,7 +317,7 @@ impl Gather {
         }
     }
 
-    /// Sets whether [`Gather::next`] also returns [`Step::Timeout`] when an awaited peer goes silent.
+    /// Sets whether [`PendingReplies::next`] also returns [`Step::Timeout`] when an awaited peer goes silent.
     pub(crate) fn watch_silence(&self, watch: bool) {
         self.route.watches_silence.set(watch);
     }
@@ -334,7 +334,7 @@ impl Gather {
         self.deadline
     }
 
-    /// Whether [`Gather::next`] has yet to yield the outcome of a request to this peer.
+    /// Whether [`PendingReplies::next`] has yet to yield the outcome of a request to this peer.
     pub(crate) fn has_asked(&self, peer: NodeId) -> bool {
         self.route.waiting.borrow().iter().any(|waiting| waiting.peer == peer)
             || self.route.outcomes.borrow().iter().any(|(from, _)| *from == peer)
@@ -355,7 +355,7 @@ impl Gather {
         poll_fn(|cx| self.poll_next(cx, until)).await
     }
 
-    /// See [`Gather::next`].
+    /// See [`PendingReplies::next`].
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>, until: Mono) -> Poll<Step> {
         if let Poll::Ready(step) = self.poll_reply(cx) {
             return Poll::Ready(step);
@@ -393,7 +393,7 @@ impl Gather {
     }
 }
 
-impl Drop for Gather {
+impl Drop for PendingReplies {
     fn drop(&mut self) {
         self.routes.open.borrow_mut().remove(&self.correlation);
         let unanswered = std::mem::take(&mut *self.route.waiting.borrow_mut());

@@ -1,15 +1,15 @@
 //! How a replica treats the changes of rounds, whose limits are checked before their commit and not again.
 
-use crate::replica::{Decided, Replica};
-use crate::store::{Standing, disk};
+use crate::replica::{CommitInfo, Replica};
+use crate::store::{LimitCheck, disk};
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::limits::CLOCK_INTERVALS_MAX;
 use gramme_core::{Dot, Key, Record, counter, lww};
 use gramme_wire::{Op, Put, Reason};
 
-impl Decided {
-    pub(crate) fn standing(decided: Option<Decided>) -> Standing {
-        if decided.is_some() { Standing::Committed } else { Standing::Requested }
+impl CommitInfo {
+    pub(crate) fn standing(decided: Option<CommitInfo>) -> LimitCheck {
+        if decided.is_some() { LimitCheck::Committed } else { LimitCheck::Requested }
     }
 
     /// Returns the settings under which a committed change is stored. The executor has applied the bucket's limits as it knew them, and
@@ -27,10 +27,10 @@ impl Decided {
 }
 
 impl Replica {
-    pub(super) fn check_capacity_for(&self, standing: Standing) -> Result<(), Reason> {
+    pub(super) fn check_capacity_for(&self, standing: LimitCheck) -> Result<(), Reason> {
         match standing {
-            Standing::Requested => self.check_capacity(),
-            Standing::Committed => self.store.check().map_err(disk),
+            LimitCheck::Requested => self.check_capacity(),
+            LimitCheck::Committed => self.store.check().map_err(disk),
         }
     }
 
@@ -57,7 +57,7 @@ pub(super) fn overwritten_by(put: &Put, record: &Record, reason: &Reason) -> Opt
 
 /// Whether another primary's copy of a change has been merged since its round read the key. This node then has yet to learn that it is
 /// deposed.
-pub(super) fn has_arrived(put: &Put, decided: Decided, record: &Record) -> bool {
+pub(super) fn has_arrived(put: &Put, decided: CommitInfo, record: &Record) -> bool {
     let (Some(id), Some(read)) = (decided.id, &put.context) else { return false };
     record.siblings().iter().any(|sibling| !read.clock.covers(sibling.dot) && lww::includes(sibling, id.dot))
 }

@@ -112,7 +112,7 @@ impl Replica {
         // A full frontier would have no room for this home's dot.
         let has_room = !self.frontier_in(bucket).join(below).is_crowded();
         if self.is_incomplete() || !has_seen || !has_room {
-            return Err(Reason::Unsuitable);
+            return Err(Reason::WrongNode);
         }
         self.record_flush(bucket, below).map_err(disk)?;
         self.env.probe(Probe::PageFlushed);

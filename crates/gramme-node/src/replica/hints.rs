@@ -13,7 +13,7 @@ use crate::probe::Probe;
 use crate::replica::{HintGuard, HintStore, Replica, Shared};
 use crate::request::HintsStatus;
 use crate::signal::Signal;
-use crate::store::Standing;
+use crate::store::LimitCheck;
 use crate::store::rows::{self, KIND_HINT, KIND_HINTS_SINCE};
 use crate::store::{Pages, disk};
 use gramme_core::limits::{HINT_RANGES_MAX, HINT_STORE_BYTES_MAX, HINTS_ALARM_PERCENT};
@@ -85,10 +85,10 @@ impl HintStores {
         &self,
         partition: PartitionId,
         bytes: usize,
-        standing: Standing,
+        standing: LimitCheck,
     ) -> Result<HintGuard, Reason> {
         let store = self.changed.wait_for(|| self.open(partition).transpose()).await?;
-        if standing == Standing::Requested {
+        if standing == LimitCheck::Requested {
             self.check_capacity(&store, bytes as u64)?;
         }
         let guard = HintGuard::new(store, bytes as u64);

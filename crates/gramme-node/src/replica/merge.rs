@@ -7,7 +7,7 @@ use crate::env::Env;
 use crate::memory::Pressure;
 use crate::probe::Probe;
 use crate::replica::{Replica, Role, check_clock, union_of_homes};
-use crate::store::{BatchId, Standing, StoredRecord, disk};
+use crate::store::{BatchId, LimitCheck, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::cache::evicted_on_arrival;
 use gramme_core::codec::decode_record;
@@ -27,7 +27,7 @@ impl Replica {
     /// it fails, nothing is merged.
     pub(crate) async fn merge(
         &self,
-        standing: Standing,
+        standing: LimitCheck,
         key: &Key,
         incoming: StoredRecord,
         sender_frontier: &Frontier,
@@ -77,10 +77,10 @@ impl Replica {
         // Another node can take a hint instead, so the last of the memory is reserved for this node's own partitions.
         let refused_from = if self.role == Role::Home { Pressure::Critical } else { Pressure::Full };
         match standing {
-            Standing::Requested => {
+            LimitCheck::Requested => {
                 self.store.check_merge(local.record(), &joined, refused_from).map_err(disk)?
             }
-            Standing::Committed => self.store.check().map_err(disk)?,
+            LimitCheck::Committed => self.store.check().map_err(disk)?,
         }
         let homes = union_of_homes(&local.hint_for, hint_for);
         self.counter.set(event.map_or(self.counter.get(), |dot| dot.n));

@@ -1,7 +1,7 @@
 //! The write with which a home merges the siblings of a collection: see [`crate::heal::merge_siblings`].
 
 use super::Replica;
-use super::put::Minted;
+use super::put::StoredWrite;
 use gramme_core::{Context, Key, RequestId, Sibling, collection};
 use gramme_wire::Reason;
 
@@ -12,7 +12,7 @@ impl Replica {
         &self,
         key: &Key,
         request: RequestId,
-    ) -> Result<Option<Minted>, Reason> {
+    ) -> Result<Option<StoredWrite>, Reason> {
         self.check_capacity()?;
         let row = self.row(key);
         let _lock = self.store.lock(&row).await;

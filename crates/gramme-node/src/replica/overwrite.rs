@@ -4,7 +4,7 @@
 //! for a blind SET. Both cases cover nearly all writes of strings. A pull stores the strings of new keys in the same way.
 
 use crate::memory::Pressure;
-use crate::replica::{Decided, Footprint, Minted, Replica, Role, Sent};
+use crate::replica::{CommitInfo, Footprint, Replica, Role, Sent, StoredWrite};
 use crate::store::{BatchId, StoredRecord};
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
@@ -100,9 +100,9 @@ impl Replica {
         &self,
         put: &Put,
         settings: &BucketSettings,
-        decided: Option<Decided>,
+        decided: Option<CommitInfo>,
         precheck: impl FnOnce() -> Result<(), Reason>,
-    ) -> Option<Minted> {
+    ) -> Option<StoredWrite> {
         let is_eligible = put.request.is_blind_set()
             && matches!(put.op, Op::Set(_))
             && put.expect.is_none()
@@ -129,11 +129,11 @@ impl Replica {
         let new = RecordPeek::parse(&record).expect("the record has one sibling");
         self.counter.set(sibling.dot.n);
         let batch = self.append_over(&put.key, row, old.as_ref(), &new, record.clone());
-        Some(Minted {
+        Some(StoredWrite {
             dot: sibling.dot,
             batch,
             sent: Sent { after: old.map(|old| old.mark()), ..Sent::without_delta(record) },
-            standing: Decided::standing(decided),
+            standing: CommitInfo::standing(decided),
             element_bytes: 0,
             context: Context::blind(),
             siblings: 1,

@@ -11,7 +11,7 @@ use crate::probe::Probe;
 use crate::replica::announcements::{Announcement, events_of};
 use crate::replica::committed::{has_arrived, overwritten_by};
 use crate::replica::{Replica, Role, Sent, check_clock, union_of_homes};
-use crate::store::{BatchId, Standing, StoredRecord, disk};
+use crate::store::{BatchId, LimitCheck, StoredRecord, disk};
 use apply::PendingWrite;
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
@@ -29,11 +29,11 @@ use gramme_wire::{Expect, Op, Put, Reason};
 use std::rc::Rc;
 
 /// A write that was added to a batch of the store. The write is durable once `batch` is.
-pub(crate) struct Minted {
+pub(crate) struct StoredWrite {
     pub(crate) dot: Dot,
     pub(crate) batch: BatchId,
     pub(crate) sent: Sent,
-    pub(crate) standing: Standing,
+    pub(crate) standing: LimitCheck,
     /// The approximate size of a large collection's elements.
     pub(crate) element_bytes: usize,
     /// The client's context after the write.
@@ -50,7 +50,7 @@ pub(crate) struct Minted {
 
 /// What the executor of a round has decided about a write.
 #[derive(Clone, Copy)]
-pub(crate) struct Decided {
+pub(crate) struct CommitInfo {
     pub(crate) stamp: Stamp,
     /// The time at which the round's commands ran.
     pub(crate) now_ms: u64,
@@ -61,9 +61,9 @@ pub(crate) struct Decided {
     pub(crate) is_fenced: bool,
 }
 
-impl Decided {
-    pub(crate) fn new(stamp: Stamp, now_ms: u64) -> Decided {
-        Decided { stamp, now_ms, is_stored: false, id: None, is_fenced: false }
+impl CommitInfo {
+    pub(crate) fn new(stamp: Stamp, now_ms: u64) -> CommitInfo {
+        CommitInfo { stamp, now_ms, is_stored: false, id: None, is_fenced: false }
     }
 }
 
@@ -84,10 +84,10 @@ impl Replica {
         read_context: Option<Context>,
         settings: &BucketSettings,
         hint_for: &[NodeId],
-        decided: Option<Decided>,
+        decided: Option<CommitInfo>,
         precheck: impl FnOnce() -> Result<(), Reason>,
-    ) -> Result<Minted, Reason> {
-        let standing = Decided::standing(decided);
+    ) -> Result<StoredWrite, Reason> {
+        let standing = CommitInfo::standing(decided);
         self.check_capacity_for(standing)?;
         let row = self.row(&put.key);
         let _lock = self.store.lock(&row).await;
@@ -113,10 +113,10 @@ impl Replica {
         };
         if let Some(minted) = adopted {
             self.env.probe(Probe::RetryAdopted);
-            return Ok(Minted { standing, ..minted });
+            return Ok(StoredWrite { standing, ..minted });
         }
         if has_changed(put, local.record(), read_context.as_ref(), now_ms) {
-            return Err(Reason::Unexpected);
+            return Err(Reason::ConditionFailed);
         }
         if matches!(put.op, Op::Add { .. }) && !hint_for.is_empty() {
             // The homes may have increments that this fallback lacks.
@@ -161,7 +161,7 @@ impl Replica {
             Err(reason) => {
                 let later =
                     decided.and_then(|_| overwritten_by(put, local.record(), &reason)).ok_or(reason)?;
-                return Ok(Minted { standing, ..self.as_stored(put, &row, &local, later) });
+                return Ok(StoredWrite { standing, ..self.as_stored(put, &row, &local, later) });
             }
         };
         let dot = sibling.dot;
@@ -172,14 +172,14 @@ impl Replica {
             false => local.record().put_without_read(&saw, sibling),
         };
         record.collapse_retries();
-        if standing == Standing::Requested {
+        if standing == LimitCheck::Requested {
             check_siblings(local.record(), &record, settings)?;
         }
         let hint_for = union_of_homes(&local.hint_for, hint_for);
         let number = if matches!(put.op, Op::Add { .. }) { counter_at(&record, dot) } else { None };
         let events = events_of(&self.env, put, [local.record(), &record], settings.mode, now_ms);
         let minted = self.mint_as(standing, row, &local, record, hint_for, (dot, saw))?;
-        Ok(Minted { number, announcement: self.announce(&put.key, events), ..minted })
+        Ok(StoredWrite { number, announcement: self.announce(&put.key, events), ..minted })
     }
 
     /// Coordinates a tombstone that replaces the expired siblings of a key, if there are any. It covers only those siblings and takes the
@@ -191,7 +191,7 @@ impl Replica {
         now_ms: u64,
         request: RequestId,
         precheck: impl FnOnce() -> Result<(), Reason>,
-    ) -> Result<Option<Minted>, Reason> {
+    ) -> Result<Option<StoredWrite>, Reason> {
         self.check_capacity()?;
         let row = self.row(key);
         let _lock = self.store.lock(&row).await;
@@ -207,7 +207,7 @@ impl Replica {
         let minted = self.mint(row, &local, record, Vec::new(), dot, saw)?;
         self.env.probe(Probe::Expired);
         let announcement = self.announce(key, Vec::from_iter(has_event.then_some(Event::Expired)));
-        Ok(Some(Minted { announcement, ..minted }))
+        Ok(Some(StoredWrite { announcement, ..minted }))
     }
 
     /// Adds the record with the new write to the current batch, and marks the write's dot as used.
@@ -219,25 +219,25 @@ impl Replica {
         hint_for: Vec<NodeId>,
         dot: Dot,
         saw: Context,
-    ) -> Result<Minted, Reason> {
-        self.mint_as(Standing::Requested, row, local, record, hint_for, (dot, saw))
+    ) -> Result<StoredWrite, Reason> {
+        self.mint_as(LimitCheck::Requested, row, local, record, hint_for, (dot, saw))
     }
 
     fn mint_as(
         &self,
-        standing: Standing,
+        standing: LimitCheck,
         row: Bytes,
         local: &StoredRecord,
         record: Record,
         hint_for: Vec<NodeId>,
         (dot, saw): (Dot, Context),
-    ) -> Result<Minted, Reason> {
+    ) -> Result<StoredWrite, Reason> {
         assert!(dot == self.next_dot(), "no other write has taken the dot {dot}");
         let record = self.prune_clock(record, local.record());
         check_clock(&record)?;
         match standing {
-            Standing::Requested => self.store.check_change(local.record(), &record).map_err(disk)?,
-            Standing::Committed => self.store.check().map_err(disk)?,
+            LimitCheck::Requested => self.store.check_change(local.record(), &record).map_err(disk)?,
+            LimitCheck::Committed => self.store.check().map_err(disk)?,
         }
         if record.siblings().len() > SIBLINGS_SOFT_MAX {
             self.env.probe(Probe::SiblingsMany);
@@ -256,7 +256,7 @@ impl Replica {
         let (element_bytes, siblings) = (stored.element_bytes(), record.siblings().len());
         let is_old = |sibling: &Sibling| sibling.dot != dot && self.reclaim.covers(sibling.dot);
         let has_old_sibling = record.siblings().iter().any(is_old);
-        Ok(Minted {
+        Ok(StoredWrite {
             dot,
             batch,
             sent,
@@ -286,24 +286,24 @@ impl Replica {
         })
     }
 
-    fn adopt(&self, put: &Put, row: &Bytes, local: &StoredRecord, now_ms: u64) -> Option<Minted> {
+    fn adopt(&self, put: &Put, row: &Bytes, local: &StoredRecord, now_ms: u64) -> Option<StoredWrite> {
         let name = matches!(put.op, Op::Add { named: true, .. }).then_some(put.request);
         let number = name.and_then(|name| counter::already_applied(local.record(), name, now_ms));
         let dot = if number.is_some() { Dot::default() } else { put.find_in(local.record())? };
-        Some(Minted { number, ..self.as_stored(put, row, local, dot) })
+        Some(StoredWrite { number, ..self.as_stored(put, row, local, dot) })
     }
 
     /// Returns the result of a put that the record already contains.
-    fn as_stored(&self, put: &Put, row: &Bytes, local: &StoredRecord, dot: Dot) -> Minted {
+    fn as_stored(&self, put: &Put, row: &Bytes, local: &StoredRecord, dot: Dot) -> StoredWrite {
         let saw = put.context.clone().unwrap_or_default();
         let record = local.record();
         let (context, siblings) = (self.context_after(&saw, record, dot), record.siblings().len());
         let (sent, batch) = (Sent::without_delta(local.encoded.clone()), self.store.batch_of(row));
-        Minted {
+        StoredWrite {
             dot,
             batch,
             sent,
-            standing: Standing::Requested,
+            standing: LimitCheck::Requested,
             element_bytes: local.element_bytes(),
             context,
             siblings,

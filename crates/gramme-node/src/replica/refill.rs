@@ -8,7 +8,7 @@ use crate::data_state::{DataState, HomeCopy};
 use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::replica::seen::forget_oldest_exceptions;
-use crate::replica::watched::TreeState;
+use crate::replica::tree_state::TreeState;
 use crate::store::disk;
 use crate::store::rows::{self, KIND_CACHE_FRONTIERS, KIND_FRONTIER, KIND_MEMBERS, KIND_REPLICA};
 use bytes::Bytes;

@@ -3,10 +3,10 @@
 //! Nothing here changes the replica, or holds a lock. If the record has changed meanwhile, the write ignores the result.
 
 use super::put::apply::{PendingWrite, new_sibling};
-use super::{Decided, Replica};
+use super::{CommitInfo, Replica};
 use crate::env::Env;
 use crate::store::large::{Prepared, differ_in};
-use crate::store::{Standing, StoredRecord};
+use crate::store::{LimitCheck, StoredRecord};
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::collection::{EditOp, Edits, Horizon, Rehearsal, Retention};
 use gramme_core::limits::BULK_FROM;
@@ -27,7 +27,7 @@ impl Replica {
         &self,
         change: Arc<Change>,
         settings: BucketSettings,
-        decided: Decided,
+        decided: CommitInfo,
     ) -> Option<Rc<Prepared>> {
         let (row, op) = (self.row(&change.put.key), &change.put.op);
         let local = self.store.cached(&row).unwrap_or_default();
@@ -48,11 +48,11 @@ impl Replica {
         }
         let (frontier, dot, author) = (self.reclaim.frontier(), self.next_dot(), self.node);
         let predict = move |stored: &Record| {
-            let (put, Decided { stamp, now_ms, id, .. }) = (&change.put, decided);
+            let (put, CommitInfo { stamp, now_ms, id, .. }) = (&change.put, decided);
             let write = PendingWrite {
                 put,
                 stored,
-                standing: Standing::Committed,
+                standing: LimitCheck::Committed,
                 settings: &settings,
                 retention: Retention {
                     timed: Some(Horizon { frontier: &frontier, dot }),

@@ -5,7 +5,7 @@
 
 use crate::by_partition::ByPartition;
 use crate::env::Env;
-use crate::replica::watched::{AuditState, Footprint, TreeState};
+use crate::replica::tree_state::{AuditState, Footprint, TreeState};
 use crate::signal::Signal;
 use crate::store::rows::{self, KIND_SIZES, KIND_TREE};
 use bytes::Bytes;

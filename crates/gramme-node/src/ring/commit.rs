@@ -6,7 +6,7 @@
 use super::stage;
 use super::votes::{self, member_ids};
 use crate::env::Mono;
-use crate::peers::{Gather, PeerOutcome, Step as Heard};
+use crate::peers::{PeerOutcome, PendingReplies, Step as Heard};
 use crate::request::Committed;
 use crate::ring::{Membership, strict_regions};
 use crate::shard::Layer;
@@ -275,7 +275,7 @@ async fn propose(node: &Membership, proposer: &mut Proposer, abstaining: &mut BT
     proposer.give_up()
 }
 
-fn ask(node: &Membership, gather: &Gather, to: &[NodeId], request: &Request) {
+fn ask(node: &Membership, gather: &PendingReplies, to: &[NodeId], request: &Request) {
     for &member in to {
         if member == node.id() {
             let (own, request) = (gather.ask_here(member), request.clone());
@@ -291,7 +291,7 @@ async fn collect_replies(
     node: &Membership,
     proposer: &mut Proposer,
     abstaining: &mut BTreeSet<NodeId>,
-    gather: &mut Gather,
+    gather: &mut PendingReplies,
     until: Mono,
 ) -> Option<Outcome> {
     let (env, mut is_outbid) = (node.env.clone(), false);

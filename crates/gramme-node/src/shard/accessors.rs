@@ -3,7 +3,7 @@
 use crate::admission::Admission;
 use crate::data_state::DataState;
 use crate::live::LiveLayouts;
-use crate::replica::{Minted, Replica};
+use crate::replica::{Replica, StoredWrite};
 use crate::request::{Health, NodeKnown};
 use crate::shard::Shard;
 use gramme_core::bucket::BucketSettings;
@@ -94,7 +94,7 @@ impl Shard {
     }
 
     /// The frontier to send with a new write. Most writes need none, which saves 10 bytes for each incarnation that ever wrote.
-    pub(crate) fn frontier_for(&self, replica: &Replica, minted: &Minted) -> Frontier {
+    pub(crate) fn frontier_for(&self, replica: &Replica, minted: &StoredWrite) -> Frontier {
         if minted.has_old_sibling { self.vouched_frontier(replica) } else { Frontier::none() }
     }
 

@@ -11,7 +11,7 @@ use crate::replica;
 use crate::shard::Shard;
 use crate::shard::state::Source;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
-use crate::store::{Standing, StoredRecord, disk};
+use crate::store::{LimitCheck, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::collection::Elements;
 use gramme_core::collection::fetch::{self, Fetch, Wanted};
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// Decodes a record that was sent for a merge, and fetches the elements of the siblings that are new here.
 pub(crate) async fn receive(
-    standing: Standing,
+    standing: LimitCheck,
     node: &Shard,
     from: impl Into<Source>,
     partition: PartitionId,
@@ -39,7 +39,7 @@ pub(crate) async fn receive(
         rows::key_row(partition, if node.home(partition).is_some() { KIND_DATA } else { KIND_HINT }, key);
     let local = node.store.latest(&row).await.map_err(disk)?;
     let is_new = |dot| !node.store.cached(&row).unwrap_or_else(|| local.clone()).record().clock.covers(dot);
-    if standing == Standing::Requested && incoming.record().summaries().any(|(dot, _)| is_new(dot)) {
+    if standing == LimitCheck::Requested && incoming.record().summaries().any(|(dot, _)| is_new(dot)) {
         // Elements that the merge would refuse are not fetched.
         node.store.check_merge(local.record(), incoming.record(), Pressure::Critical).map_err(disk)?;
     }

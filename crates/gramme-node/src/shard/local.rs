@@ -6,7 +6,7 @@ use crate::replica::{Merged, Replica};
 use crate::shard::{Shard, fetch, now_or_later};
 use crate::store::large::has_summary;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
-use crate::store::{BatchId, Standing, StoredRecord, disk};
+use crate::store::{BatchId, LimitCheck, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::codec::{Mark, Writer, decode_record, encode_record, mark_of};
 use gramme_core::collection::Changes;
@@ -140,17 +140,17 @@ async fn merge(
                     after,
                     changes,
                 },
-                Standing::Committed,
+                LimitCheck::Committed,
             )
         }
-        request => (request, Standing::Requested),
+        request => (request, LimitCheck::Requested),
     };
     let PeerRequest::Merge { key, record, hint_for, sender_frontier, buffered, fence, changes, .. } = request
     else {
         return respond(refused(Reason::Invalid("a merge was expected".to_string())));
     };
     if node.home(partition).is_none() && hint_for.is_none() {
-        return respond(refused(Reason::Unsuitable));
+        return respond(refused(Reason::WrongNode));
     }
     let incoming = match fetch::receive(standing, node, from, partition, &key, &record, &changes).await {
         Ok(incoming) => incoming,
@@ -171,7 +171,7 @@ async fn merge(
             }
             kept
         }
-        (None, None) => Err(Reason::Unsuitable),
+        (None, None) => Err(Reason::WrongNode),
     };
     match merged {
         // A hint is always durable before this node acknowledges it, because its home is not there to notice a loss.
@@ -258,17 +258,17 @@ async fn keep_hint(
     key: &Key,
     incoming: StoredRecord,
     home: NodeId,
-    standing: Standing,
+    standing: LimitCheck,
 ) -> Result<Merged, Reason> {
     let live = node.live();
     if partition.0 as usize >= live.partitions() || !live.is_home(partition, home) {
-        return Err(Reason::Unsuitable);
+        return Err(Reason::WrongNode);
     }
     let cached = node.store.cached(&rows::key_row(partition, KIND_HINT, key));
     let elements = incoming.element_bytes().saturating_sub(cached.map_or(0, |cached| cached.element_bytes()));
     let bytes = key.as_bytes().len() + incoming.encoded.len() + elements;
     // No node checks the limit on hints before the commit, so it holds here.
-    let guard = node.hints.reserve(partition, bytes, Standing::Requested).await?;
+    let guard = node.hints.reserve(partition, bytes, LimitCheck::Requested).await?;
     let merged =
         guard.replica().merge(standing, key, incoming, &Frontier::none(), &[home], || Ok(())).await?;
     guard.wanted_by([home]);
@@ -312,7 +312,7 @@ pub(crate) async fn rows_here(
         }
         _ => return Err(Reason::Invalid("a list was expected".to_string())),
     };
-    let replica = node.home(partition).ok_or(Reason::Unsuitable)?;
+    let replica = node.home(partition).ok_or(Reason::WrongNode)?;
     // The digest is taken before the page is read, so that it covers no write that the page may lack.
     let seen = matches!(request, PeerRequest::Copy { .. }).then(|| replica.seen_digest());
     let rows_max = (keys_max as usize).clamp(1, LIST_PAGE_KEYS_MAX);

@@ -1,6 +1,6 @@
 //! Determines the primary of a partition, and what this shard may do without a round.
 
-use super::state::{LocalLock, Tenure};
+use super::state::{LocalLock, LockLease};
 use crate::env::Mono;
 use crate::live::fence_of;
 use crate::memory::Pressure;
@@ -169,9 +169,9 @@ impl Shard {
     /// first.
     pub(crate) async fn lock_locally(&self, partition: PartitionId, key: &Key, age: Stamp) -> LocalLock {
         let owner = Owner { age, executor: self.address(), round: self.locks.next_number(), attempt: 0 };
-        let mut tenure = Tenure::new(self.env.now(), Mono(u64::MAX), self.live());
-        tenure.is_local = true;
-        self.locks.request(owner, true, [(partition, key)].into_iter(), tenure);
+        let mut lease = LockLease::new(self.env.now(), Mono(u64::MAX), self.live());
+        lease.is_local = true;
+        self.locks.request(owner, true, [(partition, key)].into_iter(), lease);
         let lock = LocalLock(self.locks.clone(), owner);
         self.locks.granted(owner).await;
         lock

@@ -163,7 +163,7 @@ impl Shard {
         let reply = match self.env.send_to_region(&remote.address, message) {
             true if reply_may_be_bulk => self.wait_while_receiving(remote, &guard.call).await,
             true => self.wait_until(deadline, &guard.call.replied, || guard.call.reply.take()).await,
-            false => Some(refused(Reason::Unsuitable)),
+            false => Some(refused(Reason::WrongNode)),
         };
         self.regions.remotes.note_reply(remote, reply.as_ref(), self.env.now());
         match reply {

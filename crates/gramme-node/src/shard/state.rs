@@ -15,5 +15,5 @@ pub(crate) use cluster::{ClusterGossip, row};
 pub(crate) use eviction::Eviction;
 pub(crate) use fetches::Fetches;
 pub(crate) use former_home::FormerHome;
-pub(crate) use locks::{LocalLock, Locks, Tenure, Unconfirmed};
+pub(crate) use locks::{LocalLock, LockLease, Locks, Unconfirmed};
 pub(crate) use regions::{Missed, PartitionLink, PendingCall, Postponed, RegionLinks, Remote, Source};

@@ -49,7 +49,7 @@ impl Shard {
     /// Refuses a request if the node is stopping, is not a member, or has reached its limit of operations in flight.
     pub(crate) fn admit(&self) -> Result<(), Reason> {
         if self.is_leaving() {
-            return Err(Reason::Unsuitable);
+            return Err(Reason::WrongNode);
         }
         if self.tasks.in_flight.get() >= IN_FLIGHT_MAX {
             return Err(self.shed());

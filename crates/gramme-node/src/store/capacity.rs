@@ -19,7 +19,7 @@ use gramme_wire::transact::{Capacity, Shortage};
 
 /// Whether limits may still refuse a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum LimitCheck {
     Requested,
     /// A round has checked the limits and committed the change. Refusing it now would tear a transaction.
     Committed,

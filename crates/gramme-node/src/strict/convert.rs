@@ -23,7 +23,7 @@ use crate::request::{Copied, CopyPage};
 use crate::shard::load::progress_of;
 use crate::store::large::changed_elements;
 use crate::store::rows::{self, KIND_STRICT_BUCKET};
-use crate::store::{Standing, StoredRecord};
+use crate::store::{LimitCheck, StoredRecord};
 use crate::strict::Strict;
 use crate::transact::announce_work;
 use bytes::Bytes;
@@ -258,7 +258,7 @@ impl Page {
             stamp.unwrap_or_else(|| time.value_stamp(node)),
             node.id(),
         );
-        let rules = (&node.settings(&bucket.name).for_strict_bucket(), Standing::Committed);
+        let rules = (&node.settings(&bucket.name).for_strict_bucket(), LimitCheck::Committed);
         let record = Record::with_only(overwrite_alone(&Record::new(), &put, rules, written, now_ms).ok()?);
         let (row, stored) = (data_row(node, bucket.group, key), StoredRecord::new(&record));
         let (elements, size) = (

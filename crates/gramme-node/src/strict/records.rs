@@ -8,7 +8,7 @@ use super::time::RoundTime;
 use crate::probe::Probe;
 use crate::replica::{events_of, overwrite_alone};
 use crate::store::rows::{self, KIND_DATA};
-use crate::store::{Standing, StoredRecord, disk, shortage_reason};
+use crate::store::{LimitCheck, StoredRecord, disk, shortage_reason};
 use crate::strict::Strict;
 use crate::transact::grant_from_record;
 use bytes::Bytes;
@@ -217,7 +217,7 @@ impl<'r> Records<'r> {
 
     /// Makes a client's put part of the round with this index, unless it exceeds a limit. Returns its dot and the new record.
     pub(super) fn stage(&mut self, put: &Put, index: u64) -> Result<(Dot, &Record), Reason> {
-        self.write(put, index, Standing::Requested)
+        self.write(put, index, LimitCheck::Requested)
     }
 
     /// Makes the commands' changes part of the round. The commands have checked the limits.
@@ -237,14 +237,14 @@ impl<'r> Records<'r> {
                 self.write(
                     &Put { events, ..change.into_put(key, NO_REQUEST, Clock::new()) },
                     index,
-                    Standing::Committed,
+                    LimitCheck::Committed,
                 )?;
             }
         }
         Ok(())
     }
 
-    fn write(&mut self, put: &Put, index: u64, standing: Standing) -> Result<(Dot, &Record), Reason> {
+    fn write(&mut self, put: &Put, index: u64, standing: LimitCheck) -> Result<(Dot, &Record), Reason> {
         let (node, dot) = (self.node, Dot::new(self.bucket.group.incarnation, index));
         let Loaded { before, after, .. } =
             self.loaded.get_mut(&put.key).expect("only keys that were read are written");
@@ -261,7 +261,7 @@ impl<'r> Records<'r> {
             )?,
         );
         self.time.check(put, before, &record)?;
-        if standing == Standing::Requested {
+        if standing == LimitCheck::Requested {
             node.store.check_change(before, &record).map_err(disk)?;
         }
         let events = events_of(&node.env, put, [before, &record], Mode::Lww, self.now_ms);
@@ -301,7 +301,7 @@ impl<'r> Records<'r> {
         record.values(self.now_ms).next()?;
         let (node, dot) = (self.node, Dot::new(self.bucket.group.incarnation, index));
         let put = Put::with_op(key.clone(), Op::edit(Edits::remove_expired()), NO_REQUEST);
-        let rules = (&node.settings(&self.bucket.name).for_strict_bucket(), Standing::Committed);
+        let rules = (&node.settings(&self.bucket.name).for_strict_bucket(), LimitCheck::Committed);
         let sibling =
             overwrite_alone(record, &put, rules, (dot, self.time.value_stamp(node), node.id()), self.now_ms)
                 .ok()?;

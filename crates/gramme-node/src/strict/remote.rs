@@ -70,7 +70,7 @@ pub(crate) async fn serve_region(
     StrictCall { incarnation, mut request }: StrictCall,
     deadline: Mono,
 ) -> Result<PeerReply, Reason> {
-    // With `Unsuitable`, the sender would avoid this node for ordinary requests too.
+    // With `WrongNode`, the sender would avoid this node for ordinary requests too.
     let id = node.strict_buckets().with_incarnation(incarnation).ok_or(Reason::Unavailable)?.group;
     if matches!(request, StrictRequest::Prepare | StrictRequest::Fetch { .. }) {
         return Err(Reason::Unavailable);

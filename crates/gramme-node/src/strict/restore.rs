@@ -70,7 +70,7 @@ async fn restore_row(
         // Redis commands all have the same request id, so with the saved one this put could pass for a retry.
         let saved = Put { expect: Some(expect), request: new_request(node), ..saved };
         match put(node, saved, None, Arrival::from_here(node.env.now()), deadline).await {
-            Err(Failure { reason: Reason::Unexpected, .. }) => {}
+            Err(Failure { reason: Reason::ConditionFailed, .. }) => {}
             result => return result.map(|_| RowResult::Changed),
         }
     }

@@ -140,7 +140,7 @@ impl Submission<'_> {
                 RunUpdate::Ran(Err(failure)) => match failure.reason {
                     _ if is_claimed => return Err(*failure),
                     Reason::Locked => {}
-                    Reason::Unsuitable if executor != self.node.id() => avoided.push(executor),
+                    Reason::WrongNode if executor != self.node.id() => avoided.push(executor),
                     _ => return Err(*failure),
                 },
                 RunUpdate::Lost | RunUpdate::TimedOut if is_claimed => {

@@ -1,16 +1,16 @@
 //! What every member does so that a lost executor or primary tears no commit.
 //!
 //! ```text
-//! kept     finishes the commits of an executor that is lost
-//! votes    decides whether a proposal is finished or withdrawn
-//! deposed  keeps a deposed primary from succeeding
-//! watch    timeouts, and peers that are lost or return
+//! kept       finishes the commits of an executor that is lost
+//! votes      decides whether a proposal is finished or withdrawn
+//! deposed    keeps a deposed primary from succeeding
+//! deadlines  timeouts, and peers that are lost or return
 //! ```
 
+pub(super) mod deadlines;
 pub(super) mod deposed;
 pub(super) mod kept;
 pub(super) mod votes;
-pub(super) mod watch;
 
 use crate::env::Mono;
 use gramme_core::locks::Address;

@@ -117,10 +117,10 @@ pub(super) fn extend_timeouts(node: &Transactor, executor: NodeId, ms: u64) {
             run.deadline = run.deadline.max(until.min(run.sent_at + COMMIT_WAIT_MAX));
         }
     }
-    for (_, tenure) in
-        node.locks.tenures.borrow_mut().iter_mut().filter(|(owner, _)| owner.executor.node == executor)
+    for (_, lease) in
+        node.locks.leases.borrow_mut().iter_mut().filter(|(owner, _)| owner.executor.node == executor)
     {
-        tenure.ends_at = tenure.ends_at.max(until);
+        lease.ends_at = lease.ends_at.max(until);
     }
 }
 

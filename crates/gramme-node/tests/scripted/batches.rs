@@ -7,7 +7,7 @@ use gramme_core::codec::encode_record;
 use gramme_core::locks::Address;
 use gramme_core::{Frontier, Key, RequestId, Stamp};
 use gramme_node::request::{Request, Response};
-use gramme_wire::transact::{Change, Command, Commit, Insist, Latest, Read, Run, Transact, Wanted};
+use gramme_wire::transact::{Change, Command, Commit, Latest, Read, Run, TakeoverPolicy, Transact, Wanted};
 use gramme_wire::{Body, PeerReply, PeerRequest, Put, Reason, Replicated};
 use std::sync::Arc;
 
@@ -173,7 +173,7 @@ fn a_node_that_is_no_home_refuses_a_batch() {
 #[test]
 fn a_resent_set_that_a_later_set_has_overwritten_succeeds_without_coming_back() {
     let harness = Harness::at_only_home();
-    let first = Commit { again: Some(Insist::IfFit), ..sets(&harness, &["a"]) };
+    let first = Commit { again: Some(TakeoverPolicy::IfFit), ..sets(&harness, &["a"]) };
     harness.pass_ms(5);
     run_pipeline(&harness, [set("a", "later")]);
     let sent = exchange(&harness, harness.list[3], Transact::Commit(first));

@@ -33,7 +33,7 @@ fn a_condition_is_held_against_what_the_other_homes_hold() {
     let put = harness.request(write(expecting("k", "mine", 1, Expect::Absent)));
     reply_as_homes(&harness, &existing);
     let failure = put.failure();
-    assert_eq!(failure.reason, Reason::Unexpected);
+    assert_eq!(failure.reason, Reason::ConditionFailed);
     assert_eq!(failure.outcome, Outcome::NotApplied);
     let put = harness.request(write(expecting("k", "mine", 2, Expect::Tag(existing.tag()))));
     reply_as_homes(&harness, &existing);

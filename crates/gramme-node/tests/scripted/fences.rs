@@ -8,7 +8,7 @@ use gramme_core::codec::encode_record;
 use gramme_core::locks::Owner;
 use gramme_core::{Context, Dot, Incarnation, Outcome, Record, RequestId, Sibling, Stamp, lww};
 use gramme_wire::hello::FEATURES;
-use gramme_wire::transact::{Change, ChangeId, Insist, Latest, Read, Transact};
+use gramme_wire::transact::{Change, ChangeId, Latest, Read, TakeoverPolicy, Transact};
 use gramme_wire::{Body, Failure, Op, PeerReply, PeerRequest, Put};
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ fn resend(harness: &Harness, owner: Owner, edit: impl FnOnce(&mut Change)) {
     else {
         unreachable!()
     };
-    (commit.owner, commit.again) = (owner, Some(Insist::IfFit));
+    (commit.owner, commit.again) = (owner, Some(TakeoverPolicy::IfFit));
     let change = Arc::make_mut(&mut commit.changes[0]);
     change.put.context = Some(Context::blind());
     edit(change);

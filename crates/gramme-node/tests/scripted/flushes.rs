@@ -87,7 +87,7 @@ fn a_write_that_arrives_while_its_page_is_read_stays_without_the_old_sibling() {
 fn a_home_refuses_a_frontier_that_it_has_not_seen() {
     let harness = filled_home();
     ask_to_flush(&harness, below(4));
-    assert_eq!((only_reply(&harness), stored_rows(&harness)), (refuse(Reason::Unsuitable), 3));
+    assert_eq!((only_reply(&harness), stored_rows(&harness)), (refuse(Reason::WrongNode), 3));
 }
 
 #[test]
@@ -108,11 +108,7 @@ fn nothing_is_removed_unless_every_home_takes_part() {
     let harness = filled_home();
     let flush = harness.request(Request::Flush(PARTITION, "b".into()));
     let seen = |home| {
-        if home == harness.list[1] {
-            PeerReply::Seen { writes: below(3) }
-        } else {
-            refuse(Reason::Unsuitable)
-        }
+        if home == harness.list[1] { PeerReply::Seen { writes: below(3) } } else { refuse(Reason::WrongNode) }
     };
     assert_eq!(answer(&harness, "seen", seen).len(), 2);
     assert!(matches!(flush.response(), Response::Flushed(None)));

@@ -48,7 +48,7 @@ fn a_node_that_is_shutting_down_coordinates_for_no_peer() {
     harness.world.spawn_task(async move { node.drain().await });
     harness.world.run();
     harness.receive(harness.list[3], 8, 900_000, PeerRequest::Forward { put: Box::new(put("k", "v", 1)) });
-    assert_eq!(refusal(&harness), Reason::Unsuitable);
+    assert_eq!(refusal(&harness), Reason::WrongNode);
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn what_lies_in_no_partition_of_this_ring_is_refused() {
             let message =
                 Message { correlation: 4, partition, remaining_us: 1_000_000, sent_ns: 1, body: body.into() };
             harness.post(Event::Message { from: harness.list[1], connection: 1, message });
-            assert_eq!(refusal(&harness), Reason::Unsuitable);
+            assert_eq!(refusal(&harness), Reason::WrongNode);
         }
     }
 }
@@ -102,7 +102,7 @@ fn a_hint_for_a_node_that_is_no_home_is_refused() {
     let harness = Harness::at_fallback();
     let body = merge_of("k", &foreign(77, 5, "v"), Some(harness.list[4]));
     harness.receive(harness.list[0], 4, 1_000_000, body);
-    assert_eq!(refusal(&harness), Reason::Unsuitable);
+    assert_eq!(refusal(&harness), Reason::WrongNode);
     let body = merge_of("k", &foreign(77, 5, "v"), Some(harness.list[1]));
     harness.receive(harness.list[0], 5, 1_000_000, body);
     assert_eq!(harness.take_kinds(), [(harness.list[1], "merge"), (harness.list[0], "merge reply")]);

@@ -257,7 +257,7 @@ fn a_node_that_only_its_peers_know_to_be_removed_serves_nobody_until_most_take_i
     try_put(2).done();
     harness.post(Event::Fact(Fact::Removed));
     let failure = try_put(3).failure();
-    assert_eq!((failure.outcome, failure.reason), (Outcome::NotApplied, Reason::Unsuitable));
+    assert_eq!((failure.outcome, failure.reason), (Outcome::NotApplied, Reason::WrongNode));
     assert!(ring(&harness).is_decommissioned, "and says so");
     harness.post(Event::PeerUp(harness.list[1]));
     harness.post(Event::PeerUp(harness.list[2]));

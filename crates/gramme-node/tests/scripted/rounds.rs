@@ -9,8 +9,8 @@ use gramme_node::Event;
 use gramme_node::request::Request;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{
-    Change, Command, Commit, DoorCopy, FirstAttempt, Grant, Granted, Insist, Latest, Lock, Read, Recover,
-    Run, Transact, Wanted,
+    Change, Command, Commit, DoorCopy, FirstAttempt, Grant, Granted, Latest, Lock, Read, Recover, Run,
+    TakeoverPolicy, Transact, Wanted,
 };
 use gramme_wire::{Body, PeerRequest};
 use std::sync::Arc;
@@ -67,7 +67,7 @@ pub(crate) fn exclusive_lock(owner: Owner, keys: Vec<Wanted>) -> Lock {
         owner,
         exclusive: true,
         is_slow: false,
-        insist: Insist::No,
+        insist: TakeoverPolicy::No,
         r: None,
         w: None,
         bytes_max: 1 << 20,

@@ -143,7 +143,7 @@ pub(crate) async fn put_in_regions(
 pub(crate) fn unless_condition_failed<T>(result: Result<T, Box<Failure>>) -> Result<Option<T>, Box<Failure>> {
     match result {
         Ok(done) => Ok(Some(done)),
-        Err(failure) if failure.reason != Reason::Unexpected => Err(failure),
+        Err(failure) if failure.reason != Reason::ConditionFailed => Err(failure),
         Err(failure) if failure.outcome == Outcome::NotApplied => Ok(None),
         // The write that broke the condition may be this one, applied by a home that replied too late.
         Err(failure) => Err(Box::new(Failure { reason: Reason::Unavailable, ..*failure })),
@@ -158,8 +158,8 @@ mod tests {
     #[test]
     fn a_write_that_may_have_been_applied_is_no_failed_condition() {
         let result = |failure| unless_condition_failed::<()>(Err(Box::new(failure)));
-        assert!(matches!(result(Failure::not_applied(Reason::Unexpected)), Ok(None)));
-        let failure = result(Failure::maybe_applied(Reason::Unexpected)).unwrap_err();
+        assert!(matches!(result(Failure::not_applied(Reason::ConditionFailed)), Ok(None)));
+        let failure = result(Failure::maybe_applied(Reason::ConditionFailed)).unwrap_err();
         assert_eq!((failure.reason, failure.outcome), (Reason::Unavailable, Outcome::MaybeApplied));
     }
 }

@@ -126,8 +126,8 @@ impl RegionSender {
     /// Answers the requests of a connection that has ended. The node ignores the answers to those that have had a reply.
     fn fail_requests(&self, outbound: &Outbound) {
         let failure = match outbound.is_established.get() {
-            true => Failure::maybe_applied(Reason::Unsuitable),
-            false => Failure::not_applied(Reason::Unsuitable),
+            true => Failure::maybe_applied(Reason::WrongNode),
+            false => Failure::not_applied(Reason::WrongNode),
         };
         for correlation in outbound.requests.take() {
             let body = PeerReply::Refused { failure: Box::new(failure.clone()) }.into();

@@ -138,7 +138,7 @@ impl Shards {
         let mailbox = &self.mailboxes[shard];
         let refused = |reason| Response::Failed(Box::new(Failure::not_applied(reason)));
         if mailbox.closed.load(Ordering::Acquire) {
-            return refused(Reason::Unsuitable);
+            return refused(Reason::WrongNode);
         }
         if let Some(serve) = local_server(shard) {
             serve(call, sender);
@@ -259,7 +259,7 @@ mod tests {
         assert!(waiting.as_mut().now_or_never().is_none());
         shards.close(0);
         assert_eq!(reason(waiting.now_or_never()), Some(Reason::Unavailable));
-        assert_eq!(reason(shards.call(status()).now_or_never()), Some(Reason::Unsuitable));
+        assert_eq!(reason(shards.call(status()).now_or_never()), Some(Reason::WrongNode));
     }
 
     #[test]

@@ -244,7 +244,7 @@ impl PutOp {
 
     /// Whether a node refused the write because its condition did not hold.
     pub fn failed_condition(&self) -> bool {
-        let unexpected = |attempt: &Attempt| attempt.reason == Some(Reason::Unexpected);
+        let unexpected = |attempt: &Attempt| attempt.reason == Some(Reason::ConditionFailed);
         self.outcome == Outcome::NotApplied && self.attempts.iter().any(unexpected)
     }
 

@@ -180,7 +180,7 @@ impl QueueClient {
             }
             Some(Response::Failed(failure)) => {
                 op.outcome = failure.outcome;
-                if failure.reason == Reason::Unexpected {
+                if failure.reason == Reason::ConditionFailed {
                     world.log.borrow_mut().count(if op.is_pop() { "pop refused" } else { "entry refused" });
                 }
             }

@@ -291,9 +291,9 @@ pub enum Reason {
     /// An addition failed: the value is not an integer, the sum overflows, or the counter is at a limit.
     NoSum(IncrementError),
     /// This node is not a home of the key, or is shutting down.
-    Unsuitable,
+    WrongNode,
     /// The condition of a conditional write does not hold.
-    Unexpected,
+    ConditionFailed,
     /// This node's hint store is full. The coordinator tries the next fallback.
     HintsFull,
     /// The record has a void sibling: a write of a dead incarnation that is not in the set of writes at which the incarnation was frozen or
@@ -326,7 +326,7 @@ impl Reason {
             | Reason::TooLate
             | Reason::Disk(_)
             | Reason::OutOfMemory(_)
-            | Reason::Unsuitable
+            | Reason::WrongNode
             | Reason::HintsFull
             | Reason::Void
             | Reason::StaleLayout
@@ -338,7 +338,7 @@ impl Reason {
             | Reason::SiblingsTooLarge(_)
             | Reason::ContextRequired
             | Reason::ValueTooLarge { .. }
-            | Reason::Unexpected
+            | Reason::ConditionFailed
             | Reason::Damaged
             | Reason::Invalid(_)
             | Reason::WrongType
@@ -365,8 +365,8 @@ impl Reason {
             Reason::Disk(_) => "disk",
             Reason::OutOfMemory(_) => "out_of_memory",
             Reason::Invalid(_) | Reason::WrongType | Reason::NoSum(_) => "invalid",
-            Reason::Unsuitable => "unsuitable",
-            Reason::Unexpected => "precondition_failed",
+            Reason::WrongNode => "unsuitable",
+            Reason::ConditionFailed => "precondition_failed",
             Reason::HintsFull => "hints_full",
             Reason::Void => "void",
             Reason::StaleLayout => "stale_layout",
@@ -426,11 +426,11 @@ impl fmt::Display for Reason {
                 write!(f, "WRONGTYPE Operation against a key holding the wrong kind of value")
             }
             Reason::NoSum(no_sum) => write!(f, "{no_sum}"),
-            Reason::Unsuitable => write!(
+            Reason::WrongNode => write!(
                 f,
                 "this node is not serving requests, because it is not a member of the cluster or is stopping: use another node"
             ),
-            Reason::Unexpected => {
+            Reason::ConditionFailed => {
                 write!(f, "the key does not meet the condition: read it again before you retry")
             }
             Reason::Damaged => write!(

@@ -327,8 +327,8 @@ pub(super) fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
             w.u8(10);
             w.slice(reason.to_string().as_bytes());
         }
-        Reason::Unsuitable => tag_only(w, 11),
-        Reason::Unexpected => tag_only(w, 12),
+        Reason::WrongNode => tag_only(w, 11),
+        Reason::ConditionFailed => tag_only(w, 12),
         Reason::HintsFull => tag_only(w, 13),
         Reason::Void => tag_only(w, 14),
         Reason::StaleLayout => tag_only(w, 17),
@@ -372,8 +372,8 @@ pub(super) fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
         8 => Reason::ValueTooLarge { bytes: detail.u64()?, max: detail.u64()? },
         9 => Reason::Disk(text(&mut detail)?),
         10 => parse_invalid(text(&mut detail)?),
-        11 => Reason::Unsuitable,
-        12 => Reason::Unexpected,
+        11 => Reason::WrongNode,
+        12 => Reason::ConditionFailed,
         13 => Reason::HintsFull,
         14 => Reason::Void,
         17 => Reason::StaleLayout,

@@ -8,8 +8,9 @@ use crate::frame::WireError;
 use crate::outgoing::FrameWriter;
 use crate::transact::{CacheRoom, Capacity, ClaimReply, DeliveryMessage, Shortage};
 use crate::transact::{
-    Change, ChangeId, Claim, Command, Commit, DoorCopy, End, FirstAttempt, Grant, Granted, Insist, Latest,
-    Lock, Proposal, Ran, Read, Recover, Refused, Run, Taken, Transact, Vote, Voter, Wanted, Watched,
+    Change, ChangeId, Claim, Command, Commit, DoorCopy, End, FirstAttempt, Grant, Granted, Latest, Lock,
+    Proposal, Ran, Read, Recover, Refused, Run, Taken, TakeoverPolicy, Transact, Vote, Voter, Wanted,
+    Watched,
 };
 use gramme_core::limits::DATABASES;
 use gramme_core::locks::{Address, Owner};
@@ -63,7 +64,7 @@ enums! {
     }
     End { 0 => Complete, 1 => Aborted, 2 => Paused, 3 => NeedsScripts, 4 => NeedsQuery(position, query), }
     Vote { 0 => Commit, 1 => Abort, }
-    Insist { 0 => No, 1 => IfFit, 2 => Always, }
+    TakeoverPolicy { 0 => No, 1 => IfFit, 2 => Always, }
     Read { 0 => Nothing, 1 => Presence, 2 => Value, }
     Refused { 0 => All, 1 => Growth, 2 => Additions, }
     CacheRoom { 0 => Enough, 1 => Behind, 2 => Full, }

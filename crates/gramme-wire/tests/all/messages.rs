@@ -239,7 +239,7 @@ fn a_reason_that_this_release_does_not_know_reads_as_unavailable_with_its_outcom
     let refused = without_partition(Body::Reply(PeerReply::Refused {
         failure: Box::new(Failure {
             outcome: gramme_core::Outcome::MaybeApplied,
-            ..Failure::not_applied(Reason::Unsuitable)
+            ..Failure::not_applied(Reason::WrongNode)
         }),
     }));
     let mut body = body_of(&refused).to_vec();

@@ -165,7 +165,7 @@ async fn send_with_retries(
 ) -> Result<RestoreReport, Failure> {
     let mut backoff = Backoff::new();
     loop {
-        let response = match client.give_back(body.clone(), owner).await {
+        let response = match client.restore_rows(body.clone(), owner).await {
             Ok(json) => Ok(parse::<RestoreReport>(&json)?),
             Err(error) => Err(error),
         };

@@ -8,7 +8,7 @@ use crate::env::Mono;
 use crate::live::LiveLayouts;
 use crate::peers::Arrival;
 use crate::probe::Operation;
-use crate::replica::{Minted, Replica, Sent};
+use crate::replica::{Replica, Sent, StoredWrite};
 use crate::shard::local;
 use crate::store::BatchId;
 use gramme_core::bucket::BucketSettings;
@@ -181,7 +181,7 @@ fn mint(
     settings: &BucketSettings,
     origin: Origin,
     deadline: Mono,
-) -> Option<Minted> {
+) -> Option<StoredWrite> {
     if let Some(context) = builds_on(put, settings.mode, true)
         && !poll_once(replica.has_seen(&put.key, context))?
     {

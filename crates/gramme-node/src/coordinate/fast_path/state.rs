@@ -3,8 +3,8 @@
 
 use crate::env::Mono;
 use crate::live::LiveLayouts;
-use crate::peers::Gather;
-use crate::replica::Minted;
+use crate::peers::PendingReplies;
+use crate::replica::StoredWrite;
 use crate::signal::Signal;
 use crate::store::StoredRecord;
 use gramme_core::bucket::Level;
@@ -58,7 +58,7 @@ pub(crate) enum Stage {
     /// The client has its response, or has disconnected. Some homes may not have stored the write yet.
     Responded,
     /// The request is about to continue on the general path, with the replies that it has received or still expects.
-    General(Gather),
+    General(PendingReplies),
 }
 
 pub(crate) enum FastOp {
@@ -70,7 +70,7 @@ pub(crate) enum FastOp {
 /// A write that this node has stored and sent to the other homes.
 pub(crate) struct Written {
     pub(crate) key: Key,
-    pub(crate) minted: Minted,
+    pub(crate) minted: StoredWrite,
     pub(crate) w: Level,
     /// How many nodes must have the write.
     pub(crate) need: usize,

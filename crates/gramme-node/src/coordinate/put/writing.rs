@@ -8,10 +8,10 @@ use crate::coordinate::quorums::{Need, Quorums};
 use crate::coordinate::spread::{FILL_SEATS, Spread};
 use crate::env::Mono;
 use crate::live::LiveLayouts;
-use crate::peers::{Gather, merge_reply};
-use crate::replica::Minted;
+use crate::peers::{PendingReplies, merge_reply};
+use crate::replica::StoredWrite;
 use crate::shard::local;
-use crate::store::Standing;
+use crate::store::LimitCheck;
 use gramme_core::{Key, Outcome, PartitionId, Verdict};
 use gramme_wire::{Done, Failure, PeerReply, Reason};
 use std::ops::Range;
@@ -19,7 +19,7 @@ use std::rc::Rc;
 
 /// A put whose record is in the local store and has been sent to the other homes.
 pub(in crate::coordinate) struct Writing {
-    minted: Minted,
+    minted: StoredWrite,
     spread: Spread,
     /// When the client's request times out. Hints may still be sent for a little longer.
     deadline: Mono,
@@ -32,7 +32,7 @@ impl Writing {
         node: &Coordinator,
         key: Key,
         partition: PartitionId,
-        minted: Minted,
+        minted: StoredWrite,
         need: Need,
         buffered: bool,
         deadline: Mono,
@@ -91,7 +91,7 @@ impl Writing {
         (partition, live): (PartitionId, Rc<LiveLayouts>),
         asked: [Option<AskedPeer>; PEERS_MAX],
         Written { key, minted, w, pw, buffered, .. }: Written,
-        gather: Gather,
+        gather: PendingReplies,
         Range { start: began, end: deadline }: Range<Mono>,
     ) -> Writing {
         let own = gather.ask_here(node.id());
@@ -118,7 +118,7 @@ impl Writing {
     pub(super) async fn until_reached(&mut self) -> Result<Done, Failure> {
         loop {
             self.spread.fill_seats();
-            if self.minted.standing == Standing::Committed {
+            if self.minted.standing == LimitCheck::Committed {
                 self.spread.ask_for_reserves();
             }
             let own = self.spread.quorum.has_acked(self.spread.node.id());

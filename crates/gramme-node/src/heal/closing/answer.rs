@@ -25,7 +25,7 @@ pub(crate) async fn survey(
     about: &[Incarnation],
 ) -> Result<PeerReply, Reason> {
     if !about.is_empty() && node.holes.is_restoring(partition, node.env.now()) {
-        return Err(Reason::Unsuitable);
+        return Err(Reason::WrongNode);
     }
     report(node, partition, about).await
 }
@@ -37,7 +37,7 @@ pub(crate) async fn report(
     partition: PartitionId,
     about: &[Incarnation],
 ) -> Result<PeerReply, Reason> {
-    let ended = node.ended.get(&partition).ok_or(Reason::Unsuitable)?;
+    let ended = node.ended.get(&partition).ok_or(Reason::WrongNode)?;
     let (home, active, seen) = local_state(node, partition, about);
     let live = active.iter().find(|live| about.contains(live)).or(active.first()).copied();
     let ends = ended.closed().clone();
@@ -52,7 +52,7 @@ pub(crate) async fn freeze(
     incarnation: Incarnation,
     set: &SeenRow,
 ) -> Result<PeerReply, Reason> {
-    let ended = node.ended.get(&partition).ok_or(Reason::Unsuitable)?;
+    let ended = node.ended.get(&partition).ok_or(Reason::WrongNode)?;
     let (home, active, seen) = local_state(node, partition, &[incarnation]);
     let row = seen.row(incarnation).cloned().unwrap_or_default();
     let is_complete = home.is_none_or(|generation| generation.complete);
@@ -61,7 +61,7 @@ pub(crate) async fn freeze(
     let has_only_hints = home.is_none() && node.former_home(partition).is_none();
     let is_exact = has_only_hints || row.ranges().len() <= SEEN_RANGES_MAX / 2;
     if active.contains(&incarnation) || !is_complete || !is_exact {
-        return Err(Reason::Unsuitable);
+        return Err(Reason::WrongNode);
     }
     // Check the store first. Otherwise the promise could change in memory while a full disk refuses its row, and nothing would write the
     // row later.

@@ -137,6 +137,6 @@ pub(crate) async fn learn_from_region(
 
 /// Tells another region which incarnations are closed.
 pub(crate) fn ends_for_region(node: &Healer, partition: PartitionId) -> Result<PeerReply, Reason> {
-    let ended = node.ended.get(&partition).ok_or(Reason::Unsuitable)?;
+    let ended = node.ended.get(&partition).ok_or(Reason::WrongNode)?;
     Ok(reply(RegionReply::Ends { ends: ended.closed().finals() }))
 }

@@ -84,7 +84,7 @@ pub(crate) async fn last_used_in_region(
     keys: &[Key],
 ) -> Result<PeerReply, Reason> {
     let home =
-        node.home(partition).filter(|_| keys.len() <= EVICTED_TOGETHER_MAX).ok_or(Reason::Unsuitable)?;
+        node.home(partition).filter(|_| keys.len() <= EVICTED_TOGETHER_MAX).ok_or(Reason::WrongNode)?;
     ask_homes(node, &home, keys).await;
     Ok(PeerReply::LastUsed { times_ms: last_used(node, partition, keys) })
 }

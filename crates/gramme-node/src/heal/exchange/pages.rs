@@ -7,7 +7,7 @@ use crate::probe::Work;
 use crate::replica::{PurgeGuard, Replica};
 use crate::shard::fetch;
 use crate::shard::state::Source;
-use crate::store::Standing::Requested;
+use crate::store::LimitCheck::Requested;
 use crate::store::{Pages, disk, element_bytes, rows};
 use gramme_core::codec::decode_record;
 use gramme_core::limits::{PULL_PAGE_BYTES_MAX, PULL_PAGE_MS, PULL_PAGE_RECORDS_MAX, RECORD_COST_BYTES};

@@ -88,7 +88,7 @@ pub(crate) async fn pull(
     peer: NodeId,
     source: PullSource,
 ) -> Result<PullStats, Reason> {
-    let replica = node.home(partition).ok_or(Reason::Unsuitable)?;
+    let replica = node.home(partition).ok_or(Reason::WrongNode)?;
     if waits_for_memory(node, partition) {
         return Err(Reason::Overloaded);
     }
@@ -180,7 +180,7 @@ async fn run(
         node.store.wait_all().await.map_err(disk)?;
         let Some(next) = page.next else { break page.frontier };
         if node.generation_of(replica).number != generation.number {
-            return Err(Reason::Unsuitable);
+            return Err(Reason::WrongNode);
         }
         request = PeerRequest::PullMore { session: page.session, after: next.clone() };
         after = Some(next);
@@ -199,7 +199,7 @@ async fn run(
     }
     receiver.end_purge(generation.number)?;
     if !replica.join_seen(&receiver.sender_seen, generation.number).await.map_err(disk)? {
-        return Err(Reason::Unsuitable);
+        return Err(Reason::WrongNode);
     }
     if receiver.void && full {
         // The refused records may also have writes that are not void and are still missing here.

@@ -37,7 +37,7 @@ pub(crate) async fn begin(
     request: PeerRequest,
 ) -> Result<PeerReply, Reason> {
     let PeerRequest::Pull { generation: theirs, seen, source, full, options } = request else {
-        return Err(Reason::Unsuitable);
+        return Err(Reason::WrongNode);
     };
     let live = node.live();
     // Refuse a full copy to a new home until this node has durably adopted the layout that makes it a home. Before that, this node still
@@ -45,7 +45,7 @@ pub(crate) async fn begin(
     let is_home =
         || live.is_counted_home(partition, from) && (!full || live.is_home_in_adopted(partition, from));
     if partition.0 as usize >= live.partitions() || !is_home() {
-        return Err(Reason::Unsuitable);
+        return Err(Reason::WrongNode);
     }
     // Keeps the hint store from being destroyed during the session. Otherwise the receiver would count hints that it never got as seen.
     let reading = if source == PullSource::Hints { node.hints.read(partition) } else { None };
@@ -59,13 +59,13 @@ pub(crate) async fn begin(
     };
     let Some(replica) = selected else {
         let is_all = source == PullSource::Home && full && !node.opens_homes.get();
-        return if is_all { Ok(empty_session(node)) } else { Err(Reason::Unsuitable) };
+        return if is_all { Ok(empty_session(node)) } else { Err(Reason::WrongNode) };
     };
     let is_home = source == PullSource::Home && node.home(partition).is_some();
     // After a restart, this home sends no frontier until the other homes have verified its replica. Without a frontier, the receiver could
     // not distinguish records that this home has reclaimed from those that it never had.
     if full && is_home && !node.is_verified(&replica) {
-        return Err(Reason::Unsuitable);
+        return Err(Reason::WrongNode);
     }
     let now = node.env.now();
     if !node.exchange.may_serve(now) {
@@ -123,7 +123,7 @@ pub(crate) async fn begin_for_region(
     seen: Seen,
 ) -> Result<PeerReply, Reason> {
     let replica =
-        node.home(partition).filter(|replica| node.is_complete(replica)).ok_or(Reason::Unsuitable)?;
+        node.home(partition).filter(|replica| node.is_complete(replica)).ok_or(Reason::WrongNode)?;
     let (number, now) = (node.env.random(), node.env.now());
     if !node.exchange.may_serve(now) {
         return Err(Reason::Overloaded);

@@ -73,7 +73,7 @@ async fn is_filling(node: &Healer, partition: PartitionId) -> bool {
 
 /// Answers whether this home is filled: `Stale` if it is not.
 pub(crate) fn answer(node: &Healer, partition: PartitionId) -> Result<PeerReply, Reason> {
-    let replica = node.home(partition).ok_or(Reason::Unsuitable)?;
+    let replica = node.home(partition).ok_or(Reason::WrongNode)?;
     let is_filling = |region| is_filling_from(node, &replica, region, true);
     if node.connected_regions().into_iter().any(is_filling) {
         Err(Reason::Stale)

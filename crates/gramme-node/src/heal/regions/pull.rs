@@ -55,7 +55,7 @@ async fn limit_bandwidth(node: &Healer, bytes: usize) {
 
 async fn pull(node: &Healer, region: RegionId, partition: PartitionId) -> Result<(), Reason> {
     let replica =
-        complete_home(node, partition).filter(|_| node.is_linked(region)).ok_or(Reason::Unsuitable)?;
+        complete_home(node, partition).filter(|_| node.is_linked(region)).ok_or(Reason::WrongNode)?;
     let homes = node.remote_homes(region, partition);
     let remote = homes.first().ok_or(Reason::Unavailable)?;
     let generation = node.generation_of(&replica).number;
@@ -85,7 +85,7 @@ async fn pull(node: &Healer, region: RegionId, partition: PartitionId) -> Result
     let sender_seen =
         if unverified.is_some() { receiver.sender_seen.above(&frontier) } else { receiver.sender_seen };
     if !replica.join_seen(&sender_seen, generation).await.map_err(disk)? {
-        return Err(Reason::Unsuitable);
+        return Err(Reason::WrongNode);
     }
     third::note_outcome(node, region, partition, frontier, unverified);
     Ok(())

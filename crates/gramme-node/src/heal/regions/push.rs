@@ -16,7 +16,7 @@ use crate::replica::Sent;
 use crate::request::Restore;
 use crate::shard::state::{Remote, Source};
 use crate::shard::{Layer, fetch};
-use crate::store::Standing::Requested;
+use crate::store::LimitCheck::Requested;
 use crate::store::{StoredRecord, rows};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -232,7 +232,7 @@ pub(super) async fn store(
     let (Pulled { key, record }, options) = (pulled, &node.options);
     let partition = node.partition_of(&key);
     if usize::from(partition.0) % options.shards != options.shard {
-        return Err(Reason::Unsuitable);
+        return Err(Reason::WrongNode);
     }
     let incoming =
         fetch::receive(Requested, node, Source::Region(from.clone()), partition, &key, &record, &changes)

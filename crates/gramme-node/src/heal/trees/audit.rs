@@ -28,7 +28,7 @@ use crate::replica::Replica;
 use crate::request::Health;
 use crate::shard::fetch;
 use crate::shard::local::read_home;
-use crate::store::Standing::Requested;
+use crate::store::LimitCheck::Requested;
 use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
 use gramme_core::codec::decode_record;

@@ -1,7 +1,7 @@
 //! Applies the operation of a put to the stored record: completes the new sibling, and decides what it replaces.
 //! [`lww`] has the rules.
 
-use crate::store::Standing;
+use crate::store::LimitCheck;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::collection::{self, Edit, EditError, EditOp, Edits, Retention};
 use gramme_core::lww::{self, Operation};
@@ -13,7 +13,7 @@ use gramme_wire::{Op, Put, Reason};
 pub(in crate::replica) struct PendingWrite<'w> {
     pub(in crate::replica) put: &'w Put,
     pub(in crate::replica) stored: &'w Record,
-    pub(in crate::replica) standing: Standing,
+    pub(in crate::replica) standing: LimitCheck,
     pub(in crate::replica) settings: &'w BucketSettings,
     pub(in crate::replica) retention: Retention<'w>,
     /// A new stamp, even if the sibling keeps an older one.
@@ -47,7 +47,7 @@ impl<'w> PendingWrite<'w> {
                 EditError::WrongKind => Reason::WrongType,
                 EditError::NoSum(no_sum) => Reason::NoSum(no_sum),
             })?;
-        if let Some(edits) = self.put.op.edits().filter(|_| self.standing == Standing::Requested) {
+        if let Some(edits) = self.put.op.edits().filter(|_| self.standing == LimitCheck::Requested) {
             check_size(edits, &sibling, self.settings)?;
         }
         Ok((sibling, saw))
@@ -91,7 +91,7 @@ impl<'w> PendingWrite<'w> {
 pub(crate) fn overwrite_alone(
     stored: &Record,
     put: &Put,
-    (settings, standing): (&BucketSettings, Standing),
+    (settings, standing): (&BucketSettings, LimitCheck),
     (dot, stamp, author): (Dot, Stamp, NodeId),
     now_ms: u64,
 ) -> Result<Sibling, Reason> {

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 pub(crate) struct Locks {
     pub(crate) table: RefCell<LockTable>,
-    /// The tenure of each owner in `table`.
-    pub(crate) tenures: RefCell<BTreeMap<Owner, Tenure>>,
+    /// The lease of each owner in `table`.
+    pub(crate) leases: RefCell<BTreeMap<Owner, LockLease>>,
     /// Indexed by partition. Includes the partitions of other shards.
     primaries: RefCell<Vec<PrimaryState>>,
     /// Notified when this shard has become the primary of some partitions.
@@ -35,7 +35,7 @@ pub(crate) struct Locks {
 }
 
 /// The locks of one owner at this shard.
-pub(crate) struct Tenure {
+pub(crate) struct LockLease {
     /// Notified when the owner stops waiting.
     pub(crate) granted: Rc<Signal>,
     /// Whether the owner is a single write of this shard, which ends by itself.
@@ -74,12 +74,12 @@ pub(crate) struct PrimaryState {
 
 impl Locks {
     pub(crate) fn new(partitions: usize) -> Rc<Locks> {
-        let (table, tenures, took_over, resignations, thaws) = Default::default();
+        let (table, leases, took_over, resignations, thaws) = Default::default();
         let primaries = RefCell::new(vec![PrimaryState::default(); partitions]);
         let (last_number, is_ticking, has_work) = Default::default();
         Rc::new(Locks {
             table,
-            tenures,
+            leases,
             primaries,
             took_over,
             resignations,
@@ -110,53 +110,53 @@ impl Locks {
         RefMut::map(self.primaries.borrow_mut(), |primaries| &mut primaries[usize::from(partition.0)])
     }
 
-    /// Requests locks. `tenure` becomes the owner's tenure if it has none. Returns the owners to wound.
+    /// Requests locks. `lease` becomes the owner's lease if it has none. Returns the owners to wound.
     pub(crate) fn request<'k>(
         &self,
         owner: Owner,
         exclusive: bool,
         keys: impl Iterator<Item = (PartitionId, &'k Key)>,
-        tenure: Tenure,
+        lease: LockLease,
     ) -> Vec<Owner> {
-        let (mut table, mut tenures, mut wounded) =
-            (self.table.borrow_mut(), self.tenures.borrow_mut(), Vec::new());
+        let (mut table, mut leases, mut wounded) =
+            (self.table.borrow_mut(), self.leases.borrow_mut(), Vec::new());
         keys.for_each(|(partition, key)| table.request(partition, key, owner, exclusive, &mut wounded));
-        tenures.entry(owner).or_insert(tenure);
+        leases.entry(owner).or_insert(lease);
         wounded.sort_unstable();
         wounded.dedup();
-        wounded.retain(|holder| !tenures[holder].is_local);
+        wounded.retain(|holder| !leases[holder].is_local);
         wounded
     }
 
     /// Resolves once an owner waits for no lock, or has been released.
     pub(crate) async fn granted(&self, owner: Owner) {
-        let signal = self.tenures.borrow().get(&owner).map(|tenure| tenure.granted.clone());
+        let signal = self.leases.borrow().get(&owner).map(|lease| lease.granted.clone());
         let Some(signal) = signal else { return };
         signal.wait_for(|| (!self.table.borrow().is_waiting(owner)).then_some(())).await;
     }
 
     /// Whether a slow round other than this owner holds the lock of a key.
     pub(crate) fn has_slow_holder(&self, partition: PartitionId, key: &Key, owner: Owner, now: Mono) -> bool {
-        let (table, tenures) = (self.table.borrow(), self.tenures.borrow());
+        let (table, leases) = (self.table.borrow(), self.leases.borrow());
         let holders = table.holders(partition, key);
-        !holders.contains(&owner) && holders.iter().any(|holder| now >= tenures[holder].slow_from)
+        !holders.contains(&owner) && holders.iter().any(|holder| now >= leases[holder].slow_from)
     }
 
     /// Keeps an owner's locks from expiring until the result is dropped.
     pub(crate) fn pin(&self, owner: Owner) -> Option<Rc<()>> {
-        self.tenures.borrow().get(&owner).map(|tenure| tenure.pins.clone())
+        self.leases.borrow().get(&owner).map(|lease| lease.pins.clone())
     }
 
     pub(crate) fn has(&self, owner: Owner) -> bool {
-        self.tenures.borrow().contains_key(&owner)
+        self.leases.borrow().contains_key(&owner)
     }
 
     /// Releases all locks and requests of an owner.
     pub(crate) fn release(&self, owner: Owner) {
-        let Some(tenure) = self.tenures.borrow_mut().remove(&owner) else { return };
+        let Some(lease) = self.leases.borrow_mut().remove(&owner) else { return };
         let ready = self.table.borrow_mut().release(owner);
-        tenure.granted.notify();
-        ready.iter().for_each(|next| self.tenures.borrow()[next].granted.notify());
+        lease.granted.notify();
+        ready.iter().for_each(|next| self.leases.borrow()[next].granted.notify());
     }
 
     /// Releases the locks of an owner whose changes may be stored by another primary.
@@ -200,9 +200,9 @@ impl Locks {
         let was_primary = self.primary_state(partition).primacy.depose(by);
         if was_primary {
             self.resignations.set(self.resignations.get() + 1);
-            let mut tenures = self.tenures.borrow_mut();
+            let mut leases = self.leases.borrow_mut();
             for owner in self.table.borrow().owners_in(partition) {
-                tenures.get_mut(&owner).expect("each owner has a tenure").is_doubtful = true;
+                leases.get_mut(&owner).expect("each owner has a lease").is_doubtful = true;
             }
         }
         was_primary
@@ -217,13 +217,13 @@ impl Locks {
     pub(crate) fn thawed(&self) {
         self.thaws.set(self.thaws.get() + 1);
         self.resign();
-        self.tenures.borrow_mut().values_mut().for_each(|tenure| tenure.is_doubtful = true);
+        self.leases.borrow_mut().values_mut().for_each(|lease| lease.is_doubtful = true);
     }
 }
 
-impl Tenure {
-    pub(crate) fn new(now: Mono, ends_at: Mono, live: Rc<LiveLayouts>) -> Tenure {
-        Tenure {
+impl LockLease {
+    pub(crate) fn new(now: Mono, ends_at: Mono, live: Rc<LiveLayouts>) -> LockLease {
+        LockLease {
             granted: Rc::default(),
             is_local: false,
             heard_at: now,
@@ -248,7 +248,7 @@ impl Unconfirmed {
     /// Fails a write that W nodes have, if another primary has taken over without it. That primary may have missed the write.
     pub(crate) fn check_term(&self) -> Result<(), Failure> {
         let is_valid = self.0.primary_state(self.1).primacy.is_valid(self.2);
-        if is_valid { Ok(()) } else { Err(Failure::maybe_applied(Reason::Unexpected)) }
+        if is_valid { Ok(()) } else { Err(Failure::maybe_applied(Reason::ConditionFailed)) }
     }
 }
 

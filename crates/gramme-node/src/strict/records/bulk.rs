@@ -3,7 +3,7 @@
 use super::{NO_REQUEST, Records, with_history};
 use crate::replica::{events_of, overwrite_alone, rehearses_from};
 use crate::store::large::{changed_elements, differ_in};
-use crate::store::{Standing, StoredRecord};
+use crate::store::{LimitCheck, StoredRecord};
 use bytes::Bytes;
 use gramme_commands::Change;
 use gramme_core::bucket::Mode;
@@ -39,7 +39,7 @@ impl Records<'_> {
         let origin = (Dot::new(self.bucket.group.incarnation, index), self.time.value_stamp(node), node.id());
         let write = move || {
             let put = Put { events, ..change.into_put(key, NO_REQUEST, Clock::new()) };
-            let sibling = overwrite_alone(&before, &put, (&settings, Standing::Committed), origin, now_ms);
+            let sibling = overwrite_alone(&before, &put, (&settings, LimitCheck::Committed), origin, now_ms);
             sibling.map(|sibling| (with_history(&before, sibling), put))
         };
         let (record, put) = node.env.offload(write).await?;

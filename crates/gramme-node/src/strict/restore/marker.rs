@@ -108,7 +108,7 @@ async fn update(
         }
         let marker = marker_put(node, key.clone(), &got, &after);
         match put(node, marker, Some(0), Arrival::from_here(node.env.now()), deadline).await {
-            Ok(_) | Err(Failure { reason: Reason::Unexpected, .. }) => {}
+            Ok(_) | Err(Failure { reason: Reason::ConditionFailed, .. }) => {}
             Err(failure) => return Err(failure),
         }
     }

@@ -57,7 +57,7 @@ pub(in crate::transact) async fn forward(
         2 * transit_ms + allowed_ms(node, &route, work_ms) + node.timeouts().commit_wait().as_millis() as u64;
     let any_partition = || PartitionId((node.env.random() % node.live().partitions() as u64) as u16);
     let partition = route.queue.as_ref().map_or_else(any_partition, |name| node.partition_of(name));
-    let mut failure = Failure::not_applied(Reason::Unsuitable);
+    let mut failure = Failure::not_applied(Reason::WrongNode);
     for remote in node.remote_homes(region, partition) {
         if route.writes && node.may_have_waited(arrival) {
             return Err(Failure::not_applied(Reason::Frozen));
@@ -81,7 +81,7 @@ pub(in crate::transact) async fn forward(
             break;
         }
     }
-    if matches!(failure.reason, Reason::Unsuitable | Reason::Unavailable | Reason::StaleLayout)
+    if matches!(failure.reason, Reason::WrongNode | Reason::Unavailable | Reason::StaleLayout)
         && failure.needed == 0
     {
         failure.reason = Reason::Region(format!(

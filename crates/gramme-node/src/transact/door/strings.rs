@@ -29,8 +29,8 @@ pub(crate) async fn get(
     let (settings, n) = (node.settings(key.bucket()), node.live.borrow().reads().n());
     let count = |level: Level| level.resolve(n).unwrap_or(n);
     // A client whose quorums do not overlap has chosen speed over consistency.
-    let is_strict = count(r.unwrap_or(settings.r)) + count(settings.w) > n;
-    let primary = node.first_reachable(partition, &[]).filter(|_| is_strict);
+    let quorums_overlap = count(r.unwrap_or(settings.r)) + count(settings.w) > n;
+    let primary = node.first_reachable(partition, &[]).filter(|_| quorums_overlap);
     let skips_round = primary.is_none_or(|primary| match primary == node.id() {
         true => node.may_read_unlocked(partition, &key),
         false => !node.is_silent(primary) && !deposed::notify(node, primary),
@@ -81,7 +81,7 @@ pub(crate) async fn set(
     let outcome = match result {
         Ok(receipt) => return Ok(Some(receipt)),
         // The key is locked, another region runs the command, or the primary is lost, deposed or cannot store anything.
-        Err(failure) if matches!(failure.reason, Reason::Locked | Reason::Unexpected) => failure.outcome,
+        Err(failure) if matches!(failure.reason, Reason::Locked | Reason::ConditionFailed) => failure.outcome,
         Err(failure) if failure.outcome == Outcome::NotApplied && failure.reason.retryable() => {
             failure.outcome
         }

@@ -2,7 +2,7 @@
 
 use crate::transact::Transactor;
 use gramme_core::{NodeId, PartitionId};
-use gramme_wire::transact::Insist;
+use gramme_wire::transact::TakeoverPolicy;
 
 /// The nodes that cannot take a round's writes.
 #[derive(Default)]
@@ -20,14 +20,18 @@ impl Avoided {
     }
 
     /// Returns the node to use as a partition's primary, and whether it must take over.
-    pub(super) fn choose_primary(&self, node: &Transactor, partition: PartitionId) -> (NodeId, Insist) {
+    pub(super) fn choose_primary(
+        &self,
+        node: &Transactor,
+        partition: PartitionId,
+    ) -> (NodeId, TakeoverPolicy) {
         let first = node.first_reachable(partition, &[]).unwrap_or(node.id());
         if !self.contains(first) {
-            return (first, Insist::No);
+            return (first, TakeoverPolicy::No);
         }
         // If this many nodes are unfit, the rest probably are too. The first home then serves the commands that need no more space.
         let next = node.first_reachable(partition, &self.0).filter(|_| self.0.len() < AVOIDED_MAX);
-        next.map_or((first, Insist::Always), |next| (next, Insist::IfFit))
+        next.map_or((first, TakeoverPolicy::Always), |next| (next, TakeoverPolicy::IfFit))
     }
 }
 

@@ -8,7 +8,7 @@ use crate::probe::Probe;
 use crate::request::Get;
 use crate::timeouts::REDIAL;
 use crate::transact::Transactor;
-use crate::transact::failover::watch::PROBE_AFTER;
+use crate::transact::failover::deadlines::PROBE_AFTER;
 use crate::transact::mailbox::{Mail, Mailbox};
 use crate::transact::primary::apply::quorum_timeout;
 use crate::transact::primary::change_id;
@@ -17,7 +17,7 @@ use futures_util::future::{Either, select};
 use gramme_core::bucket::Level;
 use gramme_core::locks::Address;
 use gramme_core::{Clock, Context, Key, NodeId, Outcome, PartitionId};
-use gramme_wire::transact::{Change, Commit, Insist, Ran, Receipt, Transact};
+use gramme_wire::transact::{Change, Commit, Ran, Receipt, TakeoverPolicy, Transact};
 use gramme_wire::{Failure, Reason};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -89,7 +89,7 @@ impl Committer {
         (committer.may_be_applied, committer.has_unconfirmed_reads) = (true, true);
         committer.pending.values_mut().for_each(|sent| sent.is_fresh = false);
         for change in commit.changes.iter().filter(|change| node.reaches(change.primary.node)) {
-            committer.resend(change, change.primary.node, Insist::IfFit);
+            committer.resend(change, change.primary.node, TakeoverPolicy::IfFit);
         }
         committer.watch_changes(node.env.now());
         committer
@@ -126,7 +126,7 @@ impl Committer {
             self.stragglers.insert(to);
             let unsent = self.pending.iter().filter(|(_, sent)| sent.change.primary == to);
             for key in unsent.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-                self.handle_failure(&key, Box::new(Failure::not_applied(Reason::Unsuitable)));
+                self.handle_failure(&key, Box::new(Failure::not_applied(Reason::WrongNode)));
             }
         }
     }
@@ -245,7 +245,7 @@ impl Committer {
                 // the next home could not take over.
                 let is_asked_again = sent.attempts == 1 && sent.lost_at.is_none();
                 self.stragglers.extend(is_asked_again.then_some(sent.change.primary));
-                due.push((key.clone(), if is_asked_again { Reason::Locked } else { Reason::Unsuitable }));
+                due.push((key.clone(), if is_asked_again { Reason::Locked } else { Reason::WrongNode }));
             }
         }
         due.into_iter()
@@ -277,19 +277,19 @@ impl Committer {
         self.may_be_applied |= !sent.is_fresh;
         let is_safe = sent.is_fresh || change_id::may_resend(&self.node, &sent.change, to);
         let may_retry = (is_primary_unfit || is_transient) && sent.attempts < ATTEMPTS_MAX && is_safe;
-        if may_retry && self.resend(&sent.change, to, insist.max(Insist::IfFit)) {
+        if may_retry && self.resend(&sent.change, to, insist.max(TakeoverPolicy::IfFit)) {
             let (at, attempts) = (self.node.env.now(), sent.attempts + 1);
             self.pending.insert(key.clone(), Sent { to, at, attempts, lost_at: None, ..sent });
             return;
         }
-        if matches!(failure.reason, Reason::Unsuitable | Reason::Locked | Reason::Unexpected) {
+        if matches!(failure.reason, Reason::WrongNode | Reason::Locked | Reason::ConditionFailed) {
             failure.reason = Reason::Unavailable;
         }
         failure.outcome = if sent.is_fresh { Outcome::NotApplied } else { Outcome::MaybeApplied };
         self.failures.push((key.clone(), failure));
     }
 
-    fn resend(&self, change: &Arc<Change>, to: NodeId, insist: Insist) -> bool {
+    fn resend(&self, change: &Arc<Change>, to: NodeId, insist: TakeoverPolicy) -> bool {
         let again = Commit { changes: vec![change.clone()], again: Some(insist), ..self.template };
         self.node.env.probe(Probe::ChangeSentAgain);
         send_to_partition(

@@ -59,7 +59,7 @@ pub(in crate::transact) fn notify(node: &Transactor, peer: NodeId) -> bool {
 }
 
 /// Attaches the terms that a peer has missed to a reply which counts towards a quorum.
-pub(crate) fn fence_reply(node: &Transactor, to: NodeId, reply: PeerReply) -> PeerReply {
+pub(crate) fn attach_terms(node: &Transactor, to: NodeId, reply: PeerReply) -> PeerReply {
     use PeerReply::{Changed, Checked, Merge, Read, Same};
     match matches!(reply, Merge | Checked { .. } | Read { .. } | Same | Changed { .. })
         .then(|| unconfirmed(node, to))

@@ -11,7 +11,7 @@ use crate::transact::primary::change_id;
 use crate::transact::send::send_to_partition;
 use gramme_core::NodeId;
 use gramme_core::limits::KEPT_COMMITS_MAX;
-use gramme_wire::transact::{Change, Commit, Insist, Transact};
+use gramme_wire::transact::{Change, Commit, TakeoverPolicy, Transact};
 use std::sync::Arc;
 
 /// Keeps the changes of a commit that belong to transactions, and forgets the commits that its executor has finished.
@@ -20,7 +20,8 @@ pub(in crate::transact) fn keep(node: &Transactor, commit: &Commit) {
     kept.extract_if((executor, 0)..(executor, commit.ended_below), |_, _| true).for_each(drop);
     let changes: Vec<Arc<Change>> = commit.changes.iter().filter(|change| change.is_kept).cloned().collect();
     if !changes.is_empty() && executor.node != node.id() && kept.len() < KEPT_COMMITS_MAX {
-        let again = Commit { changes, again: Some(Insist::IfFit), is_last: false, batch: 0, ..*commit };
+        let again =
+            Commit { changes, again: Some(TakeoverPolicy::IfFit), is_last: false, batch: 0, ..*commit };
         kept.insert((executor, commit.owner.round), (node.env.now(), again));
     }
 }

@@ -6,7 +6,7 @@ use super::change_id;
 use super::fence::fence;
 use crate::coordinate::{self, BatchBuilder, Origin, PendingWrite, WriteBatch};
 use crate::env::Mono;
-use crate::replica::Decided;
+use crate::replica::CommitInfo;
 use crate::store::large::Prepared;
 use crate::transact::Transactor;
 use crate::transact::failover::kept;
@@ -35,8 +35,8 @@ pub(in crate::transact) async fn apply(node: &Transactor, from: Address, mut com
         prepared.extend(Box::pin(rehearse(node, change, &commit)).await);
     }
     // A resent change can overtake the original, which must then pass the fence too. Otherwise an increment would count twice.
-    if let Some(tenure) = locks.tenures.borrow_mut().get_mut(&owner) {
-        tenure.is_doubtful |= commit.again.is_some();
+    if let Some(lease) = locks.leases.borrow_mut().get_mut(&owner) {
+        lease.is_doubtful |= commit.again.is_some();
     }
     let bulk_ms = bulk_ms(&changes);
     let (batches, singles) =
@@ -97,7 +97,7 @@ fn may_be_bulk(node: &Transactor, Change { partition, put, .. }: &Change) -> boo
 
 async fn rehearse(node: &Transactor, change: &Arc<Change>, commit: &Commit) -> Option<Rc<Prepared>> {
     let (home, settings) = (node.home(change.partition)?, node.settings(change.put.key.bucket()));
-    let settings = Decided::settings(settings, &change.put.op);
+    let settings = CommitInfo::settings(settings, &change.put.op);
     home.rehearse_change(change.clone(), settings, decided(commit, change)).await
 }
 
@@ -123,7 +123,7 @@ fn store_batches<'c>(
 fn lock_state(node: &Transactor, partition: PartitionId, change: &Change, commit: &Commit) -> (bool, bool) {
     let locks = &node.locks;
     let holds_lock = locks.table.borrow().holds(partition, &change.put.key, commit.owner);
-    let is_certain = locks.tenures.borrow().get(&commit.owner).is_some_and(|tenure| !tenure.is_doubtful);
+    let is_certain = locks.leases.borrow().get(&commit.owner).is_some_and(|lease| !lease.is_doubtful);
     (
         holds_lock,
         holds_lock && is_certain && change.id.is_none_or(|id| change_id::is_current(node, partition, id)),
@@ -144,8 +144,8 @@ fn own_changes(node: &Transactor, from: Address, commit: &mut Commit, deadline: 
     std::mem::take(&mut commit.changes)
 }
 
-pub(super) fn decided(commit: &Commit, change: &Change) -> Decided {
-    Decided { id: change.id, ..Decided::new(commit.stamp, commit.now_ms) }
+pub(super) fn decided(commit: &Commit, change: &Change) -> CommitInfo {
+    CommitInfo { id: change.id, ..CommitInfo::new(commit.stamp, commit.now_ms) }
 }
 
 /// Appends a change, and sends it to the other homes. If the record already has the change, it is only sent. `bulk_ms` is the
@@ -154,7 +154,7 @@ pub(in crate::transact) async fn begin<'n>(
     node: &'n Transactor,
     partition: PartitionId,
     put: &Put,
-    decided: Decided,
+    decided: CommitInfo,
     bulk_ms: u64,
 ) -> Result<PendingWrite<'n>, Failure> {
     let is_locked = node.locks.table.borrow().is_locked_exclusively(partition, &put.key);

@@ -9,14 +9,14 @@ use super::takeover;
 use super::takeover::Role;
 use crate::coordinate::{self, BatchBuilder, Origin, WriteBatch};
 use crate::probe::Probe;
-use crate::replica::{Decided, Replica};
+use crate::replica::{CommitInfo, Replica};
 use crate::store::StoredRecord;
 use crate::transact::{Transactor, announce_work};
 use futures_util::future::{join, join_all};
 use gramme_core::limits::{EVICTED_TOGETHER_MAX, elements_ms};
 use gramme_core::notifications::Event;
 use gramme_core::{Context, Key, PartitionId, Record, RequestId};
-use gramme_wire::transact::Insist;
+use gramme_wire::transact::TakeoverPolicy;
 use gramme_wire::{Op, Put, Reason};
 use std::rc::Rc;
 use std::time::Duration;
@@ -29,11 +29,13 @@ pub(crate) async fn evict(
     cutoff_ms: u64,
 ) -> Result<(), Reason> {
     let home =
-        node.home(partition).filter(|_| keys.len() <= EVICTED_TOGETHER_MAX).ok_or(Reason::Unsuitable)?;
+        node.home(partition).filter(|_| keys.len() <= EVICTED_TOGETHER_MAX).ok_or(Reason::WrongNode)?;
     node.admit()?;
     let _in_flight = node.track_in_flight();
-    // Insist, because a node that is too full for other writes can still delete.
-    if takeover::resolve_role(node, partition, Insist::Always, true, node.is_fit()) == Role::TakingOver {
+    // TakeoverPolicy, because a node that is too full for other writes can still delete.
+    if takeover::resolve_role(node, partition, TakeoverPolicy::Always, true, node.is_fit())
+        == Role::TakingOver
+    {
         takeover::await_takeover(node, TAKEOVER_WAIT).await;
     }
     check_primary(node, partition)?;
@@ -94,7 +96,7 @@ async fn write(
     work_ms: u64,
     locks: impl Sized,
 ) -> Result<(), Reason> {
-    let decided = Decided::new(node.next_stamp(), node.env.time_ms());
+    let decided = CommitInfo::new(node.next_stamp(), node.env.time_ms());
     let mut batches = Vec::new();
     if let Some(mut builder) = BatchBuilder::new(node, puts.len(), node.timeouts().request()) {
         puts.retain(|put| !builder.add(partition, put, Origin::Round(decided)));

@@ -24,7 +24,7 @@ use gramme_core::limits::{EXPIRING_TOGETHER_MAX, EXPIRY_TIMERS_MAX};
 use gramme_core::notifications::Event;
 use gramme_core::{Context, Key, PartitionId, Record};
 use gramme_wire::pubsub::Subject;
-use gramme_wire::transact::Insist;
+use gramme_wire::transact::TakeoverPolicy;
 use gramme_wire::{Op, Put};
 use std::rc::Rc;
 use std::time::Duration;
@@ -134,7 +134,7 @@ async fn expire(node: &Transactor, home: &Replica, key: &Key, now_ms: u64) -> Op
         }
         return Some(());
     }
-    if takeover::resolve_role(node, partition, Insist::No, true, node.is_fit()) != Role::Primary {
+    if takeover::resolve_role(node, partition, TakeoverPolicy::No, true, node.is_fit()) != Role::Primary {
         return None;
     }
     coordinate::can_reach_w(node, partition, settings.w).ok()?;

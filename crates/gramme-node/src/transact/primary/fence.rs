@@ -11,13 +11,13 @@ use super::{change_id, takeover};
 use crate::coordinate::{self, PendingWrite, within};
 use crate::env::Mono;
 use crate::probe::Probe;
-use crate::replica::Decided;
+use crate::replica::CommitInfo;
 use crate::transact::Transactor;
-use crate::transact::failover::watch::TICK;
+use crate::transact::failover::deadlines::TICK;
 use bytes::Bytes;
 use compare::{Comparison, commutes, compare};
 use gramme_core::{Context, Key, Outcome, PartitionId, Record, Stamp};
-use gramme_wire::transact::{Change, ChangeId, Commit, Insist};
+use gramme_wire::transact::{Change, ChangeId, Commit, TakeoverPolicy};
 use gramme_wire::{Failure, Op, Reason};
 
 /// Stores a change only if its key is still as the round saw it. Also succeeds if the key already has the change.
@@ -35,7 +35,7 @@ pub(in crate::transact) async fn fence<'n>(
     let place = fences.enqueue(key, commit.stamp);
     let _pinned = holds_lock.then(|| node.locks.pin(commit.owner));
     if !holds_lock {
-        become_primary(node, partition, commit.again.unwrap_or(Insist::No), deadline)
+        become_primary(node, partition, commit.again.unwrap_or(TakeoverPolicy::No), deadline)
             .await
             .map_err(refuse)?;
         node.wait_until(deadline, &fences.moved, || place.is_first().then_some(()))
@@ -55,7 +55,8 @@ pub(in crate::transact) async fn fence<'n>(
     if has_lost_lock || node.locks.is_deposed(partition) {
         return Err(refuse(Reason::Locked));
     }
-    let (mut put, mut decided) = (change.put.clone(), Decided { is_fenced: true, ..decided(commit, change) });
+    let (mut put, mut decided) =
+        (change.put.clone(), CommitInfo { is_fenced: true, ..decided(commit, change) });
     coordinate::can_reach_w(node, partition, put.w.unwrap_or_else(|| node.settings(key.bucket()).w))
         .map_err(refuse)?;
     let read = put.context.as_ref().map(|context| context.clock.clone()).unwrap_or_default();
@@ -66,13 +67,13 @@ pub(in crate::transact) async fn fence<'n>(
     // The outcome is `maybe_applied`: the writes that the round did not see may have been built on this very change.
     let conflict = || {
         place.refused();
-        Failure::maybe_applied(Reason::Unexpected)
+        Failure::maybe_applied(Reason::ConditionFailed)
     };
     if is_stored {
         return if is_outdated {
             Err(conflict())
         } else {
-            begin(node, partition, &put, Decided { is_stored, ..decided }, 0).await
+            begin(node, partition, &put, CommitInfo { is_stored, ..decided }, 0).await
         };
     }
     if node.env.now() >= deadline {
@@ -135,13 +136,13 @@ async fn read_all_homes(
 async fn become_primary(
     node: &Transactor,
     partition: PartitionId,
-    insist: Insist,
+    insist: TakeoverPolicy,
     deadline: Mono,
 ) -> Result<(), Reason> {
     while node.env.now() < deadline {
         match takeover::resolve_role(node, partition, insist, true, node.is_fit() || is_merely_full(node)) {
             Role::Primary => return Ok(()),
-            Role::Moved(None) => return Err(Reason::Unsuitable),
+            Role::Moved(None) => return Err(Reason::WrongNode),
             Role::Moved(Some(_)) => return Err(Reason::Locked),
             Role::TakingOver => takeover::await_takeover(node, TICK).await,
         }

@@ -5,16 +5,16 @@ use super::takeover::Role;
 use super::{read, takeover};
 use crate::coordinate::within;
 use crate::env::Mono;
-use crate::shard::state::Tenure;
+use crate::shard::state::LockLease;
 use crate::store::BatchId;
 use crate::transact::Transactor;
-use crate::transact::failover::watch::TICK;
+use crate::transact::failover::deadlines::TICK;
 use crate::transact::send::{send, send_local, split_by_shard};
 use gramme_core::limits::{BLOCKED_MS, GRANTED_BYTES};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{Content, Key, NodeId, PartitionId, Sibling};
 use gramme_wire::Failure;
-use gramme_wire::transact::{Grant, Granted, Insist, Lock, Transact, Wanted};
+use gramme_wire::transact::{Grant, Granted, Lock, TakeoverPolicy, Transact, Wanted};
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
 use std::time::Duration;
@@ -124,13 +124,13 @@ async fn acquire(node: &Transactor, lock: &Lock, keys: &[(PartitionId, Wanted)],
     let mut pause = Duration::from_millis(BLOCKED_MS);
     loop {
         let now = node.env.now();
-        let mut tenure = Tenure::new(now, deadline + node.timeouts().commit_wait(), node.live());
+        let mut lease = LockLease::new(now, deadline + node.timeouts().commit_wait(), node.live());
         if lock.is_slow {
-            tenure.slow_from = now;
+            lease.slow_from = now;
         }
         // The timer may have stopped during a takeover. Without it, the locks of a round that has ended would never be released.
         node.locks.keep_ticking();
-        wound(node, locks.request(owner, lock.exclusive, requested(), tenure));
+        wound(node, locks.request(owner, lock.exclusive, requested(), lease));
         if !locks.table.borrow().is_waiting(owner) {
             return true;
         }
@@ -168,7 +168,7 @@ async fn with_heartbeat<T>(
         if let Some(done) = within(node, node.env.now() + HEARTBEAT, work.as_mut()).await {
             return Some(done);
         }
-        if lock.insist != Insist::Always && node.store.is_stalled() && !node.is_fit() {
+        if lock.insist != TakeoverPolicy::Always && node.store.is_stalled() && !node.is_fit() {
             return None;
         }
         // No heartbeat if this node cannot store writes: the resent request then moves the round to the next home.

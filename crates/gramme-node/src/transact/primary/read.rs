@@ -14,8 +14,8 @@ use crate::store::rows::{self, KIND_DATA};
 use crate::store::{BatchId, StoredRecord};
 use crate::timeouts::REDIAL;
 use crate::transact::Transactor;
+use crate::transact::failover::deadlines::TICK;
 use crate::transact::failover::deposed;
-use crate::transact::failover::watch::TICK;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_commands::Current;
@@ -248,9 +248,9 @@ fn keep_snapshot(
         && wanted.read != Read::Nothing
         && record.is_crdt()
         && let Some(home) = node.home(wanted.partition)
-        && let Some(tenure) = node.locks.tenures.borrow_mut().get_mut(&lock.owner)
+        && let Some(lease) = node.locks.leases.borrow_mut().get_mut(&lock.owner)
     {
-        tenure.snapshots.push(home.keep_snapshot(&wanted.key, stored()));
+        lease.snapshots.push(home.keep_snapshot(&wanted.key, stored()));
     }
 }
 

@@ -12,7 +12,7 @@ use crate::transact::send::{send, send_local, send_to_partition, split_by_shard}
 use gramme_core::locks::{Address, Owner};
 use gramme_core::terms::Term;
 use gramme_core::{NodeId, PartitionId, Seen, Stamp};
-use gramme_wire::transact::{Insist, Recover, Transact};
+use gramme_wire::transact::{Recover, TakeoverPolicy, Transact};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -29,19 +29,19 @@ pub(super) enum Role {
 pub(super) fn resolve_role(
     node: &Transactor,
     partition: PartitionId,
-    insist: Insist,
+    insist: TakeoverPolicy,
     needs_disk: bool,
     is_fit: bool,
 ) -> Role {
     let is_primary = node.is_primary(partition);
-    let declines = !is_fit && insist != Insist::Always && !node.is_last_resort(partition);
+    let declines = !is_fit && insist != TakeoverPolicy::Always && !node.is_last_resort(partition);
     if declines && (needs_disk || !is_primary || node.is_leaving()) {
         return Role::Moved(None);
     }
     if is_primary {
         return Role::Primary;
     }
-    if let Some(other) = better_primary(node, partition).filter(|_| insist == Insist::No) {
+    if let Some(other) = better_primary(node, partition).filter(|_| insist == TakeoverPolicy::No) {
         return Role::Moved(Some(other));
     }
     if may_start_term(node, partition) {
@@ -230,10 +230,10 @@ pub(in crate::transact) fn handle_recover(node: &Transactor, from: Address, mut 
         }
     }
     owners.retain(|owner| {
-        let mut tenures = locks.tenures.borrow_mut();
-        let tenure = tenures.get_mut(owner).expect("each owner has a tenure");
-        tenure.is_doubtful |= was_left_out;
-        !tenure.is_local
+        let mut leases = locks.leases.borrow_mut();
+        let lease = leases.get_mut(owner).expect("each owner has a lease");
+        lease.is_doubtful |= was_left_out;
+        !lease.is_local
     });
     wound(node, owners);
     if !replies.is_empty() && !was_left_out {

@@ -251,5 +251,5 @@ fn a_node_that_was_removed_takes_no_clients_request() {
     let harness = former_home();
     offers(&harness, 4_000, |_| true);
     let failure = harness.request(write(put("k", "w", 2))).failure();
-    assert_eq!((failure.reason, failure.outcome), (Reason::Unsuitable, gramme_core::Outcome::NotApplied));
+    assert_eq!((failure.reason, failure.outcome), (Reason::WrongNode, gramme_core::Outcome::NotApplied));
 }

@@ -169,7 +169,7 @@ impl From<Failure> for Problem {
         let status = match failure.reason {
             Reason::TooManySiblings(_) | Reason::SiblingsTooLarge(_) => StatusCode::CONFLICT,
             Reason::ContextRequired => StatusCode::PRECONDITION_REQUIRED,
-            Reason::Unexpected => StatusCode::PRECONDITION_FAILED,
+            Reason::ConditionFailed => StatusCode::PRECONDITION_FAILED,
             Reason::ValueTooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             Reason::Invalid(_) | Reason::WrongType | Reason::NoSum(_) => StatusCode::BAD_REQUEST,
             Reason::OutOfMemory(_) => StatusCode::INSUFFICIENT_STORAGE,
@@ -183,7 +183,7 @@ impl From<Failure> for Problem {
             | Reason::Frozen
             | Reason::TooLate
             | Reason::Disk(_)
-            | Reason::Unsuitable
+            | Reason::WrongNode
             | Reason::HintsFull
             | Reason::Void
             | Reason::StaleLayout

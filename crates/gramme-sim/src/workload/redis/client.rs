@@ -78,14 +78,14 @@ impl RedisClient {
         let is_put = matches!(call, Request::Put(_));
         let replies = match self.call(call).await {
             Some(CallResult::Answered(Response::Failed(failure)))
-                if is_put && failure.reason == Reason::Unexpected =>
+                if is_put && failure.reason == Reason::ConditionFailed =>
             {
                 vec![Reply::Nil]
             }
             Some(CallResult::Answered(Response::Failed(failure))) => {
                 let reply = from_failure(&failure, &mut reason);
                 reason.take_if(|_| {
-                    is_transient && reply == Reply::NotApplied && failure.reason == Reason::Unsuitable
+                    is_transient && reply == Reply::NotApplied && failure.reason == Reason::WrongNode
                 });
                 request.failed(reply)
             }

@@ -347,7 +347,7 @@ fn failure() -> impl Strategy<Value = Failure> {
         ".{0,30}".prop_map(Reason::OutOfMemory),
         ".{0,30}".prop_map(Reason::Invalid),
         Just(Reason::WrongType),
-        Just(Reason::Unsuitable),
+        Just(Reason::WrongNode),
         Just(Reason::HintsFull),
         Just(Reason::Void),
         Just(Reason::StaleLayout),

@@ -225,8 +225,8 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             "refused_invalid",
             Body::Reply(PeerReply::Refused { failure: failure(Reason::Invalid("w=4, but N=3".to_owned())) }),
         ),
-        ("refused_unsuitable", Body::Reply(PeerReply::Refused { failure: failure(Reason::Unsuitable) })),
-        ("refused_unexpected", Body::Reply(PeerReply::Refused { failure: failure(Reason::Unexpected) })),
+        ("refused_unsuitable", Body::Reply(PeerReply::Refused { failure: failure(Reason::WrongNode) })),
+        ("refused_unexpected", Body::Reply(PeerReply::Refused { failure: failure(Reason::ConditionFailed) })),
         (
             "digests",
             Body::Request(PeerRequest::Digests {

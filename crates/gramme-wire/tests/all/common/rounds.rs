@@ -21,8 +21,8 @@ use gramme_core::{
 use gramme_wire::Replicated;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{
-    Change, Claim, Command, Commit, DoorCopy, End, FirstAttempt, Grant, Granted, Insist, Latest, Lock, Ran,
-    Read, Receipt, Recover, Refused, Run, Taken, Transact, Wanted, Watched,
+    Change, Claim, Command, Commit, DoorCopy, End, FirstAttempt, Grant, Granted, Latest, Lock, Ran, Read,
+    Receipt, Recover, Refused, Run, Taken, TakeoverPolicy, Transact, Wanted, Watched,
 };
 use gramme_wire::{Body, Failure, Message, Op, PeerReply, PeerRequest, Put, Reason};
 use std::sync::Arc;
@@ -203,7 +203,7 @@ fn about_locks() -> Vec<(&'static str, Transact)> {
         owner: OWNER,
         exclusive: false,
         is_slow: true,
-        insist: Insist::No,
+        insist: TakeoverPolicy::No,
         r: None,
         w: None,
         bytes_max: 1000,
@@ -211,7 +211,7 @@ fn about_locks() -> Vec<(&'static str, Transact)> {
         returned_doors: Vec::new(),
     };
     let (r, w) = (Some(Level::Quorum), Some(Level::All));
-    let exclusive = Lock { exclusive: true, insist: Insist::IfFit, r, w, ..shared.clone() };
+    let exclusive = Lock { exclusive: true, insist: TakeoverPolicy::IfFit, r, w, ..shared.clone() };
     let content = Content::Value("apples".into());
     let value = Sibling {
         dot: DOT,
@@ -278,7 +278,7 @@ fn about_commits() -> Vec<(&'static str, Transact)> {
         Put { ttl_ms: Some(5000), expires_ms: Some(2_000_000_000_000), ..put(Op::Set("pears".into())) },
         put(Op::edit(Edits { kind: Kind::Hash, clears: true, list })),
     ];
-    let again = Commit { again: Some(Insist::Always), is_last: false, batch: 41, ..commit_of([]) };
+    let again = Commit { again: Some(TakeoverPolicy::Always), is_last: false, batch: 41, ..commit_of([]) };
     let (partition, term) = (PartitionId(258), Term { number: 4, node: NodeId(3), layout: 2 });
     let recover = Recover { terms: vec![(partition, term)], lost: vec![NodeId(1)], waits_for_lost: true };
     let terms = vec![(partition, term, Some(seen_of([(0xa1, (0, 7))]))), (PartitionId(0), term, None)];

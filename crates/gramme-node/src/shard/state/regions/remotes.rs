@@ -73,7 +73,7 @@ impl Remotes {
                     node.shards = shards;
                 }
             }
-            Some(PeerReply::Refused { failure }) if failure.reason != Reason::Unsuitable => {}
+            Some(PeerReply::Refused { failure }) if failure.reason != Reason::WrongNode => {}
             None | Some(PeerReply::Refused { .. }) => {
                 node.avoided_until = now + Duration::from_millis(2 * REGION_SILENCE_MS)
             }

@@ -5,7 +5,7 @@
 use super::state::RemoteCopy;
 use crate::shard::now_or_later;
 use crate::transact::Transactor;
-use crate::transact::failover::watch::TICK;
+use crate::transact::failover::deadlines::TICK;
 use crate::transact::send::send;
 use futures_util::future::join_all;
 use gramme_core::NodeId;

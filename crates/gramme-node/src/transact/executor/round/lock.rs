@@ -7,7 +7,7 @@ use crate::shard::fetch;
 use crate::store::rows::{self, KIND_DATA};
 use crate::transact::Transactor;
 use crate::transact::executor::state::Job;
-use crate::transact::failover::watch::{PROBE_AFTER, unless_lost};
+use crate::transact::failover::deadlines::{PROBE_AFTER, unless_lost};
 use crate::transact::mailbox::Mail;
 use crate::transact::primary::read::{latest_for_primary, reread_siblings};
 use crate::transact::primary::refusals::store_limits;
@@ -17,7 +17,9 @@ use gramme_core::collection::elements_of;
 use gramme_core::limits::{BULK_FROM, RESP_COMMAND_BYTES_MAX};
 use gramme_core::locks::Address;
 use gramme_core::{Content, Key, NodeId, PartitionId, Record};
-use gramme_wire::transact::{DoorCopy, Grant, Granted, Insist, Latest, Lock, Read, Run, Transact, Wanted};
+use gramme_wire::transact::{
+    DoorCopy, Grant, Granted, Latest, Lock, Read, Run, TakeoverPolicy, Transact, Wanted,
+};
 use gramme_wire::{Failure, Reason};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +29,7 @@ pub(super) struct Request {
     partition: PartitionId,
     read: Read,
     node: NodeId,
-    insist: Insist,
+    insist: TakeoverPolicy,
     /// When the request was sent, or the primary last reported it as waiting; `None` if it has yet to be sent.
     heard_at: Option<Mono>,
     /// How many times it has been redirected to another node.
@@ -108,7 +110,7 @@ impl Round {
     /// Sends the unsent requests that `is_due` selects, in one message per shard.
     fn send_requests(&mut self, is_due: impl Fn(&Request) -> bool) {
         let (node, now, deadline) = (self.node.clone(), self.node.env.now(), self.deadline());
-        let mut messages: BTreeMap<(Address, Insist), (PartitionId, Vec<Wanted>)> = BTreeMap::new();
+        let mut messages: BTreeMap<(Address, TakeoverPolicy), (PartitionId, Vec<Wanted>)> = BTreeMap::new();
         let is_checked = |request: &Request| {
             request.node != node.id() && request.read != Read::Nothing && request.heard_at.is_none()
         };
@@ -209,10 +211,10 @@ impl Round {
                     && !self.avoided.contains(to)
                     && request.redirects < REDIRECTS_MAX =>
             {
-                (to, Insist::No)
+                (to, TakeoverPolicy::No)
             }
             // Insist that `from` take over. This keeps the partition writeable when only the executor cannot reach its first home.
-            Some(_) => (from, Insist::IfFit),
+            Some(_) => (from, TakeoverPolicy::IfFit),
         };
         if let Some(request) = self.attempt.requests.get_mut(key) {
             *request = Request { node, insist, heard_at: None, redirects, ..*request };

@@ -280,7 +280,7 @@ pub(super) async fn read_modify_write(
 
 /// Builds the response for a failed condition. It includes the key's ETag and context, so that the writer can decide again.
 async fn precondition_failed(service: &Service, write: &Write) -> Response<Body> {
-    let mut response = Problem::from(Failure::not_applied(Reason::Unexpected)).into_response();
+    let mut response = Problem::from(Failure::not_applied(Reason::ConditionFailed)).into_response();
     // If the key cannot be read, the response has no ETag or context.
     let Ok(mut got) = read(service, &write.key, write.consistency, None, false).await else {
         return response;

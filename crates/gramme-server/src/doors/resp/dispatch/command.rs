@@ -208,7 +208,7 @@ impl Command {
 /// Returns the reply for a command that the cluster failed to execute.
 pub(crate) fn failed(failure: Box<Failure>) -> Reply {
     match failure.reason {
-        Reason::Unexpected if failure.outcome == Outcome::NotApplied => {
+        Reason::ConditionFailed if failure.outcome == Outcome::NotApplied => {
             Reply::Error("TRYAGAIN other clients kept changing the key (outcome=not_applied)".into())
         }
         _ => Reply::Failed(failure),

@@ -69,7 +69,7 @@ fn is_idle(node: &Transactor) -> bool {
         && node.mailboxes.borrow().is_empty()
         && !node.primary.is_candidate()
         && node.failover.kept.borrow().is_empty()
-        && node.locks.tenures.borrow().is_empty()
+        && node.locks.leases.borrow().is_empty()
         && node.reach.borrow().probed().next().is_none()
 }
 
@@ -110,19 +110,19 @@ fn lose_executor(node: &Transactor, run: &mut Submitted) {
 /// Releases expired locks, and asks executors about locks that they have held for a long time.
 fn watch_locks(node: &Transactor, now: Mono) {
     let (mut ended, mut old) = (Vec::new(), Vec::<Owner>::new());
-    for (owner, tenure) in node.locks.tenures.borrow_mut().iter_mut().filter(|(_, tenure)| !tenure.is_local) {
-        if now.since(tenure.heard_at) >= PROBE_AFTER {
+    for (owner, lease) in node.locks.leases.borrow_mut().iter_mut().filter(|(_, lease)| !lease.is_local) {
+        if now.since(lease.heard_at) >= PROBE_AFTER {
             node.probe(owner.executor.node);
         }
         if !node.reaches(owner.executor.node) {
-            tenure.ends_at = tenure.ends_at.min(now + node.timeouts().orphan_grace());
+            lease.ends_at = lease.ends_at.min(now + node.timeouts().orphan_grace());
         }
-        if now >= tenure.ends_at && !tenure.is_pinned() {
+        if now >= lease.ends_at && !lease.is_pinned() {
             ended.push(*owner);
-        } else if now.since(tenure.heard_at) >= INQUIRE_AFTER
-            && tenure.ends_at > now + node.timeouts().orphan_grace()
+        } else if now.since(lease.heard_at) >= INQUIRE_AFTER
+            && lease.ends_at > now + node.timeouts().orphan_grace()
         {
-            tenure.heard_at = now;
+            lease.heard_at = now;
             old.push(*owner);
         }
     }
@@ -180,10 +180,10 @@ fn handle_lost_peer(node: &Transactor, peer: NodeId) {
     submitted.values_mut().filter(|run| run.executor == peer).for_each(|run| lose_executor(node, run));
     drop(submitted);
     let ends_at = node.env.now() + node.timeouts().orphan_grace();
-    for (_, tenure) in
-        node.locks.tenures.borrow_mut().iter_mut().filter(|(owner, _)| owner.executor.node == peer)
+    for (_, lease) in
+        node.locks.leases.borrow_mut().iter_mut().filter(|(owner, _)| owner.executor.node == peer)
     {
-        tenure.ends_at = tenure.ends_at.min(ends_at);
+        lease.ends_at = lease.ends_at.min(ends_at);
     }
     notify_rounds(node, || Mail::Lost(peer));
     kept::finish(node, peer);
@@ -223,7 +223,7 @@ pub(crate) fn replied(node: &Transactor, peer: NodeId) {
 /// Gives the rounds that hold locks here time to commit before this node stops.
 pub(crate) async fn finish_locks(node: &Transactor) {
     let (env, end) = (&node.env, node.env.now() + node.timeouts().request());
-    while !node.locks.tenures.borrow().is_empty() && env.now() < end {
+    while !node.locks.leases.borrow().is_empty() && env.now() < end {
         env.sleep_until(env.now() + TICK).await;
     }
 }
