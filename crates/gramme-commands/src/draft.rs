@@ -17,7 +17,7 @@ use bytes::Bytes;
 pub use change::{Change, Expires, Replaces, Sum, new_sibling};
 use gramme_core::Key;
 use gramme_core::collection::{Elements, field_ttls};
-use gramme_core::gossip::level::COUNTERS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::record::Sibling;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
@@ -105,7 +105,7 @@ impl<'s> Draft<'s> {
             query_replies: Vec::new(),
             may_publish: true,
             ttl_ms: 0,
-            level: COUNTERS_FROM,
+            level: Feature::Counters.level(),
             keys: Rc::default(),
             reads_keys: false,
             random: Cell::new(0),

@@ -21,7 +21,7 @@ use crate::{Budget, Change, Draft, Exceeded, Interrupt, Replaces, command_seed, 
 use bytes::Bytes;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Mode};
 use gramme_core::collection::{self, EditOp, elements_of};
-use gramme_core::gossip::level::COUNTERS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::ROUND_OUTPUT_BYTES;
 use gramme_core::notifications::{Event, Flags};
 use gramme_core::{Content, Key, Sibling};
@@ -324,7 +324,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         let puts_back = is_put_back(program.run());
         for (key, change) in self.draft.changed_since_checkpoint() {
             let settings = self.conditions.settings_for(key);
-            if program.run().level < COUNTERS_FROM && change.requires_format_2() {
+            if !Feature::Counters.is_allowed_at(program.run().level) && change.requires_format_2() {
                 return Err(refuse(Reason::Invalid(NEEDS_FORMAT_2.to_owned())));
             }
             if settings.mode == Mode::Siblings {

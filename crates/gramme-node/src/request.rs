@@ -32,7 +32,7 @@ pub use status::{
 pub use strict::{Role, StrictGauges, StrictReplica, StrictStatus, Voters};
 
 use gramme_core::bucket::{BucketSettings, Level, Mode};
-use gramme_core::gossip::level::LIFETIMES_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::user::User;
 use gramme_core::notifications::Flags;
 use gramme_core::record::tag_of;
@@ -354,8 +354,9 @@ impl Got {
     /// expiry. Nodes of release 0.2.0 know only the former, so expiries are ignored at a format `level` that admits such nodes.
     pub fn etag(&self, level: u32) -> u64 {
         let siblings = self.record.siblings().iter();
-        let expired =
-            siblings.clone().filter(|sibling| level >= LIFETIMES_FROM && sibling.expired(self.now_ms));
+        let expired = siblings
+            .clone()
+            .filter(|sibling| Feature::Lifetimes.is_allowed_at(level) && sibling.expired(self.now_ms));
         tag_of(siblings.chain(expired).map(|sibling| sibling.dot))
     }
 }

@@ -24,7 +24,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::users::refusals::Refusals;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::gossip::NodeFact;
-use gramme_core::gossip::level::ALL_COMMANDS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Key, Layout, NodeId, Outcome, RegionId};
 use gramme_node::request::{Call, Request, Response, Status};
@@ -193,6 +193,10 @@ impl Service {
         Ok(self.bucket_settings(key.bucket()).await?.require_context)
     }
 
+    pub(crate) async fn allows(&self, feature: Feature) -> bool {
+        self.reaches_level(feature.level()).await
+    }
+
     /// Returns whether the cluster has reached this format level. Waits briefly if it has not, because a new cluster raises its level only
     /// after its nodes have exchanged their versions.
     pub(crate) async fn reaches_level(&self, level: u32) -> bool {
@@ -209,7 +213,7 @@ impl Service {
 
     /// Gives a new cluster time to raise its format level, so that all Redis commands work from the start.
     pub(crate) async fn await_first_level(&self) {
-        while self.cluster.users.level() < ALL_COMMANDS_FROM
+        while !Feature::AllCommands.is_allowed_at(self.cluster.users.level())
             && self.started.elapsed() < self.cluster.timeouts.scale(FIRST_LEVEL_TIMEOUT)
             && self.statuses().await.iter().any(|shard| shard.is_first_upgrade_pending)
         {

@@ -5,7 +5,7 @@ mod estimate;
 use crate::Draft;
 use crate::action::{Action, WRONG_TYPE};
 use bytes::Bytes;
-use gramme_core::gossip::level::HYPERLOGLOGS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::hyperloglog::{Corrupt, HyperLogLog, REGISTERS, Union};
 use gramme_core::limits::VISIT_BYTES;
 use gramme_wire::resp::Reply;
@@ -71,7 +71,7 @@ fn merge(draft: &mut Draft<'_>) -> Result<Reply, Reply> {
 /// Refuses the write until the cluster's format level supports HyperLogLogs. A node of an older release would not merge two siblings: it
 /// would show one, and drop the other at the next EXPIRE.
 fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
-    if draft.level >= HYPERLOGLOGS_FROM {
+    if Feature::HyperLogLogs.is_allowed_at(draft.level) {
         return Ok(());
     }
     Err(Reply::Unsupported(

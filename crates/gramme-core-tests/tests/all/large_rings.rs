@@ -3,7 +3,7 @@
 use crate::rings::{assert_laws, member};
 use gramme_core::change::{Cause, Chain, Link};
 use gramme_core::gossip::Gossip;
-use gramme_core::gossip::level::LARGE_RINGS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::layout::plan::{Plan, plan};
 use gramme_core::layout::size::{needs_upgrade, partitions_for};
 use gramme_core::layout::staged::{Change, Staged};
@@ -81,10 +81,10 @@ fn a_ring_outgrows_older_releases_only_after_an_upgrade() {
     let needs = |head: &Layout, changes: Vec<(u64, Change)>, level| {
         needs_upgrade(head, planned(head, changes).chain(), level)
     };
-    let (old, full) = (LARGE_RINGS_FROM - 1, ring(256, 256));
+    let (old, full) = (Feature::LargeRings.level() - 1, ring(256, 256));
     assert!(!needs(&ring(255, 256), vec![join(300)], old));
     assert!(needs(&full, vec![join(300)], old));
-    assert!(!needs(&full, vec![join(300)], LARGE_RINGS_FROM));
+    assert!(!needs(&full, vec![join(300)], Feature::LargeRings.level()));
     assert!(
         !needs(&ring(257, 256), vec![join(300)], old),
         "no older release could have started this cluster"
@@ -96,5 +96,5 @@ fn a_layout_with_too_many_bytes_for_older_releases_needs_an_upgrade_too() {
     let text = |id: u64| format!("{id:0>MEMBER_TEXT_BYTES_MAX$}");
     let wordy = |id| Member { name: text(id), address: text(id), http: text(id), ..member(id, &text(0), 1) };
     let large = Layout::first((1..=256).map(wordy).collect(), 7, 2048).expect("within every limit");
-    assert!(needs_upgrade(&ring(3, 4), &[large], LARGE_RINGS_FROM - 1));
+    assert!(needs_upgrade(&ring(3, 4), &[large], Feature::LargeRings.level() - 1));
 }

@@ -1,7 +1,7 @@
 //! The size of a ring: how many partitions a cluster needs, and which layouts are too large for older releases.
 
 use super::Layout;
-use crate::gossip::level::LARGE_RINGS_FROM;
+use crate::gossip::level::Feature;
 use crate::limits::{PARTITIONS_DEFAULT, PARTITIONS_MAX};
 
 /// The replicas that each shard should hold.
@@ -23,7 +23,7 @@ pub fn partitions_for(nodes: u64, shards: u64, n: u64) -> u64 {
 /// Whether a cluster at this format level must be upgraded before `planned` may follow `head`. That is never so if `head` is large itself,
 /// since no member can then run an older release.
 pub fn needs_upgrade(head: &Layout, planned: &[Layout], level: u32) -> bool {
-    level < LARGE_RINGS_FROM && !is_large(head) && planned.iter().any(is_large)
+    !Feature::LargeRings.is_allowed_at(level) && !is_large(head) && planned.iter().any(is_large)
 }
 
 /// Whether release 5ab0ddf3 would reject the layout.

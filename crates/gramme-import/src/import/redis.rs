@@ -29,7 +29,7 @@ use gramme_client::{Client, Listing};
 use gramme_core::Key;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_core::collection::{entries, groups};
-use gramme_core::gossip::level::{FIELD_TTLS_FROM, GROUPS_FROM};
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{DATABASES, KEY_BYTES_MAX};
 use gramme_core::record::Content;
 use report::{Difference, KeyName, Report};
@@ -129,22 +129,22 @@ impl<'c> RedisImport<'c> {
     /// Drops a stream's consumer groups and counters, or the TTLs of fields, if the cluster has not been upgraded to store them.
     async fn downgrade_if_needed(&mut self, value: &mut Value) -> Result<(), Failure> {
         let Content::Elements(elements) = &mut value.content else { return Ok(()) };
-        if entries::needs_level_3(elements) && self.lacks_level(GROUPS_FROM).await? {
+        if entries::needs_level_3(elements) && self.lacks(Feature::Groups).await? {
             value.losses.extend(groups::exist_in(elements).then_some(Difference::Groups));
             *elements = stream::without_groups(elements).into();
-        } else if elements.next_expiry_ms().is_some() && self.lacks_level(FIELD_TTLS_FROM).await? {
+        } else if elements.next_expiry_ms().is_some() && self.lacks(Feature::FieldTtls).await? {
             value.losses.push(Difference::FieldTtls);
             *elements = copy::persist_fields(elements).into();
         }
         Ok(())
     }
 
-    async fn lacks_level(&mut self, needed: u32) -> Result<bool, Failure> {
+    async fn lacks(&mut self, feature: Feature) -> Result<bool, Failure> {
         // A new cluster is briefly at level 0, and holds a row that arrives then until it knows its level.
         if self.level == 0 {
             self.level = self.client.upgrade_status().await?["level"].as_u64().unwrap_or(0);
         }
-        Ok((1..needed.into()).contains(&self.level))
+        Ok((1..feature.level().into()).contains(&self.level))
     }
 
     /// Deletes a key that the source does not have, if an import of the same source wrote it.

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use gramme_core::bucket::Mode;
-    use gramme_core::gossip::level::{LEVEL, LIFETIMES_FROM};
+    use gramme_core::gossip::level::{Feature, LEVEL};
     use gramme_core::record::checksum;
     use gramme_core::{Content, Context, Dot, Incarnation, Key, NodeId, Record, RequestId, Sibling, Stamp};
 
@@ -158,7 +158,7 @@ mod tests {
     /// A node of release 0.2.0 may hand out the tag that this node checks, or check the one that this node hands out.
     #[test]
     fn an_expiry_keeps_the_tag_while_older_nodes_may_be_members() {
-        let (got, level) = (read(&expiring(), Mode::Siblings, 100), LIFETIMES_FROM - 1);
+        let (got, level) = (read(&expiring(), Mode::Siblings, 100), Feature::Lifetimes.level() - 1);
         assert_eq!(got.etag(level), got.record.tag());
         assert!(is_met(&expecting(Expect::Tag(got.record.tag())), &got, level));
     }

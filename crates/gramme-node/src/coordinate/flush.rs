@@ -8,7 +8,7 @@ use crate::replica::Flush;
 use crate::request::{Flushed, Health};
 use crate::store::disk;
 use futures_util::future::join_all;
-use gramme_core::gossip::level::BULK_WRITES_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::id::check_bucket;
 use gramme_core::limits::FLUSH_PAGE_KEYS_MAX;
 use gramme_core::reclaim::stable;
@@ -81,7 +81,7 @@ pub(crate) async fn delete_below(
 /// copy, so a key that a client has seen vanish stays away.
 fn homes_in_order(node: &Coordinator, partition: PartitionId) -> Option<Vec<NodeId>> {
     let live = node.live();
-    let is_possible = node.env.level() >= BULK_WRITES_FROM
+    let is_possible = Feature::BulkWrites.is_allowed_at(node.env.level())
         && usize::from(partition.0) < live.partitions()
         && live.is_stable()
         && node.current_regions().is_empty();

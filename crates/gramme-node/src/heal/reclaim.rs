@@ -25,7 +25,7 @@ use crate::store::Pages;
 use crate::store::rows::{self, KIND_DATA, KIND_DUE};
 use crate::{caches, transact};
 use futures_util::future::join_all;
-use gramme_core::gossip::level::CACHE_FRONTIERS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{
     COLLECTION_IDLE_MS, RECLAIM_MS, RECLAIM_QUIET_ROUNDS, RECLAIM_SLICE_BYTES, RECLAIM_URGENT_MS,
     ROW_COST_BYTES,
@@ -122,7 +122,7 @@ async fn settled(node: &Healer, partition: PartitionId, replica: &Replica) -> Re
     if !generation.complete {
         return Ok(Frontier::none());
     }
-    if node.eviction.is_enabled() && node.env.level() >= CACHE_FRONTIERS_FROM {
+    if node.eviction.is_enabled() && Feature::CacheFrontiers.is_allowed_at(node.env.level()) {
         update_absence(node, replica, &seen);
     }
     let Report { all, any } = regions::with_regions(node, partition, report_of_homes(node, replica, &seen));

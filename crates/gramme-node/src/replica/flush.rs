@@ -10,7 +10,7 @@ use crate::store::{StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::cache::{self, CacheFrontier, Outline, Stale};
 use gramme_core::codec::decode_record;
-use gramme_core::gossip::level::BULK_WRITES_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::LIST_PAGE_BYTES_MAX;
 use gramme_core::{Frontier, Key, Record, Stamp};
 use gramme_storage::{EngineError, Scan};
@@ -164,7 +164,7 @@ impl Replica {
     /// one, even if the source loses its disk.
     pub(super) fn record_purge(&self, bucket: &str, source: &Frontier) -> Result<(), EngineError> {
         let own = self.frontier_in(bucket);
-        if self.env.level() < BULK_WRITES_FROM || own.is_crowded() {
+        if !Feature::BulkWrites.is_allowed_at(self.env.level()) || own.is_crowded() {
             return Ok(());
         }
         let seen = source.meet(&self.bases_of(&self.seen()));

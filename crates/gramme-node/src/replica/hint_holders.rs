@@ -6,7 +6,7 @@
 use crate::env::Mono;
 use crate::replica::{Replica, Role};
 use crate::store::rows::{self, KIND_HINT_HOLDERS};
-use gramme_core::gossip::level::LIFETIMES_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::{NodeId, Record};
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ impl Replica {
 
     /// Notes that these fallbacks have hints, or are about to get one.
     pub(crate) fn note_hint_holders(&self, fallbacks: &[NodeId]) {
-        if self.role != Role::Home || self.env.level() < LIFETIMES_FROM {
+        if self.role != Role::Home || !Feature::Lifetimes.is_allowed_at(self.env.level()) {
             return;
         }
         let now = self.env.now();

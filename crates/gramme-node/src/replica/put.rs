@@ -16,7 +16,7 @@ use apply::PendingWrite;
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::collection::{Attempt, Horizon, Retention, elements_of};
-use gramme_core::gossip::level::LIFETIMES_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{
     COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
 };
@@ -132,7 +132,8 @@ impl Replica {
         }
         let stamp = decided.map_or_else(|| self.hlc.borrow_mut().next(now_ms), |decided| decided.stamp);
         let frontier = self.reclaim.frontier();
-        let is_timed = self.env.level() >= LIFETIMES_FROM || lww::has_timed_formats(local.record());
+        let is_timed =
+            Feature::Lifetimes.is_allowed_at(self.env.level()) || lww::has_timed_formats(local.record());
         let timed = is_timed.then_some(Horizon { frontier: &frontier, dot: self.next_dot() });
         let id = id.filter(|_| matches!(put.op, Op::Add { .. } | Op::Edit { .. }));
         // Every primary that stores a change must make the same choice.

@@ -6,7 +6,7 @@ use crate::ring::Membership;
 use crate::shard::state::bucket_row;
 use crate::store::disk;
 use gramme_core::bucket::{BucketFact, BucketSettings, Evict};
-use gramme_core::gossip::level::{EVICTION_FROM, REGIONS_FROM};
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{BUCKETS_MAX, GOSSIP_MS, N_MAX};
 use gramme_core::{NodeId, Stamp};
 use gramme_wire::{Failure, Message, PeerRequest};
@@ -108,20 +108,16 @@ async fn store_and_send(
             ));
         }
     }
-    if settings.evict != Evict::None && node.cluster.known().level() < EVICTION_FROM {
-        return Err(Failure::invalid(
-            "older releases cannot evict keys: once all nodes are up and run this release, run `gramme cluster upgrade`",
-        ));
+    if settings.evict != Evict::None && !Feature::Eviction.is_allowed_at(node.cluster.known().level()) {
+        return Err(Failure::invalid(Feature::Eviction.refusal()));
     }
-    if settings.uses_regions() && node.cluster.known().level() < REGIONS_FROM {
-        return Err(Failure::invalid(
-            "older releases know no regions: once all nodes are up and run this release, run `gramme cluster upgrade`",
-        ));
+    if settings.uses_regions() && !Feature::Regions.is_allowed_at(node.cluster.known().level()) {
+        return Err(Failure::invalid(Feature::Regions.refusal()));
     }
-    if settings.feed_s > 0 && node.cluster.known().level() < gramme_core::gossip::level::FEED_FROM {
-        return Err(Failure::invalid(
-            "older releases have no change feed: once all nodes are up and run this release, run `gramme cluster upgrade`",
-        ));
+    if settings.feed_s > 0
+        && !gramme_core::gossip::level::Feature::Feed.is_allowed_at(node.cluster.known().level())
+    {
+        return Err(Failure::invalid(Feature::Feed.refusal()));
     }
     if !node.buckets.borrow().has_capacity_for(name) {
         return Err(Failure::invalid(format!(

@@ -12,7 +12,7 @@ use crate::shard::Layer;
 use crate::shard::state::Remote;
 use bytes::Bytes;
 use gramme_core::RegionId;
-use gramme_core::gossip::level::{LIFETIMES_FROM, REGIONS_FROM};
+use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::{Entry, Name, NodeFact};
 use gramme_core::layout::Member;
 use gramme_core::limits::{GREET_MS, REGION_SILENCE_MS};
@@ -187,7 +187,7 @@ pub(crate) fn answer(
     if stage::head(node).1.regions().state(from) == Some(LinkState::Removed) {
         return refuse("it has removed this region for good");
     }
-    if node.cluster.known().level() < REGIONS_FROM {
+    if !Feature::Regions.is_allowed_at(node.cluster.known().level()) {
         // A cluster whose first layout names regions raises its level by itself, once its nodes have met.
         return refuse(match node.has_regions() {
             true => "it is new, and some of its nodes have not started yet: run `gramme status` there",
@@ -228,7 +228,7 @@ fn store_description(node: &Membership, region: RegionId, bytes: Bytes) -> Resul
         entry.bytes == bytes
             || is_newer && node.env.time_ms() < entry.stamp.ms().saturating_add(OLDER_AFTER_MS)
     };
-    if known.level() >= REGIONS_FROM && !known.get(&name).is_some_and(is_better) {
+    if Feature::Regions.is_allowed_at(known.level()) && !known.get(&name).is_some_and(is_better) {
         let stamp = node.stamp_after(known.get(&name).map(|entry| entry.stamp).unwrap_or_default());
         node.cluster.enqueue(name, Entry { stamp, tie: node.id().0, bytes: Bytes::copy_from_slice(&bytes) });
     }
@@ -249,7 +249,7 @@ fn own_description(node: &Membership) -> Bytes {
         // A member that started from a later layout takes it for the first, but all members must send the same description.
         levels.founded = 0;
     }
-    description.levels = Some(levels).filter(|levels| levels.readable >= LIFETIMES_FROM);
+    description.levels = Some(levels).filter(|levels| Feature::Lifetimes.is_allowed_at(levels.readable));
     description.strict = head.strict_buckets().clone();
     description.encode()
 }

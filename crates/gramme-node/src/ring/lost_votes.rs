@@ -11,7 +11,7 @@ use crate::peers::{PeerOutcome, Step, refused};
 use crate::request::Health;
 use crate::ring::Membership;
 use gramme_core::NodeId;
-use gramme_core::gossip::level::SKIPPING_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{COMMIT_RETRY_MS, GOSSIP_MS};
 use gramme_core::paxos::Acceptor;
 use gramme_wire::hello::ACCEPTOR_STATES;
@@ -123,7 +123,7 @@ fn own_state(node: &Membership) -> Option<Acceptor> {
 
 /// Whether the nodes could move to a layout without changes at once. While they move, requests cannot take the fast path.
 fn can_finish_change(node: &Membership) -> bool {
-    let may_skip = node.cluster.known().level() >= SKIPPING_FROM;
+    let may_skip = Feature::Skipping.is_allowed_at(node.cluster.known().level());
     node.directory.get() == DataState::Complete
         && (may_skip || node.peers().all(|peer| node.health(peer) != Health::Down))
 }

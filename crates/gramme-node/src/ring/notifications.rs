@@ -3,7 +3,7 @@
 use crate::peers::Step;
 use crate::ring::{Membership, cluster_gossip};
 use gramme_core::NodeId;
-use gramme_core::gossip::level::GROUPS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::{Entry, Name};
 use gramme_core::notifications::{Flags, Notifications};
 use gramme_wire::{Message, PeerReply, PeerRequest};
@@ -11,10 +11,10 @@ use gramme_wire::{Message, PeerReply, PeerRequest};
 /// Sets the flags durably. Waits for all reachable peers, so that the client's next write publishes its events whichever node coordinates
 /// it.
 pub(crate) async fn set(node: &Membership, flags: Flags) -> Result<(), String> {
-    if node.cluster.known().level() < GROUPS_FROM {
+    if !Feature::Notifications.is_allowed_at(node.cluster.known().level()) {
         return match flags == Flags::default() {
             true => Ok(()),
-            false => Err("older releases have no keyspace notifications: once all nodes are up and run this release, run `gramme cluster upgrade`".to_string()),
+            false => Err(Feature::Notifications.refusal()),
         };
     }
     let before = node.cluster.known().get(&Name::Notifications).map(|entry| entry.stamp);

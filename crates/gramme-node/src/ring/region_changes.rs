@@ -3,7 +3,7 @@
 use crate::request::RegionChange;
 use crate::ring::Membership;
 use gramme_core::gossip::Name;
-use gramme_core::gossip::level::REGIONS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::layout::staged::Change;
 use gramme_core::region::{Description, LinkState, Region, Regions};
 use gramme_core::{Layout, NodeId, RegionId};
@@ -15,8 +15,8 @@ pub(super) fn change_of(
     query: &str,
     change: RegionChange,
 ) -> Result<(NodeId, Change), String> {
-    if node.cluster.known().level() < REGIONS_FROM {
-        return Err("older releases know no regions: once all nodes are up and run this release, run `gramme cluster upgrade`".to_string());
+    if !Feature::Regions.is_allowed_at(node.cluster.known().level()) {
+        return Err(Feature::Regions.refusal());
     }
     if query == head.regions().name {
         return Err(format!(

@@ -3,7 +3,7 @@
 
 use crate::request::{ChangeRequest, Health, Planned};
 use crate::ring::{Membership, cluster_gossip, commit, copies, region_changes};
-use gramme_core::gossip::level::COPIES_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::{Entry, Name, NodeFact};
 use gramme_core::layout::plan::{self, BadPlan, min_zones};
 use gramme_core::layout::size;
@@ -52,7 +52,7 @@ pub(crate) fn planned(node: &Membership) -> Result<Planned, String> {
             size::OLD_LAYOUT_BYTES_MAX >> 10
         ));
     }
-    if plan.last().n() != head.n() && node.cluster.known().level() < COPIES_FROM {
+    if plan.last().n() != head.n() && !Feature::Copies.is_allowed_at(node.cluster.known().level()) {
         return Err(format!(
             "only {} of the {} members that N needs would be left, and older releases cannot change N: stage a join, or replace the lost members",
             plan.last().members().len(),
@@ -180,8 +180,8 @@ fn change_of(node: &Membership, head: &Layout, request: &ChangeRequest) -> Resul
         ChangeRequest::Zone { node: name, zone } => {
             (find_node(node, head, name)?, Change::Zone(zone.clone()))
         }
-        ChangeRequest::Copies { .. } if node.cluster.known().level() < COPIES_FROM => {
-            return Err("older releases cannot change N: once all nodes are up and run this release, run `gramme cluster upgrade`".to_string());
+        ChangeRequest::Copies { .. } if !Feature::Copies.is_allowed_at(node.cluster.known().level()) => {
+            return Err(Feature::Copies.refusal());
         }
         ChangeRequest::Copies { n } => (CLUSTER, Change::Copies(*n)),
         ChangeRequest::Region { region, change } => region_changes::change_of(node, head, region, *change)?,

@@ -7,7 +7,7 @@
 use crate::env::Fact;
 use crate::request::Health;
 use crate::ring::{Membership, cluster_gossip, stage};
-use gramme_core::gossip::level::{ALL_COMMANDS_FROM, LEVEL, Levels, features_of, founded_level_of, level_of};
+use gramme_core::gossip::level::{Feature, LEVEL, Levels, features_of, founded_level_of, level_of};
 use gramme_core::gossip::{Entry, Gossip, Name, NodeFact};
 use gramme_core::paxos::Decree;
 use gramme_core::region::{Description, Region};
@@ -33,8 +33,8 @@ pub(crate) fn upgrade_automatically(node: &Membership) {
 /// Whether the cluster seems to be new, and some commands fail only because its members have not all met yet.
 pub(crate) fn is_first_upgrade_pending(node: &Membership) -> bool {
     node.options.shard == 0
-        && node.cluster.known().level() < ALL_COMMANDS_FROM
-        && levels_assuming(node, u64::MAX).founded >= ALL_COMMANDS_FROM
+        && !Feature::AllCommands.is_allowed_at(node.cluster.known().level())
+        && levels_assuming(node, u64::MAX).founded >= Feature::AllCommands.level()
 }
 
 pub(crate) fn own_levels(node: &Membership) -> Levels {

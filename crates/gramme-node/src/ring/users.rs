@@ -2,7 +2,7 @@
 
 use crate::env::Accounts;
 use crate::ring::{Membership, cluster_gossip, stage};
-use gramme_core::gossip::level::USER_EDITS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::user::{User, is_user_name};
 use gramme_core::gossip::{Entry, Gossip, Name};
 use gramme_core::limits::{USER_BYTES_MAX, USER_GRANTS_MAX, USER_NAME_BYTES_MAX, USER_TOKENS_MAX, USERS_MAX};
@@ -60,7 +60,7 @@ pub(crate) async fn set(
         let stamp = node.stamp_after(before.map(|before| before.stamp).unwrap_or_default());
         let (_, whole) = User::entry(name, user, stamp, node.id());
         check(name, user, &whole)?;
-        let edited = user.zip(before).filter(|_| known.level() >= USER_EDITS_FROM);
+        let edited = user.zip(before).filter(|_| Feature::UserEdits.is_allowed_at(known.level()));
         (key, edited.and_then(|(user, before)| user.edit_entry(before, stamp, node.id())).unwrap_or(whole))
     };
     cluster_gossip::publish(node, vec![entry]).await

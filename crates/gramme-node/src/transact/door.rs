@@ -26,7 +26,7 @@ use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::transact::Transactor;
 use gramme_commands::round::{Route, is_put_back, route};
-use gramme_core::gossip::level::COUNTERS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{ROUND_MS, RUN_RESENT_BYTES_MAX, SCRIPT_MS, SCRIPT_SENT_BYTES_MAX, elements_ms};
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, Outcome, PartitionId};
@@ -187,7 +187,7 @@ impl Submission<'_> {
     /// An executor of release 0.2.0 has no rules for siblings, or for the format levels without collections.
     fn can_run_at(&self, executor: NodeId) -> bool {
         self.node.has_failover(executor)
-            || self.run.level >= COUNTERS_FROM && !uses_siblings(self.node, &self.run)
+            || Feature::Counters.is_allowed_at(self.run.level) && !uses_siblings(self.node, &self.run)
     }
 
     /// Waits for the next event of the run. Also returns whether an executor holds the claim.

@@ -6,7 +6,7 @@ use crate::peers::Relay;
 use crate::service::{Service, failure_of};
 use crate::telemetry::metrics::ShardMetrics;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use gramme_core::gossip::level::COUNTERS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Dot, Key, Outcome};
 use gramme_node::Node;
@@ -117,7 +117,7 @@ pub(crate) async fn get(route: &impl Route, timeout_ms: u64, get: Get) -> Result
 /// write, so the value expires a few milliseconds late.
 pub(crate) fn expiring_at(service: &Service, put: Put, expires_ms: Option<u64>) -> Put {
     let ttl_ms = expires_ms.map_or(0, |at| at.saturating_sub(service.cluster.time_ms()).max(1));
-    let expires_ms = expires_ms.filter(|_| service.cluster.users.level() >= COUNTERS_FROM);
+    let expires_ms = expires_ms.filter(|_| Feature::Counters.is_allowed_at(service.cluster.users.level()));
     Put { ttl_ms: Some(ttl_ms), expires_ms: expires_ms.map(|at| at.max(1)), ..put }
 }
 

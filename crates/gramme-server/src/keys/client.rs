@@ -6,7 +6,7 @@ use crate::service::Service;
 use gramme_commands::Expiry;
 use gramme_core::Key;
 use gramme_core::bucket::Level;
-use gramme_core::gossip::level::COUNTERS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::record::Content;
 use gramme_core::ring::partition_of;
@@ -78,7 +78,7 @@ impl KeyClient<'_> {
         let cluster = &self.shard.service.cluster;
         let expires_ms = match expiry {
             // Older releases accept only the relative TTL. They count it from the moment of the write, a few milliseconds from now.
-            Expiry::At(at) if cluster.users.level() >= COUNTERS_FROM => Some(at),
+            Expiry::At(at) if Feature::Counters.is_allowed_at(cluster.users.level()) => Some(at),
             _ => None,
         };
         Put { ttl_ms: expiry.ttl_ms(cluster.time_ms()), expires_ms, ..self.put(key, content) }
@@ -95,7 +95,7 @@ impl KeyClient<'_> {
 
 /// Fails while the cluster may have nodes that cannot read counters and collections.
 pub(crate) async fn require_format_2(service: &Service) -> Result<(), Box<Failure>> {
-    if service.reaches_level(COUNTERS_FROM).await {
+    if service.allows(Feature::Counters).await {
         return Ok(());
     }
     Err(Box::new(Failure::invalid(gramme_commands::errors::NEEDS_FORMAT_2)))

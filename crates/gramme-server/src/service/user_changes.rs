@@ -3,7 +3,7 @@
 
 use crate::service::{Service, failure_of};
 use crate::users::{DEFAULT, UserEntry};
-use gramme_core::gossip::level::USERS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::user::User;
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::request::{Request, Response};
@@ -34,7 +34,7 @@ pub(crate) async fn change<T>(
         ));
     }
     // Wait briefly for the format level that supports users. If it is not reached, the shard declines the change with an explanation.
-    service.reaches_level(USERS_FROM).await;
+    service.allows(Feature::Users).await;
     let _guard = service.user_changes.lock().await;
     let before = service.cluster.users.get(name).map(|known| User::clone(&known.user));
     let (after, result) = change(before.clone())?;

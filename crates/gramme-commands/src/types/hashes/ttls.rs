@@ -10,7 +10,7 @@ use crate::types::collections::change;
 use crate::word;
 use bytes::Bytes;
 use gramme_core::collection::EditOp;
-use gramme_core::gossip::level::FIELD_TTLS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::notifications::Event;
 use gramme_wire::resp::Reply;
 use options::{Family, NewTtl, Options, Time, listed_fields};
@@ -178,12 +178,10 @@ impl Events {
 }
 
 pub(crate) fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
-    if draft.level >= FIELD_TTLS_FROM {
+    if Feature::FieldTtls.is_allowed_at(draft.level) {
         return Ok(());
     }
-    Err(Reply::Unsupported(
-        "older releases cannot read the TTLs of fields: once all nodes are up and run this release, run `gramme cluster upgrade`".into(),
-    ))
+    Err(Reply::Unsupported(Feature::FieldTtls.refusal()))
 }
 
 const MISSING: i64 = -2;

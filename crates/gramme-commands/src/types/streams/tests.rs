@@ -4,7 +4,7 @@ use crate::draft::tests::{TestSource, draft};
 use crate::{Budget, KeyCommand, table};
 use bytes::Bytes;
 use gramme_core::Key;
-use gramme_core::gossip::level::{COUNTERS_FROM, GROUPS_FROM};
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::GROUPED_STREAM_BYTES_MAX;
 use gramme_wire::resp::Reply;
 
@@ -21,7 +21,7 @@ struct Database {
 impl Database {
     fn new() -> Database {
         let values = ["s", "t"].map(|name| (Key::new("default", name.as_bytes()).unwrap(), None)).into();
-        Database { values, now_ms: 1000, level: GROUPS_FROM, seed: 0, work: (0, 0) }
+        Database { values, now_ms: 1000, level: Feature::Groups.level(), seed: 0, work: (0, 0) }
     }
 
     fn run(&mut self, line: &str) -> String {
@@ -198,7 +198,7 @@ fn a_full_stream_keeps_room_for_pending_entries() {
 
 #[test]
 fn before_the_upgrade_streams_keep_the_format_of_earlier_releases() {
-    let mut database = Database { level: COUNTERS_FROM, ..Database::new() };
+    let mut database = Database { level: Feature::Counters.level(), ..Database::new() };
     database.expect(&[("XADD s 1 f v", "1-0"), ("XADD s MAXLEN 1 2 f v", "2-0"), ("XDEL s 2", "1")]);
     for line in ["XGROUP CREATE s g 0", "XGROUP CREATE t g 0 MKSTREAM", "XSETID s 5"] {
         assert!(database.run(line).ends_with("run `gramme cluster upgrade`"), "{line}");

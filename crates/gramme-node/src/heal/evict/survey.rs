@@ -3,7 +3,7 @@
 use crate::caches::{self, CacheUsage, Space};
 use crate::heal::{Healer, reclaim};
 use crate::replica::{Lru, Replica, Rows};
-use gramme_core::gossip::level::CACHE_FRONTIERS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::EVICTED_TOGETHER_MAX;
 use gramme_core::{Key, PartitionId};
 use std::rc::Rc;
@@ -46,7 +46,8 @@ impl Survey {
             let is_waiting = home.has_absent()
                 || !node.is_complete(&home)
                 || !reclaim::blocked_by(node, partition, &home).is_empty();
-            let is_blocked = home.is_incomplete() || is_waiting && node.env.level() < CACHE_FRONTIERS_FROM;
+            let is_blocked = home.is_incomplete()
+                || is_waiting && !Feature::CacheFrontiers.is_allowed_at(node.env.level());
             let evictable = freed_by(node, rows, is_blocked);
             let of_tombstones = tombstone_memory(node, Rows { keys: home.tombstones(), ..tombstones });
             let tombstone_bytes = match () {

@@ -17,7 +17,7 @@ use crate::store::rows::{self, KIND_DATA, KIND_HINT};
 use bytes::Bytes;
 use gramme_core::cache::Outline;
 use gramme_core::codec::decode_record;
-use gramme_core::gossip::level::BULK_WRITES_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{
     PULL_KEYS_MAX, PULL_LARGE_PAGE_RECORDS_MAX, PULL_LEASE_MS, PULL_PAGE_BYTES_MAX, PULL_SCAN_BYTES_MAX,
     RECLAIM_AGAIN_MS, transfer_ms,
@@ -135,7 +135,7 @@ pub(crate) async fn begin_for_region(
         receiver: NodeId(region.0),
         is_remote: true,
         has_same_root: false,
-        accepts_large_pages: node.env.level() >= BULK_WRITES_FROM,
+        accepts_large_pages: Feature::BulkWrites.is_allowed_at(node.env.level()),
         replica,
         _reading: None,
         partition,

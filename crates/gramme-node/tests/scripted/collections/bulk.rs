@@ -4,7 +4,7 @@ use super::{edit, hash, relay_all};
 use crate::refusals::command;
 use crate::world::*;
 use gramme_core::collection;
-use gramme_core::gossip::level::BULK_WRITES_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::BULK_FROM;
 use gramme_node::request::{Get, Request, Response};
 use gramme_node::rows::KIND_ELEMENT;
@@ -14,7 +14,7 @@ use gramme_wire::transact::Run;
 use gramme_wire::{Body, PeerRequest};
 
 fn run(harness: &Harness, text: &str) -> Pending {
-    let run = Run { level: BULK_WRITES_FROM, ..Run::pipeline(vec![command(text)]) };
+    let run = Run { level: Feature::BulkWrites.level(), ..Run::pipeline(vec![command(text)]) };
     let pending = harness.request(Request::Run(Box::new(run)));
     harness.pass_ms(5);
     pending

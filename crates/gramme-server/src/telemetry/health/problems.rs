@@ -3,7 +3,7 @@
 use super::{Member, State, catch_up, memory, overload};
 use gramme_api::overview::Problem;
 use gramme_api::status::{Status, Trust};
-use gramme_core::gossip::level::COUNTERS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::CLOCKS_AGREE_MS;
 use gramme_text::figures::{bytes, counted, span};
 use std::collections::BTreeSet;
@@ -49,7 +49,7 @@ pub(super) fn find(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
 /// Reports a format level without counters and collections. It is cluster-wide, so it is reported only for the queried node.
 fn lacks_counters(member: &Member<'_>) -> Option<Problem> {
     let level = member.status.as_ref().ok()?.node.level;
-    (member.described.is_self && level < COUNTERS_FROM).then(|| {
+    (member.described.is_self && !Feature::Counters.is_allowed_at(level)).then(|| {
         problem(
             "the cluster uses the formats of an earlier release, so it refuses counters and collections",
             "run gramme cluster upgrade once all nodes have this release",

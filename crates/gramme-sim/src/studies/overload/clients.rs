@@ -121,7 +121,7 @@ impl Clients {
             Box::new(Put::new(key(number), Content::Value(value.clone()), RequestId(u128::from(number) + 1)))
         };
         let run = |command| {
-            let level = gramme_core::gossip::level::BULK_WRITES_FROM;
+            let level = gramme_core::gossip::level::Feature::BulkWrites.level();
             Request::Run(Box::new(Run { level, ..Run::pipeline(vec![command]) }))
         };
         match self.workload {

@@ -9,7 +9,7 @@ use gramme_cli::failure::Failure;
 use gramme_cli::nodes::Nodes;
 use gramme_client::Client;
 use gramme_core::context::Secret;
-use gramme_core::gossip::level::ROTATION_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::secrets::Secrets;
 use gramme_server::cluster_file::secret_id;
 use std::time::{Duration, Instant};
@@ -68,7 +68,7 @@ impl Survey {
                 ))
             };
             let status = cluster.overview().await.map_err(unreachable)?.local;
-            if status.node.level < ROTATION_FROM {
+            if !Feature::Rotation.is_allowed_at(status.node.level) {
                 return Err(Failure::failed(format!(
                     "{} still allows nodes of older releases, which cannot rotate the secret: upgrade all nodes, and run `gramme cluster upgrade`",
                     cluster.label

@@ -14,7 +14,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use gramme_api::settings::{Bucket, BucketNames, Buckets, Quorum, RemovedKeys};
 use gramme_core::bucket::{BucketSettings, Evict, Level, Mode};
-use gramme_core::gossip::level::{EVICTION_FROM, FEED_FROM, REGIONS_FROM};
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Layout, RegionId};
 use gramme_node::request;
@@ -105,10 +105,10 @@ pub(crate) async fn put(
         None => {}
     }
     if settings.evict != Evict::None || settings.uses_regions() {
-        service.reaches_level(EVICTION_FROM.max(REGIONS_FROM)).await;
+        service.reaches_level(Feature::Eviction.level().max(Feature::Regions.level())).await;
     }
     if settings.feed_s > 0 {
-        service.reaches_level(FEED_FROM).await;
+        service.allows(Feature::Feed).await;
     }
     let settings = request_settings(&service, request::Request::SetBucket(bucket.clone(), settings)).await?;
     Ok(Json(describe_with_consistency(&service, &bucket, &settings)))

@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, Response};
 use gramme_commands::round::collection_too_large;
 use gramme_core::bucket::Mode;
 use gramme_core::collection::{self, Kind, elements_of, entries};
-use gramme_core::gossip::level::{FIELD_TTLS_FROM, GROUPS_FROM};
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{COLLECTION_ROW_BYTES_MAX, ELEMENT_MEMORY_BYTES, REQUEST_MS_MAX};
 use gramme_core::{Record, Sibling};
 use gramme_text::exact::groups::StreamState;
@@ -138,21 +138,17 @@ pub(super) async fn require_collections(service: &Service, bucket: &str) -> Resu
 }
 
 pub(crate) async fn require_groups(service: &Service) -> Result<(), Problem> {
-    if service.reaches_level(GROUPS_FROM).await {
+    if service.allows(Feature::Groups).await {
         return Ok(());
     }
-    Err(Problem::bad_request(
-        "older releases cannot read the groups and counters of a stream: once all nodes are up and run this release, run `gramme cluster upgrade`",
-    ))
+    Err(Problem::bad_request(Feature::Groups.refusal()))
 }
 
 pub(crate) async fn require_field_ttls(service: &Service) -> Result<(), Problem> {
-    if service.reaches_level(FIELD_TTLS_FROM).await {
+    if service.allows(Feature::FieldTtls).await {
         return Ok(());
     }
-    Err(Problem::bad_request(
-        "older releases cannot read the TTLs of fields: once all nodes are up and run this release, run `gramme cluster upgrade`",
-    ))
+    Err(Problem::bad_request(Feature::FieldTtls.refusal()))
 }
 
 pub(crate) const HEADER: &str = "gramme-exact";

@@ -9,7 +9,7 @@ use gramme_commands::errors::NEEDS_FORMAT_2;
 use gramme_commands::script::Text;
 use gramme_commands::table::Entry;
 use gramme_core::Key;
-use gramme_core::gossip::level::COUNTERS_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_node::Delivery;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, End, Ran, Run, Watched};
@@ -61,7 +61,7 @@ pub(crate) async fn run(shard: &RespShard, scope: Scope, mut run: Run) -> Result
 }
 
 async fn submit(shard: &RespShard, run: Run) -> Result<Ran, Box<Failure>> {
-    let result = match run.level < COUNTERS_FROM {
+    let result = match !Feature::Counters.is_allowed_at(run.level) {
         true => Box::pin(submit_before_format_2(shard, run)).await,
         false => shard.node.submit(run, client_state::current()).await,
     };
@@ -77,7 +77,7 @@ async fn submit_before_format_2(shard: &RespShard, run: Run) -> Result<Ran, Fail
         Ok(ran) => matches!(&ran.replies[..], [Reply::Failed(failure)] if needs_upgrade(failure)),
         Err(failure) => needs_upgrade(failure),
     };
-    if !(is_refused && shard.service.reaches_level(COUNTERS_FROM).await) {
+    if !(is_refused && shard.service.allows(Feature::Counters).await) {
         return result;
     }
     shard

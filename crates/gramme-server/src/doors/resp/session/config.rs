@@ -10,7 +10,7 @@ use bytes::Bytes;
 use gramme_commands::glob::Pattern;
 use gramme_commands::numbers::integer;
 use gramme_core::bucket::{BucketSettings, Evict};
-use gramme_core::gossip::level::{EVICTION_FROM, GROUPS_FROM};
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{
     DATABASES, PATTERN_BYTES_MAX, REQUEST_MS, SLOW_COMMAND_MS, SLOW_COMMANDS_MAX, VALUE_BYTES_MAX,
 };
@@ -146,7 +146,7 @@ async fn set_eviction_policy(shard: &RespShard, scope: Scope, evict: Evict) -> R
     }
     let settings = service.bucket_settings(bucket).await.map_err(Reply::Failed)?;
     if evict != Evict::None {
-        service.reaches_level(EVICTION_FROM).await;
+        service.allows(Feature::Eviction).await;
     }
     match service
         .call(REQUEST_MS, Request::SetBucket(bucket.to_owned(), BucketSettings { evict, ..settings }))
@@ -160,7 +160,7 @@ async fn set_eviction_policy(shard: &RespShard, scope: Scope, evict: Evict) -> R
 async fn set_notifications(service: &Service, flags: Flags) -> Result<(), Reply> {
     // Notifications need a recent format level, and a new cluster may be about to reach it. Wait briefly for that.
     if flags != Flags::default() {
-        service.reaches_level(GROUPS_FROM).await;
+        service.allows(Feature::Groups).await;
     }
     match service.call(REQUEST_MS, Request::SetNotifications(flags)).await {
         Response::Published => Ok(()),

@@ -7,7 +7,7 @@ use crate::doors::resp::tracking::INVALIDATIONS;
 use crate::doors::resp::{RespShard, Shared, word};
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
-use gramme_core::gossip::level::TRACKING_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::user::Right;
 use gramme_core::limits::KEY_BYTES_MAX;
 use gramme_wire::pubsub::KeyChange;
@@ -130,10 +130,8 @@ impl Session {
             }
             _ => return Err(Reply::err("syntax error")),
         }
-        if !shard.service.reaches_level(TRACKING_FROM).await {
-            return Err(Reply::err(
-                "older releases do not report their changes: once all nodes are up and run this release, run `gramme cluster upgrade`",
-            ));
+        if !shard.service.allows(Feature::Tracking).await {
+            return Err(Reply::err(Feature::Tracking.refusal()));
         }
         if options.is_broadcast && options.prefixes.is_empty() {
             options.prefixes.push(Bytes::new());

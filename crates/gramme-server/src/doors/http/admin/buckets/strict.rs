@@ -11,7 +11,7 @@ use axum::extract::{Path, State};
 use axum::http::request::Parts;
 use gramme_api::strict::{Recovered, StrictBuckets};
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_core::gossip::level::STRICT_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{REQUEST_MS, REQUEST_MS_MAX};
 use gramme_node::request::{Request, Response};
 use serde_json::Value;
@@ -58,7 +58,7 @@ pub(super) async fn convert(
         settings.mode = Mode::Lww;
     }
     settings.check_strict().map_err(Problem::bad_request)?;
-    service.reaches_level(STRICT_FROM).await;
+    service.allows(Feature::Strict).await;
     change(service, Request::MakeStrict(bucket.to_owned())).await?;
     let opened = async {
         while !matches!(service.call(REQUEST_MS, Request::Inspect(bucket.to_owned())).await, Response::Inspected(state) if state.stage.is_open())

@@ -7,7 +7,7 @@ use crate::doors::http::failed;
 use crate::doors::http::problem::Problem;
 use crate::service::Service;
 use gramme_core::bucket::Mode;
-use gramme_core::gossip::level::{HYPERLOGLOGS_FROM, LIFETIMES_FROM};
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Record, hyperloglog, lww, ring};
 use gramme_node::request::{Request, Response, Restore, RowResult};
@@ -91,12 +91,10 @@ async fn compare(service: &Service, row: Row) -> Result<RowResult, Problem> {
 }
 
 async fn check_formats(service: &Service, record: &Record) -> Result<(), Problem> {
-    if hyperloglog::siblings::has_additions(record) && !service.reaches_level(HYPERLOGLOGS_FROM).await {
-        return Err(Problem::bad_request(
-            "older releases cannot merge this HyperLogLog: once all nodes are up and run this release, run `gramme cluster upgrade`",
-        ));
+    if hyperloglog::siblings::has_additions(record) && !service.allows(Feature::HyperLogLogs).await {
+        return Err(Problem::bad_request(Feature::HyperLogLogs.refusal()));
     }
-    if lww::has_timed_formats(record) && !service.reaches_level(LIFETIMES_FROM).await {
+    if lww::has_timed_formats(record) && !service.allows(Feature::Lifetimes).await {
         return Err(Problem::bad_request(
             "older releases cannot merge this value: once all nodes are up and run this release, run `gramme cluster upgrade`, or restore with --anew",
         ));

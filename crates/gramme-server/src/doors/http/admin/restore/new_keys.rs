@@ -8,7 +8,7 @@ use crate::keys;
 use crate::service::Service;
 use futures_util::stream::{self, StreamExt};
 use gramme_core::codec::encode_record;
-use gramme_core::gossip::level::BULK_WRITES_FROM;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{CREATE_BYTES_MAX, CREATE_PUTS_MAX, restore_ms};
 use gramme_core::ring::partition_of;
 use gramme_core::{Outcome, Record, RequestId};
@@ -22,7 +22,7 @@ pub(super) async fn create(
     mode: RestoreMode,
     run: RequestId,
 ) -> (Vec<Written>, Vec<Row>) {
-    if service.cluster.users.level() < BULK_WRITES_FROM {
+    if !Feature::BulkWrites.is_allowed_at(service.cluster.users.level()) {
         return (Vec::new(), rows);
     }
     let mut puts = Vec::with_capacity(rows.len());
@@ -52,7 +52,7 @@ pub(super) async fn create(
 
 /// Like [`create`], but the records keep the dots of their writes.
 pub(super) async fn merge(service: &Service, rows: Vec<Row>) -> (Vec<Written>, Vec<Row>) {
-    if service.cluster.users.level() < BULK_WRITES_FROM {
+    if !Feature::BulkWrites.is_allowed_at(service.cluster.users.level()) {
         return (Vec::new(), rows);
     }
     let mut records = Vec::with_capacity(rows.len());
