@@ -127,7 +127,7 @@ impl Copy<'_> {
         let tie = self.target.tie(&self.export.bucket).await?;
         if self.target.is_empty().await? {
             if self.ledger.tie() == Some(&tie) && self.ledger.is_empty() && !self.cursors.is_new() {
-                return Ok(());
+                return self.remove_partial_copies().await;
             }
             if !self.cursors.is_empty() {
                 self.remark(&format!("{} is empty: the copy starts over", self.target));

@@ -113,6 +113,27 @@ fn a_cursor_file_destroys_no_key_that_its_export_has_not_written() {
     assert_eq!(other.client.call("GET old"), "theirs");
 }
 
+/// Regression test: the export started over forever, since it still listed the partitions of the deleted keys.
+#[test]
+fn a_follower_whose_copy_is_empty_gets_past_a_reset() {
+    if skips_without_redis_server() {
+        return;
+    }
+    let (gramme, mut redis) = (Local::start(1), RedisServer::start(&[]));
+    let mut source = connect(&gramme, 0);
+    gramme.ok(0, &["bucket", "set", "default", "feed=3600"], b"");
+    source.run("SET old 1");
+    let mut follower = gramme.begin(0, &["export", "default", "--follow", "--to", &redis.url()]);
+    until(|| redis.client.call("DBSIZE") == 1).unwrap();
+    source.run("DEL old");
+    until(|| redis.client.call("DBSIZE") == 0).unwrap();
+    gramme.ok(0, &["bucket", "set", "default", "consistency=strict"], b"");
+    source.run("SET new 2");
+    let copied = until(|| redis.client.call("GET new") == "2");
+    follower.kill().unwrap();
+    assert!(copied.is_ok(), "{:?}", follower.wait_with_output());
+}
+
 #[test]
 fn a_follower_reconnects_and_copies_a_stream_that_releases_encode_differently() {
     if skips_without_redis_server() {
