@@ -406,7 +406,7 @@ impl Reading {
     }
 
     /// Asks one more replica if the hedging budget allows, so that clients do not notice a slow one. If a reply is overdue, its replica
-    /// counts as lost, and another is asked regardless of that budget. Under overload, [`Node::may_resend`] limits both.
+    /// counts as lost, and another is asked regardless of that budget. Under overload, [`Shard::may_resend`](crate::shard::Shard::may_resend) limits both.
     fn hedge(&mut self) {
         let now = self.node.env.now();
         let overdue = now >= self.overdue_at;

@@ -88,7 +88,7 @@ impl Shard {
         if self.is_complete(replica) { replica.frontier() } else { Frontier::none() }
     }
 
-    /// Like [`Node::vouched_frontier`], for the keys of one bucket.
+    /// Like [`Self::vouched_frontier`], for the keys of one bucket.
     pub(crate) fn vouched_frontier_in(&self, replica: &Replica, bucket: &str) -> Frontier {
         if self.is_complete(replica) { replica.frontier_in(bucket) } else { Frontier::none() }
     }

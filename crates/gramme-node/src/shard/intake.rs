@@ -305,7 +305,7 @@ impl Shard {
         self.may_resend_many(1, awaited)
     }
 
-    /// Like [`Node::may_resend`], for this many requests at once.
+    /// Like [`Self::may_resend`], for this many requests at once.
     pub(crate) fn may_resend_many(&self, count: usize, awaited: impl IntoIterator<Item = NodeId>) -> bool {
         !self.is_overloaded()
             || awaited.into_iter().any(|peer| self.is_silent(peer) || !self.reaches(peer))

@@ -143,7 +143,7 @@ impl Shard {
         self.call_region(remote, partition, request, deadline).await.map_err(|failure| failure.reason)
     }
 
-    /// Like [`Node::ask_region`], with a deadline. Also says whether a request that has failed may have been served. A request for a page
+    /// Like [`Self::ask_region`], with a deadline. Also says whether a request that has failed may have been served. A request for a page
     /// has no deadline: it times out once no data arrives.
     pub(crate) async fn call_region(
         &self,

@@ -209,7 +209,7 @@ impl Shard {
         self.wait_until(until, &self.clock_polls.reported, is_certain).await;
     }
 
-    /// Whether [`Node::confirm_time`] would return immediately.
+    /// Whether [`Self::confirm_time`] would return immediately.
     pub(crate) fn is_certain_of_time(&self, now: Mono) -> bool {
         let (all_quiet, all_heard) = self.heard_of_peers(now);
         all_heard && (!all_quiet || !self.peers().any(|peer| self.is_reachable(peer)))
