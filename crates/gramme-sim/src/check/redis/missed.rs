@@ -9,6 +9,7 @@ use crate::workload::redis::RedisHistory;
 use crate::workload::redis::tracer::{KeyKind, TracedCommand, TracedKey};
 use crate::world::name;
 use crate::world::truth::{StoredCopy, Token};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Describes the first unexcused miss of each key.
@@ -17,7 +18,7 @@ pub(super) fn check(history: &RedisHistory, excuses: &Excuses) -> Vec<String> {
     history.traced.iter().for_each(|command| by_key.entry(command.key).or_default().push(command));
     let first_miss = |commands: Vec<&TracedCommand>| {
         let writes = commands.iter().filter_map(|command| Some((command.written?, *command))).collect();
-        let key = KeyHistory { history, excuses, writes };
+        let key = KeyHistory { history, excuses, writes, out_of_reach: RefCell::default() };
         commands.iter().find_map(|command| key.unexcused_miss(command))
     };
     by_key.into_values().filter_map(first_miss).collect()
@@ -27,6 +28,8 @@ struct KeyHistory<'a> {
     history: &'a RedisHistory,
     excuses: &'a Excuses,
     writes: BTreeMap<Token, &'a TracedCommand>,
+    /// The results of `may_miss` for pairs of writes. After a long network partition, every command asks about the same pairs.
+    out_of_reach: RefCell<BTreeMap<(Token, Token), bool>>,
 }
 
 impl KeyHistory<'_> {
@@ -90,7 +93,9 @@ impl KeyHistory<'_> {
 
     /// Whether a write was out of a command's reach while the command ran.
     fn may_miss(&self, command: &TracedCommand, token: Token) -> bool {
-        self.may_miss_copies(command, token, |_| true)
+        let decide = || self.may_miss_copies(command, token, |_| true);
+        let Some(written) = command.written else { return decide() };
+        *self.out_of_reach.borrow_mut().entry((written, token)).or_insert_with(decide)
     }
 
     fn may_miss_copies(
