@@ -131,7 +131,8 @@ fn a_follower_whose_copy_is_empty_gets_past_a_reset() {
     source.run("SET new 2");
     let copied = until(|| redis.client.call("GET new") == "2");
     follower.kill().unwrap();
-    assert!(copied.is_ok(), "{:?}", follower.wait_with_output());
+    let output = follower.wait_with_output();
+    assert!(copied.is_ok(), "{output:?}");
 }
 
 #[test]
