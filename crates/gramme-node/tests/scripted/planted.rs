@@ -19,6 +19,7 @@ const FOUND_BY: &[(Bug, &str)] = &[
     (Bug::PreferredIgnored, "puts::a_put_at_a_node_that_is_no_home_goes_to_the_home_that_answered_the_read"),
     (Bug::SessionJoinedEarly, "exchange::a_session_that_breaks_keeps_its_records_and_claims_nothing"),
     (Bug::RestoredTrusted, REFILLED),
+    (Bug::LostHomeServed, "ring::lost::a_lost_node_cannot_pull"),
     (Bug::RefilledByOne, REFILLED),
     (
         Bug::RefillNotPurged,

@@ -86,7 +86,6 @@ pub const ALL: &[Planted] = &[
     within(Bug::PushEchoed, "regions-cut", 20),
     within(Bug::LeftDropped, "lone-left", 200),
     within(Bug::NoFence, "late-writer", 1000),
-    within(Bug::LostHomeServed, "lost-returns", 200),
     of(Bug::LaggingHomeExtends, 1000),
     of(Bug::AdditionNameIgnored, 200),
     of(Bug::StaleTagAccepted, 200),
