@@ -20,7 +20,7 @@ use gramme_wire::TimeReport;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
-use steer::Readings;
+use steer::{Readings, TOLERANCE_MS};
 
 /// What one shard knows of its node's and its peers' clocks. Callers pass in the current time.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -31,6 +31,8 @@ pub(crate) struct Clocks {
     /// Cluster time minus the monotonic clock, in milliseconds; `None` while this shard knows no cluster time.
     agreed: Option<i64>,
     sure: bool,
+    /// Whether `agreed` has begun among clocks that differ, and may still step to a time with which most members have begun instead.
+    is_provisional: bool,
     /// When `agreed` was last slewed.
     slewed_at: Mono,
     /// Since when a majority has agreed, but too loosely to begin cluster time with.
@@ -99,6 +101,7 @@ impl Clocks {
             return;
         }
         (self.agreed, self.sure, self.slewed_at) = (other.agreed, other.sure, other.slewed_at);
+        (self.is_provisional, self.extremes) = (other.is_provisional, other.extremes);
         for (id, theirs) in other.peers.iter().filter(|(_, theirs)| theirs.wall.is_some()) {
             let own = self.peers.entry(*id).or_default();
             let answered = own.answered.and(own.answered.max(theirs.answered));
@@ -160,12 +163,17 @@ impl Clocks {
         let sure = 2 * agreeing.len() > others.len() + 1;
         self.extremes = (clocks.len() > 1).then(|| (clocks[0], clocks[clocks.len() - 1]));
         if others.is_empty() {
-            self.agreed = Some(own);
+            (self.agreed, self.is_provisional) = (Some(own), false);
         } else if sure {
             let is_recent = |peer: &&Peer| peer.answered.is_some_and(|sent_at| now.since(sent_at) <= RECENT);
             let cluster_times = fresh_peers().filter(is_recent).filter_map(|peer| peer.agreed).collect();
             let readings = Readings::new(agreeing, others.len() + 1, cluster_times);
+            let peer_times = Vec::from_iter(fresh_peers().filter_map(|peer| peer.agreed));
+            self.is_provisional |=
+                self.agreed.is_none() && agreeing[agreeing.len() - 1] - agreeing[0] > TOLERANCE_MS;
             self.follow(&readings, clocks.len() > others.len(), now);
+            let is_shared = |time: &&i64| self.agreed.is_some_and(|own| (own - **time).abs() <= TOLERANCE_MS);
+            self.is_provisional &= 2 * (1 + peer_times.iter().filter(is_shared).count()) <= others.len() + 1;
         } else if self.agreed.is_none() {
             // With two differing clocks, there is no way to know which is right. With three or more, the median is right as long as most of
             // them are.
@@ -188,13 +196,13 @@ impl Clocks {
         };
     }
 
-    /// While this node knows no cluster time, returns the span in which the time lies if any of the known clocks is right, in Unix
-    /// milliseconds. Its own clock alone says nothing about how late it is at least.
+    /// While this node knows no cluster time, or a provisional one, returns the span in which the time lies if any of the known clocks is
+    /// right, in Unix milliseconds. Its own clock alone says nothing about how late it is at least.
     pub(crate) fn doubt(&self, wall_ms: u64, now: Mono) -> Option<RangeInclusive<u64>> {
         let time_ms = |offset: i64| (in_ms(now) + offset).max(1) as u64;
         let span =
             self.extremes.map_or(1..=wall_ms, |(earliest, latest)| time_ms(earliest)..=time_ms(latest));
-        self.agreed.is_none().then_some(span)
+        (self.agreed.is_none() || self.is_provisional).then_some(span)
     }
 
     /// Cluster time in Unix milliseconds, or this node's own clock while it knows no cluster time.
@@ -316,6 +324,21 @@ mod tests {
             settled(&mut clocks, &peers[..if (5_000..15_000).contains(&ms) { 1 } else { 2 }], WALL + ms, ms);
             assert_eq!((clocks.is_sure(), clocks.time_ms(WALL + ms, at(ms))), (true, WALL + ms));
         }
+    }
+
+    /// Regression test: two nodes had just begun with the wrong clock, so the third stepped back, and a lease lasted 3 s longer.
+    #[test]
+    fn a_time_that_begins_among_differing_clocks_is_in_doubt_until_a_majority_has_it() {
+        let mut clocks = Clocks::default();
+        settled(&mut clocks, &[(OTHERS[0], says(WALL - 3_000)), (OTHERS[1], says(WALL))], WALL, 0);
+        assert_eq!(clocks.doubt(WALL, at(0)), Some(WALL - 3_000..=WALL));
+        let reports =
+            [WALL - 2_000, WALL + 1_000].map(|wall_ms| TimeReport { wall_ms, agreed_ms: Some(WALL - 2_000) });
+        settled(&mut clocks, &[(OTHERS[0], reports[0]), (OTHERS[1], reports[1])], WALL + 1_000, 1_000);
+        assert_eq!(
+            (clocks.doubt(WALL + 1_000, at(1_000)), clocks.time_ms(0, at(1_000))),
+            (None, WALL - 1_990)
+        );
     }
 
     #[test]

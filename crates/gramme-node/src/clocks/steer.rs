@@ -52,6 +52,6 @@ fn lower_median(mut times: Vec<i64>) -> Option<i64> {
 }
 
 /// How far the cluster times of two nodes may differ.
-const TOLERANCE_MS: i64 = 100;
+pub(super) const TOLERANCE_MS: i64 = 100;
 /// A smaller error is corrected at once.
 const JITTER_MS: i64 = 10;
