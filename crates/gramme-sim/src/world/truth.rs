@@ -35,7 +35,7 @@ impl std::fmt::Display for Token {
 }
 
 /// What is out of service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Component {
     /// The process of a host is down or frozen.
     Process(usize),

@@ -4,6 +4,7 @@ use crate::workload::redis::RedisHistory;
 use crate::workload::redis::tracer::TracedCommand;
 use crate::world::truth::{Component, GroundTruth, Outage, StoredCopy, Token};
 use gramme_core::limits::PING_MS;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// A running node cannot know at once that a peer or a link is back. It has this long to reconnect and to ping.
@@ -13,9 +14,9 @@ pub(super) const DISCOVERY_US: u64 = 2 * PING_MS * 1000;
 pub(super) struct Reach<'r> {
     node: usize,
     relays: &'r [usize],
-    out: Vec<Component>,
+    out: BTreeSet<Component>,
     /// When those components came back that the node may not have discovered yet.
-    undiscovered_returns: Vec<u64>,
+    undiscovered_returns: BTreeSet<u64>,
 }
 
 impl<'r> Reach<'r> {
@@ -89,11 +90,16 @@ pub(super) fn was_out_of_reach(
                     .iter()
                     .any(|&(host, wiped)| host == copy.host && (copy.span.start..=at).contains(&wiped))
         };
+        let is_lost =
+            Vec::from_iter(copies.iter().map(|copy| is_destroyed(copy) || !reach.includes(copy.host)));
         // Until a node has discovered that a link is back, it has no reason to look for copies that have since crossed it.
         reach.undiscovered_returns.iter().chain([&at]).any(|&known| {
-            let mut present =
-                copies.iter().filter(|copy| copy.span.contains(&known.max(completed))).peekable();
-            present.peek().is_some() && present.all(|copy| is_destroyed(copy) || !reach.includes(copy.host))
+            let mut present = copies
+                .iter()
+                .zip(&is_lost)
+                .filter(|(copy, _)| copy.span.contains(&known.max(completed)))
+                .peekable();
+            present.peek().is_some() && present.all(|(_, is_lost)| *is_lost)
         })
     })
 }
