@@ -18,9 +18,31 @@ pub(crate) async fn copy(
     need: Level,
     deadline: Mono,
 ) -> Result<Copied, Failure> {
+    read_page(node, page, need, deadline, false).await
+}
+
+/// Like [`copy`] from all homes, but with the expired values that they still have.
+pub(crate) async fn copy_with_expired(
+    node: &Coordinator,
+    page: CopyPage,
+    deadline: Mono,
+) -> Result<Copied, Failure> {
+    read_page(node, page, Level::All, deadline, true).await
+}
+
+async fn read_page(
+    node: &Coordinator,
+    page: CopyPage,
+    need: Level,
+    deadline: Mono,
+    keeps_expired: bool,
+) -> Result<Copied, Failure> {
     let keys_max = page.keys_max.min(LIST_PAGE_KEYS_MAX as u32);
     let body = PeerRequest::Copy { after: page.after, keys_max };
-    let joined = gather_page(node, page.partition, &body, need, deadline).await?;
+    let mut joined = gather_page(node, page.partition, &body, need, deadline).await?;
+    if keeps_expired {
+        joined.past_ms = 0;
+    }
     let seen = joined.seen();
     let key_of = |name: &Bytes| Key::from_joined(name.clone());
     let (records, next_after) = joined.finish(node, page.partition, keys_max.max(1) as usize, key_of).await?;

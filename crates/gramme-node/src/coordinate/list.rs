@@ -147,7 +147,7 @@ fn best_homes(node: &Coordinator, live: &LiveLayouts, partition: PartitionId) ->
 #[derive(Default)]
 pub(super) struct MergedPages {
     /// The time up to which expired values count as deleted.
-    past_ms: u64,
+    pub(super) past_ms: u64,
     /// The records in each reply, with the home that sent it and its frontier.
     pages: Vec<(BTreeMap<Bytes, Record>, NodeId, Frontier)>,
     /// For a backup: the cache frontiers of the homes that have any.

@@ -15,6 +15,7 @@ use crate::store::Pages;
 use crate::store::rows::{self, KIND_DUE};
 use crate::{caches, coordinate};
 use bytes::Bytes;
+use gramme_core::bucket::Mode;
 use gramme_core::limits::{EXPIRY_HELD_BACK_MS, RECLAIM_SLICE_BYTES};
 use gramme_core::notifications::Event;
 use gramme_core::{Key, PartitionId, merkle};
@@ -61,6 +62,22 @@ pub(crate) async fn replace(
     replica.due().request_recheck();
     Ok(())
 }
+
+/// Whether an expired value must stay, because a conversion has yet to copy it, so that the strict bucket sends its event.
+pub(super) async fn awaits_conversion(node: &Healer, replica: &Replica, key: &Key) -> bool {
+    let (notifications, now_ms) = (node.env.notifications(), node.env.time_ms());
+    if !node.is_strict(key.bucket()) || !notifications.flags.wants(Event::Expired) {
+        return false;
+    }
+    let stored = node.store.latest(&replica.row(key)).await.ok();
+    let expired_ms =
+        stored.and_then(|stored| notifications.owed_expiry_ms(stored.record(), Mode::Lww, now_ms));
+    expired_ms.is_some_and(|at_ms| now_ms < at_ms + CONVERSION_MS_MAX)
+}
+
+pub(super) const CONVERSION_RECHECK_S: u32 = 5;
+/// A conversion may leave an expired value behind, which must not stay forever.
+const CONVERSION_MS_MAX: u64 = 24 * 3600 * 1000;
 
 /// Whether a home may have expired values that are not due yet, and needs their space. With the notification `expired`, primaries replace
 /// them at once anyway.

@@ -220,6 +220,13 @@ async fn check_due(
                 break;
             }
             cost += ROW_COST_BYTES;
+            if expiry::awaits_conversion(node, replica, &key).await {
+                replica.dequeue(
+                    entry,
+                    Some((&key, (node.env.time_ms() / 1000) as u32 + expiry::CONVERSION_RECHECK_S)),
+                )?;
+                continue;
+            }
             match replica.check_entry(entry, key).await? {
                 EntryOutcome::Removed | EntryOutcome::Deferred => {}
                 EntryOutcome::HasExpiredFields(key) => hashes.push(key),

@@ -27,7 +27,7 @@ use crate::store::{LimitCheck, StoredRecord};
 use crate::strict::Strict;
 use crate::transact::announce_work;
 use bytes::Bytes;
-use gramme_core::bucket::{Level, Mode};
+use gramme_core::bucket::Mode;
 use gramme_core::limits::{LIST_PAGE_KEYS_MAX, REQUEST_MS_MAX, elements_ms};
 use gramme_core::size::Size;
 use gramme_core::strict::{GroupId, StrictBucket};
@@ -202,7 +202,7 @@ async fn read_ordinary(
     keys_max: usize,
 ) -> Option<Copied> {
     let page = CopyPage { partition, after: Some(after), keys_max: keys_max as u32 };
-    coordinate::copy(node, page, Level::All, node.env.now() + READ_TIMEOUT).await.ok()
+    coordinate::copy_with_expired(node, page, node.env.now() + READ_TIMEOUT).await.ok()
 }
 
 async fn has_records(node: &Strict, bucket: &StrictBucket, partition: PartitionId) -> Option<bool> {
