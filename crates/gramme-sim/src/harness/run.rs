@@ -193,7 +193,11 @@ impl Plan {
         let edits = edits + steps * PER_STEP_MAX;
         let scrubs =
             world.now() / 1_000_000 / options.scrub_ms * (options.partitions * options.machines()) as u64;
-        let longer = (options.linger_ms + options.length_ms) / 1_000 * PER_SECOND_MAX + ring + redis + edits;
+        // A run with Redis clients waits for its last frame.
+        let history = ended.as_ref().and_then(|(evidence, _)| evidence.history.redis.as_ref());
+        let length_ms =
+            options.length_ms.max(history.map_or(0, |redis| redis.truth.last_outage_end() / 1_000));
+        let longer = (options.linger_ms + length_ms) / 1_000 * PER_SECOND_MAX + ring + redis + edits;
         let longer = longer + scrubs * PER_SCRUB_MAX;
         // Idle traffic grows with the number of pairs of nodes, and the limits are set for nine nodes and three copies.
         let size = options.machines().pow(2).div_ceil(81).max(options.n.pow(2).div_ceil(9)) as u64;

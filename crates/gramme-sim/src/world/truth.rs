@@ -91,6 +91,11 @@ impl GroundTruth {
         }
     }
 
+    /// When the last outage ends that ends at all. It may be that of a frame which is delayed for an hour.
+    pub fn last_outage_end(&self) -> u64 {
+        self.outages.iter().map(|outage| outage.span.end).filter(|&end| end != FOREVER).max().unwrap_or(0)
+    }
+
     pub fn record_wipe(&mut self, host: usize, now: u64) {
         self.wipes.push((host, now));
         self.rows.retain(|(owner, _), _| *owner != host);

@@ -12,7 +12,6 @@ use crate::workload::nemesis::Fault;
 use crate::world::name;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
-use crate::world::truth::FOREVER;
 use futures_util::future::{LocalBoxFuture, join_all};
 use gramme_check::redis::{Mix, Reply, Request, Workload, final_reads};
 use gramme_core::Layout;
@@ -238,10 +237,7 @@ impl<'a> Phases<'a> {
     /// A slow node on a slow network can delay a `Lock` past the last phase. It then gets its lock for a round trip.
     fn await_late_frames(&self) {
         let (world, mut last_us) = (self.work.cluster.world(), 0);
-        world.record_truth(|truth, now| {
-            let ends = truth.outages.iter().map(|outage| outage.span.end).filter(|&end| end != FOREVER);
-            last_us = ends.fold(now, u64::max);
-        });
+        world.record_truth(|truth, _| last_us = truth.last_outage_end());
         world.run_until(world.now().max(last_us * 1000));
     }
 
