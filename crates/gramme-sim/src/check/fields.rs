@@ -3,6 +3,7 @@
 //! its client had read, and may remove any write that began before the delete ended.
 
 use crate::check::evidence::{Evidence, Violation};
+use crate::check::exemption::Exemption;
 use crate::workload::fields::{hash, sum_of};
 use bytes::Bytes;
 use gramme_core::Outcome;
@@ -16,6 +17,7 @@ pub const RULE: &str = "fields";
 #[derive(Clone, Copy, Default)]
 struct FieldState {
     set: Option<Outcome>,
+    is_single: bool,
     may_be_cleared: bool,
     removed: Option<Outcome>,
 }
@@ -36,7 +38,8 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         match edit.to {
             EditOp::Value(_) => {
                 let known = known.entry(&edit.name).or_default();
-                (known.set, known.may_be_cleared) = (Some(op.outcome), may_be_cleared);
+                (known.set, known.is_single, known.may_be_cleared) =
+                    (Some(op.outcome), op.is_single, may_be_cleared);
             }
             EditOp::Remove => {
                 let removed = &mut known.entry(&edit.name).or_default().removed;
@@ -60,7 +63,8 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         let (least, most) = range(state.set.unwrap_or(Outcome::NotApplied));
         let least = if state.removed > Some(Outcome::NotApplied) || state.may_be_cleared { 0 } else { least };
         let is_back = state.removed == Some(Outcome::Applied) && value_of(name).is_some();
-        let most = if is_back { 0 } else { most };
+        let may_return = evidence.claims.lacks_marks && !state.is_single;
+        let most = if is_back && !evidence.excuse(Exemption::TwoCoordinators, may_return) { 0 } else { most };
         if !(least..=most).contains(&i64::from(value_of(name).is_some())) {
             let removed = state.removed.map_or("never".to_string(), |outcome| outcome.to_string());
             let set = state.set.map_or("never".to_string(), |outcome| outcome.to_string());

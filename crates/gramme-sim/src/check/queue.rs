@@ -109,9 +109,10 @@ impl Rules<'_> {
         both_applied && !self.evidence.excuse(Exemption::ConditionAtTwoNodes, is_checked_twice)
     }
 
-    /// Whether a stream's entry may have a second copy that its pop did not see. Each coordinator may give it another id.
+    /// Whether an item may have a second copy that its pop did not see. Each coordinator may give a stream's entry another id.
     fn excuse_copy(&self, item: &QueueOp) -> bool {
-        let may_be_doubled = item.action == QueueAction::Append && !item.has_one_coordinator;
+        let may_be_doubled = (item.action == QueueAction::Append || self.evidence.claims.lacks_marks)
+            && !item.has_one_coordinator;
         self.evidence.excuse(Exemption::TwoCoordinators, may_be_doubled)
     }
 

@@ -50,6 +50,7 @@ impl Simulation<'_> {
             time_known,
             buries,
             has_regions: self.plan.knobs.regions.is_some(),
+            lacks_marks: !self.plan.knobs.newest_formats,
             buried,
             steady_clocks,
             has_rot,
