@@ -12,6 +12,7 @@ mod schedule;
 mod steer;
 
 pub(crate) use schedule::Schedule;
+pub(crate) use steer::TOLERANCE_MS;
 
 use crate::env::Mono;
 use gramme_core::NodeId;
@@ -20,7 +21,7 @@ use gramme_wire::TimeReport;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
-use steer::{Readings, TOLERANCE_MS};
+use steer::Readings;
 
 /// What one shard knows of its node's and its peers' clocks. Callers pass in the current time.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -33,6 +34,8 @@ pub(crate) struct Clocks {
     sure: bool,
     /// Whether `agreed` has begun among clocks that differ, and may still step to a time with which most members have begun instead.
     is_provisional: bool,
+    /// Until when a provisional time counts as new, also once it is confirmed.
+    new_until: Mono,
     /// When `agreed` was last slewed.
     slewed_at: Mono,
     /// Since when a majority has agreed, but too loosely to begin cluster time with.
@@ -101,7 +104,8 @@ impl Clocks {
             return;
         }
         (self.agreed, self.sure, self.slewed_at) = (other.agreed, other.sure, other.slewed_at);
-        (self.is_provisional, self.extremes) = (other.is_provisional, other.extremes);
+        (self.is_provisional, self.new_until, self.extremes) =
+            (other.is_provisional, other.new_until, other.extremes);
         for (id, theirs) in other.peers.iter().filter(|(_, theirs)| theirs.wall.is_some()) {
             let own = self.peers.entry(*id).or_default();
             let answered = own.answered.and(own.answered.max(theirs.answered));
@@ -169,8 +173,9 @@ impl Clocks {
             let cluster_times = fresh_peers().filter(is_recent).filter_map(|peer| peer.agreed).collect();
             let readings = Readings::new(agreeing, others.len() + 1, cluster_times);
             let peer_times = Vec::from_iter(fresh_peers().filter_map(|peer| peer.agreed));
-            self.is_provisional |=
-                self.agreed.is_none() && agreeing[agreeing.len() - 1] - agreeing[0] > TOLERANCE_MS;
+            if self.agreed.is_none() && agreeing[agreeing.len() - 1] - agreeing[0] > TOLERANCE_MS {
+                (self.is_provisional, self.new_until) = (true, now + NEW_MAX);
+            }
             self.follow(&readings, clocks.len() > others.len(), now);
             let is_shared = |time: &&i64| self.agreed.is_some_and(|own| (own - **time).abs() <= TOLERANCE_MS);
             self.is_provisional &= 2 * (1 + peer_times.iter().filter(is_shared).count()) <= others.len() + 1;
@@ -190,7 +195,9 @@ impl Clocks {
             self.slewed_at = now;
         }
         let has_waited = now.since(*self.undecided_since.get_or_insert(now)) >= UNDECIDED_MAX;
-        self.agreed = match self.agreed.and_then(|previous| readings.advance(previous, allowance_ms)) {
+        let is_new = now < self.new_until;
+        self.agreed = match self.agreed.and_then(|previous| readings.advance(previous, allowance_ms, is_new))
+        {
             None => readings.begin(has_all_clocks || has_waited || self.agreed.is_some()),
             advanced => advanced,
         };
@@ -242,6 +249,8 @@ fn in_ms(mono: Mono) -> i64 {
 const SLEW_SHARE: i64 = 100;
 /// How long a node that has just started waits for further clocks, if those that agree differ much.
 pub(crate) const UNDECIDED_MAX: Duration = Duration::from_secs(2);
+/// By then, every peer that started at the same moment has begun too, and has been asked for its time.
+const NEW_MAX: Duration = UNDECIDED_MAX.saturating_mul(2);
 /// A peer's cluster time may have been slewed since an older reply.
 const RECENT: Duration = Duration::from_millis(CLOCK_REPORT_VALID_MS);
 /// How far an estimate of a peer's clock may be off although neither clock has jumped.
@@ -339,6 +348,19 @@ mod tests {
             (clocks.doubt(WALL + 1_000, at(1_000)), clocks.time_ms(0, at(1_000))),
             (None, WALL - 1_990)
         );
+    }
+
+    /// Regression test: a node stepped to the guess of one peer, just after the other had confirmed its own time by this node's.
+    #[test]
+    fn a_new_time_yields_only_to_a_majority_until_all_peers_have_had_time_to_reply() {
+        let mut clocks = Clocks::default();
+        settled(&mut clocks, &[(OTHERS[0], says(WALL - 3_000)), (OTHERS[1], says(WALL))], WALL, 0);
+        let mut lag_at = |ms| {
+            let guess = TimeReport { wall_ms: WALL + ms - 3_000, agreed_ms: Some(WALL + ms - 3_000) };
+            settled(&mut clocks, &[(OTHERS[0], guess), (OTHERS[1], says(WALL + ms))], WALL + ms, ms);
+            ((WALL + ms - clocks.time_ms(0, at(ms))) / 100, clocks.doubt(WALL + ms, at(ms)).is_some())
+        };
+        assert_eq!([100, 3_900, 4_000].map(&mut lag_at), [(0, true), (0, true), (29, false)]);
     }
 
     #[test]

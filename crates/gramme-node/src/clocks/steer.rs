@@ -11,6 +11,7 @@ pub(super) struct Readings {
     median: RangeInclusive<i64>,
     /// The cluster times of the peers that are near that.
     peers: Vec<i64>,
+    majority: usize,
 }
 
 impl Readings {
@@ -19,7 +20,7 @@ impl Readings {
         let majority = members / 2 + 1;
         let median = agreeing[agreeing.len() - majority]..=agreeing[majority - 1];
         peers.retain(|&time| is_near(time, &median));
-        Readings { median, peers }
+        Readings { median, peers, majority }
     }
 
     /// Returns the time for a node that has none. Returns `None` if further clocks could change it much, unless it `must_decide`.
@@ -30,8 +31,16 @@ impl Readings {
     }
 
     /// Returns the time that follows `previous`, slewed by up to `allowance_ms`. Returns `None` if most clocks have jumped.
-    pub(super) fn advance(&self, previous: i64, allowance_ms: i64) -> Option<i64> {
-        let common = lower_median([&self.peers[..], &[previous]].concat())?;
+    ///
+    /// Nodes that start together may begin with different times, and one counts as confirmed as soon as a majority has it. So a time that
+    /// `is_new` yields only to one that a majority has: a peer that has not replied yet may already rely on it.
+    pub(super) fn advance(&self, previous: i64, allowance_ms: i64, is_new: bool) -> Option<i64> {
+        let times = [&self.peers[..], &[previous]].concat();
+        let has_majority = |time: &i64| {
+            times.iter().filter(|other| (*other - time).abs() <= TOLERANCE_MS).count() >= self.majority
+        };
+        let common = lower_median(times.clone()).filter(|time| !is_new || has_majority(time));
+        let common = common.unwrap_or(previous);
         // This node's monotonic clock has stopped, or runs at another rate.
         let from = if (common - previous).abs() > TOLERANCE_MS { common } else { previous };
         let error = common.clamp(*self.median.start(), *self.median.end()) - from;
@@ -52,6 +61,6 @@ fn lower_median(mut times: Vec<i64>) -> Option<i64> {
 }
 
 /// How far the cluster times of two nodes may differ.
-pub(super) const TOLERANCE_MS: i64 = 100;
+pub(crate) const TOLERANCE_MS: i64 = 100;
 /// A smaller error is corrected at once.
 const JITTER_MS: i64 = 10;
