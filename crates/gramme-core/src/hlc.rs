@@ -6,7 +6,7 @@
 //!
 //! Invariant: an [`Hlc`] never issues a stamp twice. Its stamps ascend unless it has run more than [`CLOCK_AHEAD_MS_MAX`] ahead of the wall
 //! time that its caller passes in. In that case it steps back to the wall time, because its writes would otherwise hide other nodes' newer
-//! writes until their clocks caught up. It ignores any stamp from another node that is more than that limit ahead.
+//! writes until their clocks caught up. It also steps back on request. It ignores any stamp from another node that is more than that limit ahead.
 
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use core::fmt;
@@ -77,6 +77,16 @@ impl Hlc {
         let before = Stamp::from_ms(self.read_ms).max(self.last);
         self.read_ms = if is_ahead(before, wall_ms) { wall_ms } else { before.ms().max(wall_ms) };
         self.read_ms
+    }
+
+    /// Steps back to a wall time that replaces a wrong one. Otherwise the stamps of the wrong time would count again once they were less
+    /// than [`CLOCK_AHEAD_MS_MAX`] ahead, and the time for expiry would leap.
+    pub fn step_back(&mut self, wall_ms: u64) {
+        if self.last.ms() > wall_ms {
+            self.first = self.first.saturating_add(STEP);
+            self.last = Stamp(Stamp::from_ms(wall_ms).0 | u64::from(self.first));
+        }
+        self.read_ms = self.read_ms.min(wall_ms);
     }
 
     /// Returns the last stamp that this clock issued or followed.

@@ -101,7 +101,7 @@ impl Shard {
         }
         // Until shard 0 has noticed a pause too, its time is that of before the pause.
         if sharing.unconfirmed_pause.get().is_none_or(|at| observations.taken_at.since(at) > VALID_FOR) {
-            self.env.clocks().adopt(&observations.clocks);
+            self.update_clocks(|own| own.adopt(&observations.clocks));
             self.transit.borrow_mut().adopt(&observations.transit);
         }
         for &(peer, since) in &observations.unresponsive {

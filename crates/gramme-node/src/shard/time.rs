@@ -4,7 +4,7 @@
 //! In a very large cluster, a peer's turn is too rare to follow a clock that is being slewed. So a node whose clock drifts from those that it
 //! monitors asks all peers at once, and each of them notices the drift in that request and asks back.
 
-use crate::clocks::Schedule;
+use crate::clocks::{Clocks, Schedule, TOLERANCE_MS};
 use crate::env::Mono;
 use crate::peers::RequestKind;
 use crate::probe::Probe;
@@ -174,7 +174,17 @@ impl Shard {
         let me = self.id();
         let others: Vec<NodeId> =
             live.reads().members().iter().map(|member| member.id).filter(|&id| id != me).collect();
-        self.env.clocks().recompute(&others, self.env.wall_ms(), self.env.now());
+        self.update_clocks(|clocks| clocks.recompute(&others, self.env.wall_ms(), self.env.now()));
+    }
+
+    /// Changes cluster time. If that replaces a guess which was ahead, the hybrid clock steps back too.
+    pub(super) fn update_clocks(&self, update: impl FnOnce(&mut Clocks)) {
+        let guess_ms = self.env.time_in_doubt().map(|_| self.env.time_ms());
+        update(&mut self.env.clocks());
+        let time_ms = self.env.time_ms();
+        if guess_ms.is_some_and(|guess_ms| guess_ms > time_ms + TOLERANCE_MS as u64) {
+            self.hlc.borrow_mut().step_back(time_ms);
+        }
     }
 
     /// Delays a write briefly while this node's time may be wrong. Returns immediately if no peer is reachable. There are two cases:
