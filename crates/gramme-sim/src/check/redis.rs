@@ -11,7 +11,8 @@ use crate::check::evidence::{Evidence, Violation};
 use crate::check::exemption::{Excuses, Exemption};
 use crate::workload::redis::{Promise, RedisHistory};
 use gramme_check::redis::{
-    Excuse, Operation, Reply, Request, Script, Verdict, check_reads_durable, check_strict, check_with_faults,
+    AnomalyKind, Excuse, Operation, Reply, Request, Script, Verdict, check_reads_durable, check_strict,
+    check_with_faults,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -48,10 +49,11 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     if !history.promises.contains(&Promise::Atomic) {
         excuses.grant_many(Exemption::TornTransaction, torn.len());
     }
-    for anomaly in
-        anomalies.iter().filter(|_| !excuses.grant(Exemption::MajorityForgot, history.has_forgotten))
-    {
-        report("redis loss", anomaly.to_string());
+    for anomaly in anomalies {
+        let may_be_forgotten = history.has_forgotten && anomaly.kind == AnomalyKind::Lost;
+        if !excuses.grant(Exemption::MajorityForgot, may_be_forgotten) {
+            report("redis loss", anomaly.to_string());
+        }
     }
     for promise in &history.promises {
         let (rule, finding) = match *promise {

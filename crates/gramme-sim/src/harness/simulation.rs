@@ -109,6 +109,7 @@ impl<'a> Simulation<'a> {
         let tombstones = self.dumps().iter().map(Dump::tombstones).sum();
         let mut facts = Facts { worked_until: self.world.now(), tombstones, ..Facts::default() };
         self.heal();
+        let healed_ms = self.now_ms();
         self.advance(self.now_ms() + self.plan.knobs.linger_ms);
         if self.plan.knobs.regions.is_some() {
             return Some(self.finish_regions(facts)).filter(|_| self.world.fatal_error().is_none());
@@ -133,6 +134,8 @@ impl<'a> Simulation<'a> {
         if self.plan.knobs.healer == Healer::Exchange {
             self.history.borrow_mut().converged_at = self.world.now();
             unread = self.read_settled();
+            // A read whose request was lost in a fault still repairs what it has found, at its deadline.
+            self.advance(healed_ms + self.plan.knobs.stretched_ms(self.plan.knobs.request_ms));
             // Read everything twice, and count only the repairs of the second pass. The first pass may legitimately repair a key once: a
             // home that lost its copy may lack a tombstone that the others still have, or a disk may have lost a row silently.
             asker.read_all();
