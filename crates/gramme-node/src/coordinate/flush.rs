@@ -37,6 +37,13 @@ pub(crate) struct Bound {
     below: Frontier,
 }
 
+impl Bound {
+    /// Leaves out the writes beyond `limit`.
+    pub(crate) fn within(self, limit: &Frontier) -> Option<Bound> {
+        Some(Bound { below: self.below.meet(limit), ..self }).filter(|bound| !bound.below.is_none())
+    }
+}
+
 /// Returns `None` unless all homes take part.
 pub(crate) async fn flush_bound(node: &Coordinator, partition: PartitionId) -> Option<Bound> {
     let homes = homes_in_order(node, partition)?;

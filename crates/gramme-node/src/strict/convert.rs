@@ -4,6 +4,7 @@
 //! Invariant: an entry holds both the rows of a step and the stage after it, so any later leader can resume.
 
 mod clean;
+mod copied;
 mod empty;
 mod hidden;
 
@@ -31,9 +32,10 @@ use gramme_core::bucket::Mode;
 use gramme_core::limits::{LIST_PAGE_KEYS_MAX, REQUEST_MS_MAX, elements_ms};
 use gramme_core::size::Size;
 use gramme_core::strict::{GroupId, StrictBucket};
-use gramme_core::{Dot, Key, PartitionId, Record, Stamp, View, collection};
+use gramme_core::{Dot, Frontier, Key, PartitionId, Record, Stamp, View, collection};
 use gramme_wire::strict::{BucketRow, Output, Served, Stage, Work};
 use gramme_wire::{Op, Put};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A round of the conversion. It takes effect only at the stage `from`, and in the term of the leader that has prepared it.
@@ -115,19 +117,33 @@ impl Conversion<'_> {
         mut removed_prefix: Option<Bytes>,
     ) -> Option<Stage> {
         let (mut partition, mut after) = cursor.clone();
+        // A step has only the last marker of each partition.
+        let (mut markers, mut copied) = (BTreeMap::new(), None);
         let page = loop {
             if usize::from(partition.0) >= self.node.layout().partitions() {
                 // The copied rows have bypassed the cache, so reads find them only once they are durable.
                 self.replica.parts.disk.sync().await;
                 let opened = self
-                    .take(Step { removed_prefix, ..self.step(from, Stage::Cleaning(PartitionId(0))) })
+                    .take(Step {
+                        removed_prefix,
+                        rows: Vec::from_iter(markers),
+                        ..self.step(from, Stage::Cleaning(PartitionId(0)))
+                    })
                     .await?;
                 self.node.env.probe(Probe::StrictOpened);
                 return Some(opened);
             }
+            let earlier = match (&after, copied.take()) {
+                (None, _) => Some(Frontier::none()),
+                (Some(_), Some(earlier)) => earlier,
+                (Some(_), None) => self.copied_writes(partition).await?,
+            };
             let page = self
                 .at(partition, async move |node, bucket| read_page(&node, &bucket, partition, after).await)
                 .await?;
+            let writes = earlier.map(|earlier| earlier.join(&page.writes));
+            markers.extend(writes.iter().map(|writes| self.mark_copied(partition, writes)));
+            copied = Some(writes);
             after = page.next_after.clone();
             partition.0 += u16::from(after.is_none());
             if !page.rows.is_empty() {
@@ -143,7 +159,8 @@ impl Conversion<'_> {
             }
         }
         let to = Stage::Copying { partition, after, unfinished: None };
-        self.take(Step { removed_prefix, rows: page.rows, size: page.size, ..self.step(from, to) }).await
+        let rows = page.rows.into_iter().chain(markers).collect();
+        self.take(Step { removed_prefix, rows, size: page.size, ..self.step(from, to) }).await
     }
 
     /// Runs work at the shard that owns a partition of the ring.
@@ -190,6 +207,8 @@ struct Page {
     /// The prefix and the rows of the elements of one collection, if they need several entries.
     elements: Option<(Bytes, Rows)>,
     size: Size,
+    /// Covers the records that the page was made of, also those without a value.
+    writes: Frontier,
     /// The key after which the partition's next page begins.
     next_after: Option<Bytes>,
 }
@@ -244,6 +263,7 @@ async fn read_page(
 impl Page {
     /// Adds a record's value, if it has one. Returns the size of its rows.
     fn add(&mut self, node: &Strict, bucket: &StrictBucket, key: &Key, ordinary: Record) -> Option<usize> {
+        self.writes = self.writes.join(&copied::writes_in(&ordinary));
         let time = RoundTime::read(node);
         // A value that still owes its `expired` event is copied as it was just before, and then expires in the strict bucket.
         let now_ms = node

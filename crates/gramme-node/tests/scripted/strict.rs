@@ -3,13 +3,13 @@
 use crate::world::{Harness, foreign};
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_core::codec::decode_record;
-use gramme_core::{Content, Dot, Incarnation, Key, Record};
+use gramme_core::codec::{decode_record, encode_record};
+use gramme_core::{Content, Dot, Incarnation, Key, PartitionId, Record};
 use gramme_node::request::{Request, Response, Restore};
-use gramme_node::rows::{KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_RAFT_LOG};
+use gramme_node::rows::{KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_RAFT_LOG, KIND_STRICT_BUCKET, key_row};
 use gramme_storage::memory::MemoryEngine;
 use gramme_wire::resp::Reply;
-use gramme_wire::strict::Stage;
+use gramme_wire::strict::{BucketRow, RowValue, Stage};
 use gramme_wire::transact::{Command, Run};
 use gramme_wire::{Failure, Reason};
 
@@ -230,4 +230,37 @@ fn a_verification_reads_the_rows_of_a_strict_bucket() {
     assert_eq!(verify(), Some((2, 0, 0)));
     harness.world.disk.set_row(rows(&harness, KIND_DATA).remove(0).0, "garbage".into());
     assert_eq!(verify(), Some((0, 1, 1)), "there is no other replica to repair it from");
+}
+
+#[test]
+fn a_conversion_removes_only_the_ordinary_values_that_it_has_copied() {
+    let before = Harness::only_member(MemoryEngine::new());
+    before.pass_ms(1_000);
+    execute(&before, "SET copied 1").unwrap();
+    let ordinary = |harness: &Harness| {
+        let is_ordinary = |row: &Bytes| row[0] < 0x80 && row[2] == KIND_DATA;
+        Vec::from_iter(harness.world.disk.rows(&[]).into_iter().map(|(row, _)| row).filter(is_ordinary))
+    };
+    let copied = ordinary(&before).pop().unwrap();
+    let is_cleaning = || {
+        let state =
+            rows(&before, KIND_STRICT_BUCKET).pop().map(|(_, state)| BucketRow::decode(&state).unwrap());
+        state.is_some_and(|state| matches!(state.stage, Stage::Cleaning(_)))
+    };
+    before.world.disk.hold_commits(true);
+    let _conversion = before.request_fresh(Request::MakeStrict("redis-db-1".to_owned()));
+    while !is_cleaning() {
+        before.world.disk.release_one_commit();
+        before.pass_ms(1);
+    }
+    // As if a node that knows nothing of the conversion had written it.
+    let key = Key::new("redis-db-1", b"hidden").unwrap();
+    let hidden = key_row(PartitionId(u16::from_be_bytes([copied[0], copied[1]])), KIND_DATA, &key);
+    before.world.disk.set_row(hidden.clone(), encode_record(&foreign(7, 1, "acknowledged")));
+
+    let harness = started(before.world.disk.memory.clone());
+    harness.pass_ms(70_000);
+    assert_eq!(execute(&harness, "INCR copied"), Ok(Reply::Integer(2)));
+    assert_eq!(ordinary(&harness), [hidden]);
+    assert_eq!(rows(&harness, KIND_DATA).len(), 1, "the markers are gone");
 }

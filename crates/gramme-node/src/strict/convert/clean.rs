@@ -1,9 +1,9 @@
-//! The last stage of a conversion, which removes the bucket's ordinary values.
+//! The last stage of a conversion, which removes the ordinary values that it has [copied](super::copied).
 //!
 //! Invariant: each removal has a bound, and a step between finding that bound and using it shows that the bucket is still strict. So no
 //! bound covers a write of a later, ordinary bucket.
 
-use super::{Conversion, has_records, read_ordinary};
+use super::{Conversion, Step, has_records, read_ordinary};
 use crate::coordinate::{delete_below, flush_below, flush_bound};
 use crate::strict::Strict;
 use crate::strict::pages::KeyRange;
@@ -25,14 +25,19 @@ impl Conversion<'_> {
                 stage = Stage::Cleaning(partition);
             }
         }
-        self.take(self.step(stage, Stage::Open)).await
+        self.take(Step { rows: self.marker_removals(), ..self.step(stage, Stage::Open) }).await
     }
 
     async fn clean_partition(&self, from: Stage, partition: PartitionId) -> Option<()> {
         let here = Stage::Cleaning(partition);
         let confirm = async |from| (self.take(self.step(from, here.clone())).await? == here).then_some(());
+        let copied = self.copied_writes(partition).await?;
         let bound =
             self.at(partition, async move |node, _| Some(flush_bound(&node, partition).await)).await?;
+        let bound = match &copied {
+            Some(copied) => bound.and_then(|bound| bound.within(copied)),
+            None => bound,
+        };
         confirm(from).await?;
         if let Some(bound) = bound {
             self.at(partition, async move |node, bucket| {
@@ -42,7 +47,11 @@ impl Conversion<'_> {
         }
         // A flush misses the values above a hole. After a restore that may be all of them, and the hole may stay open for long.
         let find_values = async || {
-            self.at(partition, async move |node, bucket| newest_values(&node, &bucket, partition).await).await
+            let copied = copied.clone();
+            self.at(partition, async move |node, bucket| {
+                newest_values(&node, &bucket, partition, copied.as_ref()).await
+            })
+            .await
         };
         let remaining = find_values().await?;
         if remaining.is_none() {
@@ -57,11 +66,12 @@ impl Conversion<'_> {
     }
 }
 
-/// Returns the least frontier that covers the bucket's ordinary values in a partition.
+/// Returns the least frontier that covers the bucket's ordinary values in a partition, or those `within` a frontier.
 pub(super) async fn newest_values(
     node: &Strict,
     bucket: &StrictBucket,
     partition: PartitionId,
+    within: Option<&Frontier>,
 ) -> Option<Frontier> {
     let start = KeyRange::new(&bucket.name).start;
     // The first page is small, since it usually belongs to the next bucket.
@@ -70,6 +80,7 @@ pub(super) async fn newest_values(
         let (page, now_ms) = (read_ordinary(node, partition, position, keys_max).await?, node.reading_ms());
         let records = page.entries.iter().filter(|(key, _)| key.bucket() == bucket.name);
         let values = records.flat_map(|(_, record)| record.values(now_ms));
+        let values = values.filter(|value| within.is_none_or(|within| within.covers(value.dot)));
         newest = newest.join(&Frontier::from_bases(values.map(|value| (value.dot.incarnation, value.dot.n))));
         (after, keys_max) = (page.next_after.filter(|next| next.starts_with(&start)), LIST_PAGE_KEYS_MAX);
     }

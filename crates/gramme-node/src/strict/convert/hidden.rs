@@ -71,7 +71,7 @@ pub(crate) async fn remove_hidden(node: &Strict, name: &str) -> Result<u64, Fail
 }
 
 async fn remove_from(node: &Strict, bucket: &StrictBucket, partition: PartitionId) -> Option<u64> {
-    let values = newest_values(node, bucket, partition).await?;
+    let values = newest_values(node, bucket, partition, None).await?;
     if values.is_none() {
         return Some(0);
     }
@@ -79,7 +79,7 @@ async fn remove_from(node: &Strict, bucket: &StrictBucket, partition: PartitionI
     let (state, _) = inspect(node, &bucket.name, node.env.now() + node.timeouts().request()).await.ok()?;
     (state.stage == Stage::Open).then_some(())?;
     let keys = delete_below(node, partition, &bucket.name, &values).await?;
-    newest_values(node, bucket, partition).await?.is_none().then_some(keys)
+    newest_values(node, bucket, partition, None).await?.is_none().then_some(keys)
 }
 
 fn strict_bucket(node: &Strict, name: &str) -> Result<StrictBucket, Failure> {

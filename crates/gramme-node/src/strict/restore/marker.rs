@@ -1,4 +1,4 @@
-//! Markers, by which a strict bucket remembers the saved writes that it has had. Byte table: `docs/format/strict.md#markers`.
+//! Markers, by which a strict bucket remembers the saved writes that it has had, and what its conversion has copied. Byte table: `docs/format/strict.md#markers`.
 //!
 //! A marker is a tombstone with metadata, which never expires. So no client sees it, and it is replicated, copied, repaired and recovered
 //! with the bucket's other records, also by nodes that know nothing of markers.
@@ -12,7 +12,7 @@ use crate::saved::RowId;
 use crate::strict::Strict;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use gramme_core::{Content, Incarnation, Key, Record, RequestId};
+use gramme_core::{Content, Dot, Incarnation, Key, PartitionId, Record, RequestId, Sibling};
 use gramme_wire::{Expect, Failure, Put, Reason};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,7 +123,7 @@ fn marker_put(node: &Strict, key: Key, got: &Got, contents: &[u8]) -> Put {
         false => (new_request(node), Expect::Tag(got.etag(node.env.level()))),
     };
     Put {
-        meta: vec![(Bytes::from_static(NAME), [&[VERSION], contents].concat().into())],
+        meta: marker_meta(contents),
         ttl_ms: Some(RETENTION_MS),
         expect: Some(expect),
         events: Some(Box::default()),
@@ -131,11 +131,21 @@ fn marker_put(node: &Strict, key: Key, got: &Got, contents: &[u8]) -> Put {
     }
 }
 
+/// Returns a marker for the leader to store directly.
+pub(in crate::strict) fn marker_record(node: &Strict, dot: Dot, contents: &[u8]) -> Record {
+    let tombstone = Sibling::tombstone(dot, node.next_stamp(), CREATION, node.id());
+    Record::with_only(Sibling { meta: marker_meta(contents), ttl_ms: RETENTION_MS, ..tombstone })
+}
+
+fn marker_meta(contents: &[u8]) -> Vec<(Bytes, Bytes)> {
+    vec![(Bytes::from_static(NAME), [&[VERSION], contents].concat().into())]
+}
+
 pub(in crate::strict) fn is_marker(record: &Record) -> bool {
     contents(record).is_some()
 }
 
-fn contents(record: &Record) -> Option<Bytes> {
+pub(in crate::strict) fn contents(record: &Record) -> Option<Bytes> {
     let tombstone = record.siblings().first().filter(|sibling| sibling.content == Content::Tombstone)?;
     let (_, value) = tombstone.meta.iter().find(|(name, _)| name == NAME)?;
     (value.first() == Some(&VERSION)).then(|| value.slice(1..))
@@ -156,6 +166,12 @@ fn block_key(bucket: &str, (backup, block): Block) -> Result<Key, Failure> {
 
 fn group_key(bucket: &str, group: Incarnation) -> Result<Key, Failure> {
     Key::new(bucket, &[NAME, b"g", &group.0.to_be_bytes()].concat()).map_err(Failure::invalid)
+}
+
+/// The key of what a conversion has copied from a partition. `first` is the incarnation of the bucket's first group.
+pub(in crate::strict) fn copied_key(bucket: &str, first: Incarnation, partition: PartitionId) -> Key {
+    let key = [NAME, b"c", &first.0.to_be_bytes(), &u64::from(partition.0).to_be_bytes()].concat();
+    Key::new(bucket, &key).expect("a strict bucket's name is valid")
 }
 
 /// The name of the metadata entry, and the beginning of every marker's key.
@@ -179,6 +195,10 @@ mod tests {
         assert_eq!(
             group_key("b", Incarnation(9)).expect("a valid key").key(),
             b"\0markerg\0\0\0\0\0\0\0\x09"
+        );
+        assert_eq!(
+            copied_key("b", Incarnation(9), PartitionId(3)).key(),
+            b"\0markerc\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x03"
         );
 
         let bitmap = with_rows(&[0b100], [16_385, 16_393].into_iter().map(row));
