@@ -23,6 +23,7 @@ use gramme_core::{Layout, Member, NodeId, RegionId, StoreId};
 use gramme_node::data_state::{DataState, Directory, Hearsay, KnownStores};
 use gramme_node::request::Response;
 use gramme_node::{Env, Event, Fact, Node, Options, Ring};
+use gramme_wire::hello;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
@@ -177,6 +178,8 @@ impl Cluster {
             return;
         }
         let boot = world.start(host);
+        let is_older = boot == 1 && self.0.options.older_hosts.contains(&host);
+        world.hosts.borrow_mut()[host].features = if is_older { hello::REQUIRED } else { hello::FEATURES };
         let (store, directory) = {
             let mut hosts = self.0.hosts.borrow_mut();
             (hosts[host].needs_restart, hosts[host].draining) = (false, false);

@@ -40,6 +40,9 @@ pub struct RunOptions {
     /// The nodes' `server.timeout_factor`. It also stretches `request_ms`.
     #[serde(default = "timeout_factor_usual")]
     pub timeout_factor: u32,
+    /// The hosts that have only the feature bits of the previous release, until they restart.
+    #[serde(default)]
+    pub older_hosts: Vec<usize>,
     /// How long a client waits for the response to one attempt, in milliseconds.
     pub attempt_ms: u64,
     /// The mean pause between two steps of a client, in milliseconds.
@@ -279,6 +282,7 @@ impl RunOptions {
             hot_percent: rng.pick(&[0, 30, 60]),
             request_ms: rng.pick(&[300, 600, 1000, 1000]),
             timeout_factor: 1,
+            older_hosts: Vec::new(),
             attempt_ms: rng.pick(&[150, 300, 300]),
             think_ms: rng.pick(&[20, 40, 80]),
             cache_bytes: rng.pick(&[0, 4096, 1 << 20]),
@@ -380,6 +384,14 @@ impl RunOptions {
         let rng = &mut Rng::stream(seed, "timeout factor", 0);
         if rng.chance(TIMEOUT_FACTOR_PERMILLE) {
             self.timeout_factor = rng.pick(&[2, 3, Timeouts::FACTOR_MAX]);
+        }
+    }
+
+    /// Puts some runs in the middle of a rolling upgrade.
+    pub fn draw_releases(&mut self, seed: u64) {
+        let rng = &mut Rng::stream(seed, "releases", 0);
+        if rng.chance(MIXED_RELEASES_PERMILLE) {
+            self.older_hosts = (0..self.machines()).filter(|_| rng.chance(500)).collect();
         }
     }
 
@@ -494,6 +506,7 @@ const NEWEST_FORMATS_PERMILLE: u32 = 700;
 const MANY_COPIES_PERMILLE: u32 = 150;
 /// In how many runs per thousand the timeouts are stretched.
 const TIMEOUT_FACTOR_PERMILLE: u32 = 80;
+const MIXED_RELEASES_PERMILLE: u32 = 200;
 /// In how many runs per thousand the ring changes.
 const RING_PERMILLE: u32 = 300;
 /// In how many runs per thousand clients change a hash.
