@@ -14,7 +14,5 @@ pub fn wrong_arity(name: &str) -> Reply {
 /// How many bytes of a client's command an error quotes.
 pub const SHOWN_BYTES_MAX: usize = 128;
 
-/// Why counters and collections are refused before format level 2.
-pub const NEEDS_FORMAT_2: &str = "older releases cannot read counters and collections: once all nodes are up and run this release, run `gramme cluster upgrade`";
 /// Why a bucket with siblings refuses collections.
 pub const NEEDS_LWW: &str = "hashes, sets and lists need a bucket of mode lww";

@@ -16,7 +16,6 @@ pub use program::{Program, Route, route};
 pub use put_back::{is_put_back, put_back_run};
 pub use values::{Locked, Locks, Outside};
 
-use crate::errors::NEEDS_FORMAT_2;
 use crate::{Budget, Change, Draft, Exceeded, Interrupt, Replaces, command_seed, new_sibling, script};
 use bytes::Bytes;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Mode};
@@ -325,7 +324,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         for (key, change) in self.draft.changed_since_checkpoint() {
             let settings = self.conditions.settings_for(key);
             if !Feature::Counters.is_allowed_at(program.run().level) && change.requires_format_2() {
-                return Err(refuse(Reason::Invalid(NEEDS_FORMAT_2.to_owned())));
+                return Err(refuse(Reason::NeedsUpgrade(Feature::Counters)));
             }
             if settings.mode == Mode::Siblings {
                 // A round writes each key once, so the earlier write would not become a sibling.

@@ -74,9 +74,10 @@ fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
     if Feature::HyperLogLogs.is_allowed_at(draft.level) {
         return Ok(());
     }
-    Err(Reply::Unsupported(
-        "PFADD and PFMERGE need a bucket of mode lww, and formats that older releases cannot read: once all nodes are up and run this release, run `gramme cluster upgrade`".into(),
-    ))
+    Err(Reply::Unsupported(format!(
+        "PFADD and PFMERGE need a bucket of mode lww, and formats that older releases cannot read: {}",
+        Feature::REMEDY
+    )))
 }
 
 /// Returns the union of all keys of the command.

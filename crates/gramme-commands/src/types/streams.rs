@@ -49,9 +49,10 @@ pub(super) fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
     if Feature::Groups.is_allowed_at(draft.level) {
         return Ok(());
     }
-    Err(Reply::Unsupported(
-        "consumer groups and XSETID need a bucket of mode lww, and formats that older releases cannot read: once all nodes are up and run this release, run `gramme cluster upgrade`".into(),
-    ))
+    Err(Reply::Unsupported(format!(
+        "consumer groups and XSETID need a bucket of mode lww, and formats that older releases cannot read: {}",
+        Feature::REMEDY
+    )))
 }
 
 fn blocking(timeout: Option<Option<Duration>>, read: Action) -> Action {

@@ -47,9 +47,10 @@ pub(crate) fn planned(node: &Membership) -> Result<Planned, String> {
     })?;
     if size::needs_upgrade(&head, plan.chain(), node.cluster.known().level()) {
         return Err(format!(
-            "older releases cannot read a layout with more than {} members or {} KiB: once all nodes are up and run this release, run `gramme cluster upgrade`",
+            "older releases cannot read a layout with more than {} members or {} KiB: {}",
             size::OLD_MEMBERS_MAX,
-            size::OLD_LAYOUT_BYTES_MAX >> 10
+            size::OLD_LAYOUT_BYTES_MAX >> 10,
+            Feature::REMEDY
         ));
     }
     if plan.last().n() != head.n() && !Feature::Copies.is_allowed_at(node.cluster.known().level()) {

@@ -12,7 +12,7 @@ use gramme_core::record::Content;
 use gramme_core::ring::partition_of;
 use gramme_node::request::{Get, Got};
 use gramme_wire::transact::Receipt;
-use gramme_wire::{Done, Failure, Put};
+use gramme_wire::{Done, Failure, Put, Reason};
 use std::cell::RefCell;
 
 pub(crate) struct KeyClient<'s> {
@@ -98,5 +98,5 @@ pub(crate) async fn require_format_2(service: &Service) -> Result<(), Box<Failur
     if service.allows(Feature::Counters).await {
         return Ok(());
     }
-    Err(Box::new(Failure::invalid(gramme_commands::errors::NEEDS_FORMAT_2)))
+    Err(Box::new(Failure::not_applied(Reason::NeedsUpgrade(Feature::Counters))))
 }

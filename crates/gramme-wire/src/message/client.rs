@@ -5,6 +5,7 @@ use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::collection::{self, Edit, EditOp, Expected};
 use gramme_core::counter::IncrementError;
+use gramme_core::gossip::level::Feature;
 use gramme_core::limits::SIBLING_BYTES_VALUES_MAX;
 use gramme_core::limits::elements_ms;
 use gramme_core::notifications::Event;
@@ -286,6 +287,8 @@ pub enum Reason {
     OutOfMemory(String),
     /// The request asks for something that this cluster cannot do; the text says what.
     Invalid(String),
+    /// The cluster's format level does not allow this yet.
+    NeedsUpgrade(Feature),
     /// The key's value has the wrong type for the operation.
     WrongType,
     /// An addition failed: the value is not an integer, the sum overflows, or the counter is at a limit.
@@ -341,6 +344,7 @@ impl Reason {
             | Reason::ConditionFailed
             | Reason::Damaged
             | Reason::Invalid(_)
+            | Reason::NeedsUpgrade(_)
             | Reason::WrongType
             | Reason::NoSum(_) => false,
         }
@@ -364,7 +368,7 @@ impl Reason {
             Reason::ValueTooLarge { .. } => "value_too_large",
             Reason::Disk(_) => "disk",
             Reason::OutOfMemory(_) => "out_of_memory",
-            Reason::Invalid(_) | Reason::WrongType | Reason::NoSum(_) => "invalid",
+            Reason::Invalid(_) | Reason::NeedsUpgrade(_) | Reason::WrongType | Reason::NoSum(_) => "invalid",
             Reason::WrongNode => "unsuitable",
             Reason::ConditionFailed => "precondition_failed",
             Reason::HintsFull => "hints_full",
@@ -422,6 +426,7 @@ impl fmt::Display for Reason {
             | Reason::Region(cause)
             | Reason::Strict(cause) => write!(f, "{cause}"),
             Reason::Invalid(message) => write!(f, "{message}"),
+            Reason::NeedsUpgrade(feature) => f.write_str(&feature.refusal()),
             Reason::WrongType => {
                 write!(f, "WRONGTYPE Operation against a key holding the wrong kind of value")
             }

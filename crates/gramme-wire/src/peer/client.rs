@@ -11,6 +11,7 @@ use gramme_core::bucket::Level;
 use gramme_core::codec::{BadBytes, Reader, read_clock, write_clock};
 use gramme_core::collection::{Edit, EditOp, Edits, Expected, Kind};
 use gramme_core::counter::{self, IncrementError};
+use gramme_core::gossip::level::Feature;
 use gramme_core::hlc::Stamp;
 use gramme_core::limits::{EXPLAIN_LINES_MAX, META_ENTRIES_MAX, SPENT_MAX};
 use gramme_core::notifications::Event;
@@ -323,7 +324,7 @@ pub(super) fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
             w.u8(10);
             w.slice(message.as_bytes());
         }
-        Reason::WrongType | Reason::NoSum(_) => {
+        Reason::NeedsUpgrade(_) | Reason::WrongType | Reason::NoSum(_) => {
             w.u8(10);
             w.slice(reason.to_string().as_bytes());
         }
@@ -395,7 +396,8 @@ fn parse_invalid(text: String) -> Reason {
         IncrementError::Full,
         IncrementError::TooManyNames,
     ];
-    let mut typed = no_sums.into_iter().map(Reason::NoSum).chain([Reason::WrongType]);
+    let upgrades = Feature::ALL.iter().copied().map(Reason::NeedsUpgrade);
+    let mut typed = no_sums.into_iter().map(Reason::NoSum).chain([Reason::WrongType]).chain(upgrades);
     typed.find(|reason| reason.to_string() == text).unwrap_or(Reason::Invalid(text))
 }
 

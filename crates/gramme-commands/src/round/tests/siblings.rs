@@ -50,7 +50,7 @@ fn a_write_of_a_collection_refuses_its_whole_transaction() {
 fn counters_and_collections_need_format_level_2() {
     let run = |command| Executor::after(&[]).run([Run { level: 1, ..multi(&["SET k v", command]) }]);
     for command in ["INCR n", "RPUSH l a", "EVAL 'redis.call(\"sadd\", \"s\", 1)' 0"] {
-        assert_eq!(*refusal(&run(command)), Reason::Invalid(NEEDS_FORMAT_2.into()));
+        assert_eq!(*refusal(&run(command)), Reason::NeedsUpgrade(Feature::Counters));
     }
     assert_eq!(changed(&run("APPEND k w")), [key("k")]);
 }

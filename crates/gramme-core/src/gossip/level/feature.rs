@@ -13,6 +13,8 @@ macro_rules! features {
         }
 
         impl Feature {
+            pub const ALL: &[Feature] = &[$(Feature::$feature,)*];
+
             /// The lowest level that allows it.
             pub const fn level(self) -> u32 {
                 match self {

@@ -5,7 +5,6 @@ use crate::doors::resp::commands::script;
 use crate::doors::resp::conn::scope::Scope;
 use crate::net::client_state;
 use bytes::Bytes;
-use gramme_commands::errors::NEEDS_FORMAT_2;
 use gramme_commands::script::Text;
 use gramme_commands::table::Entry;
 use gramme_core::Key;
@@ -71,8 +70,7 @@ async fn submit(shard: &RespShard, run: Run) -> Result<Ran, Box<Failure>> {
 /// Submits a run again if only the format level refused it, and this node was about to learn of an upgrade.
 async fn submit_before_format_2(shard: &RespShard, run: Run) -> Result<Ran, Failure> {
     let result = shard.node.submit(run.clone(), client_state::current()).await;
-    let needs_upgrade =
-        |failure: &Failure| matches!(&failure.reason, Reason::Invalid(why) if why == NEEDS_FORMAT_2);
+    let needs_upgrade = |failure: &Failure| failure.reason == Reason::NeedsUpgrade(Feature::Counters);
     let is_refused = match &result {
         Ok(ran) => matches!(&ran.replies[..], [Reply::Failed(failure)] if needs_upgrade(failure)),
         Err(failure) => needs_upgrade(failure),

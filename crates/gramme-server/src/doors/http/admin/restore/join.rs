@@ -95,9 +95,10 @@ async fn check_formats(service: &Service, record: &Record) -> Result<(), Problem
         return Err(Problem::bad_request(Feature::HyperLogLogs.refusal()));
     }
     if lww::has_timed_formats(record) && !service.allows(Feature::Lifetimes).await {
-        return Err(Problem::bad_request(
-            "older releases cannot merge this value: once all nodes are up and run this release, run `gramme cluster upgrade`, or restore with --anew",
-        ));
+        return Err(Problem::bad_request(format!(
+            "{}, or restore with --anew",
+            Feature::Lifetimes.refusal()
+        )));
     }
     Ok(())
 }
