@@ -26,9 +26,8 @@ use gramme_core::notifications::Notifications;
 use gramme_core::strict::StrictBuckets;
 use gramme_core::{Layout, NodeId, RequestId};
 use gramme_storage::AnyEngine;
-use gramme_wire::hello::FAILOVER;
 use gramme_wire::pubsub::Subject;
-use gramme_wire::transact::{Taken, Transact};
+use gramme_wire::transact::Transact;
 use gramme_wire::{Digest, Message, TreeRoot};
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -286,14 +285,6 @@ impl Env {
         self.paths.borrow_mut()
     }
 
-    /// Whether a peer can be reached, and has the feature [`FAILOVER`].
-    pub(crate) fn has_failover(&self, peer: NodeId) -> bool {
-        match self.runtime.peer_features(peer) {
-            0 => self.paths().had_failover(peer),
-            features => features & FAILOVER != 0,
-        }
-    }
-
     /// Whether a peer is connected directly, and has this feature.
     pub(crate) fn has_feature(&self, peer: NodeId, feature: u64) -> bool {
         self.runtime.peer_features(peer) & feature != 0
@@ -393,11 +384,6 @@ impl Env {
     /// See [`Runtime::report_change`].
     pub fn report_change(&self, row: &Bytes, value: Option<&Bytes>) {
         self.runtime.report_change(row, value);
-    }
-
-    /// See [`Runtime::copy_to_older_release`].
-    pub fn copy_to_older_release(&self, taken: &Taken) -> Option<Box<dyn FnOnce()>> {
-        self.runtime.copy_to_older_release(taken)
     }
 
     /// See [`Runtime::engine`].
@@ -553,11 +539,6 @@ pub trait Runtime: 'static {
 
     /// Tells those clients that a row of any kind has a new value. Without one, it was removed or has expired.
     fn report_change(&self, _row: &Bytes, _value: Option<&Bytes>) {}
-
-    /// Sends popped elements to a peer of release 0.2.0, which puts them back unless the returned callback runs in time.
-    fn copy_to_older_release(&self, _taken: &Taken) -> Option<Box<dyn FnOnce()>> {
-        None
-    }
 
     /// The storage engine that this node uses.
     fn engine(&self) -> &dyn AnyEngine;

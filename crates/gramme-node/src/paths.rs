@@ -27,8 +27,6 @@ pub(crate) struct Paths {
 pub(crate) struct Path {
     /// Whether the direct link has a connection, which may be dead.
     pub(crate) is_connected: bool,
-    /// Whether the peer had the feature that relays need when it connected.
-    pub(crate) has_failover: bool,
     /// The number in the peer's last echo.
     pub(crate) boot: Option<u64>,
     relay: Option<NodeId>,
@@ -61,11 +59,6 @@ impl Paths {
 
     pub(crate) fn relay(&self, peer: NodeId) -> Option<NodeId> {
         self.by_peer.get(&peer)?.relay
-    }
-
-    /// Whether a peer has the feature that relays need, although the direct link has no connection.
-    pub(crate) fn had_failover(&self, peer: NodeId) -> bool {
-        self.by_peer.get(&peer).is_some_and(|path| path.relay.is_some() || path.has_failover)
     }
 
     /// Whether a peer is reached through a relay.

@@ -3,7 +3,6 @@
 //! * `call`: sends a request to the shard that owns a key
 //! * `client`: the reads and writes of one command, with its connection's options
 //! * `current`: interprets the result of a read
-//! * `delivery`: restores popped elements that did not reach their client
 //! * `arrivals`: wakes clients that are blocked on a key
 //! * `pages`, `cursor`: list a bucket's keys, and resume a listing
 //! * `buckets`: lists and empties buckets
@@ -19,7 +18,6 @@ mod client;
 mod current;
 mod cursor;
 pub(crate) mod databases;
-mod delivery;
 mod pages;
 mod receipts;
 pub(crate) mod sizes;
@@ -31,7 +29,6 @@ pub(crate) use call::{Route, ShardHandle, expiring_at, get, put, put_in_regions,
 pub(crate) use client::{KeyClient, require_format_2};
 pub(crate) use current::{current, etag, unchanged, written_at};
 pub(crate) use cursor::Cursor;
-pub(crate) use delivery::put_back_loop;
 pub(crate) use pages::Listing;
 pub(crate) use time_slice::TimeSlice;
 pub(crate) use unread::SlowReader;

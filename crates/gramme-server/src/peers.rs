@@ -21,7 +21,6 @@ mod changes;
 pub(crate) mod channels;
 mod cluster_state;
 mod connection;
-mod deliveries;
 mod dial;
 mod handshake;
 mod interests;

@@ -6,7 +6,7 @@ mod newcomers;
 
 use crate::doors::Doors;
 use crate::doors::{http, resp};
-use crate::keys::{ShardHandle, put_back_loop};
+use crate::keys::ShardHandle;
 use crate::net::ConnectionPermit;
 use crate::net::Door;
 use crate::net::Phase;
@@ -35,7 +35,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
 /// What a shard needs to start.
@@ -85,8 +85,7 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
     let cluster = service.cluster.clone();
     let links = Links::new(inbox.clone(), index, shards.clone(), (index == 0).then(|| cluster.clone()));
     links.limit_queues(service.memory.budget.peer_queue_bytes());
-    let (overdue, put_back) = mpsc::unbounded_channel();
-    let relay = Relay::new(cluster.clone(), index, links.clone(), metrics.clone(), overdue);
+    let relay = Relay::new(cluster.clone(), index, links.clone(), metrics.clone());
     let peers = Peers::new(
         cluster.clone(),
         index,
@@ -153,7 +152,6 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
         relay,
         receipts: Rc::default(),
     };
-    spawn_local(put_back_loop(shard.clone(), put_back));
     if index == 0 {
         spawn_local(resp::follow_changes(shard.clone(), doors.redis.clone()));
     }

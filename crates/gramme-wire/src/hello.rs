@@ -381,21 +381,13 @@ impl Role {
     }
 }
 
-/// The feature bits of release 0.2.0. Nodes refuse peers that lack any of them.
-pub const REQUIRED: u64 = 1 | USERS | 1 << 3 | COUNTERS | 1 << 6 | GROUPS | 1 << 10;
-/// Feature bit: the node relays messages around a broken link, fences deposed primaries, and finishes the commits of a lost executor.
-pub const FAILOVER: u64 = 1 << 11;
-/// Feature bit: the node reports its capacity, stores committed changes in its reserve, and keeps copies of popped elements until their
-/// door has died.
-pub const SAFE_QUEUES: u64 = 1 << 12;
-/// Feature bit: both sides of a connection between regions send heartbeats.
-pub const HEARTBEATS: u64 = 1 << 13;
+/// The feature bits of release 0.3.0 (`docs/format/wire.md`). Nodes refuse peers that lack any of them.
+pub const REQUIRED: u64 = 1 | USERS | 1 << 3 | COUNTERS | 1 << 6 | GROUPS | 0b1111 << 10 | LIFETIMES;
 /// Feature bit: the node reports its Paxos acceptor's state to a member that has lost its own.
 pub const ACCEPTOR_STATES: u64 = 1 << 14;
 /// Feature bit: as the leader of a strict bucket, the node reports and kills its scripts.
 pub const SCRIPT_KILLS: u64 = 1 << 15;
-pub const FEATURES: u64 =
-    REQUIRED | LIFETIMES | FAILOVER | SAFE_QUEUES | HEARTBEATS | ACCEPTOR_STATES | SCRIPT_KILLS;
+pub const FEATURES: u64 = REQUIRED | ACCEPTOR_STATES | SCRIPT_KILLS;
 /// The oldest peer protocol of this release.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The newest peer protocol of this release.

@@ -28,8 +28,7 @@ pub use replica::{
 pub use reply::PeerReply;
 pub use request::PeerRequest;
 
-use crate::hello::{ACCEPTOR_STATES, FAILOVER, SAFE_QUEUES};
-use crate::transact::Transact;
+use crate::hello::ACCEPTOR_STATES;
 use gramme_core::PartitionId;
 use gramme_core::limits::BULK_BYTES_MIN;
 
@@ -99,23 +98,15 @@ impl Body {
     /// Returns the features beyond [`crate::hello::REQUIRED`] that a peer needs in order to read the message correctly.
     pub fn required_features(&self) -> u64 {
         match self {
-            Body::Request(PeerRequest::MergeCommitted { .. }) => SAFE_QUEUES,
-            Body::Request(PeerRequest::Transact { message, .. })
-                if matches!(**message, Transact::Capacity(_) | Transact::Delivery(_)) =>
-            {
-                SAFE_QUEUES
-            }
             Body::Request(PeerRequest::Acceptor) => ACCEPTOR_STATES,
             Body::Request(PeerRequest::Strict(call)) => call.required_features(),
             Body::Request(PeerRequest::Region(call)) => match &call.request {
                 RegionRequest::Strict(call) => call.required_features(),
                 _ => 0,
             },
-            Body::Reply(PeerReply::Fenced { .. }) => FAILOVER,
-            Body::Request(PeerRequest::Transact { message, .. }) if message.needs_failover() => FAILOVER,
             Body::Request(PeerRequest::Relay(relay)) => match &relay.content {
-                Relayed::Message(message) => FAILOVER | message.body.required_features(),
-                _ => FAILOVER,
+                Relayed::Message(message) => message.body.required_features(),
+                _ => 0,
             },
             _ => 0,
         }

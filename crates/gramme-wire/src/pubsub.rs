@@ -5,7 +5,7 @@ use crate::frame::{Kind, WireError};
 use crate::outgoing::{FrameWriter, Outgoing};
 use bytes::Bytes;
 use gramme_core::codec::Reader;
-use gramme_core::{Dot, Incarnation, Key, collection};
+use gramme_core::{Dot, Incarnation, Key};
 
 /// What a client subscribes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,11 +31,6 @@ pub enum PubSub {
     List { number: u64, subject: Subject, pattern: Bytes },
     /// Names, each with its number of subscribers.
     Subscribed { number: u64, names: Vec<(Bytes, u64)> },
-    /// The sender is popping these elements (name and value) for a blocked client. The receiver restores them unless it gets `Delivered` in
-    /// time.
-    Taken { number: u64, key: Key, kind: collection::Kind, elements: Vec<(Bytes, Bytes)> },
-    /// Cancels a `Taken`: there is nothing to restore.
-    Delivered { number: u64 },
     /// A client has sent SCRIPT LOAD. The reply is `Received`.
     LoadScript { number: u64, source: Bytes },
     /// A client has sent SCRIPT FLUSH. The reply is `Received`.
@@ -111,17 +106,6 @@ impl PubSub {
                     w.varint(*clients);
                 }
             }
-            PubSub::Taken { number, key, kind, elements } => {
-                begin(w, TAKEN, *number);
-                w.slice(key.as_bytes());
-                w.u8(kind.letter());
-                w.varint(elements.len() as u64);
-                for (name, value) in elements {
-                    w.bytes(name);
-                    w.bytes(value);
-                }
-            }
-            PubSub::Delivered { number } => begin(w, DELIVERED, *number),
             PubSub::LoadScript { number, source } => {
                 begin(w, LOAD_SCRIPT, *number);
                 w.bytes(source);
@@ -185,14 +169,6 @@ impl PubSub {
                 let names = (0..count).map(|_| Ok((r.bytes_of(body)?, r.varint()?)));
                 PubSub::Subscribed { number, names: names.collect::<Result<_, WireError>>()? }
             }
-            TAKEN => {
-                let key = Key::from_joined(r.bytes_of(body)?).map_err(|_| WireError::Malformed)?;
-                let kind = collection::Kind::from_letter(r.u8()?)?;
-                let count = r.count_of(2)?;
-                let elements = (0..count).map(|_| Ok((r.bytes_of(body)?, r.bytes_of(body)?)));
-                PubSub::Taken { number, key, kind, elements: elements.collect::<Result<_, WireError>>()? }
-            }
-            DELIVERED => PubSub::Delivered { number },
             LOAD_SCRIPT => PubSub::LoadScript { number, source: r.bytes_of(body)? },
             FLUSH_SCRIPTS => PubSub::FlushScripts { number },
             FIND_SCRIPTS => PubSub::FindScripts { number, names: read_slices(&mut r, body)? },
@@ -249,8 +225,7 @@ const RECEIVED: u8 = 2;
 const COUNT: u8 = 3;
 const LIST: u8 = 4;
 const SUBSCRIBED: u8 = 5;
-const TAKEN: u8 = 6;
-const DELIVERED: u8 = 7;
+// 6 and 7 are retired.
 const LOAD_SCRIPT: u8 = 20;
 const FLUSH_SCRIPTS: u8 = 21;
 const FIND_SCRIPTS: u8 = 22;

@@ -133,7 +133,7 @@ impl fmt::Display for Refusal {
             ),
             Refusal::Features(bits) if bits & REQUIRED != 0 => write!(
                 f,
-                "one node runs a release before 0.2.0, which the other cannot work with: upgrade all nodes to 0.2.0 first, see docs/upgrade.md"
+                "one node runs a release before 0.3.0, which the other cannot work with: upgrade all nodes to 0.3.0 first, see docs/upgrade.md"
             ),
             Refusal::Features(bits) => {
                 write!(

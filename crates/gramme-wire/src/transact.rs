@@ -112,28 +112,6 @@ pub enum Transact {
     Voted { poll: u64, vote: Vote, memory_ms: u64 },
 }
 
-impl Transact {
-    /// Whether only a node with the feature [`FAILOVER`](crate::hello::FAILOVER) can read the message.
-    pub(crate) fn needs_failover(&self) -> bool {
-        match self {
-            Transact::Granted(granted) => {
-                granted.grants.iter().flat_map(|(_, grant)| grant).any(|grant| grant.id.is_some())
-            }
-            Transact::Run { door_copy, .. } => *door_copy != DoorCopy::UNKNOWN,
-            Transact::Lock(lock) => !lock.returned_doors.is_empty(),
-            Transact::Commit(commit) => commit.changes.iter().any(|change| change.id.is_some()),
-            Transact::Deposed { .. }
-            | Transact::Resigned { .. }
-            | Transact::SlowDisk { .. }
-            | Transact::Abandon { .. }
-            | Transact::Propose { .. }
-            | Transact::Poll { .. }
-            | Transact::Voted { .. } => true,
-            _ => false,
-        }
-    }
-}
-
 /// The latest write of the key that names a run's queue, if the door is another home of that key. This saves the primary a `Check`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DoorCopy(pub Latest);

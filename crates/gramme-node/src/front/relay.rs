@@ -108,10 +108,8 @@ fn handle_unreachable(node: &Node, relay: NodeId, peer: NodeId) {
 pub(super) fn connected(node: &Node, peer: NodeId) {
     // The peer may be a new process, which knows nothing of the requests in flight.
     give_up(node, peer);
-    let has_failover = node.env.has_failover(peer);
     let mut paths = node.env.paths();
     paths.to(peer).is_connected = true;
-    paths.to(peer).has_failover = has_failover;
     paths.to(peer).boot = None;
     paths.to(peer).switch(None, node.env.now());
     drop(paths);

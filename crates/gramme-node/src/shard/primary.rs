@@ -22,11 +22,6 @@ impl Shard {
         node == self.id() || self.detector.borrow().is_connected(node) && !self.reach.borrow().is_silent(node)
     }
 
-    /// Whether a node is this one, or a reachable peer of release 0.3.0 or later.
-    pub(crate) fn has_failover(&self, node: NodeId) -> bool {
-        node == self.id() || self.env.has_failover(node)
-    }
-
     /// The settings under which Redis commands run. A door opens a database by giving its bucket the mode `lww`, and its commands can
     /// arrive here before those settings.
     pub(crate) fn database_settings(&self, bucket: &str) -> BucketSettings {

@@ -38,8 +38,7 @@ impl Shard {
     /// Sends an envelope to a shard of `to`, by way of `hop`.
     pub(crate) fn send_envelope(&self, hop: NodeId, to: NodeId, shard: u8, content: Relayed) -> bool {
         let (env, relay) = (&self.env, Relay { from: self.id(), shard: self.address().shard, to, content });
-        env.has_failover(hop)
-            && env.send_directly(hop, &envelope(PartitionId(shard.into()), relay, env.now()))
+        env.send_directly(hop, &envelope(PartitionId(shard.into()), relay, env.now()))
     }
 
     /// Makes all shards ping a peer that has not answered some shard in the cluster.
@@ -71,7 +70,7 @@ impl Shard {
     }
 
     fn may_relay(&self, peer: NodeId) -> bool {
-        self.reaches(peer) && self.env.has_failover(peer) && !self.env.paths().is_indirect(peer)
+        self.reaches(peer) && !self.env.paths().is_indirect(peer)
     }
 
     fn keep_random(&self, nodes: &mut Vec<NodeId>, count: usize) {

@@ -26,7 +26,6 @@ use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::transact::Transactor;
 use gramme_commands::round::{Route, is_put_back, route};
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{ROUND_MS, RUN_RESENT_BYTES_MAX, SCRIPT_MS, SCRIPT_SENT_BYTES_MAX, elements_ms};
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, Outcome, PartitionId};
@@ -165,11 +164,11 @@ impl Submission<'_> {
             queue.as_ref().map_or(PartitionId(node.address().shard.into()), |name| node.partition_of(name));
         loop {
             let primary = queue.as_ref().and_then(|_| node.first_reachable(partition, avoided));
-            let executor = primary.filter(|&primary| self.can_run_at(primary)).unwrap_or(node.id());
+            let executor = primary.unwrap_or(node.id());
             let omits_scripts = self.route.has_scripts && !with_scripts && executor != node.id();
             let run = if omits_scripts { without_long_scripts(&self.run) } else { self.run.clone() };
             let door_copy = match queue {
-                Some(key) if executor != node.id() && node.has_failover(executor) => {
+                Some(key) if executor != node.id() => {
                     DoorCopy(latest_for_primary(node, executor, partition, key))
                 }
                 _ => DoorCopy::UNKNOWN,
@@ -182,12 +181,6 @@ impl Submission<'_> {
             }
             avoided.push(executor);
         }
-    }
-
-    /// An executor of release 0.2.0 has no rules for siblings, or for the format levels without collections.
-    fn can_run_at(&self, executor: NodeId) -> bool {
-        self.node.has_failover(executor)
-            || Feature::Counters.is_allowed_at(self.run.level) && !uses_siblings(self.node, &self.run)
     }
 
     /// Waits for the next event of the run. Also returns whether an executor holds the claim.
@@ -213,13 +206,6 @@ impl Submission<'_> {
                 .expect("a run stays while its client waits"),
         )
     }
-}
-
-fn uses_siblings(node: &Transactor, run: &Run) -> bool {
-    let watched = run.watched.iter().map(|watched| watched.key.bucket());
-    watched
-        .chain(run.commands.iter().map(|command| command.bucket()))
-        .any(|bucket| node.keeps_siblings(bucket))
 }
 
 fn wait<T>(submitted: &mut Submitted, cx: &std::task::Context<'_>) -> Poll<T> {

@@ -1,6 +1,5 @@
 //! Sends the messages of rounds, to a shard of any node.
 
-use super::primary::change_id;
 use super::{Transactor, receive};
 use crate::env::{Envelope, Fact, Mono};
 use gramme_core::limits::{BUSY_FROM_MS, REQUEST_MS_MAX};
@@ -18,11 +17,10 @@ pub(super) fn abandon(node: &Transactor, primary: Address, owner: Owner) {
         .borrow()
         .get(&owner.round)
         .is_some_and(|mailbox| mailbox.attempt.get() > owner.attempt);
-    let may_have_used_ids = !has_restarted && node.has_failover(primary.node);
     send(
         node,
         primary,
-        if may_have_used_ids { Transact::Abandon { owner } } else { Transact::Release { owner } },
+        if has_restarted { Transact::Release { owner } } else { Transact::Abandon { owner } },
     );
 }
 
@@ -42,17 +40,12 @@ pub(super) fn send_to_partition(
     node: &Transactor,
     to: NodeId,
     partition: PartitionId,
-    mut message: Transact,
+    message: Transact,
     deadline: Mono,
 ) -> bool {
     if to == node.id() {
         send_local(node, node.shard_of(partition), node.address(), message, deadline);
         return true;
-    }
-    if let Transact::Commit(commit) = &mut message
-        && !node.has_failover(to)
-    {
-        change_id::strip(&mut commit.changes);
     }
     let request = PeerRequest::Transact { shard: node.address().shard, message: Box::new(message) };
     node.routes.send_once(to, partition, request, deadline)

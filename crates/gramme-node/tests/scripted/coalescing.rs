@@ -1,7 +1,6 @@
 //! Tests that commands on different keys share a round, but not each other's troubles.
 
 use crate::batches::redis_key;
-use crate::failover::with_failover;
 use crate::rounds::{accept_term, exchange, find, request_lock, round};
 use crate::world::*;
 use gramme_core::locks::Owner;
@@ -15,7 +14,7 @@ use std::sync::Arc;
 
 /// A node that is the primary, and has caught up.
 fn primary() -> Harness {
-    let harness = with_failover(Harness::at_home());
+    let harness = Harness::at_home();
     let owner = round(&harness);
     request_lock(&harness, owner, vec![wanted("other")], Stamp(0));
     exchange(&harness, owner.executor.node, Transact::Release { owner });

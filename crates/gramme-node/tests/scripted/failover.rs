@@ -7,18 +7,12 @@ use gramme_core::locks::{Address, Owner};
 use gramme_core::terms::Term;
 use gramme_core::{Context, NodeId, Outcome, Record, Stamp, lww};
 use gramme_node::request::Request;
-use gramme_wire::hello::FEATURES;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{
     Claim, DoorCopy, End, FirstAttempt, Latest, Proposal, Ran, Read, Recover, Transact, Vote, Voter,
 };
 use gramme_wire::{Body, Failure, Op, PeerReply, PeerRequest, Reason, Relay, Relayed};
 use std::sync::Arc;
-
-pub(crate) fn with_failover(harness: Harness) -> Harness {
-    harness.world.peer_features.set(FEATURES);
-    harness
-}
 
 fn has_sent(sent: &[Sent], is_wanted: impl Fn(&Transact) -> bool) -> bool {
     find(sent, |message| is_wanted(&message).then_some(())).is_some()
@@ -38,7 +32,7 @@ fn takeover(candidate: NodeId, lost: NodeId, waits_for_lost: bool) -> Transact {
 
 #[test]
 fn a_run_that_a_broken_link_has_swallowed_is_retransmitted_through_a_relay() {
-    let harness = with_failover(Harness::at_second_home());
+    let harness = Harness::at_second_home();
     let (primary, me, relay) = (harness.list[0], harness.list[1], harness.list[2]);
     harness.world.frozen.borrow_mut().insert(primary);
     let _reply = harness.request(Request::Run(Box::new(run(&["INCR", "k"]))));
@@ -57,7 +51,7 @@ fn a_run_that_a_broken_link_has_swallowed_is_retransmitted_through_a_relay() {
 
 #[test]
 fn a_member_that_still_hears_the_primary_accepts_no_term_without_it() {
-    let harness = with_failover(Harness::at_fallback());
+    let harness = Harness::at_fallback();
     let (primary, candidate) = (harness.list[0], harness.list[1]);
     let accepts = || {
         has_sent(&exchange(&harness, candidate, takeover(candidate, primary, true)), |message| {
@@ -74,7 +68,7 @@ fn a_member_that_still_hears_the_primary_accepts_no_term_without_it() {
 
 #[test]
 fn a_late_request_for_an_older_term_gets_no_reply_that_passes_for_an_empty_acceptance() {
-    let harness = with_failover(Harness::at_second_home());
+    let harness = Harness::at_second_home();
     let candidate = harness.list[0];
     let reply_to = |number| {
         let terms = vec![(PARTITION, Term { number, ..term_of(candidate) })];
@@ -90,7 +84,7 @@ fn a_late_request_for_an_older_term_gets_no_reply_that_passes_for_an_empty_accep
 
 #[test]
 fn a_home_tells_a_deposed_primary_with_every_reply_until_it_has_resigned() {
-    let harness = with_failover(Harness::at_second_home());
+    let harness = Harness::at_second_home();
     let (primary, candidate) = (harness.list[0], harness.list[2]);
     let check = || {
         harness.receive(primary, 1, 500_000, PeerRequest::Check { keys: vec![key("k")] });
@@ -105,7 +99,7 @@ fn a_home_tells_a_deposed_primary_with_every_reply_until_it_has_resigned() {
 
 #[test]
 fn a_deposed_primary_reports_no_success_although_a_quorum_has_its_write() {
-    let harness = with_failover(Harness::at_home());
+    let harness = Harness::at_home();
     let owner = round(&harness);
     request_lock(&harness, owner, wanted(Read::Nothing, Latest::Unknown), Stamp(0));
     let sent = exchange(
@@ -127,7 +121,7 @@ fn a_deposed_primary_reports_no_success_although_a_quorum_has_its_write() {
 #[test]
 fn a_primary_starts_a_new_series_of_ids_once_another_may_have_used_one() {
     let series_continues_after = |end: fn(Owner) -> Transact| {
-        let harness = with_failover(Harness::at_home());
+        let harness = Harness::at_home();
         let [first, second] = [1, 2].map(|number| {
             let owner = Owner {
                 executor: Address { node: harness.list[1], shard: 0 },
@@ -146,7 +140,7 @@ fn a_primary_starts_a_new_series_of_ids_once_another_may_have_used_one() {
 
 /// A door accepts a proposal, loses its executor, and gets this vote from the other door. Returns what it sends next.
 fn after_vote(vote: Vote, memory_ms: u64) -> Vec<Sent> {
-    let harness = with_failover(Harness::at_fallback());
+    let harness = Harness::at_fallback();
     harness.pass_ms(100);
     let (executor, other_door) = (harness.list[0], harness.list[4]);
     let _reply = harness.request(Request::Run(Box::new(run(&["APPEND", "k", "v"]))));
@@ -196,7 +190,7 @@ fn a_door_finishes_a_proposal_or_resends_its_run_as_the_voters_decide() {
 
 #[test]
 fn an_executor_gives_a_run_back_only_once_a_voter_has_refused_its_proposal() {
-    let harness = with_failover(Harness::at_home());
+    let harness = Harness::at_home();
     let door = harness.list[3];
     let request = Transact::Run {
         id: 1,
@@ -224,7 +218,7 @@ fn an_executor_gives_a_run_back_only_once_a_voter_has_refused_its_proposal() {
 
 #[test]
 fn an_increment_counts_once_if_another_primarys_copy_overtakes_its_commit() {
-    let harness = with_failover(Harness::at_home());
+    let harness = Harness::at_home();
     let (successor, stamp) = (harness.list[1], Stamp::from_ms(wall_ms(&harness)));
     let owner = Owner { executor: Address { node: successor, shard: 0 }, ..round(&harness) };
     let sent = request_lock(&harness, owner, wanted(Read::Value, Latest::Nothing), Stamp(0));
@@ -253,7 +247,7 @@ fn an_increment_counts_once_if_another_primarys_copy_overtakes_its_commit() {
 
 #[test]
 fn the_refusal_of_one_ticket_frees_no_other_claim_and_bars_its_own() {
-    let harness = with_failover(Harness::at_fallback());
+    let harness = Harness::at_fallback();
     let _reply = harness.request(Request::Run(Box::new(run(&["APPEND", "k", "v"]))));
     let (executor, id) =
         find(
@@ -281,7 +275,7 @@ fn the_refusal_of_one_ticket_frees_no_other_claim_and_bars_its_own() {
 
 #[test]
 fn a_run_that_is_resent_while_it_waits_runs_once() {
-    let harness = with_failover(Harness::at_home());
+    let harness = Harness::at_home();
     let (door, request) = (
         harness.list[3],
         Transact::Run {
@@ -317,7 +311,7 @@ fn a_run_that_is_resent_while_it_waits_runs_once() {
 
 #[test]
 fn an_executor_proposes_nothing_to_a_door_that_it_has_lost() {
-    let harness = with_failover(Harness::at_home());
+    let harness = Harness::at_home();
     let (door, run) = (harness.list[3], Arc::new(run(&["SET", "k", "v"])));
     let request = Transact::Run {
         id: 1,
@@ -350,7 +344,7 @@ fn an_executor_proposes_nothing_to_a_door_that_it_has_lost() {
 /// Regression test: a removed node that was still handing over got no echo, so it never left its relay, which delivered nothing either.
 #[test]
 fn a_node_outside_the_ring_gets_an_echo_only_on_its_own_connection() {
-    let (harness, outsider) = (with_failover(Harness::at_home()), NodeId(999));
+    let (harness, outsider) = (Harness::at_home(), NodeId(999));
     let gets_echo = |hop| {
         let content = Relayed::Probe { is_suspicious: false };
         let probe = Relay { from: outsider, shard: 0, to: harness.list[0], content };

@@ -7,14 +7,12 @@ use gramme_core::bucket::Mode;
 use gramme_core::codec::encode_record;
 use gramme_core::locks::Owner;
 use gramme_core::{Context, Dot, Incarnation, Outcome, Record, RequestId, Sibling, Stamp, lww};
-use gramme_wire::hello::FEATURES;
 use gramme_wire::transact::{Change, ChangeId, Latest, Read, TakeoverPolicy, Transact};
 use gramme_wire::{Body, Failure, Op, PeerReply, PeerRequest, Put};
 use std::sync::Arc;
 
 /// Resends a commit whose round has read an empty key.
 fn resend(harness: &Harness, owner: Owner, edit: impl FnOnce(&mut Change)) {
-    harness.world.peer_features.set(FEATURES);
     let Transact::Commit(mut commit) = commit(harness, harness.list[0], Stamp::from_ms(wall_ms(harness)))
     else {
         unreachable!()

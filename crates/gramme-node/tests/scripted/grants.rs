@@ -7,7 +7,6 @@ use gramme_core::locks::Owner;
 use gramme_core::{Frontier, Key, NodeId, Record, Stamp};
 use gramme_node::env::Event;
 use gramme_node::request::Request;
-use gramme_wire::hello::FEATURES;
 use gramme_wire::transact::{DoorCopy, FirstAttempt, Latest, Lock, Read, Transact, Wanted};
 use gramme_wire::{Body, PeerReply, PeerRequest};
 use std::collections::BTreeSet;
@@ -18,7 +17,6 @@ fn redis_key() -> Key {
 }
 
 fn with_cached_key(harness: Harness) -> Harness {
-    harness.world.peer_features.set(FEATURES);
     harness.receive(
         harness.list[2],
         1,

@@ -6,7 +6,6 @@ use crate::world::*;
 use gramme_core::codec::{decode_record, encode_record};
 use gramme_core::{Content, Context, Frontier, Outcome, Record, Sibling, Stamp};
 use gramme_node::request::{Request, Response};
-use gramme_wire::hello::FEATURES;
 use gramme_wire::transact::{Latest, Read, Transact};
 use gramme_wire::{Body, PeerReply, PeerRequest, Put};
 
@@ -128,7 +127,6 @@ fn an_unanswered_set_runs_again_only_if_it_has_not_taken_effect() {
 #[test]
 fn a_set_that_runs_again_replaces_its_first_attempt_for_good() {
     let harness = Harness::at_second_home();
-    harness.world.peer_features.set(FEATURES);
     let mut stored = Record::new();
     let mut complete = |pending: Pending| {
         while pending.is_pending() {

@@ -41,13 +41,11 @@ pub(super) struct RegionPeer {
     pub(super) node: NodeId,
     /// The secret that has authenticated it.
     pub(super) secret: Secret,
-    pub(super) has_heartbeats: bool,
 }
 
 impl RegionPeer {
     fn new(met: &hello::Handshake) -> RegionPeer {
-        let has_heartbeats = met.agreed.features & hello::HEARTBEATS != 0;
-        RegionPeer { node: met.peer.node, secret: met.secret(), has_heartbeats }
+        RegionPeer { node: met.peer.node, secret: met.secret() }
     }
 }
 
@@ -262,7 +260,7 @@ fn nonce() -> [u8; 16] {
 fn own_hello(peers: &Peers) -> Hello {
     let nonce = nonce();
     let layout = peers.cluster.ring().reads.hash();
-    // Peers must support these features. That excludes nodes older than release 0.2.0, and nodes that cannot read this cluster's formats.
+    // Peers must support these features. That excludes nodes older than release 0.3.0, and nodes that cannot read this cluster's formats.
     let critical = REQUIRED | features_of(peers.cluster.users.level());
     Hello { layout, critical, shard: peers.shard as u8, nonce, ..peers.cluster.hello.clone() }
 }

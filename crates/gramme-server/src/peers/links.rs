@@ -141,13 +141,6 @@ impl Links {
         by_peer.get(&peer).and_then(|all| best_of(all)).is_some_and(|best| best.queue_pubsub(frame))
     }
 
-    /// Returns the peers to which this shard has its own connection that is not about to be closed as idle.
-    pub(super) fn directly_connected(&self) -> Vec<NodeId> {
-        let by_peer = self.by_peer.borrow();
-        let best = by_peer.values().filter_map(|all| best_of(all));
-        best.filter(|best| best.was_used.get() || !self.uses_trunks()).map(|best| best.peer).collect()
-    }
-
     /// Adds a connection after its handshake. Of two connections that the same node has opened, the newer is preferred,
     /// since the older may be broken already.
     pub(super) fn add(&self, peer: NodeId, features: u64, origin: Origin) -> Rc<Connection> {
@@ -298,7 +291,7 @@ fn best_lasting(connections: &[Rc<Connection>]) -> Option<&Rc<Connection>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gramme_wire::PeerReply;
+    use gramme_wire::PeerRequest;
     use gramme_wire::hello::{FEATURES, REQUIRED};
 
     #[test]
@@ -307,11 +300,10 @@ mod tests {
         let (older, newer) = (NodeId(1), NodeId(2));
         links.add(older, REQUIRED, Origin::default());
         links.add(newer, FEATURES, Origin::default());
-        let fenced = PeerReply::Fenced { shard: 0, terms: Vec::new(), reply: Box::new(PeerReply::Merge) };
-        for (reply, to_older) in [(PeerReply::Merge, true), (fenced, false)] {
+        for (request, to_older) in [(PeerRequest::Ping, true), (PeerRequest::Acceptor, false)] {
             let partition = Message::NO_PARTITION;
             let message =
-                Message { correlation: 1, partition, remaining_us: 1, sent_ns: 1, body: reply.into() };
+                Message { correlation: 1, partition, remaining_us: 1, sent_ns: 1, body: request.into() };
             assert_eq!(links.send(older, &message), to_older);
             assert!(links.send(newer, &message));
         }

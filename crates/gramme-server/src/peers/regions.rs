@@ -215,7 +215,7 @@ impl RegionSender {
             () = finish_when_asked => {}
             () = finish_when_retired => {}
             () = finish_when_idle => {}
-            error = silence.watch(), if peer.has_heartbeats => return Err(error.into()),
+            error = silence.watch() => return Err(error.into()),
         }
         Ok(())
     }

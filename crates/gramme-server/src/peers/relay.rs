@@ -1,12 +1,11 @@
-//! Node-to-node traffic on behalf of Redis clients: relays published messages, queries subscribers, shares scripts, and reports blocking
-//! pops in flight ([`super::deliveries`]). Each shard has a relay, which uses the shard's connections. In a large cluster, only
+//! Node-to-node traffic on behalf of Redis clients: relays published messages, queries subscribers, and shares scripts.
+//! Each shard has a relay, which uses the shard's connections. In a large cluster, only
 //! shard 0 is connected to all peers, so the other relays pass their messages and queries to it.
 //!
 //! A message goes only to the nodes that may have a subscriber for it ([`super::interests`]).
 //! Messages are never resent: if a connection breaks or its queue is full, that node's subscribers miss the message.
 
 use super::connection::Connection;
-use super::deliveries::{Deliveries, TimedCopy};
 use super::interests::Slot;
 use super::{ClusterState, Links};
 use crate::runtime::mailbox::Outbound;
@@ -17,13 +16,11 @@ use gramme_commands::script::Text;
 use gramme_core::NodeId;
 use gramme_core::limits::{PUBSUB_REPLY_MS, REQUEST_MS};
 use gramme_wire::pubsub::{ChangeCursor, KeyChange, PubSub, Subject};
-use gramme_wire::transact::Taken;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
@@ -37,7 +34,6 @@ pub(crate) struct Relay {
     open: RefCell<BTreeMap<u64, PendingQuery>>,
     /// Nodes that did not reply in time. Queries do not wait for them until they reply again.
     silent: RefCell<BTreeSet<NodeId>>,
-    deliveries: Rc<Deliveries>,
 }
 
 /// A query to other nodes that is still collecting replies.
@@ -48,22 +44,14 @@ struct PendingQuery {
 }
 
 impl Relay {
-    /// `overdue` receives the elements that other nodes popped but did not deliver in time.
     pub(crate) fn new(
         cluster: Arc<ClusterState>,
         shard: usize,
         links: Rc<Links>,
         metrics: Rc<ShardMetrics>,
-        overdue: UnboundedSender<Taken>,
     ) -> Rc<Relay> {
         let (last, open, silent) = (Cell::new((shard as u64) << 56), RefCell::default(), RefCell::default());
-        let deliveries = Deliveries::new(links.clone(), overdue);
-        Rc::new(Relay { cluster, links, metrics, last, open, silent, deliveries })
-    }
-
-    /// Sends another node a copy of the elements that this one is about to pop for a client. Returns `None` if no other node is available.
-    pub(crate) fn deliver(&self, taken: Taken) -> Option<TimedCopy> {
-        self.deliveries.begin(taken)
+        Rc::new(Relay { cluster, links, metrics, last, open, silent })
     }
 
     /// Sends a message to its subscribers at all nodes. Returns how many clients received it, counting the nodes that reply in time.
@@ -123,7 +111,6 @@ impl Relay {
                     self.metrics.dropped.inc();
                 }
             }
-            Outbound::Frame(to, frame) => _ = self.links.send_pubsub(to, &frame),
             Outbound::Broadcast(frame) => _ = self.broadcast(&frame),
             Outbound::Query { number, frame, limit, replies } => {
                 let (relay, all_replied) = (self.clone(), self.begin_query(number, &frame));
@@ -325,10 +312,6 @@ impl Relay {
             | PubSub::Scripts { number, .. } => {
                 return self.record_reply(connection.peer, number, frame);
             }
-            PubSub::Taken { number, key, kind, elements } => {
-                return self.deliveries.keep(connection.peer, number, Taken { key, kind, elements });
-            }
-            PubSub::Delivered { number } => return self.deliveries.end(connection.peer, number),
         };
         // If the queue is full the reply is dropped, and the requester soon times out.
         connection.queue_pubsub(&reply);

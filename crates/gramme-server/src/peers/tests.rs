@@ -15,7 +15,6 @@ use gramme_storage::memory::MemoryEngine;
 use gramme_wire::hello::FEATURES;
 use std::collections::BTreeSet;
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 /// One shard of a node.
@@ -90,8 +89,7 @@ fn start_shard(cluster: Arc<ClusterState>, shard: usize, shards: Shards, address
     let (id, inbox) = (cluster.hello.node, Rc::new(Inbox::default()));
     let links = Links::new(inbox.clone(), shard, shards.clone(), None);
     let metrics = Rc::new(ShardMetrics::new(&Metrics::new("memory"), shard));
-    let relay =
-        Relay::new(cluster.clone(), shard, links.clone(), metrics.clone(), mpsc::unbounded_channel().0);
+    let relay = Relay::new(cluster.clone(), shard, links.clone(), metrics.clone());
     let peers = Peers::new(cluster, shard, shards, links, relay, inbox.clone(), metrics);
     tokio::task::spawn_local(peers.clone().dial_loop());
     Host { id, address, peers, inbox }

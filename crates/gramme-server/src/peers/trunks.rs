@@ -4,7 +4,6 @@
 
 use crate::runtime::mailbox::{Envelope, Outbound, Shards};
 use gramme_core::NodeId;
-use gramme_wire::pubsub::PubSub;
 use gramme_wire::{Body, Message, PeerRequest, Relayed};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -66,11 +65,6 @@ impl Trunks {
             trunk.sent = trunk.sent.saturating_add(1);
         }
         message.body.required_features() & !trunk.features == 0 && self.post(Outbound::Message(to, message))
-    }
-
-    /// Like [`Trunks::send`], for a pub/sub frame.
-    pub(super) fn send_pubsub(&self, to: NodeId, frame: PubSub) -> bool {
-        self.open.borrow().contains_key(&to) && self.post(Outbound::Frame(to, frame))
     }
 
     pub(super) fn post(&self, outbound: Outbound) -> bool {

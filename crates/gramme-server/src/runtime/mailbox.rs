@@ -47,7 +47,6 @@ pub(crate) enum Envelope {
 #[derive(Debug)]
 pub(crate) enum Outbound {
     Message(NodeId, Message),
-    Frame(NodeId, PubSub),
     /// A frame for all peers that it concerns, which do not reply.
     Broadcast(PubSub),
     /// Like `Broadcast`, but the replies that arrive within `limit` go back through the channel.

@@ -23,7 +23,6 @@ use gramme_node::{Accounts, CacheUsage, Event, Fact, Memory, Mono, Probe, Ring, 
 use gramme_storage::AnyEngine;
 use gramme_wire::Message;
 use gramme_wire::pubsub::Subject;
-use gramme_wire::transact::Taken;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -175,11 +174,6 @@ impl Runtime for TokioEnv {
 
     fn report_change(&self, row: &Bytes, value: Option<&Bytes>) {
         self.cluster.report_change(row, value);
-    }
-
-    fn copy_to_older_release(&self, taken: &Taken) -> Option<Box<dyn FnOnce()>> {
-        let delivery = self.relay.deliver(taken.clone())?;
-        Some(Box::new(|| delivery.end()))
     }
 
     fn engine(&self) -> &dyn AnyEngine {

@@ -142,7 +142,7 @@ impl Field for FirstAttempt {
     }
 }
 
-/// The byte that introduces a [`ChangeId`], which is omitted for nodes of release 0.2.0. It precedes a field that never starts with it.
+/// The byte that introduces a [`ChangeId`]. It precedes a field that never starts with it.
 const CHANGE_ID: u8 = 128;
 
 fn write_id(w: &mut FrameWriter<'_>, id: Option<ChangeId>) {

@@ -173,10 +173,10 @@ fn a_stranger_is_told_why_it_is_refused() {
             "one node lacks features 0x4 that the other cannot do without: upgrade the older node",
         ),
         (
-            "of release 5ab0ddf3",
-            Hello { features: 0b1_1011, ..hello(2) },
-            Refusal::Features(0b100_1100_0000),
-            "one node runs a release before 0.2.0, which the other cannot work with: upgrade all nodes to 0.2.0 first, see docs/upgrade.md",
+            "of release 0.2.0",
+            Hello { features: 0b100_1101_1011, ..hello(2) },
+            Refusal::Features(0b1_0011_1000_0000_0000),
+            "one node runs a release before 0.3.0, which the other cannot work with: upgrade all nodes to 0.3.0 first, see docs/upgrade.md",
         ),
     ];
     for (who, theirs, refusal, message) in cases {

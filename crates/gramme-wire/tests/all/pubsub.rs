@@ -2,7 +2,6 @@
 
 use crate::common::golden;
 use bytes::{Buf, Bytes, BytesMut};
-use gramme_core::collection::Kind;
 use gramme_core::{Dot, Incarnation, Key};
 use gramme_damage::Samples;
 use gramme_wire::pubsub::{ChangeCursor, KeyChange, PubSub, Subject};
@@ -30,19 +29,6 @@ fn one_of_each() -> Vec<(&'static str, PubSub)> {
         ),
         ("list", PubSub::List { number, subject: Subject::Pattern, pattern: Bytes::from_static(b"n*") }),
         ("subscribed", PubSub::Subscribed { number, names: vec![(name.clone(), 2), (Bytes::new(), 0)] }),
-        (
-            "taken",
-            PubSub::Taken {
-                number,
-                key: Key::new("default", b"jobs").unwrap(),
-                kind: Kind::List,
-                elements: vec![
-                    (name, Bytes::from_static(b"job\0")),
-                    (Bytes::from_static(b"b"), Bytes::new()),
-                ],
-            },
-        ),
-        ("delivered", PubSub::Delivered { number }),
         ("load_script", PubSub::LoadScript { number, source: "return 1".into() }),
         ("flush_scripts", PubSub::FlushScripts { number }),
         ("find_scripts", PubSub::FindScripts { number, names: vec!["e0e1".into(), Bytes::new()] }),

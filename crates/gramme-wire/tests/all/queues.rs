@@ -4,7 +4,6 @@ use crate::common::{framed, golden};
 use gramme_core::collection::Kind;
 use gramme_core::{Frontier, Key, NodeId, PartitionId, RegionId};
 use gramme_wire::frame::HEADER_BYTES;
-use gramme_wire::hello::SAFE_QUEUES;
 use gramme_wire::transact::{
     CacheRoom, Capacity, ClaimReply, DeliveryMessage, End, Ran, Run, Shortage, Taken, Transact,
 };
@@ -90,9 +89,8 @@ fn every_message_about_queues_keeps_its_bytes() {
 }
 
 #[test]
-fn a_message_about_queues_needs_its_feature_and_all_its_bytes() {
+fn a_message_about_queues_needs_all_its_bytes() {
     for (name, message) in between_members() {
-        assert_eq!(message.body.required_features() & SAFE_QUEUES, SAFE_QUEUES, "{name}");
         let body = framed(&message).freeze().slice(HEADER_BYTES..);
         assert!((0..body.len()).all(|length| peer::decode(body.slice(..length)).is_err()), "{name}");
     }

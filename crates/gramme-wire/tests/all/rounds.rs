@@ -5,7 +5,6 @@ use bytes::{Buf, Bytes};
 use gramme_core::limits::DATABASES;
 use gramme_core::{NodeId, RequestId};
 use gramme_wire::frame::HEADER_BYTES;
-use gramme_wire::hello::FAILOVER;
 use gramme_wire::resp::{Reply, RequestResult};
 use gramme_wire::transact::{Command, DoorCopy, FirstAttempt, Run, Transact};
 use gramme_wire::{Body, Message, Op, Outgoing, PeerReply, PeerRequest, Relay, Relayed, WireError, peer};
@@ -97,12 +96,11 @@ fn a_command_needs_a_name_and_a_database_that_exists() {
 }
 
 #[test]
-fn every_message_of_failover_keeps_its_bytes_and_needs_the_feature() {
+fn every_message_of_failover_keeps_its_bytes() {
     let messages = one_of_each_for_failover();
     let current: Vec<_> = messages.iter().map(|(name, m)| (name.clone(), framed(m).to_vec())).collect();
     for ((name, bytes), (_, message)) in golden("failover.txt", &current).into_iter().zip(&messages) {
         assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)).as_ref(), Ok(message), "{name}");
-        assert_eq!(message.body.required_features(), FAILOVER, "{name}");
     }
 }
 

@@ -100,7 +100,7 @@ enum Trees {
     Equal,
     /// This home's tree and the other one, at the same depth.
     Different(Tree, Tree),
-    /// One of them is not built yet, or the other home runs release 0.2.0.
+    /// One of them is not built yet.
     Unknown,
 }
 

@@ -275,7 +275,7 @@ impl Committer {
         let (to, insist) = self.avoided.choose_primary(&self.node, sent.change.partition);
         sent.is_fresh &= is_refused;
         self.may_be_applied |= !sent.is_fresh;
-        let is_safe = sent.is_fresh || change_id::may_resend(&self.node, &sent.change, to);
+        let is_safe = sent.is_fresh || change_id::may_resend(&self.node, &sent.change);
         let may_retry = (is_primary_unfit || is_transient) && sent.attempts < ATTEMPTS_MAX && is_safe;
         if may_retry && self.resend(&sent.change, to, insist.max(TakeoverPolicy::IfFit)) {
             let (at, attempts) = (self.node.env.now(), sent.attempts + 1);
@@ -306,9 +306,8 @@ impl Committer {
 /// change can be resent only once that primary's process is known to have exited.
 fn can_replace_primary(node: &Transactor, change: &Change, lost_for: Duration) -> bool {
     let w = change.put.w.unwrap_or_else(|| node.settings(change.put.key.bucket()).w);
-    let next = node.first_reachable(change.partition, &[]).unwrap_or(node.id());
     coordinate::can_reach_w(node, change.partition, w).is_ok()
-        && (lost_for >= REDIAL || change_id::may_resend(node, change, next))
+        && (lost_for >= REDIAL || change_id::may_resend(node, change))
 }
 
 /// Whether some home has each of these states on disk.

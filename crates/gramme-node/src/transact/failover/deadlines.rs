@@ -146,9 +146,7 @@ pub(crate) fn give_up_on_down_peers(node: &Transactor) {
 pub(crate) fn report_slow_disk(node: &Transactor) {
     let (now, latency) = (node.env.now(), node.store.sync_latency());
     node.slow_disks.borrow_mut().expire(now);
-    let is_due = node.slow_disks.borrow().is_due(node.id(), latency, now);
-    // A member that ignored the report would keep moving the partitions back.
-    if is_due && node.peers().all(|peer| !node.reaches(peer) || node.env.has_failover(peer)) {
+    if node.slow_disks.borrow().is_due(node.id(), latency, now) {
         let sync_ms = u32::try_from(latency.as_millis()).unwrap_or(u32::MAX);
         for member in node.peers().chain([node.id()]) {
             send(node, Address { node: member, shard: 0 }, Transact::SlowDisk { sync_ms });

@@ -37,18 +37,17 @@ pub(in crate::transact) fn count(node: &Transactor, peer: NodeId) -> u64 {
     node.failover.deposed.borrow().get(&peer).map_or(0, |deposed| deposed.count)
 }
 
-/// Returns the terms of which a peer has yet to learn, if there are any. A node of release 0.2.0 cannot be fenced.
+/// Returns the terms of which a peer has yet to learn, if there are any.
 fn unconfirmed(node: &Transactor, peer: NodeId) -> Option<Terms> {
     let all = node.failover.deposed.borrow();
     let terms = &all.get(&peer)?.unconfirmed;
-    (!terms.is_empty() && node.env.has_failover(peer)).then(|| terms.clone().into_iter().collect())
+    (!terms.is_empty()).then(|| terms.clone().into_iter().collect())
 }
 
 /// Whether a peer may still consider itself the primary, although it has been deposed. This node's own copies must then not count towards
 /// its quorums.
 pub(in crate::transact) fn is_unaware(node: &Transactor, peer: NodeId) -> bool {
     node.failover.deposed.borrow().get(&peer).is_some_and(|deposed| !deposed.unconfirmed.is_empty())
-        && node.env.has_failover(peer)
 }
 
 /// Tells a peer of the terms that it has missed. Returns whether there are any.

@@ -37,7 +37,7 @@ pub(in crate::transact) fn finish(node: &Transactor, lost: NodeId) {
             let first = Some(change.primary.node).filter(|&primary| primary != lost && node.reaches(primary));
             let next = || {
                 node.first_reachable(change.partition, &[lost])
-                    .filter(|&next| change_id::may_resend(node, &change, next))
+                    .filter(|_| change_id::may_resend(node, &change))
             };
             match first.or_else(next) {
                 Some(primary) => {

@@ -8,7 +8,6 @@
 use crate::transact::Transactor;
 use gramme_core::{Dot, Incarnation, Key, PartitionId, Sibling, lww};
 use gramme_wire::transact::{Change, ChangeId, Grant};
-use std::sync::Arc;
 
 /// Returns the id for a change of a key that this node has locked. A fallback gives none, because it forgets its writes at the handoff.
 pub(in crate::transact) fn assign(
@@ -43,18 +42,10 @@ pub(in crate::transact) fn is_current(node: &Transactor, partition: PartitionId,
     series.is_some_and(|series| series <= node.locks.primary_state(partition).series)
 }
 
-/// Removes the ids of changes, for a node of release 0.2.0.
-pub(in crate::transact) fn strip(changes: &mut [Arc<Change>]) {
-    changes
-        .iter_mut()
-        .filter(|change| change.id.is_some())
-        .for_each(|change| Arc::make_mut(change).id = None);
-}
-
-/// Whether a change that its primary may have stored can be sent to `to` too. Without an id, an increment would count twice. It is then
+/// Whether a change that its primary may have stored can be sent to another node too. Without an id, an increment would count twice. It is then
 /// resent only to complete a transaction, and only if the primary's process has exited.
-pub(in crate::transact) fn may_resend(node: &Transactor, change: &Change, to: gramme_core::NodeId) -> bool {
-    change.id.is_some() && node.has_failover(to) || may_repeat(node, change)
+pub(in crate::transact) fn may_resend(node: &Transactor, change: &Change) -> bool {
+    change.id.is_some() || may_repeat(node, change)
 }
 
 /// Whether a change may be stored again without its id.

@@ -8,8 +8,7 @@
 use super::change_id;
 use super::refusals::{Refusals, record_refusal};
 use crate::coordinate;
-use crate::env::Mono;
-use crate::request::{Get, Health};
+use crate::request::Health;
 use crate::store::rows::{self, KIND_DATA};
 use crate::store::{BatchId, StoredRecord};
 use crate::timeouts::REDIAL;
@@ -148,11 +147,10 @@ fn finisher<'a>(
     lock: &'a Lock,
     keys: &'a [(PartitionId, Wanted)],
 ) -> impl Fn(usize, Grant, BatchId) -> (Grant, BatchId) {
-    let gives_ids = lock.exclusive && node.has_failover(lock.owner.executor.node);
     let refusals = lock.exclusive.then(|| Refusals::new(node, lock));
     move |at, mut grant, batch| {
         let (partition, wanted) = &keys[at];
-        if gives_ids && wanted.read != Read::Nothing {
+        if lock.exclusive && wanted.read != Read::Nothing {
             grant.id = change_id::assign(node, *partition, &wanted.key, &grant);
         }
         let mut grant = without_metadata(grant);
@@ -442,19 +440,4 @@ fn grant_from_string(encoded: &Bytes, read: Read, now_ms: u64) -> Option<Grant> 
 pub(crate) fn empty_grant() -> Grant {
     let (changes, clock) = Default::default();
     Grant { read: Read::Value, value: None, changes, tag: None, clock, refusal: None, id: None }
-}
-
-/// Reads a locked key again at the executor. A primary of release 0.2.0 grants every key as if its bucket had the mode `lww`, where a
-/// later tombstone hides the other siblings.
-pub(in crate::transact) async fn reread_siblings(
-    node: &Transactor,
-    key: &Key,
-    grant: &Grant,
-    deadline: Mono,
-) -> Result<Grant, Box<Failure>> {
-    let min = Some(Context { clock: grant.clock.clone(), ..Context::blind() });
-    let got =
-        coordinate::get(node, node.partition_of(key), Get { min, ..Get::new(key.clone()) }, deadline).await?;
-    let reread = grant_from_record(node, key, &got.record, grant.read, got.now_ms);
-    Ok(Grant { refusal: grant.refusal.clone().or(reread.refusal), ..reread })
 }

@@ -127,13 +127,8 @@ fn propose_terms(node: &Transactor, partitions: &BTreeSet<PartitionId>) {
         else {
             continue;
         };
-        let waits_for_lost = now.since(began)
-            < if node.env.has_failover(member) {
-                // A member still hears the lost node. If no relay has worked by this time, availability comes first.
-                node.timeouts().down_after()
-            } else {
-                node.timeouts().silence()
-            };
+        // A member may still hear a lost node. If no relay has worked by this time, availability comes first.
+        let waits_for_lost = now.since(began) < node.timeouts().down_after();
         let recover = Recover { terms: terms.clone(), lost: lost.clone(), waits_for_lost };
         if send_to_partition(
             node,

@@ -55,7 +55,7 @@ impl Wake for TaskWaker {
 impl World {
     pub(super) fn new(memory: MemoryEngine, seed: u64) -> Rc<World> {
         Rc::new(World {
-            peer_features: Cell::new(0),
+            peer_features: Cell::new(gramme_wire::hello::FEATURES),
             peers_slow_ppm: Cell::new(0),
             peers_ahead_ms: Cell::new(0),
             wall_ahead_ms: Cell::new(0),

@@ -27,7 +27,7 @@ pub(in crate::peers) async fn receive(
     let answer = async {
         tokio::select! {
             () = peers.cluster.retirement(peer.secret) => {}
-            () = silence.answer(&mut writer), if peer.has_heartbeats => return,
+            () = silence.answer(&mut writer) => return,
         }
         let ask = async { writer.write_u8(RECONNECT).await.and(writer.flush().await) };
         // An error means that the dialer has closed the connection already.

@@ -61,18 +61,9 @@ pub(super) async fn place(node: &Transactor, deliveries: Vec<u64>) {
             }
         }
         if !has_asked || timeout >= LAST_TIMEOUT {
-            return place_at_older_release(node, &deliveries, has_asked);
+            return;
         }
         timeout *= 2;
-    }
-}
-
-fn place_at_older_release(node: &Transactor, deliveries: &[u64], has_keeper: bool) {
-    for number in deliveries.iter().filter(|_| !has_keeper) {
-        if let Some(delivery) = node.door.deliveries.open.borrow_mut().get_mut(number) {
-            let copy = node.env.copy_to_older_release(&delivery.taken).map(RemoteCopy::Legacy);
-            discard(node, std::mem::replace(&mut delivery.copy, copy));
-        }
     }
 }
 
@@ -84,11 +75,11 @@ fn assign(node: &Transactor, deliveries: &[u64], keeper: Address) -> Vec<(u64, T
     let copies = deliveries.iter().filter_map(|delivery| {
         let delivery = open.get_mut(delivery)?;
         let number = match delivery.copy {
-            Some(RemoteCopy::Kept { keeper: current, number }) if current == keeper => number,
+            Some(RemoteCopy { keeper: current, number }) if current == keeper => number,
             _ => {
                 // A fresh number, so that no earlier `Discard` or `Needed` covers this copy.
                 let number = state.next_number();
-                discard(node, delivery.copy.replace(RemoteCopy::Kept { keeper, number }));
+                discard(node, delivery.copy.replace(RemoteCopy { keeper, number }));
                 number
             }
         };
@@ -121,14 +112,10 @@ pub(super) fn close(node: &Transactor, delivery: u64) {
     discard(node, closed.and_then(|delivery| delivery.copy));
 }
 
+/// If the message is lost, the keeper inquires.
 fn discard(node: &Transactor, copy: Option<RemoteCopy>) {
-    match copy {
-        // If this is lost, the keeper inquires.
-        Some(RemoteCopy::Kept { keeper, number }) => {
-            send(node, keeper, DeliveryMessage::Discard { boot: boot(node), number }.into());
-        }
-        Some(RemoteCopy::Legacy(discard)) => discard(),
-        None => {}
+    if let Some(RemoteCopy { keeper, number }) = copy {
+        send(node, keeper, DeliveryMessage::Discard { boot: boot(node), number }.into());
     }
 }
 
@@ -136,7 +123,7 @@ fn discard(node: &Transactor, copy: Option<RemoteCopy>) {
 pub(super) fn needed(node: &Transactor, peer: NodeId, below: u64) -> DeliveryMessage {
     let open = node.door.deliveries.open.borrow();
     let numbers = open.values().filter_map(|delivery| match delivery.copy {
-        Some(RemoteCopy::Kept { keeper, number }) if keeper.node == peer => Some(number),
+        Some(RemoteCopy { keeper, number }) if keeper.node == peer => Some(number),
         _ => None,
     });
     DeliveryMessage::Needed { boot: boot(node), below, numbers: numbers.collect() }

@@ -52,10 +52,7 @@ fn poll(node: &Transactor, (door, boot): DoorId, watched: &mut WatchedDoor) {
     watched.unanswered_polls = watched.unanswered_polls.saturating_add(1);
     for peer in others.into_iter().filter(|_| watched.unanswered_polls > 1) {
         let question = DeliveryMessage::AskWitness { door: door.node };
-        // A node of an older release cannot be asked, but reaching it shows that this node is not the one that is cut off.
-        if !send(node, Address { node: peer, ..node.address() }, question.into()) && node.reaches(peer) {
-            watched.witnesses.insert(peer);
-        }
+        send(node, Address { node: peer, ..node.address() }, question.into());
     }
 }
 

@@ -42,13 +42,10 @@ pub(crate) struct OpenDelivery {
     pub(crate) copy: Option<RemoteCopy>,
 }
 
-pub(crate) enum RemoteCopy {
-    Kept {
-        keeper: Address,
-        number: u64,
-    },
-    /// The keeper runs an older release. The callback discards its copy.
-    Legacy(Box<dyn FnOnce()>),
+#[derive(Clone, Copy)]
+pub(crate) struct RemoteCopy {
+    pub(crate) keeper: Address,
+    pub(crate) number: u64,
 }
 
 /// A door's shard, and its boot.

@@ -9,7 +9,7 @@ use crate::transact::Transactor;
 use crate::transact::executor::state::Job;
 use crate::transact::failover::deadlines::{PROBE_AFTER, unless_lost};
 use crate::transact::mailbox::Mail;
-use crate::transact::primary::read::{latest_for_primary, reread_siblings};
+use crate::transact::primary::read::latest_for_primary;
 use crate::transact::primary::refusals::store_limits;
 use crate::transact::send::send_to_partition;
 use gramme_commands::round::Locked;
@@ -158,7 +158,7 @@ impl Round {
                 w: run.w,
                 bytes_max,
                 keys,
-                returned_doors: self.returned_doors(to.node, now),
+                returned_doors: self.returned_doors(now),
             };
             if !send_to_partition(&node, to.node, partition, Transact::Lock(lock), deadline) {
                 // The next tick sends them elsewhere.
@@ -172,12 +172,10 @@ impl Round {
     }
 
     /// Returns the doors that a primary may still count as lost, although this node has regained them.
-    fn returned_doors(&self, primary: NodeId, now: Mono) -> Vec<NodeId> {
+    fn returned_doors(&self, now: Mono) -> Vec<NodeId> {
         let (node, reach) = (&self.node, self.node.reach.borrow());
         let doors = self.jobs.iter().map(|job| job.door.node);
-        let is_new = |&door: &NodeId| {
-            reach.has_just_returned(door, now) && node.reaches(door) && node.has_failover(primary)
-        };
+        let is_new = |&door: &NodeId| reach.has_just_returned(door, now) && node.reaches(door);
         let mut returned: Vec<NodeId> = doors.filter(is_new).collect();
         returned.sort_unstable();
         returned.dedup();
@@ -274,15 +272,8 @@ impl Round {
         }
         let (own, now) = (self.node.store.capacity(), self.node.env.now());
         let w = self.jobs.first().and_then(|job| job.program.run().w);
-        let is_older_release = !self.node.has_failover(from.node);
         for (key, mut grant) in granted.grants {
             let Some(request) = self.attempt.requests.remove(&key) else { continue };
-            if is_older_release
-                && self.node.keeps_siblings(key.bucket())
-                && let Ok(received @ Grant { tag: Some(_), .. }) = &grant
-            {
-                grant = Box::pin(reread_siblings(&self.node, &key, received, self.deadline())).await;
-            }
             if let Ok(received) = &mut grant
                 && let Err(reason) = self.fetch_elements(from.node, request.partition, &key, received).await
             {

@@ -35,7 +35,7 @@ pub(super) enum Decision {
 /// would leave the round in doubt, with its keys locked.
 pub(super) fn takes_proposal(node: &Transactor, job: &Job) -> bool {
     let door = job.door.node;
-    job.claim == ClaimState::None && door != node.id() && node.reaches(door) && node.has_failover(door)
+    job.claim == ClaimState::None && door != node.id() && node.reaches(door)
 }
 
 /// Returns the result of a job that writes, and has no claim yet.
@@ -169,9 +169,8 @@ fn fits_proposal<'e>(plan: &Plan, results: impl Iterator<Item = &'e Finished>) -
 fn witness(node: &Transactor, door: NodeId, partition: PartitionId) -> Option<Voter> {
     let live = node.live.borrow();
     let candidates = live.reads().homes(partition).iter().chain(live.members().iter()).copied();
-    let mut eligible = candidates.filter(|&member| {
-        member != node.id() && member != door && node.reaches(member) && node.has_failover(member)
-    });
+    let mut eligible =
+        candidates.filter(|&member| member != node.id() && member != door && node.reaches(member));
     let chosen =
         eligible.clone().find(|&member| node.health(member) == Health::Up).or_else(|| eligible.next())?;
     Some(Voter { address: Address { node: chosen, shard: 0 }, is_door: false })

@@ -151,7 +151,7 @@ pub(crate) async fn size(service: &Service, scope: Scope) -> Result<Size, Box<Fa
             (sample.keys, strict_keys(service, scope).await?)
         }
         Some((sampled, others)) if sampled > 0 => (sampled, sampled + others),
-        // A home is still counting, or runs release 0.2.0.
+        // A home is still counting.
         _ => (visited as u64, partitions as u64),
     };
     let scale = |count: u64| (u128::from(count) * u128::from(all) / u128::from(sampled)) as u64;

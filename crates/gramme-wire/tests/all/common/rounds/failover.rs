@@ -1,4 +1,4 @@
-//! One message of every kind that came with the feature `FAILOVER`.
+//! One message of every kind that failover needs.
 
 use super::*;
 use gramme_wire::transact::{ChangeId, Proposal, Vote, Voter};
