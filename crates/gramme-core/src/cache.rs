@@ -1,4 +1,4 @@
-//! Lets the homes of a cache remove tombstones that an absent home has not seen (`docs/protocol.md#caches`).
+//! Lets the homes of a cache remove tombstones that an absent home has not seen (`docs/protocol/deletes.md#caches`).
 //!
 //! A home that does so keeps a [`CacheFrontier`] for the bucket. For the bucket's keys, it takes the place of the reclaim frontier in the
 //! rules of [`crate::reclaim`], so the home refuses late copies of what it has removed, and reads omit them.
@@ -10,7 +10,7 @@
 //! has a *cutoff* too: a home evicts any value that it [cannot tell](cut_off) from one whose tombstone it has removed. That may cause a miss,
 //! but never an old value. Such an eviction is a write, so all homes agree on it.
 //!
-//! A flush uses a cache frontier too, in any bucket (`docs/protocol.md#flushes`). That one has no cutoff, so it evicts nothing.
+//! A flush uses a cache frontier too, in any bucket (`docs/protocol/deletes.md#flushes`). That one has no cutoff, so it evicts nothing.
 
 mod absence;
 

@@ -1,5 +1,5 @@
-//! How a cluster moves from one layout to the next while it serves requests (`docs/protocol.md#ring-changes`). Every node takes the same
-//! three steps. It persists each step, then reports it to the others:
+//! How a cluster moves from one layout to the next while it serves requests (`docs/protocol/membership.md#ring-changes`). Every node takes
+//! the same three steps. It persists each step, then reports it to the others:
 //!
 //! ```text
 //! adopted   the node writes to the homes of the new layout too; its replicas refuse writes that use only older layouts

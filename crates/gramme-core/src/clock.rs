@@ -140,7 +140,7 @@ impl Clock {
     }
 
     /// Removes these events, which must be in ascending order, and splits their intervals if necessary. A home that drops a sibling as a
-    /// late copy uses this to remove the sibling's dot from the incoming clock (`docs/protocol.md#late-copies`).
+    /// late copy uses this to remove the sibling's dot from the incoming clock (`docs/protocol/deletes.md#late-copies`).
     pub fn subtract(&mut self, dots: &[Dot]) {
         let intervals = core::mem::take(&mut self.intervals);
         self.intervals.reserve(intervals.len() + dots.len());

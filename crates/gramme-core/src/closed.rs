@@ -1,4 +1,5 @@
-//! Tracks dead incarnations, which no process uses any more, and which of their writes are valid (`docs/protocol.md#holes-after-a-crash`).
+//! Tracks dead incarnations, which no process uses any more, and which of their writes are valid
+//! (`docs/protocol/deletes.md#holes-after-a-crash`).
 //!
 //! A node may send a write and crash before the write is on its disk. If no other node received the write either, its number is a *hole* in
 //! every seen clock, and the frontier cannot advance past it. *Closing* the incarnation decides which of its writes are valid. All others

@@ -1,5 +1,5 @@
 //! Counters as CRDTs. Two nodes may increment concurrently, for example during a network partition. Afterwards readers see the sum, and
-//! each increment counts once (`docs/protocol.md#counters`).
+//! each increment counts once (`docs/protocol/data-types.md#counters`).
 //!
 //! A counter's value is its decimal text, like any other string. The sibling's metadata also holds *runs*. A run records the sum of one
 //! coordinator's consecutive increments, and how much of that sum a later SET or DEL has replaced. A plain total would not work: it

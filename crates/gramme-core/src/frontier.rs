@@ -1,5 +1,5 @@
 //! The reclaim frontier: for each incarnation, the number up to which every home of a partition has durably
-//! merged every write (`docs/protocol.md#deletes`).
+//! merged every write (`docs/protocol/deletes.md`).
 //!
 //! If a replica lacks a sibling whose dot lies below its frontier, the sibling is obsolete: the replica has merged that write or one that
 //! replaced it, and has since dropped the sibling as overwritten or reclaimed. Every record that a node sends carries the sender's

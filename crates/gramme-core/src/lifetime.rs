@@ -1,5 +1,5 @@
 //! When a key in an `lww` bucket was created and last written, and when its TTL last changed. With these times, siblings of any type agree
-//! on one TTL (`docs/protocol.md#ttls`):
+//! on one TTL (`docs/protocol/data-types.md#ttls`):
 //!
 //! - The later TTL change wins.
 //! - An expiry removes nothing that was written after it. To a sibling with such a write, it is a concurrent DEL.

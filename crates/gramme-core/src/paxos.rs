@@ -1,5 +1,5 @@
 //! Decides which layout becomes the next version when two administrators commit different ones. It runs single-decree Paxos once for each
-//! version of a lineage, among the members of the previous version (`docs/protocol.md#ring-changes`).
+//! version of a lineage, among the members of the previous version (`docs/protocol/membership.md#ring-changes`).
 //!
 //! Settling a [`Decree`] takes two phases. First the [`Proposer`] asks the members to *promise* that they will ignore lower [`Ballot`]s. If
 //! some members have already accepted proposals, the proposer adopts the one with the highest ballot; otherwise it uses its own. Then it

@@ -1,4 +1,4 @@
-//! Decides, from a home's frontier, which records it may remove and which delayed copies it refuses (`docs/protocol.md#deletes`). A *state*
+//! Decides, from a home's frontier, which records it may remove and which delayed copies it refuses (`docs/protocol/deletes.md`). A *state*
 //! is a copy of a record as a node sends it.
 //!
 //! Let F be a replica's frontier: every home has durably seen every dot below F. A sibling is *dead* if it is a tombstone or a value that
@@ -101,8 +101,8 @@ fn above<'a>(clock: &'a Clock, frontier: &'a Frontier) -> impl Iterator<Item = I
     clock.intervals().iter().map(move |interval| Interval { lo: new_lo(interval), ..*interval })
 }
 
-/// Whether this replica has lost data (`docs/protocol.md#refill`). That is the case if a peer's record has events of the replica's current
-/// incarnation, `live`, which the replica neither remembers nor can have reclaimed.
+/// Whether this replica has lost data (`docs/protocol/repair.md#refill`). That is the case if a peer's record has events of the replica's
+/// current incarnation, `live`, which the replica neither remembers nor can have reclaimed.
 pub fn has_lost_data(mine: &Record, theirs: &Record, live: Incarnation, frontier: &Frontier) -> bool {
     let top = theirs.clock.last_of(live).map_or(0, |interval| interval.hi);
     mine.remembers_less_than(theirs, live) && !frontier.covers(Dot::new(live, top))

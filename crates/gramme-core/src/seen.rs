@@ -2,7 +2,7 @@
 //!
 //! For each incarnation it has a row of ranges of sequence numbers. Usually this is a single range from 0, the *base*. Ranges above a hole
 //! are *exceptions*. When a node merges data, it stores the changed row in the same batch. So a dot is in the seen clock if and only if the
-//! store has a state with that dot in its causal history (`docs/protocol.md#deletes` builds on this).
+//! store has a state with that dot in its causal history (`docs/protocol/deletes.md` builds on this).
 //!
 //! A replica adds a dot only when it has merged the write or a state that replaced it.
 

@@ -1,6 +1,6 @@
 //! Tracks whether a replica still holds every write that it has acknowledged. Only then does its "not found" count
-//! (`docs/protocol.md#refill`). This file has all the rules. Replicas and the server (or a simulated node) persist the state and query the
-//! other nodes.
+//! (`docs/protocol/repair.md#refill`). This file has all the rules. Replicas and the server (or a simulated node) persist the state and
+//! query the other nodes.
 //!
 //! The state of a replica is given by the first line that applies. "Metadata" is the row in which the node stores the replica's state:
 //!

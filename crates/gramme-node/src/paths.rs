@@ -1,4 +1,4 @@
-//! The path from a shard to each peer: the direct link, or a relay while that link is broken (`docs/protocol.md#broken-links`).
+//! The path from a shard to each peer: the direct link, or a relay while that link is broken (`docs/protocol/membership.md#broken-links`).
 //!
 //! A link is known to be broken only after it has swallowed some messages. Other replicas make up for a lost read or merge, but a Redis
 //! command has no substitute for its primary. So its messages are retained for a moment, and retransmitted when the path changes.

@@ -1,5 +1,5 @@
 //! Ring changes: how a node moves from one layout to the next while it keeps serving. [`gramme_core::change`] has the rules,
-//! `docs/protocol.md#ring-changes` explains why they are correct, and `docs/membership.md` is for administrators.
+//! `docs/protocol/membership.md#ring-changes` explains why they are correct, and `docs/membership.md` is for administrators.
 //!
 //! ```text
 //! stage           stages requested changes, and computes the resulting plan

@@ -1,5 +1,5 @@
 //! The values that a backup has saved: the dots under which a restore stores them, and whether a key still has them
-//! (`docs/protocol.md#restores`). This code is pure.
+//! (`docs/protocol/deletes.md#restores`). This code is pure.
 //!
 //! Invariant: every restore of a backup gives a row the same dot, and no other write has that dot. So the seen clocks remember which rows
 //! a cluster has had, even after their keys were deleted.

@@ -1,5 +1,5 @@
 //! Tests of closing incarnations: which sets may become final, which writes are void, and that all nodes never accept two different sets
-//! (`docs/protocol.md#holes-after-a-crash`).
+//! (`docs/protocol/deletes.md#holes-after-a-crash`).
 
 use crate::common::{dot, sibling};
 use gramme_core::closed::{Closed, agreed, bases, holds_back, read_closed, union, write_closed};

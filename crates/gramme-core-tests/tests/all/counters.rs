@@ -1,4 +1,4 @@
-//! Tests of concurrent increments of counters (`docs/protocol.md#counters`). `gramme-sim walk --counts` covers random histories.
+//! Tests of concurrent increments of counters (`docs/protocol/data-types.md#counters`). `gramme-sim walk --counts` covers random histories.
 
 use crate::common::{dot, with_content};
 use gramme_core::collection::{self, Edits, Kind};

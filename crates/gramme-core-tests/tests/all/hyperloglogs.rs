@@ -1,4 +1,4 @@
-//! Tests of concurrent additions to HyperLogLogs (`docs/protocol.md#hyperloglogs`).
+//! Tests of concurrent additions to HyperLogLogs (`docs/protocol/data-types.md#hyperloglogs`).
 
 use crate::common::{dot, with_content};
 use gramme_core::bucket::Mode;

@@ -1,4 +1,5 @@
-//! The laws by which concurrent writes merge in format level 4, for every type (`docs/protocol.md#ttls`, `#incremented-elements`).
+//! The laws by which concurrent writes merge in format level 4, for every type (`docs/protocol/data-types.md#ttls`,
+//! `#incremented-elements`).
 
 pub(crate) mod attempts;
 pub(crate) mod field_ttls;

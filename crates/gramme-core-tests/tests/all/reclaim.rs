@@ -1,5 +1,5 @@
 //! Tests of the frontier's rules: which records are reclaimed, which clocks are stripped, which states arrive too late, and what readers
-//! see when the homes' frontiers differ (`docs/protocol.md#deletes`).
+//! see when the homes' frontiers differ (`docs/protocol/deletes.md`).
 
 use crate::common::{Replica, clock_of, dot, sibling, tombstone, values};
 use gramme_core::merkle;

@@ -1,6 +1,6 @@
-//! Lets a ring change skip absent members (`docs/protocol.md#absent-members`). A member is *involved* in a change if it joins, leaves, or
-//! is a home of a partition that moves. Any other member has no data to fetch or give, so it can be skipped. But it may be cut off and still
-//! running, or return later, and must then not use the old layout.
+//! Lets a ring change skip absent members (`docs/protocol/membership.md#absent-members`). A member is *involved* in a change if it joins,
+//! leaves, or is a home of a partition that moves. Any other member has no data to fetch or give, so it can be skipped. But it may be cut
+//! off and still running, or return later, and must then not use the old layout.
 //!
 //! Its writes are harmless: all homes of the moving partitions have adopted the new layout, and refuse them. Its reads need two more steps,
 //! which follow `reads` if the only members that still read from the old layout are absent and not involved:

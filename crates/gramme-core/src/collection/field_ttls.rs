@@ -1,4 +1,4 @@
-//! Hides and removes the expired fields of a hash (`docs/protocol.md#ttls-of-fields`).
+//! Hides and removes the expired fields of a hash (`docs/protocol/data-types.md#ttls-of-fields`).
 
 use super::{Edit, EditOp, Elements, content_of, elements_of, visible_aligned};
 use crate::lifetime::Aligned;

@@ -1,5 +1,5 @@
-//! The consumer groups of a stream (`docs/protocol.md#consumer-groups`). A group, each of its consumers and each pending entry is an
-//! element of the stream, so a command writes only what it changes.
+//! The consumer groups of a stream (`docs/protocol/data-types.md#consumer-groups`). A group, each of its consumers and each pending entry
+//! is an element of the stream, so a command writes only what it changes.
 //!
 //! A group's *position* is its last delivered id. Invariant: an entry at or before that position has been delivered, or skipped by a
 //! client, unless it is marked as *late*. An entry is late if a merge put it behind the position before it was delivered.

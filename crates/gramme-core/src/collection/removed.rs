@@ -1,5 +1,5 @@
 //! The totals of incremented elements that a key has recently removed. Another coordinator may have added to such a total concurrently,
-//! and a merge must then subtract the removed part (`docs/protocol.md#incremented-elements`).
+//! and a merge must then subtract the removed part (`docs/protocol/data-types.md#incremented-elements`).
 //!
 //! Each entry is a [`Checkpoint`] of a [`Run`]. Runs keep checkpoints of their own, which suffice unless the element is busy. So if there
 //! are too many totals, those that changed last are kept.

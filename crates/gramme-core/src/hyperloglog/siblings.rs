@@ -1,4 +1,4 @@
-//! Merges the siblings of a HyperLogLog in an `lww` bucket (`docs/protocol.md#hyperloglogs`).
+//! Merges the siblings of a HyperLogLog in an `lww` bucket (`docs/protocol/data-types.md#hyperloglogs`).
 //!
 //! An *addition* (PFADD or PFMERGE) stores a *history* in its sibling's metadata. Every other write is a *replacement*: a SET or a DEL.
 //! Readers get the union of the siblings that were written since the last replacement. So additions never hide each other, and between an

@@ -124,7 +124,7 @@ impl Acceptor {
     }
 
     /// Decodes the output of [`Acceptor::encode`]. If the bytes are damaged, the acceptor has lost its promises. It must then not vote
-    /// until it has recovered (`docs/protocol.md#lost-votes`).
+    /// until it has recovered (`docs/protocol/membership.md#lost-votes`).
     pub fn decode(bytes: &[u8]) -> Result<Acceptor, BadBytes> {
         let mut r = unseal(bytes, FORMAT)?;
         let settled = read_settled(&mut r)?;

@@ -1,4 +1,4 @@
-//! Decides what a home may forget when its cluster is linked with other regions (`docs/protocol.md#regions`).
+//! Decides what a home may forget when its cluster is linked with other regions (`docs/protocol/regions.md`).
 //!
 //! Invariant: a home's frontier covers only writes that all homes of all linked regions have durably seen. The rules of [`crate::reclaim`]
 //! then hold across regions.

@@ -1,4 +1,4 @@
-//! Has the homes of a partition remove a bucket's records without tombstones (`docs/protocol.md#flushes`).
+//! Has the homes of a partition remove a bucket's records without tombstones (`docs/protocol/deletes.md#flushes`).
 //!
 //! That covers only what all homes have seen, and only while all of them reply. The caller deletes the remaining keys one by one.
 

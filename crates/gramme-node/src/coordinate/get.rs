@@ -2,8 +2,8 @@
 //! replies until the deadline, and read-repairs any stale home (sections 4.5 and 5 of the paper).
 //!
 //! "Not found" needs a reply from at least one complete home. A missing record proves nothing at a fallback, or at a home that lost its
-//! disk (`docs/protocol.md#refill`). A read with a `min` context also needs a home's reply, because a fallback may still have what all
-//! homes have removed. A read without `min` may be served by fallbacks alone, and then returns only what is in their hints.
+//! disk (`docs/protocol/repair.md#refill`). A read with a `min` context also needs a home's reply, because a fallback may still have what
+//! all homes have removed. A read without `min` may be served by fallbacks alone, and then returns only what is in their hints.
 
 mod ahead;
 mod background;

@@ -3,7 +3,7 @@
 //! not accept the record has a fallback that keeps it as a hint (sections 4.5 and 4.6 of the paper).
 //!
 //! The coordinator is normally a home of the key. If no home is reachable it is a fallback, which takes the dot from its hint store's
-//! incarnation and keeps the record for all homes (`docs/protocol.md#hints`).
+//! incarnation and keeps the record for all homes (`docs/protocol/repair.md#hints`).
 //!
 //! Invariant: once the record is appended, the coordinator does not abandon the put, and a failure is `maybe_applied`.
 

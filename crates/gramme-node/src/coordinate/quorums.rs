@@ -1,5 +1,6 @@
 //! Counts a write's acknowledgements separately for each live layout. The write succeeds once it has a quorum in every one
-//! (`docs/protocol.md#ring-changes`). Outside a ring change there is just one count. While N changes, so does the size of a quorum.
+//! (`docs/protocol/membership.md#ring-changes`). Outside a ring change there is just one count. While N changes, so does the size of a
+//! quorum.
 //!
 //! A home counts in each layout in which it is a home. A fallback counts in all layouts. A home of layout A counts in layout B only if it
 //! was asked to stand in for a home of B, because otherwise readers that use B would not query it.

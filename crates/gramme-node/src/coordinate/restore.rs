@@ -1,7 +1,7 @@
 //! Restores the records of a backup or of another region, by merging each into the homes' records of its key.
 //!
 //! A backup's record is sent without a frontier. So if the homes know that a value was overwritten or deleted after the
-//! backup, the value does not come back, however old the backup is (`docs/protocol.md#late-copies`). The record keeps
+//! backup, the value does not come back, however old the backup is (`docs/protocol/deletes.md#late-copies`). The record keeps
 //! the dots of its writes, so restoring a backup twice changes nothing. A write that the homes have declared lost gets the
 //! [same new dot](crate::saved) in every restore.
 

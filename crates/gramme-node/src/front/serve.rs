@@ -344,7 +344,7 @@ fn is_overloaded(node: &Node) -> bool {
 }
 
 /// Whether a client's write must be refused because it uses older layouts than this node has adopted. If it were accepted, a new home that
-/// has already pulled everything from this node would miss it (`docs/protocol.md#ring-changes`).
+/// has already pulled everything from this node would miss it (`docs/protocol/membership.md#ring-changes`).
 fn is_fenced(node: &Node, from: NodeId, fence: u64) -> bool {
     let mine = node.live().fence();
     if fence == 0 || fence == mine {

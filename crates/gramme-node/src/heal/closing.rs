@@ -1,6 +1,7 @@
-//! Closes the holes that a crash leaves in seen clocks (`docs/protocol.md#holes-after-a-crash`; [`gramme_core::closed`] has the rules). If
-//! a coordinator crashes after sending a write but before syncing it, the write may reach some homes or none. That leaves a *hole*: a gap
-//! in the incarnation's sequence numbers. The frontier cannot advance past a hole, so the partition's tombstones cannot be reclaimed.
+//! Closes the holes that a crash leaves in seen clocks (`docs/protocol/deletes.md#holes-after-a-crash`; [`gramme_core::closed`] has the
+//! rules). If a coordinator crashes after sending a write but before syncing it, the write may reach some homes or none. That leaves a
+//! *hole*: a gap in the incarnation's sequence numbers. The frontier cannot advance past a hole, so the partition's tombstones cannot be
+//! reclaimed.
 //!
 //! ```text
 //! every home   counts and reports the holes that stay open. The first home of the preference list leads. If a hole

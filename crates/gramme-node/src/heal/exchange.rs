@@ -1,5 +1,5 @@
 //! Anti-entropy: brings the replicas of a partition in sync without client requests. Every few seconds the homes compare their seen clocks,
-//! and each pulls the writes that it lacks (`docs/protocol.md#anti-entropy`).
+//! and each pulls the writes that it lacks (`docs/protocol/repair.md#anti-entropy`).
 //!
 //! ```text
 //! compare   sends each peer one small message with digests of the seen clocks of all shared partitions. The reply has

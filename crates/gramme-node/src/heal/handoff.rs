@@ -1,5 +1,5 @@
-//! Hinted handoff (the paper, 4.6; `docs/protocol.md#hints`). Every second, and whenever a peer reconnects, a fallback asks the homes
-//! whether they have durably seen every write in each of its hint stores. A home that lacks some writes pulls them first, and then
+//! Hinted handoff (the paper, 4.6; `docs/protocol/repair.md#hints`). Every second, and whenever a peer reconnects, a fallback asks the
+//! homes whether they have durably seen every write in each of its hint stores. A home that lacks some writes pulls them first, and then
 //! confirms.
 //!
 //! ```text

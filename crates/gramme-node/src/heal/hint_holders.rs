@@ -1,4 +1,5 @@
-//! A home asks the fallbacks that may have hints whether they still do, since its frontier waits for them (`docs/protocol.md#hints`).
+//! A home asks the fallbacks that may have hints whether they still do, since its frontier waits for them
+//! (`docs/protocol/repair.md#hints`).
 
 use crate::env::Mono;
 use crate::heal::Healer;

@@ -1,4 +1,4 @@
-//! Merges the siblings of a large collection into one that has all their elements (`docs/protocol.md#large-collections`).
+//! Merges the siblings of a large collection into one that has all their elements (`docs/protocol/data-types.md#large-collections`).
 //!
 //! The next client write would merge them too. But until then, every read has to merge the elements in which the siblings differ, and after
 //! a long network partition or a DEL there are many such elements.

@@ -1,5 +1,5 @@
 //! Reclaims tombstones and expired values. Every few seconds a home computes the frontier up to which all homes have durably seen every
-//! write, and removes the records below it that have no live value (`docs/protocol.md#deletes`; [`gramme_core::reclaim`] has the rules).
+//! write, and removes the records below it that have no live value (`docs/protocol/deletes.md`; [`gramme_core::reclaim`] has the rules).
 //!
 //! ```text
 //! F      the frontier up to which every home reports that it has durably seen all writes

@@ -1,4 +1,4 @@
-//! Keeps this region's records in sync with those of the linked regions (`docs/protocol.md#regions`; [`gramme_core::region::rules`] has the
+//! Keeps this region's records in sync with those of the linked regions (`docs/protocol/regions.md`; [`gramme_core::region::rules`] has the
 //! rules). No client request waits for another region, unless it asks to, or this region is still filling.
 //!
 //! ```text

@@ -1,6 +1,6 @@
 //! Keeps a Merkle tree for each replica of this shard, updates it on every write, and compares it with the other homes every few minutes
-//! (the paper, 4.7; `docs/protocol.md#anti-entropy`). Seen clocks find writes that a replica never received. Trees find the rest: a record
-//! that a disk has silently lost, a sibling that only one home has removed, or a corrupt value.
+//! (the paper, 4.7; `docs/protocol/repair.md#anti-entropy`). Seen clocks find writes that a replica never received. Trees find the rest: a
+//! record that a disk has silently lost, a sibling that only one home has removed, or a corrupt value.
 //!
 //! The shard builds a tree by scanning the partition once, page by page ([`scan`]), and then updates it in memory together with each
 //! record. To survive a restart, the tree is saved in a row, the *checkpoint*, once the partition has been idle for a while. The

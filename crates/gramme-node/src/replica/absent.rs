@@ -1,5 +1,5 @@
 //! A home's cache frontiers, up to which it removes the tombstones of caches while another home is absent, and the purge of a home that was
-//! absent itself (`docs/protocol.md#caches`; [`gramme_core::cache`] has the rules).
+//! absent itself (`docs/protocol/deletes.md#caches`; [`gramme_core::cache`] has the rules).
 //!
 //! Invariant: a cache frontier is written in the same batch as the removals that it allows, or in an earlier one.
 

@@ -1,5 +1,5 @@
 //! The reclaim queue: a home's tombstones and expiring values, ordered by when they should be checked for removal
-//! (`docs/protocol.md#deletes`).
+//! (`docs/protocol/deletes.md`).
 //!
 //! Each entry is a small row with a time and a key, stored in the same batch as the record. Later changes to the record leave the entry
 //! alone. When the entry is due, the home checks the record, and removes or reschedules the entry. So a session whose TTL is renewed every

@@ -1,4 +1,4 @@
-//! Removes a bucket's records without leaving tombstones (`docs/protocol.md#flushes`).
+//! Removes a bucket's records without leaving tombstones (`docs/protocol/deletes.md#flushes`).
 //!
 //! Invariant: every removal follows, without an await in between, a new dot and a cache frontier that covers it. No record has that dot,
 //! so another home can see it only by purging its own copy against this one.

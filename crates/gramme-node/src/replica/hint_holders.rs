@@ -1,4 +1,4 @@
-//! The fallbacks that may have hints of a home's partition. The frontier waits until they have none (`docs/protocol.md#hints`).
+//! The fallbacks that may have hints of a home's partition. The frontier waits until they have none (`docs/protocol/repair.md#hints`).
 //!
 //! A fallback that is cut off from the homes coordinates writes, and builds them on its hints. Such a write carries old elements, or an old
 //! value, under a new dot. Only the tombstone can tell that they were deleted, so it must outlast the hint.

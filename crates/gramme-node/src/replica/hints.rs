@@ -1,5 +1,5 @@
 //! The hints that a node keeps for homes that missed a write. All hints of a partition are in one *hint store*, which
-//! is separate from home data and has its own incarnation (the paper, 4.6; `docs/protocol.md#hints`).
+//! is separate from home data and has its own incarnation (the paper, 4.6; `docs/protocol/repair.md#hints`).
 //!
 //! The hint rows are the only durable state. When a shard opens, it rebuilds the counts, the sizes and the seen clock
 //! from them. So if the node crashes while it removes a store, the rebuilt seen clock covers only the rows that remain.

@@ -1,5 +1,6 @@
 //! Tracks which writes each other home of a partition has reported as durably seen. The frontier is computed from these reports. Each peer
-//! is also sent its own last report: if it has seen less than it once reported, it has lost data (`docs/protocol.md#deletes`, `#refill`).
+//! is also sent its own last report: if it has seen less than it once reported, it has lost data (`docs/protocol/deletes.md`,
+//! `docs/protocol/repair.md#refill`).
 //!
 //! Invariant: within one generation the reported numbers only grow. A report from a greater generation replaces the
 //! earlier ones.

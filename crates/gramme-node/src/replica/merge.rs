@@ -1,7 +1,7 @@
 //! Merges a record from another node into this replica's record of the key.
 //!
 //! Refuses a record if one of its values fails its checksum, and drops copies that arrive too late
-//! (`docs/protocol.md#late-copies`).
+//! (`docs/protocol/deletes.md#late-copies`).
 
 use crate::env::Env;
 use crate::memory::Pressure;
@@ -106,7 +106,7 @@ impl Replica {
     }
 
     /// The tripwire: checks whether a peer's record has dots of this replica's current incarnation that the replica does not know. If so,
-    /// it has lost data (`docs/protocol.md#refill`): a home starts a refill, and a fallback takes a new incarnation.
+    /// it has lost data (`docs/protocol/repair.md#refill`): a home starts a refill, and a fallback takes a new incarnation.
     fn check_tripwire(&self, key: &Key, local: &Record, incoming: &Record) -> Result<(), Reason> {
         let removed = self.frontier_in(key.bucket()).join(&self.caches.borrow().purged);
         let forgot = has_lost_data(local, incoming, self.incarnation.get(), &removed);

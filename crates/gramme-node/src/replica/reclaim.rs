@@ -1,5 +1,5 @@
 //! A home's reclaim frontier, up to which all homes have durably seen every write, and the removal of dead records below it
-//! (`docs/protocol.md#deletes`). [`crate::heal::reclaim`] computes the frontier and works through the reclaim queue.
+//! (`docs/protocol/deletes.md`). [`crate::heal::reclaim`] computes the frontier and works through the reclaim queue.
 //!
 //! Invariant: the frontier that allows a row's removal is written in the same batch as the removal, or in an
 //! earlier one.

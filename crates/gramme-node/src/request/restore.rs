@@ -4,7 +4,7 @@ use crate::saved::RowId;
 use gramme_core::{Incarnation, Key, Record};
 
 /// A record from a backup. It is not treated as a new write, so values that were overwritten or deleted since the backup do not come back
-/// (`docs/protocol.md#late-copies`).
+/// (`docs/protocol/deletes.md#late-copies`).
 #[derive(Clone, Debug)]
 pub struct Restore {
     pub key: Key,

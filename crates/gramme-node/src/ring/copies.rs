@@ -1,4 +1,4 @@
-//! What a change of N needs beyond an ordinary ring change (`docs/protocol.md#changing-n`).
+//! What a change of N needs beyond an ordinary ring change (`docs/protocol/membership.md#changing-n`).
 //!
 //! When N shrinks, a partition loses a home and gets no new one that would pull from it. A write with a small W may then be on too few of
 //! the remaining homes for their reads to find it. So the dropped home first has them pull what they lack.

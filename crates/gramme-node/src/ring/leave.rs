@@ -1,6 +1,6 @@
 //! Hands over a partition's data once this node is no longer one of its homes. As in hinted handoff, the node offers the data to every
-//! home. It deletes its own copy once every home has durably seen all of the data (`docs/protocol.md#ring-changes`). Writes went to both
-//! old and new homes, so the homes usually have everything already, and one request to each is enough.
+//! home. It deletes its own copy once every home has durably seen all of the data (`docs/protocol/membership.md#ring-changes`). Writes went
+//! to both old and new homes, so the homes usually have everything already, and one request to each is enough.
 //!
 //! Before the first offer, the node scans all rows and adds their dots to its seen clock. This is needed because the clock may have
 //! dropped individual dots that follow a hole (a gap in the sequence numbers). Without the scan, the node could delete such a write before

@@ -1,4 +1,4 @@
-//! Gives a member its vote back after it has lost its acceptor's state (`docs/protocol.md#lost-votes`). There are two ways:
+//! Gives a member its vote back after it has lost its acceptor's state (`docs/protocol/membership.md#lost-votes`). There are two ways:
 //!
 //! - If all members answer, it rebuilds the state from theirs. That needs no majority of voters, and changes no layout.
 //! - Otherwise it has the voters commit a layout without changes, which settles the last decree on which it may have voted.

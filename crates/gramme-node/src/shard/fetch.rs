@@ -1,5 +1,5 @@
 //! Fetches the elements of a large collection whose record arrived from another node with only summaries
-//! (`docs/protocol.md#large-collections`).
+//! (`docs/protocol/data-types.md#large-collections`).
 //!
 //! A *state* is one version of a collection's elements, identified by its checksum. Nearly always this node has the state on which the
 //! record is based, and the delta came with the record. Otherwise it asks the sender for the elements that differ from a local state. A

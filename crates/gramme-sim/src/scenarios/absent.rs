@@ -1,5 +1,5 @@
-//! Scenarios in which a ring change skips a member that is no home of a moving partition (docs/protocol.md#absent-members). Their clusters
-//! have so few partitions that a change leaves several members uninvolved.
+//! Scenarios in which a ring change skips a member that is no home of a moving partition (docs/protocol/membership.md#absent-members).
+//! Their clusters have so few partitions that a change leaves several members uninvolved.
 
 use super::faults::Script;
 use super::ring::ring;

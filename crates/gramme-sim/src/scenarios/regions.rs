@@ -1,4 +1,4 @@
-//! Scenarios with two or three regions, 100 ms apart (docs/protocol.md#regions). Host h is in region h modulo the number of regions, and
+//! Scenarios with two or three regions, 100 ms apart (docs/protocol/regions.md). Host h is in region h modulo the number of regions, and
 //! clients use the hosts of all regions.
 
 use super::faults::Script;

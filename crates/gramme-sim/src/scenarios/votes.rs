@@ -1,5 +1,5 @@
-//! Scenarios in which members lose their votes with their disks (docs/protocol.md#lost-votes). Each ends with a ring change that needs
-//! those votes, and the rule *ring* checks that no number got two layouts.
+//! Scenarios in which members lose their votes with their disks (docs/protocol/membership.md#lost-votes). Each ends with a ring change that
+//! needs those votes, and the rule *ring* checks that no number got two layouts.
 
 use super::faults::Script;
 use super::ring::ring;

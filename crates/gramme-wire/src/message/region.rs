@@ -1,5 +1,5 @@
-//! The messages between regions (`docs/protocol.md#regions`). They travel on connections of their own, which carry messages in one direction
-//! only: a reply goes to the address in its request.
+//! The messages between regions (`docs/protocol/regions.md`). They travel on connections of their own, which carry messages in one
+//! direction only: a reply goes to the address in its request.
 
 use super::{Generation, Pulled};
 use crate::pubsub::Subject;

@@ -1,4 +1,4 @@
-//! Messages that travel through a third node while the direct link is broken (`docs/protocol.md#broken-links`).
+//! Messages that travel through a third node while the direct link is broken (`docs/protocol/membership.md#broken-links`).
 
 use super::Message;
 use gramme_core::NodeId;

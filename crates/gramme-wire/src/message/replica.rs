@@ -6,7 +6,7 @@ use gramme_core::codec::Mark;
 use gramme_core::{Frontier, Key, PartitionId, Seen};
 
 /// The generation of a home's copy of a partition. When a home has lost data, it begins a new generation with a greater
-/// number. Other homes then disregard what it had reported about earlier generations (`docs/protocol.md#refill`).
+/// number. Other homes then disregard what it had reported about earlier generations (`docs/protocol/repair.md#refill`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Generation {
     /// The number of the generation. The home stores it durably, and it only grows.
@@ -126,7 +126,7 @@ pub struct PullOptions {
     pub root: Option<gramme_core::merkle::Item>,
 }
 
-/// What the requester of a pull session needs to purge its copy of some caches (`docs/protocol.md#caches`).
+/// What the requester of a pull session needs to purge its copy of some caches (`docs/protocol/deletes.md#caches`).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Purge {
     /// The buckets to purge.

@@ -94,7 +94,7 @@ pub enum PeerRequest {
     Evict { keys: Vec<Key>, cutoff_ms: u64 },
     /// Before a flush, its coordinator asks each home which writes it has seen.
     Seen,
-    /// A coordinator has a home remove one page of a bucket's records, without tombstones (`docs/protocol.md#flushes`).
+    /// A coordinator has a home remove one page of a bucket's records, without tombstones (`docs/protocol/deletes.md#flushes`).
     Flush {
         bucket: String,
         /// The writes that all homes have seen. Only values below this are removed.
@@ -170,7 +170,7 @@ pub enum PeerRequest {
         digests: Vec<Digest>,
     },
     /// A home starts a pull session with another home, or with a fallback's hint store. It requests every record of the partition that
-    /// contains a write missing from its seen clock (`docs/protocol.md#anti-entropy`).
+    /// contains a write missing from its seen clock (`docs/protocol/repair.md#anti-entropy`).
     Pull {
         /// The generation of the requester's replica.
         generation: Generation,
@@ -207,7 +207,7 @@ pub enum PeerRequest {
         fence: u64,
     },
     /// A partition's first home tells every node to freeze an incarnation: to refuse any of its writes that the node has not yet seen,
-    /// unless they are in `set` (`docs/protocol.md#holes-after-a-crash`).
+    /// unless they are in `set` (`docs/protocol/deletes.md#holes-after-a-crash`).
     Freeze {
         incarnation: Incarnation,
         /// All writes of the incarnation that any node has seen.

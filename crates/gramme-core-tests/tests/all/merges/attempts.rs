@@ -1,4 +1,4 @@
-//! The law of a write that several coordinators apply (`docs/protocol.md#removals`).
+//! The law of a write that several coordinators apply (`docs/protocol/data-types.md#removals`).
 
 use super::site::{Site, Type, merged};
 use crate::common::cases;

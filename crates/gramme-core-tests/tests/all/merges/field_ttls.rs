@@ -1,4 +1,4 @@
-//! The laws of the TTLs of a hash's fields (`docs/protocol.md#ttls-of-fields`).
+//! The laws of the TTLs of a hash's fields (`docs/protocol/data-types.md#ttls-of-fields`).
 
 use super::site::{Site, Type, merged, settle};
 use crate::common::cases;

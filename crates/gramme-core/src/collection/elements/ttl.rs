@@ -1,4 +1,4 @@
-//! The TTLs of a hash's fields (`docs/protocol.md#ttls-of-fields`).
+//! The TTLs of a hash's fields (`docs/protocol/data-types.md#ttls-of-fields`).
 //!
 //! A TTL is a version of its field, beside those that hold the value. It is marked as an increment whose text is empty, so rows, messages
 //! and checksums treat it like any other (`docs/format/record.md#ttls-of-fields`).

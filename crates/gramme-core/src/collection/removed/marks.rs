@@ -1,5 +1,5 @@
-//! What a merge must know of a collection's recent writes, beyond their elements (`docs/protocol.md#removals`): why a field is missing,
-//! and which writes are attempts at the same request.
+//! What a merge must know of a collection's recent writes, beyond their elements (`docs/protocol/data-types.md#removals`): why a field is
+//! missing, and which writes are attempts at the same request.
 //!
 //! A mark is stored among the removed totals, as one that no run can have, so release 0.3.0 keeps it and ignores it.
 

@@ -1,5 +1,5 @@
-//! Purges the caches of a home that was absent, during a pull session (`docs/protocol.md#caches`). Each page lists all of the sender's
-//! records of these caches in its range of keys, and the home removes its values that the sender has forgotten.
+//! Purges the caches of a home that was absent, during a pull session (`docs/protocol/deletes.md#caches`). Each page lists all of the
+//! sender's records of these caches in its range of keys, and the home removes its values that the sender has forgotten.
 
 use super::PullReceiver;
 use crate::store::{Pages, disk, rows};

@@ -1,5 +1,5 @@
 //! The receiver's side of a pull session. It merges each page and waits until it is durable. Only at the end does it add `sender_seen`, the
-//! sender's seen clock at the start of the session, to its own (`docs/protocol.md#anti-entropy`).
+//! sender's seen clock at the start of the session, to its own (`docs/protocol/repair.md#anti-entropy`).
 //!
 //! ```text
 //! Pull ──▶ page, sender_seen, session ──▶ merge, durable ──▶ PullMore ──▶ page ──▶ … ──▶ last page ──▶ join sender_seen

@@ -1,5 +1,5 @@
 //! The sender's side of a pull session. The sender snapshots its seen clock and frontier, and waits until both are durable. Then it sends,
-//! page by page, every record with a write that the receiver has not seen (`docs/protocol.md#anti-entropy`).
+//! page by page, every record with a write that the receiver has not seen (`docs/protocol/repair.md#anti-entropy`).
 //!
 //! Each page holds the records' current state. That suffices, because a newer state of a record covers the writes of an older one. But no
 //! record may be *removed* while a session is open: see [`Replica::is_serving_session`].

@@ -1,5 +1,5 @@
 //! Finds the values that another region has deleted and forgotten while it was not waiting for this one: after a park, or after this region
-//! was restored from old disks (`docs/protocol.md#parking`).
+//! was restored from old disks (`docs/protocol/regions.md#parking`).
 //!
 //! The home lists its siblings below the other region's frontier. Every home there has seen them, so a sibling that they lack was deleted or
 //! overwritten.

@@ -1,5 +1,5 @@
 //! Audits: compares this node's Merkle trees with those of the other homes, and repairs the keys that differ (the paper, 4.7;
-//! `docs/protocol.md#anti-entropy`).
+//! `docs/protocol/repair.md#anti-entropy`).
 //!
 //! ```text
 //! roots     every few minutes, each shard sends each peer the root hashes of their shared partitions, in one small

@@ -1,4 +1,4 @@
-//! FLUSHDB and FLUSHALL. They work partition by partition (`docs/protocol.md#flushes`).
+//! FLUSHDB and FLUSHALL. They work partition by partition (`docs/protocol/deletes.md#flushes`).
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
