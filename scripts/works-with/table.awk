@@ -21,7 +21,7 @@ $1 == "differs" { differs_list[$2] = add(differs_list[$2], form == "json" ? quot
 END {
   if (form == "text" && count) printf "%-" width "s  %-8s %-9s %s\n", "library", "version", "works", "needs a command that Gramme lacks"
   if (form == "json") printf "["
-  if (form == "markdown") print "| library | version | works |\n|---|---|---|"
+  if (form == "markdown") print "| library | version |\n|---|---|"
   for (i = 1; i <= count; i++) {
     l = libraries[i]
     if (form == "text") {
@@ -32,7 +32,7 @@ END {
       printf "%s{\"library\":%s,\"version\":%s,\"works\":[%s],\"needs\":[%s],\"differs\":[%s]}", (i > 1 ? ",\n " : ""),
         quoted(l), quoted(versions[l]), works_list[l], needs_list[l], differs_list[l]
     if (form == "markdown")
-      print "| " l " | " versions[l] " | " works_list[l] (needs_list[l] ? ". Needs a missing command: " needs_list[l] : "") " |"
+      print "| " l (needs_list[l] ? ". Needs a missing command: " needs_list[l] : "") " | " versions[l] " |"
   }
   if (form == "json") print "]"
 }
