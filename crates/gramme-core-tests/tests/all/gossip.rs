@@ -246,3 +246,17 @@ fn names_of_users_are_plain() {
     }
     assert!(!is_user_name(&"x".repeat(USER_NAME_BYTES_MAX + 1)));
 }
+
+#[test]
+fn the_manual_has_the_table_of_format_levels() {
+    use gramme_core::gossip::level::{Feature, LEVEL};
+    let row = |level| {
+        let features = Feature::ALL.iter().filter(|feature| feature.level() == level);
+        format!("| {level} | {} |\n", Vec::from_iter(features.map(|feature| feature.summary())).join("; "))
+    };
+    let table = String::from_iter((1..=LEVEL).map(row));
+    assert!(
+        include_str!("../../../../docs/upgrade.md").contains(&table),
+        "docs/upgrade.md should have:\n\n{table}"
+    );
+}

@@ -3,13 +3,13 @@
 use alloc::format;
 use alloc::string::String;
 
-/// Each row has a feature, its level, and the end of a sentence that begins with "older releases".
+/// Each row has a feature, its level, the end of a sentence that begins with "older releases", and its entry in `docs/upgrade.md`.
 macro_rules! features {
-    ($($(#[$doc:meta])* $feature:ident: $level:literal, $obstacle:literal;)*) => {
+    ($($feature:ident: $level:literal, $obstacle:literal, $summary:literal;)*) => {
         /// Something that a cluster may use only from some level on.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Feature {
-            $($(#[$doc])* $feature,)*
+            $(#[doc = concat!("Older releases ", $obstacle, ".")] $feature,)*
         }
 
         impl Feature {
@@ -19,6 +19,13 @@ macro_rules! features {
             pub const fn level(self) -> u32 {
                 match self {
                     $(Feature::$feature => $level,)*
+                }
+            }
+
+            /// What it enables, in Markdown.
+            pub const fn summary(self) -> &'static str {
+                match self {
+                    $(Feature::$feature => $summary,)*
                 }
             }
 
@@ -32,48 +39,48 @@ macro_rules! features {
 }
 
 features! {
-    /// A cluster can have users.
-    Users: 1, "have no users";
-    /// Clients can increment counters.
-    Counters: 2, "cannot read counters and collections";
-    /// Streams can have consumer groups.
-    Groups: 3, "cannot read the groups and counters of a stream";
-    /// Clients can add to HyperLogLogs.
-    HyperLogLogs: 3, "cannot merge HyperLogLogs";
-    /// Clients can subscribe to keyspace notifications.
-    Notifications: 3, "have no keyspace notifications";
-    /// Buckets can evict keys.
-    Eviction: 3, "cannot evict keys";
-    /// N can change.
-    Copies: 3, "cannot change N";
-    /// A ring change can go on without absent members.
-    Skipping: 3, "cannot change the ring without absent members";
-    /// A ring can grow beyond 256 members ([`crate::layout::size`]).
-    LargeRings: 3, "cannot read the layout of a large ring";
-    /// A cluster can be linked with other regions.
-    Regions: 3, "know no regions";
-    /// All commands work. Later levels only change how concurrent writes merge.
-    AllCommands: 3, "lack some commands";
-    /// Records say when their TTL changed, and which increments of an element were removed.
-    Lifetimes: 4, "cannot merge this value";
-    /// The removal of a user or a token beats a concurrent edit, and users can have `backup` and `no-scripts`.
-    UserEdits: 4, "cannot merge edits of users";
-    /// All nodes can read the cluster file of a [rotation](crate::secrets).
-    Rotation: 4, "cannot rotate the secret";
-    /// Caches remove tombstones without an absent home, and ask other regions which keys they use.
-    CacheFrontiers: 4, "cannot remove a cache's tombstones without an absent home";
-    /// Homes flush whole partitions, create keys in batches, and send large pages to other regions.
-    BulkWrites: 4, "cannot write in bulk";
-    /// Buckets can be strict.
-    Strict: 4, "have no strict buckets";
-    /// A bucket can have a change feed.
-    Feed: 4, "have no change feed";
-    /// The fields of a hash can have TTLs.
-    FieldTtls: 4, "cannot read the TTLs of fields";
-    /// All nodes report their changes to those whose clients cache keys.
-    Tracking: 4, "do not report their changes";
-    /// WATCH ignores writes that change nothing, and doors count the subscribers for a script's PUBLISH.
-    NoOps: 4, "count writes that change nothing";
+    Users: 1, "have no users",
+        "[users](users.md)";
+    Counters: 2, "cannot read counters and collections",
+        "[counters](redis.md#counters), [collections](redis.md#collections)";
+    Groups: 3, "cannot read the groups and counters of a stream",
+        "[consumer groups](redis.md#consumer-groups), XSETID, the counters of XINFO STREAM";
+    HyperLogLogs: 3, "cannot merge HyperLogLogs",
+        "PFADD, PFMERGE";
+    Notifications: 3, "have no keyspace notifications",
+        "[keyspace notifications](notifications.md)";
+    Eviction: 3, "cannot evict keys",
+        "[eviction](caches.md)";
+    Copies: 3, "cannot change N",
+        "[changing N](membership.md#changing-n)";
+    Skipping: 3, "cannot change the ring without absent members",
+        "ring changes that skip [members that are down](membership.md#members-that-are-down)";
+    LargeRings: 3, "cannot read the layout of a large ring",
+        "[more than 256 members](sizing.md#nodes)";
+    Regions: 3, "know no regions",
+        "[regions](regions.md)";
+    AllCommands: 3, "lack some commands",
+        "all other commands";
+    Lifetimes: 4, "cannot merge this value",
+        "merges that respect [TTL changes](protocol/data-types.md#ttls) and removals, [ETags](http.md#conditions) that change on expiry";
+    UserEdits: 4, "cannot merge edits of users",
+        "[removals of users and tokens](users.md#rotating-a-token) that beat concurrent edits, `backup` and `no-scripts`";
+    Rotation: 4, "cannot rotate the secret",
+        "[rotating the cluster secret](three-machines.md#rotate-the-cluster-secret)";
+    CacheFrontiers: 4, "cannot remove a cache's tombstones without an absent home",
+        "[caches that survive an absent node](caches.md#while-a-node-is-away)";
+    BulkWrites: 4, "cannot write in bulk",
+        "[flushes without tombstones](protocol/deletes.md#flushes), restores and imports in batches";
+    Strict: 4, "have no strict buckets",
+        "[strict buckets](strict.md)";
+    Feed: 4, "have no change feed",
+        "the [change feed](feed.md)";
+    FieldTtls: 4, "cannot read the TTLs of fields",
+        "the [TTLs of fields](redis.md#ttls-of-fields)";
+    Tracking: 4, "do not report their changes",
+        "[client-side caches](client-caches.md)";
+    NoOps: 4, "count writes that change nothing",
+        "WATCH that ignores writes which change nothing";
 }
 
 impl Feature {
