@@ -14,6 +14,7 @@ pub(crate) mod door;
 pub(crate) mod executor;
 mod failover;
 mod mailbox;
+mod next;
 mod primary;
 mod send;
 

@@ -25,6 +25,7 @@ use super::send::send_to_partition;
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::transact::Transactor;
+use crate::transact::next::Next;
 use gramme_commands::round::{Route, is_put_back, route};
 use gramme_core::limits::{ROUND_MS, RUN_RESENT_BYTES_MAX, SCRIPT_MS, SCRIPT_SENT_BYTES_MAX, elements_ms};
 use gramme_core::locks::Address;
@@ -136,11 +137,15 @@ impl Submission<'_> {
             match event {
                 RunUpdate::Ran(Ok(ran)) if ran.end == End::NeedsScripts => with_scripts = true,
                 RunUpdate::Ran(Ok(ran)) => return Ok(ran),
-                RunUpdate::Ran(Err(failure)) => match failure.reason {
-                    _ if is_claimed => return Err(*failure),
-                    Reason::Locked => {}
-                    Reason::WrongNode if executor != self.node.id() => avoided.push(executor),
-                    _ => return Err(*failure),
+                RunUpdate::Ran(Err(failure)) if is_claimed => return Err(*failure),
+                RunUpdate::Ran(Err(failure)) => match Next::from_executor(failure) {
+                    Next::Resend(_) | Next::RunInRound(_) => {}
+                    Next::Fail(failure)
+                        if failure.reason == Reason::WrongNode && executor != self.node.id() =>
+                    {
+                        avoided.push(executor)
+                    }
+                    Next::Fail(failure) => return Err(*failure),
                 },
                 RunUpdate::Lost | RunUpdate::TimedOut if is_claimed => {
                     return Err(Failure::maybe_applied(Reason::Unavailable));
@@ -305,7 +310,8 @@ pub(super) fn ran(node: &Transactor, from: Address, id: u64, ticket: u64, result
         let is_left_to_door = match &result {
             Ok(ran) => is_finishing && ran.replies != accepted.ran.replies,
             Err(failure) => {
-                failure.outcome == Outcome::MaybeApplied && (is_finishing || failure.reason == Reason::Locked)
+                let is_resend = matches!(Next::from_executor(failure.clone()), Next::Resend(_));
+                failure.outcome == Outcome::MaybeApplied && (is_finishing || is_resend)
             }
         };
         if is_left_to_door && finish::start(node, submitted) {

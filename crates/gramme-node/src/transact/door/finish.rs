@@ -8,6 +8,8 @@ use crate::transact::Transactor;
 use crate::transact::executor::committer::{Committer, Receipts, add_receipt};
 use crate::transact::failover::votes;
 use crate::transact::mailbox::Mailbox;
+use crate::transact::next::Next;
+use gramme_core::Outcome;
 use gramme_core::locks::Owner;
 use gramme_wire::transact::{Proposal, Vote};
 use gramme_wire::{Failure, Reason};
@@ -44,7 +46,7 @@ async fn finish(
 ) -> Result<Receipts, Box<Failure>> {
     let (env, commit) = (&node.env, &proposal.commit);
     if votes::poll(node, proposal, Vote::Commit, made_after).await.ok_or_else(in_doubt)? == Vote::Abort {
-        return Err(Box::new(Failure::not_applied(Reason::Locked)));
+        return Err(Next::Resend(Outcome::NotApplied).into_wire());
     }
     if env.time_ms() >= commit.stamp.ms() + node.timeouts().resend_horizon().as_millis() as u64 {
         return Err(in_doubt());
@@ -53,8 +55,9 @@ async fn finish(
     let mut committer = Committer::resume(node, commit);
     committer.wait(mailbox).await;
     match committer.finish(&proposal.unsynced_reads).await {
-        Err(failure) if failure.reason == Reason::Locked => Err(in_doubt()),
-        result => result,
+        Ok(receipts) => Ok(receipts),
+        Err(Next::Fail(failure)) => Err(failure),
+        Err(Next::Resend(_) | Next::RunInRound(_)) => Err(in_doubt()),
     }
 }
 

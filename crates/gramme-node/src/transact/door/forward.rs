@@ -12,9 +12,10 @@ use crate::request::{Get, Restore};
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::unless_lost;
 use crate::transact::failover::deposed;
+use crate::transact::next::Next;
 use gramme_core::bucket::Level;
 use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
-use gramme_core::{Dot, Frontier, Key, NodeId, PartitionId};
+use gramme_core::{Dot, Frontier, Key, NodeId, Outcome, PartitionId};
 use gramme_wire::transact::Receipt;
 use gramme_wire::{Failure, PeerReply, PeerRequest, Put, Reason};
 use std::cell::Cell;
@@ -29,12 +30,12 @@ pub(in crate::transact) async fn forward(
     put: &Put,
     arrival: Arrival,
     deadline: Mono,
-) -> Result<Receipt, Failure> {
+) -> Result<Receipt, Next> {
     if node.may_have_waited(arrival) {
-        return Err(Failure::not_applied(Reason::Frozen));
+        return Err(Next::after_direct_set(Failure::not_applied(Reason::Frozen)));
     }
     if deposed::notify(node, primary) {
-        return Err(Failure::not_applied(Reason::Locked));
+        return Err(Next::RunInRound(Outcome::NotApplied));
     }
     let depositions = deposed::count(node, primary);
     // The primary must not start the write after this node has given up on it, or it would hide later writes.
@@ -50,16 +51,18 @@ pub(in crate::transact) async fn forward(
             let timeout = OWN_COPY_TIMEOUT_MIN.max(node.env.now().since(sent_at));
             let receipt = await_second_copy(node, partition, &put.key, dot, timeout, deadline).await;
             if deposed::count(node, primary) == depositions {
-                receipt
+                Ok(receipt?)
             } else {
-                Err(Failure::maybe_applied(Reason::Locked))
+                Err(Next::RunInRound(Outcome::MaybeApplied))
             }
         }
-        Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Forward { result }))) => {
-            result.map(|done| Receipt::new(partition, &done)).map_err(|failure| *failure)
+        Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Forward { result }))) => result
+            .map(|done| Receipt::new(partition, &done))
+            .map_err(|failure| Next::after_direct_set(*failure)),
+        Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Refused { failure }))) => {
+            Err(Next::after_direct_set(*failure))
         }
-        Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Refused { failure }))) => Err(*failure),
-        Some(Step::Outcome(_, PeerOutcome::Unsent)) => Err(Failure::not_applied(Reason::Locked)),
+        Some(Step::Outcome(_, PeerOutcome::Unsent)) => Err(Next::RunInRound(Outcome::NotApplied)),
         _ => {
             drop(gather);
             Box::pin(finish_unanswered(node, partition, put)).await
@@ -68,16 +71,16 @@ pub(in crate::transact) async fn forward(
 }
 
 /// Completes a SET whose primary has not replied, if other clients may have seen it. Running it again would undo the writes that have built
-/// on it. Otherwise fails as `Locked`, so that the door runs it in a round.
-async fn finish_unanswered(node: &Transactor, partition: PartitionId, put: &Put) -> Result<Receipt, Failure> {
+/// on it.
+async fn finish_unanswered(node: &Transactor, partition: PartitionId, put: &Put) -> Result<Receipt, Next> {
     let env = &node.env;
     let get = Get { r: Some(Level::Quorum), ..Get::new(put.key.clone()) };
     let got = coordinate::get(node, partition, get, env.now() + node.timeouts().silence()).await;
-    let locked = || Failure::maybe_applied(Reason::Locked);
-    let record = got.map_err(|_| locked())?.record;
+    let run_again = || Next::RunInRound(Outcome::MaybeApplied);
+    let record = got.map_err(|_| run_again())?.record;
     let is_current = |dot| record.last_written().is_some_and(|last| last.dot == dot);
     let dot =
-        put.find_in(&record).filter(|&dot| dot == Dot::default() || is_current(dot)).ok_or_else(locked)?;
+        put.find_in(&record).filter(|&dot| dot == Dot::default() || is_current(dot)).ok_or_else(run_again)?;
     let (restore, deadline) =
         (Restore { key: put.key.clone(), record }, env.now() + node.timeouts().request());
     let acks =
@@ -147,7 +150,7 @@ pub(crate) async fn set_for_peer(
     let deadline = arrival.at + node.timeouts().request() + node.extra_time();
     let write = match begin_as_primary(node, partition, &put, arrival, deadline).await {
         Ok(write) => write,
-        Err(failure) => return respond(PeerReply::Forward { result: Err(Box::new(failure)) }),
+        Err(next) => return respond(PeerReply::Forward { result: Err(next.into_wire()) }),
     };
     let respond = Rc::new(Cell::new(Some(respond)));
     if let Some((dot, batch)) = write.completed_by(door) {

@@ -11,6 +11,7 @@ use crate::peers::Arrival;
 use crate::request::Get;
 use crate::transact::Transactor;
 use crate::transact::failover::deposed;
+use crate::transact::next::Next;
 use bytes::Bytes;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
 use gramme_core::record::checksum;
@@ -40,11 +41,8 @@ pub(crate) async fn get(
         match coordinate::get_string(node, partition, get, primary, deadline).await {
             Ok(_) if primary == Some(node.id()) && node.locks.resignations.get() != resignations => {}
             Ok(reply) => return Ok(reply),
-            // This node may have just started, and not have contacted enough homes yet. Fall back to a round, in which the primary reads
-            // the key.
-            Err(Failure { reason: Reason::Unproven(_), .. }) if primary.is_some() => {}
-            Err(failure) if failure.reason != Reason::Locked => return Err(failure),
-            Err(_) => {}
+            Err(failure) if Next::get_needs_round(&failure, primary.is_some()) => {}
+            Err(failure) => return Err(failure),
         }
     }
     let arrival = Arrival::from_here(node.env.now());
@@ -70,22 +68,22 @@ pub(crate) async fn set(
     put.request = RequestId::for_blind_set(node.env.random());
     let in_flight = node.track_in_flight();
     let result = match node.first_reachable(partition, &[]).filter(|&primary| primary != node.id()) {
-        _ if node.commands_region(put.key.bucket()).is_some() => Err(Failure::not_applied(Reason::Locked)),
+        _ if node.commands_region(put.key.bucket()).is_some() => Err(Next::RunInRound(Outcome::NotApplied)),
         None => match begin_as_primary(node, partition, &put, arrival, deadline).await {
-            Ok(write) => write.finish().await.map(|done| Receipt::new(partition, &done)),
-            Err(failure) => Err(failure),
+            Ok(write) => write
+                .finish()
+                .await
+                .map(|done| Receipt::new(partition, &done))
+                .map_err(Next::after_direct_set),
+            Err(next) => Err(next),
         },
         Some(primary) => Box::pin(forward(node, partition, primary, &put, arrival, deadline)).await,
     };
     drop(in_flight);
     let outcome = match result {
         Ok(receipt) => return Ok(Some(receipt)),
-        // The key is locked, another region runs the command, or the primary is lost, deposed or cannot store anything.
-        Err(failure) if matches!(failure.reason, Reason::Locked | Reason::ConditionFailed) => failure.outcome,
-        Err(failure) if failure.outcome == Outcome::NotApplied && failure.reason.retryable() => {
-            failure.outcome
-        }
-        Err(failure) => return Err(failure),
+        Err(Next::RunInRound(outcome) | Next::Resend(outcome)) => outcome,
+        Err(Next::Fail(failure)) => return Err(*failure),
     };
     // A first attempt that has not been replaced could return after a later SET, and win by its timestamp.
     let first_attempt = match (&put.op, outcome) {
@@ -128,7 +126,7 @@ pub(in crate::transact) async fn begin_as_primary<'n>(
     put: &Put,
     arrival: Arrival,
     deadline: Mono,
-) -> Result<PendingWrite<'n>, Failure> {
+) -> Result<PendingWrite<'n>, Next> {
     let lacks_quorum = || {
         let w = put.w.unwrap_or_else(|| node.settings(put.key.bucket()).w);
         coordinate::can_reach_w(node, partition, w).is_err()
@@ -137,9 +135,11 @@ pub(in crate::transact) async fn begin_as_primary<'n>(
         || !node.is_fit()
         || node.reach.borrow().has_silent_peers() && lacks_quorum()
     {
-        return Err(Failure::not_applied(Reason::Locked));
+        return Err(Next::RunInRound(Outcome::NotApplied));
     }
-    coordinate::begin_as_primary(node, partition, put, Origin::Client(arrival), deadline).await
+    coordinate::begin_as_primary(node, partition, put, Origin::Client(arrival), deadline)
+        .await
+        .map_err(Next::after_direct_set)
 }
 
 /// Builds a run with a single command on one key.

@@ -10,6 +10,7 @@ use crate::timeouts::REDIAL;
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::PROBE_AFTER;
 use crate::transact::mailbox::{Mail, Mailbox};
+use crate::transact::next::Next;
 use crate::transact::primary::apply::quorum_timeout;
 use crate::transact::primary::change_id;
 use crate::transact::send::{abandon, send_to_partition};
@@ -165,21 +166,19 @@ impl Committer {
     pub(in crate::transact) async fn finish(
         &mut self,
         unsynced_reads: &[(Key, Clock)],
-    ) -> Result<Receipts, Box<Failure>> {
+    ) -> Result<Receipts, Next> {
         self.stragglers.iter().for_each(|&shard| abandon(&self.node, shard, self.template.owner));
-        let mut failure = self.failures.last().map(|(_, failure)| (**failure).clone());
+        let outcome = if self.may_be_applied { Outcome::MaybeApplied } else { Outcome::NotApplied };
+        if let Some((_, failure)) = self.failures.last() {
+            return Err(Failure { outcome, ..(**failure).clone() }.into());
+        }
         // A round that has stored nothing can simply run again.
         if self.has_unconfirmed_reads
-            && failure.is_none()
             && !(self.may_be_applied && Box::pin(are_durable(&self.node, unsynced_reads)).await)
         {
-            failure = Some(Failure::not_applied(Reason::Locked));
+            return Err(Next::Resend(outcome));
         }
-        let outcome = if self.may_be_applied { Outcome::MaybeApplied } else { Outcome::NotApplied };
-        match failure {
-            None => Ok(std::mem::take(&mut self.receipts)),
-            Some(failure) => Err(Box::new(Failure { outcome, ..failure })),
-        }
+        Ok(std::mem::take(&mut self.receipts))
     }
 
     /// Returns the result of each change, after [`Committer::finish`] has failed.
@@ -202,7 +201,7 @@ impl Committer {
                             self.receipts.push((key, receipt));
                         }
                         Err(failure) if self.pending.get(&key).is_some_and(|sent| sent.to == from.node) => {
-                            self.handle_failure(&key, failure)
+                            self.handle_failure(&key, Retry::after(&failure), failure)
                         }
                         Err(_) => {}
                     }
@@ -239,17 +238,18 @@ impl Committer {
                 sent.lost_at.get_or_insert(now);
             }
             if sent.lost_at.is_some_and(|at| can_replace_primary(&node, &sent.change, now.since(at))) {
-                due.push((key.clone(), Reason::Locked));
+                due.push((key.clone(), Retry::Resend));
             } else if now.since(sent.at) >= timeout {
                 // A primary that is still reachable has probably missed the commit, and is asked once more. It holds the round's locks, so
                 // the next home could not take over.
                 let is_asked_again = sent.attempts == 1 && sent.lost_at.is_none();
                 self.stragglers.extend(is_asked_again.then_some(sent.change.primary));
-                due.push((key.clone(), if is_asked_again { Reason::Locked } else { Reason::WrongNode }));
+                due.push((key.clone(), if is_asked_again { Retry::Resend } else { Retry::AvoidPrimary }));
             }
         }
-        due.into_iter()
-            .for_each(|(key, reason)| self.handle_failure(&key, Box::new(Failure::maybe_applied(reason))));
+        due.into_iter().for_each(|(key, retry)| {
+            self.handle_failure(&key, retry, Box::new(Failure::maybe_applied(Reason::Unavailable)))
+        });
         if now.since(self.began) >= PROBE_AFTER {
             self.unsynced.iter().for_each(|primary| node.probe(primary.node));
         }
@@ -258,25 +258,17 @@ impl Committer {
     }
 
     /// Resends a failed change, if another attempt may succeed. Otherwise fails the commit.
-    fn handle_failure(&mut self, key: &Key, mut failure: Box<Failure>) {
+    fn handle_failure(&mut self, key: &Key, retry: Retry, mut failure: Box<Failure>) {
         let Some(mut sent) = self.pending.remove(key) else { return };
         let is_refused = failure.outcome == Outcome::NotApplied;
-        let is_primary_unfit = match failure.reason {
-            // The other homes have the write, so it is the primary's own disk that has timed out.
-            Reason::Unavailable => failure.needed > 0 && failure.acks.total() >= failure.needed,
-            Reason::Locked | Reason::Stale => false,
-            ref reason => reason.retryable(),
-        };
-        if is_primary_unfit {
+        if retry == Retry::AvoidPrimary {
             self.avoided.add(sent.to);
         }
-        let is_transient = matches!(failure.reason, Reason::Locked | Reason::Stale)
-            || is_refused && failure.reason == Reason::Unavailable;
         let (to, insist) = self.avoided.choose_primary(&self.node, sent.change.partition);
         sent.is_fresh &= is_refused;
         self.may_be_applied |= !sent.is_fresh;
         let is_safe = sent.is_fresh || change_id::may_resend(&self.node, &sent.change);
-        let may_retry = (is_primary_unfit || is_transient) && sent.attempts < ATTEMPTS_MAX && is_safe;
+        let may_retry = retry != Retry::Never && sent.attempts < ATTEMPTS_MAX && is_safe;
         if may_retry && self.resend(&sent.change, to, insist.max(TakeoverPolicy::IfFit)) {
             let (at, attempts) = (self.node.env.now(), sent.attempts + 1);
             self.pending.insert(key.clone(), Sent { to, at, attempts, lost_at: None, ..sent });
@@ -299,6 +291,30 @@ impl Committer {
             Transact::Commit(again),
             self.node.env.now() + self.timeout,
         )
+    }
+}
+
+/// Where a change goes after an attempt has failed.
+#[derive(Clone, Copy, PartialEq)]
+enum Retry {
+    /// To the node that is the primary by now, which may be the same.
+    Resend,
+    AvoidPrimary,
+    Never,
+}
+
+impl Retry {
+    fn after(failure: &Failure) -> Retry {
+        match &failure.reason {
+            // The other homes have the write, so it is the primary's own disk that has timed out.
+            Reason::Unavailable if failure.needed > 0 && failure.acks.total() >= failure.needed => {
+                Retry::AvoidPrimary
+            }
+            Reason::Unavailable if failure.outcome != Outcome::NotApplied => Retry::Never,
+            Reason::Unavailable | Reason::Locked | Reason::Stale => Retry::Resend,
+            reason if reason.retryable() => Retry::AvoidPrimary,
+            _ => Retry::Never,
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use super::state::{ClaimState, Job, QueueName};
 use crate::env::Mono;
 use crate::shard::Layer;
 use crate::transact::Transactor;
+use crate::transact::next::Next;
 use crate::transact::send::send;
 use gramme_commands::round::Program;
 use gramme_core::bucket::Level;
@@ -113,14 +114,15 @@ pub(in crate::transact) fn leave(node: &Transactor, name: QueueName) {
 }
 
 /// Ends a job, and sends its result to the door.
-pub(super) fn finish_job(node: &Transactor, job: Job, result: Result<Ran, Box<Failure>>) {
+pub(super) fn finish_job(node: &Transactor, job: Job, result: Result<Ran, Next>) {
     let Job { door, id, ticket, claim, .. } = job;
     node.executor.remote_jobs.borrow_mut().remove(&(door, id));
     let outcome = match &result {
         Ok(_) if claim != ClaimState::None => Outcome::MaybeApplied,
         Ok(_) => Outcome::NotApplied,
-        Err(failure) => failure.outcome,
+        Err(next) => next.outcome(),
     };
+    let result = result.map_err(Next::into_wire);
     if !send(node, door, Transact::Ran { id, ticket, result }) {
         // A shorter message may still fit in the send queue.
         let failure = Failure { outcome, ..Failure::not_applied(Reason::Overloaded) };
@@ -129,9 +131,14 @@ pub(super) fn finish_job(node: &Transactor, job: Job, result: Result<Ran, Box<Fa
     node.leave();
 }
 
-/// Fails a job that has changed nothing. On [`Reason::Locked`], its door resends it.
+/// Fails a job that has changed nothing.
 pub(in crate::transact) fn refuse(node: &Transactor, job: Job, reason: Reason) {
-    finish_job(node, job, Err(Box::new(Failure::not_applied(reason))));
+    finish_job(node, job, Err(Failure::not_applied(reason).into()));
+}
+
+/// Has the door resend a job that has changed nothing.
+pub(super) fn hand_back(node: &Transactor, job: Job) {
+    finish_job(node, job, Err(Next::Resend(Outcome::NotApplied)));
 }
 
 /// The bytes that each word of a command counts toward a round's input limit, in addition to its length.

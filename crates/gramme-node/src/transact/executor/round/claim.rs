@@ -85,7 +85,7 @@ impl Round {
                 }
                 claim => claim == ClaimState::Denied,
             };
-            self.jobs.extract_if(.., is_lost).for_each(|job| queue::refuse(node, job, Reason::Locked));
+            self.jobs.extract_if(.., is_lost).for_each(|job| queue::hand_back(node, job));
             if self.jobs.is_empty() {
                 return Err(Abort::Retry);
             }

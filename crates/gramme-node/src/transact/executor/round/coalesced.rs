@@ -7,6 +7,7 @@ use crate::transact::Transactor;
 use crate::transact::executor::coalesce::key_of;
 use crate::transact::executor::committer::{Receipts, ResultsByKey};
 use crate::transact::executor::state::{Job, QueueName, Turn};
+use crate::transact::next::Next;
 use gramme_core::{Key, Outcome};
 use gramme_wire::transact::DoorCopy;
 use gramme_wire::{Failure, Reason};
@@ -60,15 +61,15 @@ impl Round {
     }
 
     /// Returns the result of a job's own change, in a commit that has failed for some key. A job without a change runs again.
-    pub(super) fn own_result(&self, job: &Job, results: &mut ResultsByKey) -> Result<Receipts, Box<Failure>> {
+    pub(super) fn own_result(&self, job: &Job, results: &mut ResultsByKey) -> Result<Receipts, Next> {
         match key_of(job).and_then(|key| results.remove_entry(key)) {
             Some((key, Ok(receipt))) => Ok(vec![(key, receipt)]),
             // The proposal cannot be withdrawn for one key, so the doors may still finish it.
             Some((_, Err(failure))) if self.attempt.proposal.is_some() => {
-                Err(Box::new(Failure { outcome: Outcome::MaybeApplied, ..*failure }))
+                Err(Next::Fail(failure).with_outcome(Outcome::MaybeApplied))
             }
-            Some((_, Err(failure))) => Err(failure),
-            None => Err(Box::new(Failure::not_applied(Reason::Locked))),
+            Some((_, Err(failure))) => Err(Next::Fail(failure)),
+            None => Err(Next::Resend(Outcome::NotApplied)),
         }
     }
 }

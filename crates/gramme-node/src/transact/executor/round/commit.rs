@@ -6,6 +6,7 @@ use crate::transact::announce_work;
 use crate::transact::executor::coalesce::key_of;
 use crate::transact::executor::committer::{Committer, Receipts, ResultsByKey};
 use crate::transact::executor::queue;
+use crate::transact::next::Next;
 use crate::transact::primary::apply::bulk_ms;
 use crate::transact::send::is_long_work;
 use gramme_commands::Replaces;
@@ -56,11 +57,11 @@ impl Round {
         let publishing = (!executed.messages.is_empty()).then(|| self.line_up_to_publish());
         let (mut result, mut by_key) = self.store(plan).await;
         // As long as a door can finish the proposal, the changes may yet be applied.
-        if let Err(failure) = &mut result
-            && failure.outcome == Outcome::NotApplied
+        if let Err(next) = &mut result
+            && next.outcome() == Outcome::NotApplied
             && !self.withdraw().await
         {
-            failure.outcome = Outcome::MaybeApplied;
+            *next = next.with_outcome(Outcome::MaybeApplied);
         }
         if let Some((earlier, _done)) = publishing {
             if let Some(earlier) = earlier {
@@ -172,7 +173,7 @@ impl Round {
     async fn store(
         &mut self,
         Plan { mut commit, unsynced_reads, work_ms }: Plan,
-    ) -> (Result<Receipts, Box<Failure>>, Option<ResultsByKey>) {
+    ) -> (Result<Receipts, Next>, Option<ResultsByKey>) {
         let changes = std::mem::take(&mut commit.changes);
         let parts = split_into_parts(&changes);
         let part_ms = work_ms + parts.iter().map(|part| bulk_ms(part)).max().unwrap_or(0);
@@ -190,7 +191,7 @@ impl Round {
         if self.placement != Placement::Shard {
             self.node.env.discard(changes);
         }
-        let is_partial = result.as_ref().is_err_and(|failure| failure.outcome != Outcome::NotApplied);
+        let is_partial = result.as_ref().is_err_and(|next| next.outcome() != Outcome::NotApplied);
         (result, (self.is_coalesced && is_partial).then(|| committer.into_results_by_key()))
     }
 

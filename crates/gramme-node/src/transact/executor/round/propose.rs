@@ -12,6 +12,7 @@ use crate::transact::executor::queue;
 use crate::transact::executor::state::{ClaimState, Job};
 use crate::transact::failover::votes;
 use crate::transact::mailbox::Mail;
+use crate::transact::next::Next;
 use crate::transact::send::send;
 use gramme_commands::round::{Executed, Finished, Outcome};
 use gramme_core::limits::KEPT_COMMIT_BYTES_MAX;
@@ -69,7 +70,7 @@ impl Round {
         }
         // Their doors resend them, so a ticket never appears in two proposals.
         for job in self.jobs.extract_if(.., |job| job.claim == ClaimState::Proposed) {
-            queue::refuse(&self.node, job, Reason::Locked);
+            queue::hand_back(&self.node, job);
         }
         Decision::Restart
     }
@@ -142,12 +143,12 @@ impl Round {
         self.note_late_grants();
         self.attempt.contacts.clear();
         for job in std::mem::take(&mut self.jobs) {
-            let failure = match job.claim {
-                ClaimState::None => Failure::not_applied(Reason::Locked),
-                ClaimState::Proposed => Failure::maybe_applied(Reason::Locked),
-                _ => Failure::maybe_applied(Reason::Unavailable),
+            let next = match job.claim {
+                ClaimState::None => Next::Resend(gramme_core::Outcome::NotApplied),
+                ClaimState::Proposed => Next::Resend(gramme_core::Outcome::MaybeApplied),
+                _ => Failure::maybe_applied(Reason::Unavailable).into(),
             };
-            queue::finish_job(&self.node, job, Err(Box::new(failure)));
+            queue::finish_job(&self.node, job, Err(next));
         }
         self.end();
     }

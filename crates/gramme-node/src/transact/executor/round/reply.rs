@@ -3,39 +3,35 @@
 use crate::transact::Transactor;
 use crate::transact::executor::committer::{Receipts, add_receipt};
 use crate::transact::executor::state::Job;
+use crate::transact::next::Next;
 use gramme_commands::round::Finished;
 use gramme_core::gossip::level::Feature;
 use gramme_core::{Key, Outcome};
+use gramme_wire::Failure;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Ran, Receipt};
-use gramme_wire::{Failure, Reason};
 
 /// Builds the result to send to a job's door.
 pub(super) fn job_result(
     node: &Transactor,
     job: &Job,
     finished: Finished,
-    stored: &Result<Receipts, Box<Failure>>,
+    stored: &Result<Receipts, Next>,
     is_shared: bool,
-) -> Result<Ran, Box<Failure>> {
-    let Finished { result, writers, .. } = finished;
+) -> Result<Ran, Next> {
+    let (result, writers) = (finished.result.map_err(Next::Fail), finished.writers);
     let failure = match stored {
         Ok(_) if writers.is_empty() => return result,
         Ok(all) => return result.map(|ran| with_receipts(node, ran, job, all, is_shared)),
-        Err(failure) => failure,
+        Err(next) if writers.is_empty() || next.outcome() == Outcome::NotApplied => {
+            return Err(next.with_outcome(Outcome::NotApplied));
+        }
+        Err(next) => next.clone().give_up(),
     };
-    let unchanged = Box::new(Failure { outcome: Outcome::NotApplied, ..(**failure).clone() });
-    if writers.is_empty() || failure.outcome == Outcome::NotApplied {
-        return Err(unchanged);
-    }
-    let mut failure = failure.clone();
-    if failure.reason == Reason::Locked {
-        failure.reason = Reason::Unavailable;
-    }
     let mut ran = result?;
     if job.program.run().is_multi || ran.replies.len() == 1 && ran.end == gramme_wire::transact::End::Complete
     {
-        return Err(failure);
+        return Err(Next::Fail(failure));
     }
     // The other replies of a pipeline may reflect these uncertain writes, so they fail too.
     let unchanged = Box::new(Failure { outcome: Outcome::NotApplied, ..(*failure).clone() });
