@@ -2,20 +2,24 @@
 //! calls.
 //!
 //! ```text
-//! admit   makes the requests of clients wait for their turn
-//! events  handles incoming events, and runs the shard's heartbeat
-//! regions serves requests from other regions
-//! relay   forwards messages around a broken link, and switches between paths
-//! serve   serves requests from peers
-//! sizes   reports the sizes of a partition's buckets
-//! status  reports the state of the shard to administrators
-//! strict  dispatches the calls that concern strict buckets
-//! admin   dispatches the calls that concern the cluster
+//! admin      dispatches the calls that concern the cluster
+//! admit      makes the requests of clients wait for their turn
+//! data       dispatches the calls for ordinary buckets
+//! events     handles incoming events, and runs the shard's heartbeat
+//! properties says for every request how to treat it
+//! regions    serves requests from other regions
+//! relay      forwards messages around a broken link, and switches between paths
+//! serve      serves requests from peers
+//! sizes      reports the sizes of a partition's buckets
+//! status     reports the state of the shard to administrators
+//! strict     dispatches the calls that concern strict buckets
 //! ```
 
 mod admin;
 mod admit;
+mod data;
 mod events;
+mod properties;
 mod regions;
 mod relay;
 mod serve;
@@ -27,22 +31,21 @@ use crate::coordinate::{self, Coordinator};
 use crate::data_state::DataState;
 use crate::env::{Env, Mono};
 use crate::heal::Healer;
-use crate::heal::regions::requests;
 use crate::heal::trees;
 use crate::heal::{closing, exchange, handoff, hint_holders, merge_siblings, reclaim, repair_row};
 use crate::peers::{Arrival, Once};
-use crate::request::{Call, ClientState, Request, Response};
+use crate::request::{Call, ClientState, Response};
 use crate::ring::Membership;
 use crate::ring::{cluster_gossip, install, leave, lost_votes, startup, steps, strict_buckets};
 use crate::ring::{notifications, upgrade, users, votes};
 use crate::shard::{Layer, Options, Shard, layer};
 use crate::strict::Strict;
 use crate::transact::{self, Popped, Transactor};
-use gramme_core::bucket::Level;
-use gramme_core::{Key, PartitionId};
+use gramme_core::PartitionId;
 use gramme_storage::EngineError;
 use gramme_wire::transact::{Ran, Run};
 use gramme_wire::{Failure, PeerReply, Put};
+use properties::{BULK, DATA, GROWS, LONG_POLL, Properties, Scope};
 use std::cell::RefCell;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -134,126 +137,26 @@ impl Node {
     }
 
     async fn dispatch_call(&self, call: Call) -> Result<Response, Failure> {
-        let (_permit, arrival, deadline) = self.admit_call(&call).await.map_err(Failure::not_applied)?;
-        if strict::is_concerned(self, &call.request) {
-            return Box::pin(strict::dispatch(self, call, arrival, deadline)).await;
-        }
-        let _ordinary = strict::delay_conversions(self, &call.request);
-        let is_write = matches!(
-            call.request,
-            Request::Put(_) | Request::SetString(_) | Request::Restore(_) | Request::RestoreNew(_)
-        );
-        if is_write && self.eviction.is_enabled() {
-            let key = if let Request::Put(put) | Request::SetString(put) = &call.request {
-                Some(&put.key)
-            } else {
-                None
+        let properties = Properties::of_call(&call.request);
+        let (_permit, arrival, deadline) =
+            self.admit_call(&call, properties).await.map_err(Failure::not_applied)?;
+        let _ordinary = match strict::route(self, properties.scope) {
+            Route::Strict(_) => return Box::pin(strict::dispatch(self, call, arrival, deadline)).await,
+            Route::Ordinary(buckets) => {
+                (properties.has(DATA) && !properties.has(LONG_POLL)).then_some(buckets)
+            }
+        };
+        if properties.has(GROWS) && self.eviction.is_enabled() {
+            let key = match properties.scope {
+                Scope::Key(key) if !properties.has(BULK) => Some(key),
+                _ => None,
             };
             let is_cache = key.is_some_and(|key| self.is_cache(key.bucket()));
             if self.must_wait_for_eviction(is_cache, key) {
                 Box::pin(self.wait_for_eviction(is_cache, key, deadline)).await;
             }
         }
-        Ok(match call.request {
-            Request::Replicate(key, dot) => {
-                Box::pin(requests::replicate(self, key, dot, call.regions, deadline)).await?;
-                Response::Replicated
-            }
-            Request::Get(get) => {
-                let _counted = self.track_in_flight();
-                let partition = call.partition.unwrap_or_else(|| self.partition_of(&get.key));
-                Response::Got(Box::new(match self.has_regions() {
-                    true => Box::pin(requests::get(self, partition, get, deadline)).await?,
-                    false => coordinate::get(self, partition, get, deadline).await?,
-                }))
-            }
-            Request::Put(put) => {
-                let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));
-                let key = self.has_regions().then(|| put.key.clone());
-                let mut done = coordinate::put(self, partition, *put, arrival, deadline).await?;
-                if let Some(key) = key.filter(|key| self.regions_needed(key, call.regions) > 0) {
-                    done.regions =
-                        Box::pin(requests::replicate(self, key, done.dot, call.regions, deadline)).await?;
-                }
-                Response::Done(Box::new(done))
-            }
-            Request::GetString(get) => {
-                let partition = call.partition.unwrap_or_else(|| self.partition_of(&get.key));
-                Response::Reply(match self.has_regions() {
-                    true => Box::pin(regions::get_string(self, partition, get, deadline)).await?,
-                    false => transact::get(self, partition, get, deadline).await?,
-                })
-            }
-            Request::SetString(put) => {
-                let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));
-                let key = (self.regions_needed(&put.key, None) > 0).then(|| put.key.clone());
-                let receipt = transact::set(self, partition, *put, arrival, deadline).await?;
-                if let Some(key) = key {
-                    let dot = receipt.map(|receipt| receipt.last_dot()).unwrap_or_default();
-                    Box::pin(requests::replicate(self, key, dot, None, deadline)).await?;
-                }
-                Response::Stored(receipt)
-            }
-            Request::Run(run) => Response::Ran(Box::new(self.submit(*run, call.client).await?)),
-            Request::Confirm(receipt, wanted) => {
-                Response::Confirmed(Box::pin(coordinate::confirm(self, receipt, wanted, deadline)).await)
-            }
-            Request::List(page) => {
-                let listed =
-                    self.task("list", async move |node| coordinate::list(node, page, deadline).await);
-                Response::Listed(listed.await?)
-            }
-            Request::Feed(call) => Response::Fed(Box::new(Box::pin(crate::feed::read(self, *call)).await?)),
-            Request::Copy(page) => {
-                let copied = self.task("copy", async move |node| {
-                    coordinate::copy(node, page, Level::Quorum, deadline).await
-                });
-                Response::Copied(copied.await?)
-            }
-            Request::Flush(partition, bucket) => {
-                let flush =
-                    async move |node: &Node| coordinate::flush(node, partition, &bucket, arrival).await;
-                Response::Flushed(self.task("flush", flush).await?)
-            }
-            Request::Create(puts) => {
-                let create =
-                    async move |node: &Node| Ok(coordinate::create(node, puts, arrival, deadline).await);
-                Response::Created(self.task("create", create).await?)
-            }
-            Request::Watch(key, tag) => {
-                let partition = self.partition_of(&key);
-                Response::Watched(coordinate::watch(self, partition, &key, tag, deadline).await)
-            }
-            Request::Restore(restore) => {
-                self.note_restore(&restore.key);
-                let restored =
-                    async move |node: &Node| coordinate::restore_saved(node, *restore, deadline).await;
-                Response::Restored(self.task("restore", restored).await?)
-            }
-            Request::RestoreNew(records) => {
-                records.iter().for_each(|pulled| self.note_restore(&pulled.key));
-                let restore =
-                    async move |node: &Node| Ok(coordinate::restore_new(node, records, deadline).await);
-                Response::RestoredNew(self.task("restore", restore).await?)
-            }
-            Request::RestoreStrict(rows) => {
-                let restore = async move |node: &Node| crate::strict::restore(node, *rows, deadline).await;
-                Response::RestoredStrict(self.task("restore", restore).await?)
-            }
-            Request::MarkRestored(bucket, rows) => {
-                let mark = async move |node: &Node| crate::strict::mark_restored(node, &bucket, &rows).await;
-                self.task("restore", mark).await.map(|()| Response::Marked)?
-            }
-            Request::Locate(key) => Response::Located(coordinate::locate(self, key, deadline).await),
-            Request::Sizes(partition) => Response::Sizes(self.partition_sizes(partition)),
-            Request::RandomKey(partition, bucket) => Response::RandomKey(self.random_key(partition, &bucket)),
-            Request::Bucket(name) => Response::Bucket(self.settings(&name)),
-            request => Box::pin(self.administer(request, deadline)).await?,
-        })
-    }
-
-    fn note_restore(&self, key: &Key) {
-        self.holes.note_restore(self.partition_of(key), self.env.now());
+        self.dispatch(call, arrival, deadline).await
     }
 
     /// Submits a run of Redis commands for a client of this shard.
@@ -261,9 +164,9 @@ impl Node {
         let node = self.clone();
         Box::pin(async move {
             let (_permit, arrival) = node.admit_run(&run, &client).await.map_err(Failure::not_applied)?;
-            match strict::route(&node, &run) {
+            match strict::route(&node, Scope::Run(&run)) {
                 Route::Strict(bucket) => {
-                    Ok(Box::pin(crate::strict::run(&node, bucket, run, arrival)).await?.0)
+                    Ok(Box::pin(crate::strict::run(&node, &bucket, run, arrival)).await?.0)
                 }
                 Route::Ordinary(_ordinary) => transact::submit(&node, run, arrival, None).await,
             }
@@ -275,8 +178,8 @@ impl Node {
         let (node, run) = (self.clone(), Run { is_blocking: true, ..run });
         Box::pin(async move {
             let (_permit, arrival) = node.admit_run(&run, &client).await.map_err(Failure::not_applied)?;
-            node.task("blocking command", async move |node| match strict::route(node, &run) {
-                Route::Strict(bucket) => Box::pin(crate::strict::run(node, bucket, run, arrival)).await,
+            node.task("blocking command", async move |node| match strict::route(node, Scope::Run(&run)) {
+                Route::Strict(bucket) => Box::pin(crate::strict::run(node, &bucket, run, arrival)).await,
                 Route::Ordinary(_ordinary) => transact::submit_guarded(node, run, arrival).await,
             })
             .await

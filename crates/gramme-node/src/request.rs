@@ -1,6 +1,7 @@
 //! The requests that doors (HTTP, Redis) send to a node, and the node's responses. All of them are plain data, so
 //! that a request can move from the shard whose socket received it to the shard that owns its partition.
 
+mod admin;
 mod client;
 mod feed;
 mod pages;
@@ -12,6 +13,7 @@ mod sizes;
 mod status;
 mod strict;
 
+pub use admin::AdminRequest;
 pub use client::{ClientState, Departure};
 pub use feed::{Changes, Fed, FeedCall};
 pub use pages::{Copied, CopyPage, ListPage, Listed};
@@ -33,10 +35,8 @@ pub use strict::{Role, StrictGauges, StrictReplica, StrictStatus, Voters};
 
 use gramme_core::bucket::{BucketSettings, Level, Mode};
 use gramme_core::gossip::level::Feature;
-use gramme_core::gossip::user::User;
-use gramme_core::notifications::Flags;
 use gramme_core::record::tag_of;
-use gramme_core::{Context, Key, LayoutHash, NodeId, Outcome, PartitionId, Record, RequestId, View};
+use gramme_core::{Context, Key, NodeId, Outcome, PartitionId, Record, RequestId, View};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Ran, Receipt, Run};
 use gramme_wire::{Acks, Done, Failure, Put};
@@ -61,7 +61,7 @@ impl Call {
     }
 }
 
-/// The requests that clients make of a shard. Those marked "shard 0 only" must be sent to that shard.
+/// The requests that clients make of a shard.
 #[derive(Clone, Debug)]
 pub enum Request {
     /// Read a key.
@@ -78,8 +78,6 @@ pub enum Request {
     Confirm(Receipt, u8),
     /// Wait until as many other regions have a write of this key as its bucket requires.
     Replicate(Key, gramme_core::Dot),
-    /// Set which keyspace notifications the cluster sends; shard 0 only.
-    SetNotifications(Flags),
     /// List one page of one partition's keys.
     List(ListPage),
     /// Read one page of a bucket's change feed.
@@ -100,96 +98,18 @@ pub enum Request {
     RestoreStrict(Box<StrictRestore>),
     /// Note that a strict bucket has been given the values of these rows in another way.
     MarkRestored(String, Vec<crate::saved::RowId>),
-    /// List the Raft groups of the strict buckets that were emptied and converted back; shard 0 only.
-    ClosedGroups,
     /// Report the homes of a key, and what each of them holds.
     Locate(Key),
-    /// Read the settings of every configured bucket; shard 0 only.
-    Buckets,
-    /// List the buckets whose settings an administrator has made; shard 0 only.
-    ConfiguredBuckets,
     /// Read the settings of a bucket.
     Bucket(String),
-    /// Set a bucket's settings; shard 0 only.
-    SetBucket(String, BucketSettings),
-    /// Like `SetBucket`, but any settings that an administrator makes win over these, even earlier ones that have not arrived yet.
-    SetBucketDefault(String, BucketSettings),
-    /// Begin to convert a bucket to a strict one; shard 0 only.
-    MakeStrict(String),
-    /// Abort that conversion, or convert an empty bucket back; shard 0 only.
-    MakeOrdinary(String),
-    /// Found a strict bucket anew from its best replica, because its majority is lost; shard 0 only.
-    Recover(String),
-    /// Ask a strict bucket's leader for the bucket's stage and size.
-    Inspect(String),
-    /// List one page of the ordinary values under a strict bucket's name; any shard.
-    ListHidden(ListPage),
-    /// Delete all those values; any shard.
-    RemoveHidden(String),
-    /// Abort the script that a strict bucket's leader runs.
-    KillScript(String),
-    /// Report the replicas of every strict bucket.
-    StrictBuckets,
     /// Report the sizes of the buckets in this node's replica of a partition.
     Sizes(PartitionId),
     /// Pick a key of a bucket at random from this node's replica of a partition, without checking whether it has a value.
     RandomKey(PartitionId, String),
-    /// Report the status of this node and its peers.
-    Status,
-    /// Report what each node has published about itself, as far as this node knows; shard 0 only.
-    Nodes,
-    /// Show the ring as this node knows it: layouts, staged changes, nodes that ask to join, and each node's
-    /// progress; shard 0 only.
-    Ring,
-    /// Ask the members whether they can vote on a ring change; shard 0 only.
-    Votes,
-    /// Stage a change of the ring; shard 0 only.
-    Stage(ChangeRequest),
-    /// Discard all staged changes; shard 0 only.
-    Unstage,
-    /// Show what a commit of the staged changes would do; shard 0 only.
-    Plan,
-    /// Commit the plan that has this hash; shard 0 only.
-    Commit(LayoutHash),
-    /// Commit the plan with this hash, although a majority of the members is permanently lost. This starts a new lineage, which fences the
-    /// old one; shard 0 only.
-    ForceCommit(LayoutHash),
-    /// Cancel all running and pending ring changes, by committing a return to the layout that reads use; shard 0 only.
-    Abort,
-    /// Switch the cluster to the newest formats that this release supports. Declined while a member is down or does not support these
-    /// formats; shard 0 only.
-    Upgrade,
-    /// Create, change or remove a user. `None` stands for no user. Declined if the user is no longer as `before` says; shard 0 only.
-    SetUser { name: String, before: Option<Box<User>>, after: Option<Box<User>> },
-    /// Show which partitions this shard is receiving and handing over in a ring change.
-    Transfers,
-    /// Pause (`true`) or resume all transfers to and from this shard.
-    PauseTransfers(bool),
-    /// Show how far this shard's home partitions differ from the copies at their other homes.
-    Repair,
-    /// Compare all home partitions of this shard now. The caller asks each shard.
-    RepairNow,
-    /// Reread the rows of a bucket, or of all buckets. The caller asks each shard.
-    Verify(Option<String>),
+    Admin(AdminRequest),
 }
 
 impl Request {
-    /// Whether the request reads or writes client data. A node that is not a member refuses these, but serves all others.
-    pub fn accesses_data(&self) -> bool {
-        use Request::{Copy, Get, GetString, List, Locate, Put, Restore, Run, SetBucket, SetString, Watch};
-        matches!(self, Get(_) | Put(_) | GetString(_) | SetString(_) | Run(_) | Watch(..))
-            || matches!(
-                self,
-                List(_) | Copy(_) | Restore(_) | Locate(_) | SetBucket(..) | Request::SetBucketDefault(..)
-            )
-            || matches!(self, Request::RestoreStrict(_) | Request::MarkRestored(..))
-            || matches!(self, Request::Confirm(..) | Request::Replicate(..) | Request::SetNotifications(_))
-            || matches!(
-                self,
-                Request::Flush(..) | Request::Create(_) | Request::RestoreNew(_) | Request::Feed(_)
-            )
-    }
-
     /// Returns the partition that the request is about, on a ring with `partitions` partitions.
     pub fn partition(&self, partitions: usize) -> Option<PartitionId> {
         let for_key = |key: &Key| Some(gramme_core::ring::partition_of(key, partitions));

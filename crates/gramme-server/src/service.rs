@@ -27,7 +27,7 @@ use gramme_core::gossip::NodeFact;
 use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Key, Layout, NodeId, Outcome, RegionId};
-use gramme_node::request::{Call, Request, Response, Status};
+use gramme_node::request::{AdminRequest, Call, Request, Response, Status};
 use gramme_wire::{Failure, Reason};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -229,7 +229,7 @@ impl Service {
     /// Returns each shard's status, including its view of the peers. Omits shards that do not respond.
     pub(crate) async fn statuses(&self) -> Vec<Status> {
         let query = |shard| {
-            let call = Call::new(gramme_core::limits::REQUEST_MS, Request::Status);
+            let call = Call::new(gramme_core::limits::REQUEST_MS, AdminRequest::Status.into());
             self.shards.call_on(shard, call)
         };
         let responses = futures_util::future::join_all((0..self.shards.count()).map(query)).await;

@@ -4,7 +4,7 @@ use crate::env::Mono;
 use crate::front::Node;
 use crate::heal::exchange;
 use crate::heal::trees::repair;
-use crate::request::{Request, Response};
+use crate::request::{AdminRequest, Response};
 use crate::ring::{
     self, bucket_gossip, commit, notifications, stage, strict_buckets, strict_regions, transfers, upgrade,
     users,
@@ -14,63 +14,69 @@ use crate::strict;
 use gramme_wire::Failure;
 
 impl Node {
-    pub(super) async fn administer(&self, request: Request, deadline: Mono) -> Result<Response, Failure> {
+    pub(super) async fn administer(
+        &self,
+        request: AdminRequest,
+        deadline: Mono,
+    ) -> Result<Response, Failure> {
         Ok(match request {
-            Request::SetNotifications(flags) => {
+            AdminRequest::SetNotifications(flags) => {
                 let set = async move |node: &Node| {
                     notifications::set(node, flags).await.map(|()| Response::Published)
                 };
                 self.change("notifications", set).await?
             }
-            Request::Buckets => Response::Buckets(self.all_settings()),
-            Request::ConfiguredBuckets => Response::ConfiguredBuckets(bucket_gossip::configured(self)),
-            Request::ClosedGroups => Response::ClosedGroups(strict::closed_groups(self)),
-            Request::SetBucket(name, settings) => {
+            AdminRequest::Buckets => Response::Buckets(self.all_settings()),
+            AdminRequest::ConfiguredBuckets => Response::ConfiguredBuckets(bucket_gossip::configured(self)),
+            AdminRequest::ClosedGroups => Response::ClosedGroups(strict::closed_groups(self)),
+            AdminRequest::SetBucket(name, settings) => {
                 let set = async move |node: &Node| bucket_gossip::set_bucket(node, &name, settings).await;
                 Response::Bucket(self.task("settings", set).await?)
             }
-            Request::SetBucketDefault(name, settings) => {
+            AdminRequest::SetBucketDefault(name, settings) => {
                 let set = async move |node: &Node| bucket_gossip::set_default(node, &name, settings).await;
                 Response::Bucket(self.task("settings", set).await?)
             }
-            Request::MakeStrict(name) => {
+            AdminRequest::MakeStrict(name) => {
                 let make = async move |node: &Node| {
                     strict_buckets::make_strict(node, &name).await.map(|()| Response::Published)
                 };
                 self.change("make strict", make).await?
             }
-            Request::MakeOrdinary(name) => {
+            AdminRequest::MakeOrdinary(name) => {
                 let make = async move |node: &Node| {
                     strict_buckets::make_ordinary(node, &name).await.map(|()| Response::Published)
                 };
                 self.change("make ordinary", make).await?
             }
-            Request::Recover(name) => {
+            AdminRequest::Recover(name) => {
                 let recover = async move |node: &Node| {
                     strict_buckets::recover(node, &name).await.map(Response::Recovered)
                 };
                 self.change("recover", recover).await?
             }
-            Request::Inspect(name) => Response::Inspected(strict::inspect(self, &name, deadline).await?.0),
-            Request::ListHidden(page) => Response::Listed(strict::list_hidden(self, page).await?),
-            Request::RemoveHidden(name) => {
+            AdminRequest::Inspect(name) => {
+                Response::Inspected(strict::inspect(self, &name, deadline).await?.0)
+            }
+            AdminRequest::ListHidden(page) => Response::Listed(strict::list_hidden(self, page).await?),
+            AdminRequest::RemoveHidden(name) => {
                 let remove = async move |node: &Node| strict::remove_hidden(node, &name).await;
                 Response::RemovedHidden(self.task("remove hidden values", remove).await?)
             }
-            Request::KillScript(name) => Response::Killed(strict::kill_script(self, &name).await),
-            Request::StrictBuckets => Response::StrictBuckets(strict::statuses(self).await),
-            Request::Nodes => Response::Nodes(self.nodes_known()),
-            Request::Ring => self.ring(),
-            Request::Votes => Response::Votes(ring::votes::survey(self).await),
-            Request::Stage(wanted) => {
+            AdminRequest::KillScript(name) => Response::Killed(strict::kill_script(self, &name).await),
+            AdminRequest::StrictBuckets => Response::StrictBuckets(strict::statuses(self).await),
+            AdminRequest::Nodes => Response::Nodes(self.nodes_known()),
+            AdminRequest::Ring => self.ring(),
+            AdminRequest::Votes => Response::Votes(ring::votes::survey(self).await),
+            AdminRequest::Stage(wanted) => {
                 let stage = async move |node: &Node| stage::stage(node, &wanted).await.map(|()| node.ring());
                 self.change("stage", stage).await?
             }
-            Request::Unstage => {
+            AdminRequest::Unstage => {
                 let unstage = async |node: &Node| stage::unstage(node).await.map(|()| node.ring());
                 self.change("unstage", unstage).await?
             }
-            Request::Plan => match stage::planned(self) {
+            AdminRequest::Plan => match stage::planned(self) {
                 Ok(mut planned) => {
                     planned.bucket_warnings.extend(strict_buckets::plan_warnings(self, &planned).await);
                     let checked = strict_regions::check_links(self, &planned).await;
@@ -78,24 +84,24 @@ impl Node {
                 }
                 Err(reason) => Response::Declined(reason),
             },
-            Request::Commit(hash) => {
+            AdminRequest::Commit(hash) => {
                 let commit =
                     async move |node: &Node| commit::commit(node, hash).await.map(Response::Committed);
                 self.change("commit", commit).await?
             }
-            Request::ForceCommit(hash) => {
+            AdminRequest::ForceCommit(hash) => {
                 let force = async move |node: &Node| commit::force(node, hash).await.map(Response::Committed);
                 self.change("force a commit", force).await?
             }
-            Request::Abort => {
+            AdminRequest::Abort => {
                 let abort = async |node: &Node| commit::abort(node).await.map(|()| node.ring());
                 self.change("abort", abort).await?
             }
-            Request::Upgrade => {
+            AdminRequest::Upgrade => {
                 let start = async |node: &Node| upgrade::upgrade(node).await.map(|()| Response::Published);
                 self.change("upgrade", start).await?
             }
-            Request::SetUser { name, before, after } => {
+            AdminRequest::SetUser { name, before, after } => {
                 let set = async move |node: &Node| {
                     users::set(node, &name, before.as_deref(), after.as_deref())
                         .await
@@ -103,19 +109,18 @@ impl Node {
                 };
                 self.change("user", set).await?
             }
-            Request::Transfers => Response::Transfers(Box::new(transfers::status(self))),
-            Request::PauseTransfers(paused) => {
+            AdminRequest::Transfers => Response::Transfers(Box::new(transfers::status(self))),
+            AdminRequest::PauseTransfers(paused) => {
                 self.transfers.paused.set(paused);
                 if !paused {
                     exchange::fill(self);
                 }
                 Response::Transfers(Box::new(transfers::status(self)))
             }
-            Request::Status => Response::Status(Box::new(self.status())),
-            Request::Repair => Response::Repair(Box::new(repair::status(self))),
-            Request::RepairNow => Response::Repair(Box::new(repair::now(self))),
-            Request::Verify(bucket) => Response::Repair(Box::new(repair::verify(self, bucket)?)),
-            request => unreachable!("{request:?} is a client's request"),
+            AdminRequest::Status => Response::Status(Box::new(self.status())),
+            AdminRequest::Repair => Response::Repair(Box::new(repair::status(self))),
+            AdminRequest::RepairNow => Response::Repair(Box::new(repair::now(self))),
+            AdminRequest::Verify(bucket) => Response::Repair(Box::new(repair::verify(self, bucket)?)),
         })
     }
 

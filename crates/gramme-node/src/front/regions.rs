@@ -1,5 +1,6 @@
 //! Serves the requests of other regions, and starts the tasks that regions need. A cluster without regions runs none of them.
 
+use super::properties::Scope;
 use super::strict::{Route, route};
 use crate::env::Mono;
 use crate::front::Node;
@@ -120,12 +121,12 @@ async fn serve(
         }
         RegionRequest::Run { id, expires_ms, run, handover } => {
             let confirmer = (handover == Handover::Confirmed).then_some((from, id));
-            match route(node, &run) {
+            match route(node, Scope::Run(&run)) {
                 Route::Ordinary(_ordinary) => {
                     Ok(commands::serve_run(node, *run, expires_ms, confirmer).await)
                 }
                 // The sender has yet to learn of the conversion.
-                Route::Strict(bucket) => Err(strict::being_converted(bucket)),
+                Route::Strict(bucket) => Err(strict::being_converted(&bucket)),
             }
         }
         RegionRequest::Received { id } => Ok(transact::pop_received(node, id)),

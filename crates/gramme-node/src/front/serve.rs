@@ -1,8 +1,7 @@
 //! Serves requests from peers. Most are handled inline in the receive loop. A request that must wait for the disk gets its own task, so
 //! that it does not delay the others.
-//!
-//! A read, listing or forwarded put is refused after its deadline, but a merge is accepted however late it arrives.
 
+use super::properties::{EXPIRES, FOR_CLIENT, FOR_PRIMARY, ONCE, Properties, READS, SHED};
 use crate::coordinate::{confirm_here, create_here, flush_here, latest, watch_here, within};
 use crate::env::{Fact, Mono};
 use crate::front::Node;
@@ -19,8 +18,6 @@ use crate::{strict, transact};
 use gramme_core::limits::SERVED_MAX;
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, PartitionId};
-use gramme_wire::strict::StrictRequest;
-use gramme_wire::transact::Transact;
 use gramme_wire::{
     Digest, Message, PeerReply, PeerRequest, PullSource, Put, Reason, RegionRequest, TreeRoot,
 };
@@ -35,7 +32,6 @@ pub(crate) fn serve(
     request: PeerRequest,
     deadline: Mono,
 ) {
-    let late = node.env.now() >= deadline;
     let respond = {
         let node = node.clone();
         move |body: PeerReply| reply(&node, from, correlation, partition, body)
@@ -43,34 +39,14 @@ pub(crate) fn serve(
     if let PeerRequest::Read { key, .. } = &request {
         node.touch(partition, key);
     }
-    if is_for_client(&request) {
-        node.admission().count_request();
-    }
-    if needs_primary(&request) {
-        transact::requested(node, from);
+    match screen(node, from, correlation, &request, deadline) {
+        Ok(()) => {}
+        Err(Some(reason)) => return respond(refused(reason)),
+        Err(None) => return,
     }
     match request {
-        // Ignore a duplicate request. The first copy gets the reply.
-        _ if needs_dedup(&request) && !node.once.borrow_mut().is_first(from, correlation) => {}
-        _ if super::strict::takes_for_ordinary(node, &request) => {
-            steps::differs(node, from);
-            if !matches!(request, PeerRequest::Transact { .. }) {
-                respond(refused(Reason::StaleLayout));
-            }
-        }
         PeerRequest::Transact { shard, message } => {
             transact::receive(node, Address { node: from, shard }, *message, deadline)
-        }
-        PeerRequest::Read { .. }
-        | PeerRequest::ReadPrimary { .. }
-        | PeerRequest::Check { .. }
-        | PeerRequest::List { .. }
-        | PeerRequest::Copy { .. }
-            if node.live.borrow().is_fenced_out(from) =>
-        {
-            node.env.probe(Probe::ReadFenced);
-            steps::differs(node, from);
-            respond(refused(Reason::StaleLayout))
         }
         PeerRequest::Check { keys } => serve_async(node, "check", respond, async move |node| {
             Ok(PeerReply::Checked { latest: latest(node, from, &keys).await })
@@ -79,18 +55,6 @@ pub(crate) fn serve(
             serve(node, from, correlation, partition, PeerRequest::Read { key, have, base }, deadline)
         }
         PeerRequest::ReadPrimary { .. } => respond(refused(Reason::Locked)),
-        PeerRequest::Read { .. }
-        | PeerRequest::Set { .. }
-        | PeerRequest::Forward { .. }
-        | PeerRequest::List { .. }
-        | PeerRequest::Copy { .. }
-        | PeerRequest::Evict { .. }
-        | PeerRequest::Flush { .. }
-        | PeerRequest::Create { .. }
-            if late =>
-        {
-            respond(refused(Reason::TooLate))
-        }
         PeerRequest::Read { ref key, have: Some(have), base }
             if let Some(batch) = holds(node, partition, key, have) =>
         {
@@ -106,24 +70,11 @@ pub(crate) fn serve(
                 fetch::serve_fetch(node, partition, &key, state, &wanted).await
             })
         }
-        PeerRequest::Merge { fence, .. } | PeerRequest::MergeBatch { fence, .. }
-            if is_fenced(node, from, fence) =>
-        {
-            respond(refused(Reason::StaleLayout))
-        }
-        PeerRequest::Merge { .. } | PeerRequest::MergeBatch { .. } | PeerRequest::Set { .. }
-            if is_overloaded(node) =>
-        {
-            respond(refused(Reason::Overloaded))
-        }
         PeerRequest::MergeBatch { fence, records } => merge_batch(node, from, fence, records, respond),
         PeerRequest::Merge { ref key, ref record, hint_for: None, buffered, after, .. }
             if let Some(batch) = take_over(node, partition, key, record, after) =>
         {
             acknowledge_merge(node, partition, key, batch, buffered, respond);
-        }
-        PeerRequest::MergeCommitted { fence, .. } if is_fenced(node, from, fence) => {
-            respond(refused(Reason::StaleLayout))
         }
         PeerRequest::Merge { .. } | PeerRequest::MergeCommitted { .. } => {
             let respond = closing::send_closed_on_void(node, from, partition, respond);
@@ -242,11 +193,6 @@ pub(crate) fn serve(
                 roots::keys_here(node, partition, depth, &leaves, after).await.ok_or(Reason::WrongNode)
             })
         }
-        PeerRequest::Strict(call)
-            if matches!(call.request, StrictRequest::Submit { .. }) && is_overloaded(node) =>
-        {
-            respond(refused(Reason::Overloaded))
-        }
         PeerRequest::Strict(call) => strict::receive(node, partition, *call, deadline, respond),
         PeerRequest::Region(call) => match call.request {
             RegionRequest::IsFilled => respond(fill::answer(node, partition).unwrap_or_else(refused)),
@@ -263,45 +209,57 @@ pub(crate) fn serve(
     }
 }
 
+/// Checks a request against its properties. The error has the reason to reply with, unless the request gets no reply.
+fn screen(
+    node: &Node,
+    from: NodeId,
+    correlation: u64,
+    request: &PeerRequest,
+    deadline: Mono,
+) -> Result<(), Option<Reason>> {
+    let properties = Properties::of_peer(request);
+    if properties.has(FOR_CLIENT) {
+        node.admission().count_request();
+    }
+    if properties.has(FOR_PRIMARY) {
+        transact::requested(node, from);
+    }
+    if properties.has(ONCE) && !node.once.borrow_mut().is_first(from, correlation) {
+        return Err(None);
+    }
+    if super::strict::takes_for_ordinary(node, properties.scope) {
+        steps::differs(node, from);
+        return Err((!matches!(request, PeerRequest::Transact { .. })).then_some(Reason::StaleLayout));
+    }
+    if properties.has(READS) && node.live.borrow().is_fenced_out(from) {
+        node.env.probe(Probe::ReadFenced);
+        steps::differs(node, from);
+        return Err(Some(Reason::StaleLayout));
+    }
+    if properties.has(EXPIRES) && node.env.now() >= deadline {
+        return Err(Some(Reason::TooLate));
+    }
+    if is_fenced(node, from, properties.layout_version) {
+        return Err(Some(Reason::StaleLayout));
+    }
+    if properties.has(SHED) && is_overloaded(node) { Err(Some(Reason::Overloaded)) } else { Ok(()) }
+}
+
+/// Whether a client's write must be refused because it uses older layouts than this node has adopted. If it were accepted, a new home that
+/// has already pulled everything from this node would miss it (`docs/protocol/membership.md#ring-changes`).
+fn is_fenced(node: &Node, from: NodeId, fence: u64) -> bool {
+    if fence == 0 {
+        return false;
+    }
+    let mine = node.live().fence();
+    if fence != mine {
+        steps::differs(node, from);
+    }
+    fence < mine
+}
+
 fn arrival_from(node: &Node, from: NodeId) -> Arrival {
     Arrival { at: node.env.now(), sent_after: node.transit.borrow().sent_after(from), ticket: 0 }
-}
-
-/// Whether a client waits for this request, and this shard does not coordinate it.
-fn is_for_client(request: &PeerRequest) -> bool {
-    use PeerRequest::{Check, Merge, MergeBatch, MergeCommitted, Read, ReadPrimary};
-    matches!(
-        request,
-        Read { .. }
-            | ReadPrimary { .. }
-            | Check { .. }
-            | Merge { .. }
-            | MergeBatch { .. }
-            | MergeCommitted { .. }
-    )
-}
-
-/// Whether a request asks this node to act as a primary. Reports do not: a peer that hears nobody goes on sending those.
-fn needs_primary(request: &PeerRequest) -> bool {
-    match request {
-        PeerRequest::Transact { message, .. } => {
-            matches!(**message, Transact::Run { .. } | Transact::Lock(_) | Transact::Recover(_))
-        }
-        _ => matches!(request, PeerRequest::Set { .. } | PeerRequest::ReadPrimary { .. }),
-    }
-}
-
-/// Whether a duplicate of this request must be ignored.
-fn needs_dedup(request: &PeerRequest) -> bool {
-    match request {
-        PeerRequest::Transact { message, .. } => {
-            matches!(**message, Transact::Commit(_) | Transact::Run { .. })
-        }
-        _ => matches!(
-            request,
-            PeerRequest::Forward { .. } | PeerRequest::Set { .. } | PeerRequest::Create { .. }
-        ),
-    }
 }
 
 fn serve_read(
@@ -341,17 +299,6 @@ fn is_overloaded(node: &Node) -> bool {
         node.env.probe(Probe::Shed);
     }
     is_full
-}
-
-/// Whether a client's write must be refused because it uses older layouts than this node has adopted. If it were accepted, a new home that
-/// has already pulled everything from this node would miss it (`docs/protocol/membership.md#ring-changes`).
-fn is_fenced(node: &Node, from: NodeId, fence: u64) -> bool {
-    let mine = node.live().fence();
-    if fence == 0 || fence == mine {
-        return false;
-    }
-    steps::differs(node, from);
-    fence < mine
 }
 
 fn forward(

@@ -1,5 +1,6 @@
 //! Dispatches the calls that concern strict buckets, and keeps ordinary requests away from them.
 
+use super::properties::{LONG_POLL, Properties, Scope};
 use crate::env::Mono;
 use crate::front::Node;
 use crate::peers::Arrival;
@@ -8,53 +9,22 @@ use crate::ring::startup;
 use crate::shard::Layer;
 use crate::{coordinate, strict, transact};
 use futures_util::stream::{self, StreamExt};
-use gramme_commands::script::Query;
-use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_core::strict::StrictBuckets;
 use gramme_core::{Key, Outcome, PartitionId};
-use gramme_wire::transact::{Ran, Run, Transact};
-use gramme_wire::{Failure, PeerRequest, Put};
+use gramme_wire::transact::{Ran, Run};
+use gramme_wire::{Failure, Put};
 use std::rc::Rc;
-
-/// Whether a call needs [`dispatch`]. Runs have their own [`route`].
-pub(super) fn is_concerned(node: &Node, request: &Request) -> bool {
-    let strict = node.strict_buckets.borrow();
-    let is_strict = |key: &Key| strict.get(key.bucket()).is_some();
-    !strict.is_empty()
-        && match request {
-            Request::Get(get) | Request::GetString(get) => is_strict(&get.key),
-            Request::Put(put) | Request::SetString(put) => is_strict(&put.key),
-            Request::Watch(key, _) | Request::Locate(key) => is_strict(key),
-            Request::Restore(restore) => is_strict(&restore.key),
-            Request::Create(puts) => puts.iter().any(|put| is_strict(&put.key)),
-            Request::RestoreNew(records) => records.iter().any(|pulled| is_strict(&pulled.key)),
-            Request::List(page) => strict.get(&page.bucket).is_some(),
-            Request::Feed(call) => strict.get(&call.page.bucket).is_some(),
-            Request::Flush(_, bucket) | Request::RandomKey(_, bucket) => strict.get(bucket).is_some(),
-            Request::Confirm(receipt, _) => strict.with_incarnation(receipt.incarnation).is_some(),
-            Request::Copy(_) | Request::Sizes(_) => true,
-            _ => false,
-        }
-}
-
-/// Makes a conversion wait for an ordinary call, until the result is dropped.
-pub(super) fn delay_conversions(node: &Node, request: &Request) -> Option<Rc<StrictBuckets>> {
-    let must_wait = request.accesses_data()
-        && !matches!(request, Request::Watch(..) | Request::Run(_) | Request::Feed(_));
-    must_wait.then(|| node.strict_buckets())
-}
 
 pub(super) async fn dispatch(
     node: &Node,
-    Call { request, regions, .. }: Call,
+    call: Call,
     arrival: Arrival,
     deadline: Mono,
 ) -> Result<Response, Failure> {
-    // A node that is stopping does not wait for watches.
-    let _in_flight =
-        (!matches!(request, Request::Watch(..) | Request::Feed(_))).then(|| node.track_in_flight());
+    let _in_flight = (!Properties::of_call(&call.request).has(LONG_POLL)).then(|| node.track_in_flight());
+    let regions = call.regions;
     let run = async |key: &Key, run| Ok(strict::run(node, key.bucket(), run, arrival).await?.0);
-    Ok(match request {
+    Ok(match call.request {
         Request::Get(get) => Response::Got(Box::new(strict::get(node, get, deadline).await?)),
         Request::Put(put) => {
             Response::Done(Box::new(strict::put(node, *put, regions, arrival, deadline).await?))
@@ -86,7 +56,12 @@ pub(super) async fn dispatch(
         Request::RandomKey(..) => Response::RandomKey(None),
         Request::Confirm(receipt, _) => Response::Confirmed(strict::confirm(node, receipt, deadline).await?),
         Request::Sizes(partition) => Response::Sizes(sizes(node, partition).await),
-        request => unreachable!("{request:?} concerns no strict bucket"),
+        Request::Run(_)
+        | Request::Replicate(..)
+        | Request::RestoreStrict(_)
+        | Request::MarkRestored(..)
+        | Request::Bucket(_)
+        | Request::Admin(_) => Box::pin(node.dispatch(call, arrival, deadline)).await?,
     })
 }
 
@@ -139,67 +114,40 @@ async fn sizes(node: &Node, partition: PartitionId) -> PartitionSizes {
     sizes
 }
 
-/// Where a run goes.
+/// Where a request goes.
 pub(super) enum Route {
     /// To the leader of this bucket, which refuses the keys of any other.
-    Strict(&'static str),
+    Strict(String),
     /// A conversion waits until this is dropped.
     Ordinary(Rc<StrictBuckets>),
 }
 
-pub(super) fn route(node: &Node, run: &Run) -> Route {
+pub(super) fn route(node: &Node, scope: Scope<'_>) -> Route {
     let strict = node.strict_buckets();
-    let used = (!strict.is_empty()).then(|| buckets_of(run).find(|bucket| strict.get(bucket).is_some()));
-    used.flatten().map_or(Route::Ordinary(strict), Route::Strict)
-}
-
-pub(super) fn buckets_of(run: &Run) -> impl Iterator<Item = &'static str> {
-    // A script queries its door before it selects another database.
-    let queries = run.commands.iter().flat_map(|command| &command.query_replies);
-    let selected = queries.filter_map(|(query, _)| {
-        BUCKETS_OF_DATABASES.get(usize::from(Query::decode(query.clone())?.database))
-    });
-    let watched = run
-        .watched
-        .iter()
-        .filter_map(|watched| BUCKETS_OF_DATABASES.iter().find(|bucket| **bucket == watched.key.bucket()));
-    run.commands.iter().map(|command| command.bucket()).chain(selected.chain(watched).copied())
+    let bucket = match scope {
+        _ if strict.is_empty() => None,
+        Scope::AllBuckets => strict.all().first().map(|bucket| &*bucket.name),
+        Scope::Receipt(receipt) => strict.with_incarnation(receipt.incarnation).map(|bucket| &*bucket.name),
+        _ => scope.find_bucket(|bucket| strict.get(bucket).is_some()),
+    };
+    bucket.map(str::to_owned).map_or(Route::Ordinary(strict), Route::Strict)
 }
 
 pub(super) async fn submit_put_back(node: &Node, run: Run) -> Result<Ran, Failure> {
     let arrival = Arrival::from_here(node.env.now());
-    match route(node, &run) {
-        Route::Strict(bucket) => Ok(Box::pin(strict::run(node, bucket, run, arrival)).await?.0),
+    match route(node, Scope::Run(&run)) {
+        Route::Strict(bucket) => Ok(Box::pin(strict::run(node, &bucket, run, arrival)).await?.0),
         Route::Ordinary(_ordinary) => transact::submit_here(node, run, arrival, None).await,
     }
 }
 
 /// Whether a peer serves a client as if a strict bucket were an ordinary one. It has then started on an empty or old directory, and has yet
 /// to learn the layouts.
-pub(super) fn takes_for_ordinary(node: &Node, request: &PeerRequest) -> bool {
+pub(super) fn takes_for_ordinary(node: &Node, scope: Scope<'_>) -> bool {
     let live = node.live.borrow();
-    let is_strict_bucket =
-        |bucket: &str| live.is_strict_everywhere(bucket) || startup::has_forgotten(node, bucket);
-    let is_strict = |key: &Key| is_strict_bucket(key.bucket());
+    let is_strict = |bucket: &str| live.is_strict_everywhere(bucket) || startup::has_forgotten(node, bucket);
     (!live.strict_buckets().is_empty() || startup::has_forgotten_any(node))
-        && match request {
-            PeerRequest::Read { key, .. } | PeerRequest::ReadPrimary { key, .. } => is_strict(key),
-            // Repairs have no fence.
-            PeerRequest::Merge { key, fence, .. } | PeerRequest::MergeCommitted { key, fence, .. } => {
-                *fence != 0 && is_strict(key)
-            }
-            PeerRequest::MergeBatch { records, .. } => records.iter().any(|record| is_strict(&record.key)),
-            PeerRequest::Check { keys } => keys.iter().any(is_strict),
-            PeerRequest::Forward { put } | PeerRequest::Set { put } => is_strict(&put.key),
-            PeerRequest::Create { puts } => puts.iter().any(|put| is_strict(&put.key)),
-            PeerRequest::List { bucket, .. } => is_strict_bucket(bucket),
-            PeerRequest::Transact { message, .. } => match &**message {
-                Transact::Run { run, .. } => buckets_of(run).any(is_strict_bucket),
-                Transact::Lock(lock) => lock.keys.iter().any(|wanted| is_strict(&wanted.key)),
-                _ => false,
-            },
-            _ => false,
-        }
+        && scope.find_bucket(is_strict).is_some()
 }
 
 /// Enough to fill a round.

@@ -16,7 +16,6 @@ use crate::ring::Membership;
 use gramme_core::NodeId;
 use gramme_core::gossip::Line;
 use gramme_core::paxos::Decree;
-use gramme_wire::Reason;
 use std::time::Duration;
 
 /// Resolves once this shard may serve clients.
@@ -84,18 +83,6 @@ pub(crate) fn has_forgotten(node: &Membership, bucket: &str) -> bool {
             .remembered
             .get(bucket)
             .is_some_and(|strict| strict.group.number() >= node.strict_buckets().next_number())
-}
-
-pub(crate) fn refuse_forgotten<'b>(
-    node: &Membership,
-    mut buckets: impl Iterator<Item = &'b str>,
-) -> Result<(), Reason> {
-    match has_forgotten_any(node).then(|| buckets.find(|bucket| has_forgotten(node, bucket))).flatten() {
-        None => Ok(()),
-        Some(bucket) => Err(Reason::Strict(format!(
-            "the bucket {bucket} is strict, but this node has lost its data and reaches no node that has the bucket: try another node, and see `gramme status`"
-        ))),
-    }
 }
 
 pub(crate) fn on_newest_layout(node: &Membership, newest: Decree) {

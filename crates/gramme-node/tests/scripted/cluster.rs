@@ -6,7 +6,7 @@ use gramme_core::gossip::{Difference, Entry, Gossip, Name, NodeFact};
 use gramme_core::limits::{FACT_AHEAD_MS_MAX, GOSSIP_PUSHES};
 use gramme_core::paxos::Decree;
 use gramme_core::{LayoutHash, NodeId, Stamp};
-use gramme_node::request::{NodeKnown, Request, Response};
+use gramme_node::request::{AdminRequest, NodeKnown, Request, Response};
 use gramme_node::rows::{KIND_CLUSTER, node_row};
 use gramme_node::{DataState, Event, Probe};
 use gramme_storage::memory::MemoryEngine;
@@ -32,7 +32,7 @@ fn gossip(harness: &Harness, send: Vec<(Name, Entry)>) {
 }
 
 fn known_nodes(harness: &Harness) -> Vec<NodeKnown> {
-    match harness.request(Request::Nodes).response() {
+    match harness.request(AdminRequest::Nodes.into()).response() {
         Response::Nodes(nodes) => nodes,
         other => panic!("it should say what it knows: {other:?}"),
     }

@@ -7,7 +7,7 @@ use gramme_core::limits::{
     CHECK_MS, FULL_RETRY_MS, GATHER_FROM, GATHER_MS, REQUEST_MS, ROW_REPAIR_RETRY_MS, UNKNOWN_KEYS_MS,
 };
 use gramme_core::{Content, Frontier, Outcome, Record};
-use gramme_node::request::{Get, ListPage, Request};
+use gramme_node::request::{AdminRequest, Get, ListPage, Request};
 use gramme_node::{DataState, Probe};
 use gramme_storage::EngineError;
 use gramme_wire::{Body, Entry, Expect, Op, PeerReply, PeerRequest, PullPage, PullSource, Put, Reason};
@@ -335,7 +335,7 @@ fn a_page_with_a_damaged_place_is_told_and_proves_nothing() {
     assert_eq!(harness.node.status().damaged_partitions, 1);
     assert_eq!(count(&harness, Probe::PageDamaged), 1);
     harness.world.disk.damage_pages(false);
-    harness.request(Request::Verify(None));
+    harness.request(AdminRequest::Verify(None).into());
     harness.pass_ms(5000);
     assert_eq!(harness.node.status().damaged_partitions, 0, "all of it could be read");
 }

@@ -6,7 +6,7 @@ use gramme_core::bucket::{BucketFact, BucketSettings, Evict, Mode};
 use gramme_core::cache::{CacheFrontier, CacheFrontiers};
 use gramme_core::codec::encode_record;
 use gramme_core::{Content, Frontier, Incarnation, Key, Record, Sibling, Stamp};
-use gramme_node::request::Request;
+use gramme_node::request::{AdminRequest, Request};
 use gramme_node::rows::{self, KIND_CACHE_FRONTIERS, KIND_DUE};
 use gramme_node::{DataState, Memory, MemoryLimits, Probe};
 use gramme_storage::memory::MemoryEngine;
@@ -253,7 +253,7 @@ fn a_cache_that_is_full_at_any_home_refuses_its_own_writes_and_no_others() {
 #[test]
 fn no_bucket_may_evict_while_an_older_release_could_rejoin() {
     let settings = BucketSettings { evict: Evict::Lru, ..BucketSettings::default_for("b") };
-    let failure = Harness::at_home().request(Request::SetBucket("b".into(), settings)).failure();
+    let failure = Harness::at_home().request(AdminRequest::SetBucket("b".into(), settings).into()).failure();
     assert!(
         matches!(&failure.reason, Reason::Invalid(text) if text.contains("gramme cluster upgrade")),
         "{failure:?}"

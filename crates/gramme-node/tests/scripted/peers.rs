@@ -5,7 +5,7 @@ use gramme_core::bucket::{BucketFact, BucketSettings, Level};
 use gramme_core::codec::encode_record;
 use gramme_core::{Clock, Frontier, Incarnation, NodeId, PartitionId, Record, Stamp};
 use gramme_node::Event;
-use gramme_node::request::{Get, Request, Response};
+use gramme_node::request::{AdminRequest, Get, Request, Response};
 use gramme_wire::{Body, Message, PeerReply, PeerRequest, Reason};
 
 fn merge_of(name: &str, record: &Record, hint_for: Option<NodeId>) -> PeerRequest {
@@ -159,7 +159,7 @@ fn settings_that_were_acknowledged_are_in_force_however_far_ahead_the_old_ones_w
     };
     harness.post(Event::Message { from: harness.list[1], connection: 1, message });
     assert_eq!(harness.node.settings("b"), with_ttl(1));
-    let set = harness.request(Request::SetBucket("b".to_string(), with_ttl(2)));
+    let set = harness.request(AdminRequest::SetBucket("b".to_string(), with_ttl(2)).into());
     assert!(matches!(set.response(), Response::Bucket(settings) if settings == with_ttl(2)));
     assert_eq!(harness.node.settings("b"), with_ttl(2));
 }

@@ -12,7 +12,7 @@ use gramme_core::locks::Address;
 use gramme_core::{
     Clock, Context, Dot, Frontier, Incarnation, Key, NodeId, Outcome, Record, RequestId, Stamp,
 };
-use gramme_node::request::{Request, Response};
+use gramme_node::request::{AdminRequest, Request, Response};
 use gramme_node::{Memory, MemoryLimits, Pressure, Probe};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{
@@ -46,7 +46,7 @@ fn redis_key(name: &str) -> Key {
 fn set_bucket(harness: &Harness, change: fn(&mut BucketSettings)) {
     let mut settings = BucketSettings::default_for("default");
     change(&mut settings);
-    harness.request(Request::SetBucket("default".to_owned(), settings)).response();
+    harness.request(AdminRequest::SetBucket("default".to_owned(), settings).into()).response();
 }
 
 fn receive_record(harness: &Harness, name: &str, record: &Record) {

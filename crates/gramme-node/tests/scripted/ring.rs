@@ -17,7 +17,7 @@ use gramme_core::limits::FALLBACK_AFTER_MS_MAX;
 use gramme_core::paxos::{Ballot, Certificate, Decree, Proposal, Request as Ask, Vote};
 use gramme_core::seen::SeenRow;
 use gramme_core::{Incarnation, Layout, NodeId, Outcome, Seen, Stamp};
-use gramme_node::request::{ChangeRequest, Get, Request, Response, RingStatus};
+use gramme_node::request::{AdminRequest, ChangeRequest, Get, Request, Response, RingStatus};
 use gramme_node::{DataState, Event, Fact, Probe};
 use gramme_storage::memory::MemoryEngine;
 use gramme_wire::{Body, Generation, PeerReply, PeerRequest, PullPage, PullSource, Put, Reason, Reconcile};
@@ -68,7 +68,7 @@ fn set_others_progress(harness: &Harness, at: u64, progress: Progress) {
 }
 
 fn ring(harness: &Harness) -> RingStatus {
-    match harness.request(Request::Ring).response() {
+    match harness.request(AdminRequest::Ring.into()).response() {
         Response::Ring(ring) => *ring,
         other => panic!("it should say how the ring is: {other:?}"),
     }

@@ -4,7 +4,7 @@ use crate::world::*;
 use bytes::Bytes;
 use gramme_core::codec::encode_record;
 use gramme_core::{Content, Record};
-use gramme_node::request::PartitionSizes;
+use gramme_node::request::{AdminRequest, PartitionSizes};
 use gramme_node::rows::{self, KIND_SIZES};
 use gramme_node::{DataState, Probe, Request, Response};
 use gramme_storage::memory::MemoryEngine;
@@ -102,11 +102,11 @@ fn stored_sizes_are_not_trusted_after_an_older_release_has_written() {
 #[test]
 fn a_scan_counts_the_writes_that_its_page_has_missed() {
     let harness = home_with_one_key(&MemoryEngine::new());
-    harness.request(Request::Verify(None));
+    harness.request(AdminRequest::Verify(None).into());
     harness.pass_ms(3000);
     let scans = harness.world.probed(Probe::PartitionScanned);
     harness.world.disk.hold_next_scan();
-    harness.request(Request::Verify(None));
+    harness.request(AdminRequest::Verify(None).into());
     harness.pass_ms(1100);
     replicate(&harness, "a", &overwritten(&foreign(77, 1, "pen"), 2, Content::Tombstone));
     replicate(&harness, "b", &foreign(77, 3, "paper"));

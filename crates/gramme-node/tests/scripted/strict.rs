@@ -5,7 +5,7 @@ use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::codec::{decode_record, encode_record};
 use gramme_core::{Content, Dot, Incarnation, Key, PartitionId, Record};
-use gramme_node::request::{Request, Response, Restore};
+use gramme_node::request::{AdminRequest, Request, Response, Restore};
 use gramme_node::rows::{KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_RAFT_LOG, KIND_STRICT_BUCKET, key_row};
 use gramme_storage::memory::MemoryEngine;
 use gramme_wire::resp::Reply;
@@ -16,7 +16,7 @@ use gramme_wire::{Failure, Reason};
 fn started(memory: MemoryEngine) -> Harness {
     let harness = Harness::only_member(memory);
     harness.pass_ms(1_000);
-    let response = call(&harness, Request::MakeStrict("redis-db-1".to_owned()));
+    let response = call(&harness, AdminRequest::MakeStrict("redis-db-1".to_owned()).into());
     assert!(matches!(response, Response::Published), "{response:?}");
     harness.pass_ms(2_000);
     harness
@@ -115,7 +115,10 @@ fn the_last_replica_keeps_its_rows_if_its_log_is_damaged_and_a_recovery_serves_t
     before.world.disk.set_row(rows(&before, KIND_RAFT_LOG)[1].0.clone(), "garbage".into());
     let harness = started(before.world.disk.memory.clone());
     assert!(execute(&harness, "GET a").unwrap_err().to_string().contains("needs a majority of its homes"));
-    assert!(matches!(call(&harness, Request::Recover("redis-db-1".to_owned())), Response::Recovered(_)));
+    assert!(matches!(
+        call(&harness, AdminRequest::Recover("redis-db-1".to_owned()).into()),
+        Response::Recovered(_)
+    ));
     assert_eq!(execute(&harness, "INCR a"), Ok(Reply::Integer(2)));
 }
 
@@ -134,7 +137,7 @@ fn a_large_collection_is_deleted_by_a_small_entry() {
 #[test]
 fn only_an_empty_bucket_becomes_ordinary_again_and_then_leaves_no_rows() {
     let harness = started(MemoryEngine::new());
-    let convert_back = || call(&harness, Request::MakeOrdinary("redis-db-1".to_owned()));
+    let convert_back = || call(&harness, AdminRequest::MakeOrdinary("redis-db-1".to_owned()).into());
     execute(&harness, "SET a 1").unwrap();
     assert!(matches!(convert_back(), Response::Declined(why) if why.contains("redis-db-1 has 1 keys")));
     execute(&harness, "DEL a").unwrap();
@@ -173,11 +176,15 @@ fn a_conversion_keeps_every_type_and_its_ttl_and_removes_the_ordinary_records() 
         "EXISTS gone",
     ];
     let before = reads.map(|line| execute(&harness, line).unwrap());
-    assert!(matches!(call(&harness, Request::MakeStrict("redis-db-1".to_owned())), Response::Published));
+    assert!(matches!(
+        call(&harness, AdminRequest::MakeStrict("redis-db-1".to_owned()).into()),
+        Response::Published
+    ));
     assert_eq!(reads.map(|line| execute(&harness, line).unwrap()), before);
     assert_eq!(execute(&harness, "INCR count"), Ok(Reply::Integer(8)));
     harness.pass_ms(5_000);
-    let Response::Inspected(state) = call(&harness, Request::Inspect("redis-db-1".to_owned())) else {
+    let Response::Inspected(state) = call(&harness, AdminRequest::Inspect("redis-db-1".to_owned()).into())
+    else {
         panic!()
     };
     assert_eq!((state.stage, state.keys), (Stage::Open, 6));
@@ -189,12 +196,12 @@ fn convert_restored(record: Record) {
     let (harness, name) = (Harness::only_member(MemoryEngine::new()), || "redis-db-1".to_owned());
     harness.pass_ms(1_000);
     let settings = BucketSettings { mode: Mode::Lww, feed_s: 3600, ..BucketSettings::default_for(&name()) };
-    assert!(matches!(call(&harness, Request::SetBucket(name(), settings)), Response::Bucket(_)));
+    assert!(matches!(call(&harness, AdminRequest::SetBucket(name(), settings).into()), Response::Bucket(_)));
     let restore = Restore { key: Key::new(&name(), b"k").unwrap(), record };
     assert!(matches!(call(&harness, Request::Restore(Box::new(restore))), Response::Restored(_)));
-    assert!(matches!(call(&harness, Request::MakeStrict(name())), Response::Published));
+    assert!(matches!(call(&harness, AdminRequest::MakeStrict(name()).into()), Response::Published));
     harness.pass_ms(5_000);
-    let Response::Inspected(state) = call(&harness, Request::Inspect(name())) else { panic!() };
+    let Response::Inspected(state) = call(&harness, AdminRequest::Inspect(name()).into()) else { panic!() };
     assert_eq!((state.stage, state.keys), (Stage::Open, 1));
     let is_dead = |(_, encoded): &(Bytes, Bytes)| decode_record(encoded).unwrap().values(0).next().is_none();
     let rows =
@@ -220,9 +227,9 @@ fn a_verification_reads_the_rows_of_a_strict_bucket() {
     let harness = started(MemoryEngine::new());
     execute_and_store(&harness, "MSET a 1 b 2");
     let verify = || {
-        call(&harness, Request::Verify(Some("redis-db-1".to_owned())));
+        call(&harness, AdminRequest::Verify(Some("redis-db-1".to_owned())).into());
         harness.pass_ms(1_000);
-        let Response::Repair(status) = call(&harness, Request::Repair) else {
+        let Response::Repair(status) = call(&harness, AdminRequest::Repair.into()) else {
             panic!("a status was expected")
         };
         status.verify.map(|verify| (verify.keys, verify.corrupt, verify.failed))
@@ -248,7 +255,7 @@ fn a_conversion_removes_only_the_ordinary_values_that_it_has_copied() {
         state.is_some_and(|state| matches!(state.stage, Stage::Cleaning(_)))
     };
     before.world.disk.hold_commits(true);
-    let _conversion = before.request_fresh(Request::MakeStrict("redis-db-1".to_owned()));
+    let _conversion = before.request_fresh(AdminRequest::MakeStrict("redis-db-1".to_owned()).into());
     while !is_cleaning() {
         before.world.disk.release_one_commit();
         before.pass_ms(1);

@@ -19,7 +19,7 @@ use gramme_core::gossip::level::{LEVEL, features_of};
 use gramme_core::layout::Member;
 use gramme_core::{Layout, NodeId, PartitionId, Record, Seen, StoreId};
 use gramme_node::env::Task;
-use gramme_node::request::{Call, Request, Response};
+use gramme_node::request::{AdminRequest, Call, Request, Response};
 use gramme_node::{DataState, Env, Event, Fact, Memory, Mono, Node, Options, Probe, Runtime, Upkeep};
 use gramme_storage::AnyEngine;
 use gramme_storage::memory::MemoryEngine;
@@ -177,7 +177,7 @@ impl Harness {
         options.fact.features = features_of(LEVEL);
         let harness = Harness::run(World::new(memory, 1), options, vec![id], 1).upgraded();
         harness.pass_ms(10);
-        let upgrade = harness.request(Request::Upgrade);
+        let upgrade = harness.request(AdminRequest::Upgrade.into());
         harness.pass_ms(100);
         let response = upgrade.response();
         assert!(matches!(response, Response::Published), "{response:?}");

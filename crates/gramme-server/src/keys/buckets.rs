@@ -9,7 +9,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use gramme_core::limits::{FLUSH_ONE_BY_ONE_KEYS_MAX, KEY_BYTES_MAX, REMOVED_KEYS_MAX, REQUEST_MS, ROUND_MS};
 use gramme_core::record::Content;
 use gramme_core::{Context, Incarnation, Key, Outcome, PartitionId, Record};
-use gramme_node::request::{Call, CopyPage, Flushed, Listed, Request, Response};
+use gramme_node::request::{AdminRequest, Call, CopyPage, Flushed, Listed, Request, Response};
 use gramme_wire::transact::Receipt;
 use gramme_wire::{Done, Failure, Put, Reason};
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ pub(crate) async fn buckets(service: &Service) -> Result<Vec<String>, Box<Failur
 
 /// Returns the buckets that have non-default settings.
 pub(crate) async fn with_settings(service: &Service) -> Result<BTreeSet<String>, Box<Failure>> {
-    match service.call(REQUEST_MS, Request::Buckets).await {
+    match service.call(REQUEST_MS, AdminRequest::Buckets.into()).await {
         Response::Buckets(all) => {
             let own = all.into_iter().filter(|(name, settings)| {
                 *settings != databases::default_settings(name) || service.is_strict(name)
@@ -114,15 +114,16 @@ pub(crate) async fn remove(service: &Service, bucket: &str, from: Cursor) -> Res
         }
     }
     if removed.next.is_none() && service.is_strict(bucket) {
-        let failure = match service.call(REQUEST_MS, Request::MakeOrdinary(bucket.to_owned())).await {
-            Response::Published => None,
-            Response::Declined(reason) => Some(Box::new(Failure::not_applied(Reason::Strict(reason)))),
-            other => Some(failure_of(other)),
-        };
+        let failure =
+            match service.call(REQUEST_MS, AdminRequest::MakeOrdinary(bucket.to_owned()).into()).await {
+                Response::Published => None,
+                Response::Declined(reason) => Some(Box::new(Failure::not_applied(Reason::Strict(reason)))),
+                other => Some(failure_of(other)),
+            };
         failure.map_or(Ok(()), |failure| Err(multi_write_failure(failure, removed.keys > 0)))?;
     }
     if removed.next.is_none() && with_settings(service).await?.contains(bucket) {
-        let request = Request::SetBucket(bucket.to_owned(), databases::default_settings(bucket));
+        let request = AdminRequest::SetBucket(bucket.to_owned(), databases::default_settings(bucket)).into();
         match service.call(REQUEST_MS, request).await {
             Response::Bucket(_) => {}
             other => return Err(multi_write_failure(failure_of(other), removed.keys > 0)),

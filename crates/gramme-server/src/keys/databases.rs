@@ -6,7 +6,7 @@ use crate::telemetry::audit;
 pub(crate) use gramme_core::bucket::BUCKETS_OF_DATABASES as BUCKETS;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::limits::{DATABASES, GOSSIP_MS, REQUEST_MS};
-use gramme_node::request::{Request, Response};
+use gramme_node::request::{AdminRequest, Request, Response};
 use gramme_wire::Failure;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -57,7 +57,7 @@ async fn prepare(service: &Service, number: usize) -> Result<(), Closed> {
             return Ok(());
         }
         if !buckets::is_used(service, bucket).await.map_err(Closed::Failed)? {
-            let request = Request::SetBucketDefault(bucket.to_owned(), default_settings(bucket));
+            let request = AdminRequest::SetBucketDefault(bucket.to_owned(), default_settings(bucket)).into();
             return match service.call(REQUEST_MS, request).await {
                 Response::Bucket(settings) if settings.mode != Mode::Lww => Err(Closed::Taken),
                 Response::Bucket(_) => {

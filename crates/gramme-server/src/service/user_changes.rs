@@ -6,7 +6,7 @@ use crate::users::{DEFAULT, UserEntry};
 use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::user::User;
 use gramme_core::limits::REQUEST_MS;
-use gramme_node::request::{Request, Response};
+use gramme_node::request::{AdminRequest, Request, Response};
 use gramme_wire::Failure;
 use std::sync::Arc;
 
@@ -45,8 +45,12 @@ pub(crate) async fn change<T>(
     if let Some(level) = after.iter().flat_map(|user| &user.grants).map(|grant| grant.right.level()).max() {
         service.reaches_level(level).await;
     }
-    let request =
-        Request::SetUser { name: name.to_owned(), before: before.map(Box::new), after: after.map(Box::new) };
+    let request = AdminRequest::SetUser {
+        name: name.to_owned(),
+        before: before.map(Box::new),
+        after: after.map(Box::new),
+    }
+    .into();
     match service.call(REQUEST_MS, request).await {
         Response::Published => Ok(result),
         Response::Declined(reason) => Err(UserChangeError::Declined(reason)),

@@ -6,7 +6,7 @@
 use super::hot_keys::{self, HotKeys};
 use gramme_core::ring::partition_of;
 use gramme_core::{Key, Layout, PartitionId};
-use gramme_node::request::{Call, Request};
+use gramme_node::request::{AdminRequest, Call, Request};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -169,7 +169,7 @@ mod tests {
         let partition = 5;
         load.count(&get(PartitionId(5)));
         load.count(&get(PartitionId(5)));
-        load.count(&Call::new(1, Request::Status));
+        load.count(&Call::new(1, AdminRequest::Status.into()));
         let reads = |now: Instant| {
             let (span, by_partition) = load.recent(now);
             assert_eq!(

@@ -13,7 +13,7 @@ use gramme_core::hlc::Stamp;
 use gramme_core::limits::AUDIT_MS;
 use gramme_core::record::{Content, checksum};
 use gramme_core::{Context, Dot, Incarnation, Key, NodeId, Record, RequestId, Sibling};
-use gramme_node::request::{Call, Get, Request, Response};
+use gramme_node::request::{AdminRequest, Call, Get, Request, Response};
 use gramme_wire::Put;
 use std::hint::black_box;
 use std::process::ExitCode;
@@ -78,7 +78,7 @@ pub(super) fn start_cluster(adjust: impl FnOnce(&mut RunOptions)) -> (Rc<World>,
 fn serve(kind: Kind, count: u64) {
     let (world, cluster) = start_cluster(|_| {});
     let settings = BucketSettings { mode: Mode::Lww, ..BucketSettings::default_for(BUCKET) };
-    call(&world, &cluster, Request::SetBucket(BUCKET.to_string(), settings));
+    call(&world, &cluster, AdminRequest::SetBucket(BUCKET.to_string(), settings).into());
     for at in 0..WARM {
         send_request(&world, &cluster, Kind::Put, at);
     }

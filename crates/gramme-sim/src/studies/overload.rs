@@ -8,7 +8,7 @@ use crate::harness::cluster::Cluster;
 use crate::world::armed;
 use clap::{Args, ValueEnum};
 use clients::{Clients, Workload};
-use gramme_node::request::{Call, Request};
+use gramme_node::request::{AdminRequest, Call, Request};
 use std::hash::RandomState;
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -98,7 +98,8 @@ fn start(workload: Workload, bottleneck: Bottleneck) -> Cluster {
     if workload == Workload::Strict {
         // A thread's first random hasher asks the system for a seed, and the Raft library creates one.
         armed::exempt(RandomState::new);
-        let (admin, call) = (cluster.clone(), Call::new(5000, Request::MakeStrict("default".to_owned())));
+        let (admin, call) =
+            (cluster.clone(), Call::new(5000, AdminRequest::MakeStrict("default".to_owned()).into()));
         world.run_for(5 * SECOND_NS, async move { admin.call(0, call, Box::new(|_, _| {})).await });
         world.run_until(world.now() + 5 * SECOND_NS);
     }

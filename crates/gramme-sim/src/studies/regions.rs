@@ -14,7 +14,7 @@ use crate::world::log::Trace;
 use crate::world::{World, WorldOptions};
 use clap::Args;
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_node::request::Request;
+use gramme_node::request::{AdminRequest, Request};
 use load::{BUCKET, Latency, Load};
 use serde::Serialize;
 use std::process::ExitCode;
@@ -121,7 +121,8 @@ impl Setup {
         (0..hosts).for_each(|host| cluster.start(host));
         world.run_until(SETTLE_S * SECOND_NS);
         let settings = BucketSettings { mode: Mode::Lww, ..BucketSettings::default_for(BUCKET) };
-        let (admin, request) = (cluster.clone(), Request::SetBucket(BUCKET.to_string(), settings));
+        let (admin, request) =
+            (cluster.clone(), AdminRequest::SetBucket(BUCKET.to_string(), settings).into());
         world.run_for(SECOND_NS, async move { call(&admin, 0, request).await });
         world.run_until(2 * SETTLE_S * SECOND_NS);
         let setup =

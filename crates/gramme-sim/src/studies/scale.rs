@@ -17,7 +17,7 @@ use crate::world::{World, WorldOptions, name};
 use gramme_core::layout::size::partitions_for;
 use gramme_core::limits::AUDIT_MS;
 use gramme_core::paxos::Decree;
-use gramme_node::request::{Call, ChangeRequest, Request, Response, RingStatus};
+use gramme_node::request::{AdminRequest, Call, ChangeRequest, Request, Response, RingStatus};
 use load::Load;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -152,8 +152,8 @@ fn join(cluster: &Cluster, joining: usize) -> Result<(f64, f64), String> {
         let cluster = cluster.clone();
         world.run_for(CHANGE_NS_MAX, async move { call(&cluster, 0, request).await }).flatten()
     };
-    ask(Request::Stage(ChangeRequest::Join { node: name(joining), weight: None, zone: None }));
-    let plan = match ask(Request::Plan) {
+    ask(AdminRequest::Stage(ChangeRequest::Join { node: name(joining), weight: None, zone: None }).into());
+    let plan = match ask(AdminRequest::Plan.into()) {
         Some(Response::Planned(planned)) => planned.plan,
         other => return Err(format!("the join was not planned: {other:?}")),
     };
@@ -167,7 +167,7 @@ fn join(cluster: &Cluster, joining: usize) -> Result<(f64, f64), String> {
             times.borrow_mut().push((known - began, read - began));
         });
     }
-    match ask(Request::Commit(plan.hash())) {
+    match ask(AdminRequest::Commit(plan.hash()).into()) {
         Some(Response::Committed(_)) => {}
         other => return Err(format!("the join was not committed: {other:?}")),
     }
@@ -183,7 +183,7 @@ fn join(cluster: &Cluster, joining: usize) -> Result<(f64, f64), String> {
 
 /// Polls a host until its ring has reached a state, and returns the time.
 async fn wait_for(cluster: &Cluster, host: usize, is_reached: impl Fn(&RingStatus) -> bool) -> u64 {
-    while !matches!(call(cluster, host, Request::Ring).await, Some(Response::Ring(ring)) if is_reached(&ring))
+    while !matches!(call(cluster, host, AdminRequest::Ring.into()).await, Some(Response::Ring(ring)) if is_reached(&ring))
     {
         Sleep::span(cluster.world().clone(), POLL_NS).await;
     }

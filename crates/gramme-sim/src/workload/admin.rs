@@ -13,7 +13,7 @@ use crate::world::name;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use gramme_core::gossip::level::LEVEL;
-use gramme_node::request::{Call, ChangeRequest, RegionChange, Request, Response};
+use gramme_node::request::{AdminRequest, Call, ChangeRequest, RegionChange, Request, Response};
 use serde::{Deserialize, Serialize};
 
 /// An admin command. Machines are identified by their numbers.
@@ -107,15 +107,19 @@ impl AdminCommand {
             AdminCommand::RemoveRegion { region } => {
                 region_change(region, RegionChange::Remove { lost: true })
             }
-            AdminCommand::Unstage => return Some(Request::Unstage),
-            AdminCommand::Abort => return Some(Request::Abort),
-            AdminCommand::Upgrade => return Some(Request::Upgrade),
-            AdminCommand::MakeStrict => return Some(Request::MakeStrict(STRICT_BUCKET.to_owned())),
-            AdminCommand::MakeOrdinary => return Some(Request::MakeOrdinary(STRICT_BUCKET.to_owned())),
-            AdminCommand::Recover => return Some(Request::Recover(STRICT_BUCKET.to_owned())),
+            AdminCommand::Unstage => return Some(AdminRequest::Unstage.into()),
+            AdminCommand::Abort => return Some(AdminRequest::Abort.into()),
+            AdminCommand::Upgrade => return Some(AdminRequest::Upgrade.into()),
+            AdminCommand::MakeStrict => {
+                return Some(AdminRequest::MakeStrict(STRICT_BUCKET.to_owned()).into());
+            }
+            AdminCommand::MakeOrdinary => {
+                return Some(AdminRequest::MakeOrdinary(STRICT_BUCKET.to_owned()).into());
+            }
+            AdminCommand::Recover => return Some(AdminRequest::Recover(STRICT_BUCKET.to_owned()).into()),
             AdminCommand::Commit | AdminCommand::Force => return None,
         };
-        Some(Request::Stage(wanted))
+        Some(AdminRequest::Stage(wanted).into())
     }
 
     /// Returns the event that the log counts once a node has executed the command.
@@ -179,11 +183,11 @@ enum CommandResult {
 async fn attempt(cluster: &Cluster, host: usize, command: AdminCommand) -> CommandResult {
     let request = match command.request() {
         Some(request) => request,
-        None => match call(cluster, host, Request::Plan).await {
+        None => match call(cluster, host, AdminRequest::Plan.into()).await {
             Some(Response::Planned(planned)) if command == AdminCommand::Force => {
-                Request::ForceCommit(planned.plan.hash())
+                AdminRequest::ForceCommit(planned.plan.hash()).into()
             }
-            Some(Response::Planned(planned)) => Request::Commit(planned.plan.hash()),
+            Some(Response::Planned(planned)) => AdminRequest::Commit(planned.plan.hash()).into(),
             Some(Response::Declined(reason)) => return CommandResult::Declined(reason),
             _ => return CommandResult::NoResponse,
         },

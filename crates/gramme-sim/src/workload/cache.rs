@@ -11,7 +11,7 @@ use futures_util::future::{Either, LocalBoxFuture, select};
 use gramme_core::bucket::{BucketSettings, Evict, Mode};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Content, Key, Outcome, RequestId};
-use gramme_node::request::{Call, Get, Request, Response};
+use gramme_node::request::{AdminRequest, Call, Get, Request, Response};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, Run};
 use gramme_wire::{Put, Reason};
@@ -172,7 +172,11 @@ impl CacheClient {
             [(Mode::Lww, Evict::Lru), (Mode::Lww, Evict::VolatileLru), (Mode::Siblings, Evict::Lru)];
         for (bucket, (mode, evict)) in CACHE_BUCKETS.into_iter().zip(policies) {
             let settings = BucketSettings { mode, evict, ..BucketSettings::default_for(bucket) };
-            while self.call(Request::SetBucket(bucket.to_owned(), settings.clone())).await.is_err() {
+            while self
+                .call(AdminRequest::SetBucket(bucket.to_owned(), settings.clone()).into())
+                .await
+                .is_err()
+            {
                 Sleep::span(self.cluster.world().clone(), 50_000_000).await;
             }
         }

@@ -10,7 +10,7 @@ use gramme_core::bucket::BucketSettings;
 use gramme_core::feed::{Cursor, FeedId, Position};
 use gramme_core::{Content, Key, PartitionId, Record, RegionId, RequestId};
 use gramme_node::feed::{Batch, CALL_MS, Reader};
-use gramme_node::request::{Call, Request, Response};
+use gramme_node::request::{AdminRequest, Call, Request, Response};
 use gramme_wire::{Put, Reason};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
@@ -197,9 +197,9 @@ impl FeedClient {
         let is_default = self.now_ms() < SETTLED_MS || bucket == MIRRORED;
         let settings = BucketSettings { feed_s: self.options.retention_s, ..settings };
         let request = if is_default {
-            Request::SetBucketDefault(bucket, settings)
+            AdminRequest::SetBucketDefault(bucket, settings).into()
         } else {
-            Request::SetBucket(bucket, settings)
+            AdminRequest::SetBucket(bucket, settings).into()
         };
         self.call(host, Call::new(1000, request)).await;
     }

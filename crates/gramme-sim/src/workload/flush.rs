@@ -12,7 +12,7 @@ use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Mode};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::ring::partition_of;
 use gramme_core::{Content, Context, Key, Outcome, PartitionId, Record, RequestId, collection};
-use gramme_node::request::{Call, Get, ListPage, Request, Response};
+use gramme_node::request::{AdminRequest, Call, Get, ListPage, Request, Response};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, Run};
 use gramme_wire::{Expect, Put};
@@ -119,7 +119,7 @@ impl FlushClient {
     async fn flush_now_and_then(mut self) {
         let settings = BucketSettings { mode: Mode::Lww, ..BucketSettings::default_for(HASHES) };
         Sleep::until(self.cluster.world().clone(), SETTINGS_MS * 1_000_000).await;
-        self.call(Request::SetBucket(HASHES.to_owned(), settings)).await;
+        self.call(AdminRequest::SetBucket(HASHES.to_owned(), settings).into()).await;
         while self.pause(self.options.pause_ms).await {
             let bucket = self.draw_bucket();
             for partition in (0..self.cluster.options().partitions).map(|number| PartitionId(number as u16)) {

@@ -8,7 +8,7 @@ use crate::world::{host_of, name};
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Level, Mode};
 use gramme_core::{Key, Layout, PartitionId, Record, ring};
-use gramme_node::request::{Call, Get, ListPage, Request, Response, Verify};
+use gramme_node::request::{AdminRequest, Call, Get, ListPage, Request, Response, Verify};
 use gramme_wire::Reason;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -153,7 +153,7 @@ impl FinalReader<'_> {
     pub fn verify_trees(&self) -> Vec<String> {
         let shards = || self.hosts.iter().flat_map(|&host| (0..self.options.shards).map(move |s| (host, s)));
         for (host, shard) in shards() {
-            self.call_shard(host, shard, Request::Verify(None));
+            self.call_shard(host, shard, AdminRequest::Verify(None).into());
         }
         let mut wrong = Vec::new();
         for (host, shard) in shards() {
@@ -172,7 +172,7 @@ impl FinalReader<'_> {
 
     /// Returns the result of a shard's scrub if it has finished; otherwise waits for a while.
     fn verified(&self, host: usize, shard: usize) -> Option<Verify> {
-        let verify = match self.call_shard(host, shard, Request::Repair) {
+        let verify = match self.call_shard(host, shard, AdminRequest::Repair.into()) {
             Some(Response::Repair(status)) => status.verify.filter(|verify| !verify.running),
             _ => None,
         };

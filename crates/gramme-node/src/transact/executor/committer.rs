@@ -127,7 +127,11 @@ impl Committer {
             self.stragglers.insert(to);
             let unsent = self.pending.iter().filter(|(_, sent)| sent.change.primary == to);
             for key in unsent.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-                self.handle_failure(&key, Box::new(Failure::not_applied(Reason::WrongNode)));
+                self.handle_failure(
+                    &key,
+                    Retry::AvoidPrimary,
+                    Box::new(Failure::not_applied(Reason::Unavailable)),
+                );
             }
         }
     }

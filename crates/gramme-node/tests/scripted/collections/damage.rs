@@ -6,7 +6,7 @@ use gramme_core::Frontier;
 use gramme_core::codec::encode_record;
 use gramme_core::limits::ROW_REPAIR_RETRY_MS;
 use gramme_node::Probe;
-use gramme_node::request::{Request, Response};
+use gramme_node::request::{AdminRequest, Request, Response};
 use gramme_node::rows::{KIND_DATA, KIND_ELEMENT, KIND_HINT, decode_hint, element_row, key_row};
 use gramme_wire::{PeerReply, PeerRequest, Reason};
 
@@ -24,14 +24,14 @@ fn damage(harness: &Harness, kind: u8, position: usize) {
 
 /// Runs `gramme repair verify`, and returns how many rows it found unreadable.
 fn verify(harness: &Harness, bucket: Option<&str>) -> u64 {
-    let mut status = harness.request(Request::Verify(bucket.map(str::to_owned))).response();
+    let mut status = harness.request(AdminRequest::Verify(bucket.map(str::to_owned)).into()).response();
     loop {
         let Response::Repair(repair) = status else { panic!("a status: {status:?}") };
         if let Some(verify) = repair.verify.filter(|verify| !verify.running) {
             return verify.corrupt;
         }
         harness.pass_ms(10);
-        status = harness.request(Request::Repair).response();
+        status = harness.request(AdminRequest::Repair.into()).response();
     }
 }
 
@@ -97,7 +97,7 @@ fn elements_that_pass_their_checksums_but_not_that_of_their_record_are_found() {
 #[test]
 fn a_collection_that_changes_during_its_scrub_is_not_damaged() {
     let (home, second) = homes_with_a_hash();
-    home.request(Request::Verify(Some("default".to_owned())));
+    home.request(AdminRequest::Verify(Some("default".to_owned())).into());
     for round in 2..50 {
         replicate(&home, &[&second], edit([0, 499].into_iter(), Some(&round.to_string()), round));
         home.pass_ms(1);

@@ -2,6 +2,7 @@
 
 use super::*;
 use gramme_core::gossip::NodeFact;
+use gramme_node::request::AdminRequest;
 
 pub(super) fn ballot(round: u64) -> Ballot {
     Ballot { round, node: NodeId(2), attempt: 7 }
@@ -66,7 +67,7 @@ fn what_is_no_layout_is_not_voted_for() {
 }
 
 pub(super) fn stage(harness: &Harness, wanted: ChangeRequest) -> Result<RingStatus, String> {
-    let pending = harness.request(Request::Stage(wanted));
+    let pending = harness.request(AdminRequest::Stage(wanted).into());
     harness.pass_ms(10);
     match pending.response() {
         Response::Ring(ring) => Ok(*ring),
@@ -107,9 +108,11 @@ fn what_cannot_be_staged_is_declined_in_a_sentence_and_changes_nothing() {
 fn a_plan_that_has_changed_is_not_committed() {
     let harness = Harness::at_home();
     stage(&harness, leave("n5")).expect("staged");
-    let Response::Planned(planned) = harness.request(Request::Plan).response() else { panic!("a plan") };
+    let Response::Planned(planned) = harness.request(AdminRequest::Plan.into()).response() else {
+        panic!("a plan")
+    };
     stage(&harness, leave("n4")).expect("staged");
-    match harness.request(Request::Commit(planned.plan.hash())).response() {
+    match harness.request(AdminRequest::Commit(planned.plan.hash()).into()).response() {
         Response::Declined(reason) => assert!(reason.contains("have changed since that plan"), "{reason}"),
         other => panic!("{other:?}"),
     }
@@ -120,9 +123,11 @@ fn a_plan_that_has_changed_is_not_committed() {
 fn a_minority_commits_nothing_and_says_so() {
     let harness = Harness::at_home();
     stage(&harness, leave("n5")).expect("staged");
-    let Response::Planned(planned) = harness.request(Request::Plan).response() else { panic!("a plan") };
+    let Response::Planned(planned) = harness.request(AdminRequest::Plan.into()).response() else {
+        panic!("a plan")
+    };
     harness.lose(&harness.others()[..3]);
-    let commit = harness.request(Request::Commit(planned.plan.hash()));
+    let commit = harness.request(AdminRequest::Commit(planned.plan.hash()).into());
     harness.pass_ms(9_000);
     match commit.response() {
         Response::Declined(reason) => {
@@ -163,7 +168,7 @@ fn a_removed_node_that_never_comes_back_is_given_up_without_a_plan() {
     let lost = || ChangeRequest::Leave { node: "gone".to_string(), lost: true };
     assert!(stage(&harness, lost()).expect_err("it is up").contains("hands over its data automatically"));
     harness.lose(&[leaving_home]);
-    let given_up = harness.request(Request::Stage(lost()));
+    let given_up = harness.request(AdminRequest::Stage(lost()).into());
     everybody_votes(&harness);
     assert!(matches!(given_up.response(), Response::Ring(_)));
     let ring = ring(&harness);
@@ -176,9 +181,11 @@ fn a_removed_node_that_never_comes_back_is_given_up_without_a_plan() {
 fn a_majority_commits_and_everyone_is_told_with_the_proof() {
     let harness = Harness::at_home();
     stage(&harness, leave("n5")).expect("staged");
-    let Response::Planned(planned) = harness.request(Request::Plan).response() else { panic!("a plan") };
+    let Response::Planned(planned) = harness.request(AdminRequest::Plan.into()).response() else {
+        panic!("a plan")
+    };
     harness.take_gossip();
-    let commit = harness.request(Request::Commit(planned.plan.hash()));
+    let commit = harness.request(AdminRequest::Commit(planned.plan.hash()).into());
     everybody_votes(&harness);
     let Response::Committed(committed) = commit.response() else { panic!("it is committed") };
     assert_eq!(committed.layouts.len(), planned.plan.chain().len());

@@ -3,6 +3,7 @@
 use super::commits::{accept, ballot, leave, stage, vote, vote_in};
 use super::*;
 use gramme_core::paxos::{Acceptor, Reply, Settled};
+use gramme_node::request::AdminRequest;
 use gramme_wire::hello::{ACCEPTOR_STATES, FEATURES};
 
 fn untouched() -> Acceptor {
@@ -97,8 +98,10 @@ fn a_member_keeps_abstaining_while_one_is_down_and_no_majority_can_vote() {
     assert!(!can_vote(&harness));
 
     stage(&harness, leave("n5")).expect("staged");
-    let Response::Planned(planned) = harness.request(Request::Plan).response() else { panic!("a plan") };
-    let commit = harness.request(Request::Commit(planned.plan.hash()));
+    let Response::Planned(planned) = harness.request(AdminRequest::Plan.into()).response() else {
+        panic!("a plan")
+    };
+    let commit = harness.request(AdminRequest::Commit(planned.plan.hash()).into());
     play(&harness, 9, &mut acceptors);
     let Response::Declined(reason) = commit.response() else { panic!("two of five cannot commit") };
     let mut names = [harness.list[0], harness.others()[2]].map(|id| format!("n{}", id.0));
@@ -110,10 +113,12 @@ fn a_member_keeps_abstaining_while_one_is_down_and_no_majority_can_vote() {
 fn one_high_promise_does_not_block_a_commit_that_needs_every_voter() {
     let harness = Harness::at_home();
     stage(&harness, leave("n5")).expect("staged");
-    let Response::Planned(planned) = harness.request(Request::Plan).response() else { panic!("a plan") };
+    let Response::Planned(planned) = harness.request(AdminRequest::Plan.into()).response() else {
+        panic!("a plan")
+    };
     let mut promised = untouched();
     promised.handle(&prepare(5));
-    let commit = harness.request(Request::Commit(planned.plan.hash()));
+    let commit = harness.request(AdminRequest::Commit(planned.plan.hash()).into());
     play(&harness, 1, &mut [Some(promised), Some(untouched()), None, None]);
     assert!(matches!(commit.response(), Response::Committed(_)));
 }
@@ -122,9 +127,11 @@ fn one_high_promise_does_not_block_a_commit_that_needs_every_voter() {
 fn a_proposer_forgets_the_promise_of_a_member_that_has_lost_its_disk_since() {
     let harness = Harness::at_home();
     stage(&harness, leave("n5")).expect("staged");
-    let Response::Planned(planned) = harness.request(Request::Plan).response() else { panic!("a plan") };
+    let Response::Planned(planned) = harness.request(AdminRequest::Plan.into()).response() else {
+        panic!("a plan")
+    };
     harness.take_sent();
-    let _commit = harness.request(Request::Commit(planned.plan.hash()));
+    let _commit = harness.request(AdminRequest::Commit(planned.plan.hash()).into());
     let prepares = harness.take_sent();
     let promise = |sent: &Sent| {
         let Body::Request(PeerRequest::Paxos(ask)) = &sent.body else { panic!("{:?}", sent.body) };

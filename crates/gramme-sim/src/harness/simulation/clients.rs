@@ -18,7 +18,7 @@ use crate::world::timer::Sleep;
 use gramme_core::RegionId;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::limits::SIBLINGS_MAX;
-use gramme_node::request::{Call, Request};
+use gramme_node::request::{AdminRequest, Call, Request};
 
 impl Simulation<'_> {
     /// Changes the settings of one bucket twice, at two nodes. The later change must win everywhere.
@@ -35,7 +35,7 @@ impl Simulation<'_> {
                 Sleep::until(cluster.world().clone(), at_ms * 1_000_000).await;
                 let siblings_max = siblings_max.min(SIBLINGS_MAX as u64);
                 let settings = BucketSettings { siblings_max, buffered, ..BucketSettings::default_for(OWN) };
-                let request = Request::SetBucket(OWN.to_string(), settings);
+                let request = AdminRequest::SetBucket(OWN.to_string(), settings).into();
                 cluster.call(host, Call::new(1000, request), Box::new(|_, _| {})).await;
             });
         }
@@ -65,7 +65,7 @@ impl Simulation<'_> {
             let cluster = self.cluster.clone();
             self.world.spawn(Owner::Harness, "select", async move {
                 Sleep::until(cluster.world().clone(), at_ms * 1_000_000).await;
-                let request = Request::SetBucket(STRICT_BUCKET.to_owned(), settings);
+                let request = AdminRequest::SetBucket(STRICT_BUCKET.to_owned(), settings).into();
                 cluster.call(0, Call::new(1000, request), Box::new(|_, _| {})).await;
             });
         }

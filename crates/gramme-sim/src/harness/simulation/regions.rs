@@ -12,7 +12,7 @@ use crate::world::{host_of, node_id};
 use gramme_core::bucket::BucketSettings;
 use gramme_core::region::LinkState;
 use gramme_core::{Dot, Incarnation, Key, Layout, NodeId, Record, RegionId, Seen, Sibling};
-use gramme_node::request::{Call, Request};
+use gramme_node::request::{AdminRequest, Call, Request};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Simulation<'_> {
@@ -28,7 +28,8 @@ impl Simulation<'_> {
         if !settings.uses_regions() {
             return;
         }
-        let (cluster, request) = (self.cluster.clone(), Request::SetBucket(LWW.to_string(), settings));
+        let (cluster, request) =
+            (self.cluster.clone(), AdminRequest::SetBucket(LWW.to_string(), settings).into());
         self.world.spawn(Owner::Harness, "region settings", async move {
             Sleep::until(cluster.world().clone(), SETTINGS_MS * 1_000_000).await;
             cluster.call(0, Call::new(1000, request), Box::new(|_, _| {})).await;

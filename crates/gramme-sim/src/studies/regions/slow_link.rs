@@ -12,7 +12,7 @@ use gramme_core::collection::{Edit, EditOp, Edits, Kind};
 use gramme_core::record::Content;
 use gramme_core::ring::partition_of;
 use gramme_core::{Key, RequestId};
-use gramme_node::request::{Request, Response};
+use gramme_node::request::{AdminRequest, Request, Response};
 use gramme_node::rows;
 use gramme_wire::{Op, Put};
 
@@ -133,7 +133,8 @@ fn a_failed_audit_shows_its_error_until_a_retry_succeeds() {
         for _ in 0..2 * seconds {
             world.run_until(world.now() + SECOND_NS / 2);
             let client = cluster.clone();
-            let status = world.run_for(SECOND_NS, async move { call(&client, 0, Request::Repair).await });
+            let status =
+                world.run_for(SECOND_NS, async move { call(&client, 0, AdminRequest::Repair.into()).await });
             let Some(Some(Response::Repair(status))) = status else { panic!("{status:?}") };
             let errors: Vec<String> =
                 status.tasks.into_iter().flat_map(|task| task.errors).map(|(_, error)| error).collect();
@@ -177,7 +178,7 @@ fn the_writes_to_a_large_hash_reach_the_other_region_in_one_round_trip() {
         ask(Request::Put(Box::new(Put::with_op(key.clone(), Op::edit(edits), RequestId(fields.end.into())))))
     };
     let settings = BucketSettings { mode: Mode::Lww, regions: 1, ..BucketSettings::default_for("users") };
-    ask(Request::SetBucket("users".to_owned(), settings));
+    ask(AdminRequest::SetBucket("users".to_owned(), settings).into());
     world.run_until(world.now() + 2 * SECOND_NS);
     set_fields(0..1000);
 

@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Mode};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Key, Outcome};
-use gramme_node::request::{Call, Get, Request, Response};
+use gramme_node::request::{AdminRequest, Call, Get, Request, Response};
 use gramme_wire::Reason;
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +25,7 @@ pub(super) async fn run(clients: &JobClients, options: &SiblingOptions) -> Resul
         ..BucketSettings::default_for(BUCKET)
     };
     clients.sleep_until(BEGIN_MS / 2).await;
-    call(clients, options, Request::SetBucket(BUCKET.to_owned(), settings)).await?;
+    call(clients, options, AdminRequest::SetBucket(BUCKET.to_owned(), settings).into()).await?;
     clients.sleep_until(BEGIN_MS).await;
     try_join_all((0..CLIENTS).map(|client| produce(clients, options, client))).await?;
     clients.sleep_until(READ_MS).await;

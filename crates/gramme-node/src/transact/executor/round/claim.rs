@@ -8,7 +8,6 @@ use crate::transact::executor::state::{ClaimState, Job};
 use crate::transact::send::send;
 use gramme_commands::round::{Executed, Outcome};
 use gramme_core::locks::Address;
-use gramme_wire::Reason;
 use gramme_wire::transact::{Claim, Transact};
 use std::collections::BTreeMap;
 

@@ -10,7 +10,6 @@ use crate::transact::executor::state::{Job, QueueName, Turn};
 use crate::transact::next::Next;
 use gramme_core::{Key, Outcome};
 use gramme_wire::transact::DoorCopy;
-use gramme_wire::{Failure, Reason};
 use std::time::Duration;
 
 impl Round {

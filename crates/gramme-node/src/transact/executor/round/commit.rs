@@ -16,9 +16,9 @@ use gramme_core::limits::{BULK_FROM, COMMIT_BYTES_MAX, KEPT_COMMIT_BYTES_MAX, SP
 use gramme_core::locks::Address;
 use gramme_core::record::Spent;
 use gramme_core::{Clock, Key, Outcome, RequestId, Stamp};
+use gramme_wire::Op;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Change, Commit, FirstAttempt};
-use gramme_wire::{Failure, Op};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::oneshot;

@@ -18,6 +18,7 @@ use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Layout, RegionId};
 use gramme_node::request;
+use gramme_node::request::AdminRequest;
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
@@ -32,11 +33,11 @@ pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Re
 /// `GET /v1/buckets`: lists the buckets that have their own settings.
 pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Buckets>, Problem> {
     input::query(&parts.uri, &[])?;
-    let all = match service.call(REQUEST_MS, request::Request::Buckets).await {
+    let all = match service.call(REQUEST_MS, AdminRequest::Buckets.into()).await {
         request::Response::Buckets(all) => all,
         other => return Err(failed(other)),
     };
-    let configured = match service.call(REQUEST_MS, request::Request::ConfiguredBuckets).await {
+    let configured = match service.call(REQUEST_MS, AdminRequest::ConfiguredBuckets.into()).await {
         request::Response::ConfiguredBuckets(names) => names,
         other => return Err(failed(other)),
     };
@@ -110,7 +111,8 @@ pub(crate) async fn put(
     if settings.feed_s > 0 {
         service.allows(Feature::Feed).await;
     }
-    let settings = request_settings(&service, request::Request::SetBucket(bucket.clone(), settings)).await?;
+    let settings =
+        request_settings(&service, AdminRequest::SetBucket(bucket.clone(), settings).into()).await?;
     Ok(Json(describe_with_consistency(&service, &bucket, &settings)))
 }
 

@@ -16,7 +16,7 @@ use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use gramme_api::layout::{Committed, History, Layouts, Votes};
 use gramme_core::limits::REQUEST_MS;
-use gramme_node::request::{self, Response, RingStatus};
+use gramme_node::request::{self, AdminRequest, Response, RingStatus};
 use std::sync::Arc;
 
 pub(crate) use to_json::{layout_id, layout_number};
@@ -27,19 +27,21 @@ pub(crate) async fn layout(
     parts: Parts,
 ) -> Result<Json<Layouts>, Problem> {
     input::query(&parts.uri, &[])?;
-    layouts(&service, request::Request::Ring).await
+    layouts(&service, AdminRequest::Ring.into()).await
 }
 
 /// Returns the ring in the form of `/v1/cluster/layout`, and the history in the form of `/v1/cluster/history`.
 pub(super) async fn with_history(service: &Service) -> Result<(Layouts, History), Problem> {
-    let status = ring(service, request::Request::Ring).await?;
+    let status = ring(service, AdminRequest::Ring.into()).await?;
     let names = Names::collect(service).await?;
     Ok((to_json::layouts(service.node(), &service.name, &status, names), to_json::history(&status)))
 }
 
 /// Asks the members whether they can vote on a ring change.
 pub(super) async fn votes(service: &Service) -> Option<Votes> {
-    let Response::Votes(votes) = service.call(COMMIT_MS, request::Request::Votes).await else { return None };
+    let Response::Votes(votes) = service.call(COMMIT_MS, AdminRequest::Votes.into()).await else {
+        return None;
+    };
     let names = Names::collect(service).await.ok()?;
     let mut abstaining: Vec<String> = votes.abstaining.iter().map(|&node| names.get(node).name).collect();
     abstaining.sort();
@@ -52,7 +54,7 @@ pub(crate) async fn history(
     parts: Parts,
 ) -> Result<Json<History>, Problem> {
     input::query(&parts.uri, &[])?;
-    Ok(Json(to_json::history(&ring(&service, request::Request::Ring).await?)))
+    Ok(Json(to_json::history(&ring(&service, AdminRequest::Ring.into()).await?)))
 }
 
 /// `POST /v1/cluster/staged`: stages a change, and returns the same as `/v1/cluster/layout`.
@@ -63,7 +65,7 @@ pub(crate) async fn stage(
     let (parts, body) = request.into_parts();
     input::query(&parts.uri, &[])?;
     let wanted = from_json::change(input::object(body, from_json::CHANGE_EXAMPLE).await?)?;
-    layouts(&service, request::Request::Stage(wanted)).await
+    layouts(&service, AdminRequest::Stage(wanted).into()).await
 }
 
 /// `DELETE /v1/cluster/staged`: discards all staged changes, and returns the same as `/v1/cluster/layout`.
@@ -72,7 +74,7 @@ pub(crate) async fn unstage(
     parts: Parts,
 ) -> Result<Json<Layouts>, Problem> {
     input::query(&parts.uri, &[])?;
-    layouts(&service, request::Request::Unstage).await
+    layouts(&service, AdminRequest::Unstage.into()).await
 }
 
 /// `POST /v1/cluster/commit`: commits the plan with the given hash, and returns its layouts.
@@ -95,7 +97,7 @@ pub(crate) async fn abort(
     parts: Parts,
 ) -> Result<Json<Layouts>, Problem> {
     input::query(&parts.uri, &[])?;
-    layouts(&service, request::Request::Abort).await
+    layouts(&service, AdminRequest::Abort.into()).await
 }
 
 async fn layouts(service: &Service, request: request::Request) -> Result<Json<Layouts>, Problem> {
@@ -107,8 +109,10 @@ async fn layouts(service: &Service, request: request::Request) -> Result<Json<La
 async fn ring(service: &Service, request: request::Request) -> Result<RingStatus, Problem> {
     // An abort needs a Paxos vote, and so does declaring a removed node lost, which is committed immediately.
     let is_vote = match &request {
-        request::Request::Abort => true,
-        request::Request::Stage(wanted) => matches!(wanted, request::ChangeRequest::Leave { lost: true, .. }),
+        request::Request::Admin(AdminRequest::Abort) => true,
+        request::Request::Admin(AdminRequest::Stage(wanted)) => {
+            matches!(wanted, request::ChangeRequest::Leave { lost: true, .. })
+        }
         _ => false,
     };
     let timeout_ms = if is_vote { COMMIT_MS } else { REQUEST_MS };

@@ -9,7 +9,7 @@ use gramme_api::layout::NodeName;
 use gramme_api::ring::KeyName;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Key, NodeId};
-use gramme_node::request::{Request, Response};
+use gramme_node::request::{AdminRequest, Request, Response};
 use std::collections::BTreeMap;
 
 /// All nodes that this node knows, by id.
@@ -30,7 +30,7 @@ impl Names {
         for member in service.layout().members() {
             names.add(member.id, &member.name, &member.http);
         }
-        match service.call(REQUEST_MS, Request::Nodes).await {
+        match service.call(REQUEST_MS, AdminRequest::Nodes.into()).await {
             Response::Nodes(nodes) => {
                 nodes.iter().for_each(|known| names.add(known.node, &known.fact.name, &known.fact.http));
                 Ok(names)

@@ -25,7 +25,7 @@ use gramme_api::status::{Member, Status};
 use gramme_api::{Verbatim, overview};
 use gramme_core::LayoutHash;
 use gramme_core::limits::REQUEST_MS;
-use gramme_node::request::{self, Request};
+use gramme_node::request::{self, AdminRequest, Request};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,7 +110,7 @@ async fn gather(service: &Service, form: Form) -> overview::Overview {
         reports,
         change::gather(service),
         buckets::strict::gather(service),
-        service.call(REQUEST_MS, Request::Buckets)
+        service.call(REQUEST_MS, AdminRequest::Buckets.into())
     );
     let requirements = match (strict, settings) {
         (Ok(strict), request::Response::Buckets(settings)) => Some(Requirements { strict, settings }),

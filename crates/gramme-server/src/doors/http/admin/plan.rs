@@ -16,7 +16,7 @@ use gramme_core::layout::plan::{Plan, Share};
 use gramme_core::limits::{RECORD_COST_BYTES, REQUEST_MS};
 use gramme_core::paxos::Decree;
 use gramme_core::{Layout, NodeId};
-use gramme_node::request::{Planned, Request, Response, Status};
+use gramme_node::request::{AdminRequest, Planned, Request, Response, Status};
 use gramme_storage::Engine;
 use gramme_text::figures::bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ pub(crate) async fn plan(
 
 /// Returns the plan for the staged changes.
 pub(crate) async fn report(service: &Service) -> Result<api::Plan, Problem> {
-    let planned = match service.call(REQUEST_MS, Request::Plan).await {
+    let planned = match service.call(REQUEST_MS, AdminRequest::Plan.into()).await {
         Response::Planned(planned) => planned,
         other => return Err(failed(other)),
     };

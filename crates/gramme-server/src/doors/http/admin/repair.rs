@@ -13,7 +13,9 @@ use gramme_api::repair::{Comparison, Partition, Repair, RepairTask, Verification
 use gramme_api::status::Standing;
 use gramme_core::NodeId;
 use gramme_core::limits::REQUEST_MS;
-use gramme_node::request::{Call, PartitionRepair, PeerRepair, RepairStatus, Request, Response, Verify};
+use gramme_node::request::{
+    AdminRequest, Call, PartitionRepair, PeerRepair, RepairStatus, Request, Response, Verify,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -23,13 +25,13 @@ pub(crate) async fn status(
     parts: Parts,
 ) -> Result<Json<Repair>, Problem> {
     input::query(&parts.uri, &[])?;
-    query(&service, Request::Repair).await
+    query(&service, AdminRequest::Repair.into()).await
 }
 
 /// `POST /v1/cluster/repair/now`: starts comparing every partition with all its other homes.
 pub(crate) async fn now(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Repair>, Problem> {
     input::query(&parts.uri, &[])?;
-    query(&service, Request::RepairNow).await
+    query(&service, AdminRequest::RepairNow.into()).await
 }
 
 /// `POST /v1/cluster/repair/verify[?bucket=BUCKET]`: starts rereading one bucket, or everything.
@@ -39,7 +41,7 @@ pub(crate) async fn verify(
 ) -> Result<Json<Repair>, Problem> {
     let bucket = input::query(&parts.uri, &["bucket"])?.pop().map(|(_, bucket)| String::from_utf8(bucket));
     let bucket = bucket.transpose().map_err(|_| gramme_core::id::BadKey::BucketName)?;
-    query(&service, Request::Verify(bucket)).await
+    query(&service, AdminRequest::Verify(bucket).into()).await
 }
 
 /// Queries every shard, and combines the replies.
@@ -49,7 +51,7 @@ async fn query(service: &Service, request: Request) -> Result<Json<Repair>, Prob
 
 /// Returns the number of keys that this node stores as a home, as far as they have been counted.
 pub(crate) async fn keys(service: &Service) -> Result<u64, Problem> {
-    let shards = query_shards(service, Request::Repair).await?;
+    let shards = query_shards(service, AdminRequest::Repair.into()).await?;
     Ok(shards.iter().flat_map(|shard| &shard.partitions).filter_map(|partition| partition.keys).sum())
 }
 

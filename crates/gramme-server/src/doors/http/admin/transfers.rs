@@ -14,7 +14,7 @@ use gramme_api::requests::PauseTransfers;
 use gramme_api::transfers::{self as api, Pending, Transfers};
 use gramme_core::NodeId;
 use gramme_core::limits::REQUEST_MS;
-use gramme_node::request::{self, Call, Incoming, Outgoing, Response, TransfersStatus};
+use gramme_node::request::{self, AdminRequest, Call, Incoming, Outgoing, Response, TransfersStatus};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(crate) async fn get(
 
 /// Returns this node's transfers, in the format of the `GET` response.
 pub(crate) async fn own(service: &Service) -> Result<Transfers, Problem> {
-    query_shards(service, request::Request::Transfers).await
+    query_shards(service, AdminRequest::Transfers.into()).await
 }
 
 /// `POST`: pauses or resumes all of this node's transfers, and returns the same as `GET`.
@@ -41,7 +41,7 @@ pub(crate) async fn post(
     let (parts, body) = request.into_parts();
     input::query(&parts.uri, &[])?;
     let PauseTransfers { paused } = parse_pause(&input::object(body, EXAMPLE).await?)?;
-    Ok(Json(query_shards(&service, request::Request::PauseTransfers(paused)).await?))
+    Ok(Json(query_shards(&service, AdminRequest::PauseTransfers(paused).into()).await?))
 }
 
 fn parse_pause(object: &Map<String, Value>) -> Result<PauseTransfers, Problem> {

@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 use gramme_api::settings::{NodeRelease, Upgrade};
 use gramme_core::gossip::level::{LEVEL, level_of};
 use gramme_core::limits::REQUEST_MS;
-use gramme_node::request::{Health, NodeKnown, Request, Response};
+use gramme_node::request::{AdminRequest, Health, NodeKnown, Request, Response};
 use std::sync::Arc;
 
 /// `GET`: returns the cluster's format level, and each node's release.
@@ -25,14 +25,14 @@ pub(crate) async fn post(
     parts: Parts,
 ) -> Result<Json<Upgrade>, Problem> {
     input::query(&parts.uri, &[])?;
-    match service.call(UPGRADE_MS, Request::Upgrade).await {
+    match service.call(UPGRADE_MS, AdminRequest::Upgrade.into()).await {
         Response::Published => Ok(Json(report(&service).await?)),
         other => Err(failed(other)),
     }
 }
 
 async fn report(service: &Service) -> Result<Upgrade, Problem> {
-    let known = match service.call(REQUEST_MS, Request::Nodes).await {
+    let known = match service.call(REQUEST_MS, AdminRequest::Nodes.into()).await {
         Response::Nodes(known) => known,
         other => return Err(failed(other)),
     };

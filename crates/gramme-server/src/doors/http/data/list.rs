@@ -21,7 +21,7 @@ use gramme_core::bucket::Mode;
 use gramme_core::collection::elements_of;
 use gramme_core::limits::{LIST_PAGE_BYTES_MAX, REQUEST_MS};
 use gramme_core::{Context, Key, PartitionId, Record, ring};
-use gramme_node::request::{Listed, Request};
+use gramme_node::request::{AdminRequest, Listed, Request};
 use gramme_text::time;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -144,7 +144,12 @@ impl ListOptions {
             timeout_ms: self.consistency.timeout_ms,
         };
         Ok(listing
-            .page_by(if self.hidden { Request::ListHidden } else { Request::List }, service, partition, after)
+            .page_by(
+                if self.hidden { AdminRequest::ListHidden.into() } else { Request::List },
+                service,
+                partition,
+                after,
+            )
             .await?)
     }
 

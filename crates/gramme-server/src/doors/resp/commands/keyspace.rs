@@ -10,7 +10,7 @@ use futures_util::stream::{self, StreamExt};
 use gramme_commands::glob::{self, Pattern};
 use gramme_core::limits::{DBSIZE_COUNTED_MAX, REQUEST_MS};
 use gramme_core::{PartitionId, Record};
-use gramme_node::request::{Request, Response};
+use gramme_node::request::{AdminRequest, Request, Response};
 use gramme_wire::Failure;
 use gramme_wire::resp::Reply;
 use gramme_wire::resp::hash_slot;
@@ -197,7 +197,7 @@ async fn count(
 
 /// Returns the running count of a strict bucket's leader.
 async fn strict_keys(service: &Service, scope: Scope) -> Result<u64, Box<Failure>> {
-    match service.call(REQUEST_MS, Request::Inspect(scope.bucket().to_owned())).await {
+    match service.call(REQUEST_MS, AdminRequest::Inspect(scope.bucket().to_owned()).into()).await {
         Response::Inspected(state) => Ok(state.keys),
         other => Err(failure_of(other)),
     }

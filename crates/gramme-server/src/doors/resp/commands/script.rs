@@ -15,7 +15,7 @@ use gramme_commands::table::Entry;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_core::gossip::user::Right;
 use gramme_core::limits::{REQUEST_MS, SCRIPT_MS, SHARD_SCRIPT_MS};
-use gramme_node::request::{Request, Response};
+use gramme_node::request::{AdminRequest, Request, Response};
 use gramme_wire::resp::Reply;
 pub(in crate::doors::resp) use queries::answer as answer_query;
 use std::time::{Duration, Instant};
@@ -117,7 +117,7 @@ async fn kill(session: &Session, shard: &RespShard) -> Reply {
     );
     for bucket in buckets {
         if let Response::Killed(true) =
-            shard.service.call(REQUEST_MS, Request::KillScript(bucket.to_owned())).await
+            shard.service.call(REQUEST_MS, AdminRequest::KillScript(bucket.to_owned()).into()).await
         {
             return Reply::Ok;
         }

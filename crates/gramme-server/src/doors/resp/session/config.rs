@@ -15,7 +15,7 @@ use gramme_core::limits::{
     DATABASES, PATTERN_BYTES_MAX, REQUEST_MS, SLOW_COMMAND_MS, SLOW_COMMANDS_MAX, VALUE_BYTES_MAX,
 };
 use gramme_core::notifications::Flags;
-use gramme_node::request::{Request, Response};
+use gramme_node::request::{AdminRequest, Request, Response};
 use gramme_wire::resp::Reply;
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -149,7 +149,10 @@ async fn set_eviction_policy(shard: &RespShard, scope: Scope, evict: Evict) -> R
         service.allows(Feature::Eviction).await;
     }
     match service
-        .call(REQUEST_MS, Request::SetBucket(bucket.to_owned(), BucketSettings { evict, ..settings }))
+        .call(
+            REQUEST_MS,
+            AdminRequest::SetBucket(bucket.to_owned(), BucketSettings { evict, ..settings }).into(),
+        )
         .await
     {
         Response::Bucket(_) => Ok(()),
@@ -162,7 +165,7 @@ async fn set_notifications(service: &Service, flags: Flags) -> Result<(), Reply>
     if flags != Flags::default() {
         service.allows(Feature::Groups).await;
     }
-    match service.call(REQUEST_MS, Request::SetNotifications(flags)).await {
+    match service.call(REQUEST_MS, AdminRequest::SetNotifications(flags).into()).await {
         Response::Published => Ok(()),
         Response::Declined(reason) => Err(failed(NOTIFICATIONS, &reason)),
         other => Err(Reply::Failed(failure_of(other))),

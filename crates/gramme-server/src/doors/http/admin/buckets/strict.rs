@@ -13,7 +13,7 @@ use gramme_api::strict::{Recovered, StrictBuckets};
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{REQUEST_MS, REQUEST_MS_MAX};
-use gramme_node::request::{Request, Response};
+use gramme_node::request::{AdminRequest, Request, Response};
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,9 +59,9 @@ pub(super) async fn convert(
     }
     settings.check_strict().map_err(Problem::bad_request)?;
     service.allows(Feature::Strict).await;
-    change(service, Request::MakeStrict(bucket.to_owned())).await?;
+    change(service, AdminRequest::MakeStrict(bucket.to_owned()).into()).await?;
     let opened = async {
-        while !matches!(service.call(REQUEST_MS, Request::Inspect(bucket.to_owned())).await, Response::Inspected(state) if state.stage.is_open())
+        while !matches!(service.call(REQUEST_MS, AdminRequest::Inspect(bucket.to_owned()).into()).await, Response::Inspected(state) if state.stage.is_open())
         {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -88,7 +88,7 @@ async fn check_regions(service: &Service, bucket: &str, settings: &BucketSetting
 }
 
 pub(super) async fn convert_back(service: &Service, bucket: &str) -> Result<(), Problem> {
-    change(service, Request::MakeOrdinary(bucket.to_owned())).await
+    change(service, AdminRequest::MakeOrdinary(bucket.to_owned()).into()).await
 }
 
 async fn change(service: &Service, request: Request) -> Result<(), Problem> {
@@ -106,7 +106,7 @@ pub(crate) async fn recover(
 ) -> Result<Json<Recovered>, Problem> {
     gramme_core::id::check_bucket(&bucket)?;
     input::query(&parts.uri, &[])?;
-    match service.call(REQUEST_MS_MAX, Request::Recover(bucket.clone())).await {
+    match service.call(REQUEST_MS_MAX, AdminRequest::Recover(bucket.clone()).into()).await {
         Response::Recovered(node) => Ok(Json(Recovered { bucket, from: service.cluster.name_of(node) })),
         other => Err(failed(other)),
     }
@@ -120,7 +120,7 @@ pub(crate) async fn remove_hidden(
 ) -> Result<Json<RemovedKeys>, Problem> {
     gramme_core::id::check_bucket(&bucket)?;
     input::query(&parts.uri, &[])?;
-    match service.call(REQUEST_MS_MAX, Request::RemoveHidden(bucket)).await {
+    match service.call(REQUEST_MS_MAX, AdminRequest::RemoveHidden(bucket).into()).await {
         Response::RemovedHidden(deleted) => Ok(Json(RemovedKeys { deleted, next: None })),
         other => Err(failed(other)),
     }
@@ -138,7 +138,7 @@ pub(crate) async fn all(
 
 /// Asks the replicas of every strict bucket for their state.
 pub(crate) async fn gather(service: &Service) -> Result<Vec<health::strict::Assessed>, Problem> {
-    match service.call(REQUEST_MS_MAX, Request::StrictBuckets).await {
+    match service.call(REQUEST_MS_MAX, AdminRequest::StrictBuckets.into()).await {
         Response::StrictBuckets(all) => {
             let assess = |status| {
                 health::strict::assess(status, service.partitions(), |node| service.cluster.name_of(node))

@@ -3,7 +3,7 @@
 use crate::doors::http::problem::{Problem, unknown};
 use gramme_api::requests::{RegionAction, RingChange};
 use gramme_core::limits::N_MAX;
-use gramme_node::request::{ChangeRequest, RegionChange, Request};
+use gramme_node::request::{AdminRequest, ChangeRequest, RegionChange, Request};
 use serde_json::{Map, Value};
 
 /// Parses the body of a change, such as `{"change": "join", "node": "n4"}`.
@@ -81,7 +81,11 @@ pub(super) fn commit(object: Map<String, Value>) -> Result<Request, Problem> {
             "hash is {text:?}: use the 32 hexadecimal digits that /v1/cluster/plan gives"
         ))
     })?;
-    Ok(if fields.flag("force")? { Request::ForceCommit(hash) } else { Request::Commit(hash) })
+    Ok(if fields.flag("force")? {
+        AdminRequest::ForceCommit(hash).into()
+    } else {
+        AdminRequest::Commit(hash).into()
+    })
 }
 
 /// The fields of an object. Each is removed when it is read.
@@ -298,10 +302,10 @@ mod tests {
         let digits = "00c0ffee00c0ffee00c0ffee00c0ffee";
         let hash = LayoutHash(0x00c0_ffee_00c0_ffee_00c0_ffee_00c0_ffee);
         assert!(
-            matches!(commit(object(json!({"hash": digits}))), Ok(Request::Commit(named)) if named == hash)
+            matches!(commit(object(json!({"hash": digits}))), Ok(AdminRequest::Commit(named).into()) if named == hash)
         );
         let forced = commit(object(json!(Commit { hash: digits.to_owned(), force: true })));
-        assert!(matches!(forced, Ok(Request::ForceCommit(named)) if named == hash));
+        assert!(matches!(forced, Ok(AdminRequest::ForceCommit(named).into()) if named == hash));
         for short in ["00c0ffee", "+0c0ffee00c0ffee00c0ffee00c0ffee", ""] {
             assert!(commit(object(json!({"hash": short}))).is_err(), "{short}");
         }

@@ -10,7 +10,7 @@ use gramme_core::bucket::Mode;
 use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Record, hyperloglog, lww, ring};
-use gramme_node::request::{Request, Response, Restore, RowResult};
+use gramme_node::request::{AdminRequest, Request, Response, Restore, RowResult};
 use gramme_node::saved::{EXPIRY_TOLERANCE_MS, are_same};
 
 /// What is known about a row's key before the restore.
@@ -45,7 +45,7 @@ async fn split_off_closed(
     rows: Vec<Row>,
     origin: &Origin,
 ) -> Result<(Vec<Row>, Vec<Row>), Problem> {
-    let closed = match service.call(REQUEST_MS, Request::ClosedGroups).await {
+    let closed = match service.call(REQUEST_MS, AdminRequest::ClosedGroups.into()).await {
         Response::ClosedGroups(closed) => closed,
         other => return Err(failed(other)),
     };
