@@ -13,7 +13,7 @@
 //! merge_siblings  merges the siblings of a large collection into one
 //! closing         closes the holes that crashes leave in seen clocks, which block reclaiming
 //! regions         exchanges records and reports with other regions
-//! runner          retries the steps of recurring tasks, and keeps their errors
+//! runner          runs the recurring tasks of all these, and keeps their results
 //! ```
 
 pub(crate) mod closing;
@@ -27,7 +27,7 @@ pub(crate) mod reclaim;
 pub(crate) mod regions;
 pub(crate) mod repair_row;
 mod retention;
-mod runner;
+pub(crate) mod runner;
 mod scrub;
 pub(crate) mod trees;
 

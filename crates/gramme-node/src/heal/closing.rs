@@ -35,6 +35,7 @@ pub(crate) use lead::learn_from;
 pub(crate) use regions::{ends_for_region, freeze_for_region, learn_from_region, survey_for_region};
 
 use crate::heal::Healer;
+use crate::heal::runner::{Step, Task};
 use crate::replica::Replica;
 use gramme_core::closed::holds_back;
 use gramme_core::limits::{CLOSING_MS, REGION_COMPARE_MS};
@@ -43,8 +44,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Finds and closes holes in all partitions of which this node is a home, forever.
 pub(crate) async fn run_loop(node: Healer) {
-    loop {
-        node.sleep_with_jitter(CLOSING_MS).await;
+    let step = async || {
         for (partition, replica) in node.homes() {
             let persistent =
                 node.holes.update(partition, holes_of(&replica), rounds_before_leading(&node, partition));
@@ -54,7 +54,9 @@ pub(crate) async fn run_loop(node: Healer) {
             }
             node.holes.set_waits_for(partition, waits_for);
         }
-    }
+        Step::DONE
+    };
+    Task::new("closing").every(&node, CLOSING_MS, step).await;
 }
 
 /// How many rounds a hole must persist before this home leads: one, plus two for each home ahead of it in the preference list. With regions

@@ -33,6 +33,7 @@ pub(super) use receive::waits_for_memory;
 pub(crate) use send::{begin, begin_for_region, more};
 
 use crate::heal::Healer;
+use crate::heal::runner::{Step, Task};
 use crate::replica::Replica;
 use crate::request::{Lag, Refilling};
 use crate::shard::Layer;
@@ -59,14 +60,15 @@ pub(crate) async fn request_reports(node: &Healer) {
 
 /// Compares seen clocks with every peer every few seconds, forever.
 pub(crate) async fn run_loop(node: Healer) {
-    loop {
-        node.sleep_with_jitter(EXCHANGE_MS).await;
+    let step = async || {
         let peers: Vec<NodeId> = node.peers().collect();
         compare::compare(&node, &peers, Purpose::Regular).await;
         refill::continue_all(&node);
         refill::end_without_others(&node);
         save_reports(&node);
-    }
+        Step::DONE
+    };
+    Task::new("exchange").every(&node, EXCHANGE_MS, step).await;
 }
 
 /// Starts pulling the partitions of which this node has become a home, without waiting for the next round.

@@ -11,12 +11,12 @@ use crate::heal::Healer;
 use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::request::Health;
-use crate::store::Pages;
-use crate::store::rows::{self, KIND_DUE};
+use crate::store::DueEntry;
+use crate::store::rows;
 use crate::{caches, coordinate};
 use bytes::Bytes;
 use gramme_core::bucket::Mode;
-use gramme_core::limits::{EXPIRY_HELD_BACK_MS, RECLAIM_SLICE_BYTES};
+use gramme_core::limits::EXPIRY_HELD_BACK_MS;
 use gramme_core::notifications::Event;
 use gramme_core::{Key, PartitionId, merkle};
 use gramme_storage::EngineError;
@@ -100,14 +100,9 @@ pub(super) async fn remove_early(node: &Healer, replica: &Replica) -> Result<(),
     let past_ms = env.past_ms(node.options.upkeep.expiry_early_ms);
     let not_yet_due = rows::due_row(partition, (env.time_ms() / 1000) as u32 + 1, &[]);
     let after = checked.borrow().clone().max(Some(not_yet_due));
-    let mut pages =
-        Pages::new(rows::row(partition.0, KIND_DUE, &[]), 256, RECLAIM_SLICE_BYTES as usize).after(after);
-    while let Some(page) = pages.next(|scan| node.store.scan(scan)).await? {
-        for (entry, _) in &page.rows {
-            let Some((at_s, key)) = rows::parse_due_row(entry) else { continue };
-            if at_s > due_s(node, past_ms) {
-                return Ok(());
-            }
+    let mut entries = node.store.due_entries(partition, after, due_s(node, past_ms));
+    while let Some(page) = entries.next_page().await? {
+        for DueEntry { row: ref entry, at_s, key } in page {
             // A command that has read the key before it expired may still extend its TTL.
             let is_locked = node.locks.table.borrow().is_locked(partition, &key);
             let must_wait = !is_locked && replica.remove_expired(entry, &key, past_ms).await == Ok(false);

@@ -13,6 +13,7 @@
 //!
 //! Handoff does not wait until the node is idle, and a fallback never drops a store before all homes have confirmed.
 
+use crate::heal::runner::{Step, Task};
 use crate::heal::{Healer, closing, exchange};
 use crate::probe::{Probe, Work};
 use crate::replica::HintStore;
@@ -31,17 +32,21 @@ use std::time::Duration;
 
 /// Offers hints to the homes in rounds, forever.
 pub(crate) async fn run_loop(node: Healer) {
-    loop {
-        // Waits until the next round is due, or until a peer has connected again.
+    // Waits until the next round is due, or until a peer has connected again.
+    let wait = async || {
         let (hints, next_at) = (&node.hints, node.env.now() + Duration::from_millis(HANDOFF_MS));
         node.wait_until(next_at, &hints.hurried, || hints.hurry.take().then_some(())).await;
-        let now = node.env.now();
+    };
+    let step = async |()| {
         // Ends abandoned pull sessions, because an open session keeps its hint store from being destroyed.
-        node.exchange.expire_sessions(now);
-        for (partition, store) in node.hints.all() {
-            offer_or_destroy(&node, partition, &store);
-        }
-    }
+        node.exchange.expire_sessions(node.env.now());
+        node.hints
+            .all()
+            .into_iter()
+            .for_each(|(partition, store)| offer_or_destroy(&node, partition, &store));
+        Step::DONE
+    };
+    Task::new("handoff").run(&node, wait, step).await;
 }
 
 /// Starts a round of handoff immediately, because a peer has reconnected.

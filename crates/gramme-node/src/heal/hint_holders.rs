@@ -3,6 +3,7 @@
 
 use crate::env::Mono;
 use crate::heal::Healer;
+use crate::heal::runner::{Step, Task};
 use crate::replica::Replica;
 use futures_util::future::join_all;
 use gramme_core::NodeId;
@@ -12,8 +13,7 @@ use std::time::Duration;
 
 /// Releases the holders that have handed off their hints, forever.
 pub(crate) async fn run_loop(node: Healer) {
-    loop {
-        node.sleep_with_jitter(HANDOFF_MS).await;
+    let step = async || {
         let mut homes = node.homes();
         // No fallback drops its hints while a home is down.
         homes.retain(|(partition, home)| {
@@ -26,7 +26,9 @@ pub(crate) async fn run_loop(node: Healer) {
             join_all(some.iter().map(|&(home, (holder, at))| release_if_empty(&node, home, holder, at)))
                 .await;
         }
-    }
+        Step::DONE
+    };
+    Task::new("hint holders").every(&node, HANDOFF_MS, step).await;
 }
 
 async fn release_if_empty(node: &Healer, home: &Replica, holder: NodeId, noted_at: Mono) {

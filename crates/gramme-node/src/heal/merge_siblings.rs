@@ -5,6 +5,7 @@
 
 use crate::coordinate;
 use crate::heal::Healer;
+use crate::heal::runner::{Step, Task};
 use crate::store::rows;
 use gramme_core::Key;
 use gramme_core::limits::{MERGE_SIBLINGS_MS, REQUEST_MS_MAX};
@@ -12,15 +13,12 @@ use std::time::Duration;
 
 /// Merges the siblings of large collections, forever.
 pub(crate) async fn run_loop(node: Healer) {
-    loop {
-        node.sleep_with_jitter(MERGE_SIBLINGS_MS).await;
-        round(&node).await;
-    }
+    Task::new("sibling merge").every(&node, MERGE_SIBLINGS_MS, async || round(&node).await).await;
 }
 
 /// Merges the collections that are due at this home. Homes act one after another, in preference list order, because two concurrent writes
 /// would create siblings again. For the same reason, regions act in order of id.
-async fn round(node: &Healer) {
+async fn round(node: &Healer) -> Step {
     let divided = node.store.conflicts().next_round();
     for (row, rounds) in divided {
         let replica = rows::partition_of_home_data(&row).and_then(|partition| node.home(partition));
@@ -40,6 +38,7 @@ async fn round(node: &Healer) {
             }
         }
     }
+    Step::DONE
 }
 
 const ROUNDS_PER_HOME: usize = 10;

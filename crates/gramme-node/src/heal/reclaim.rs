@@ -18,11 +18,12 @@
 //! node. Only caches [go on without it](gramme_core::cache). Nothing is reclaimed while a pull session reads from this home: the receiver
 //! would miss a removed record, but still count its writes as seen.
 
+use crate::heal::runner::{Step, Task};
 use crate::heal::{Healer, closing, exchange, expiry, regions, retention};
 use crate::probe::{Probe, Work};
 use crate::replica::{EntryOutcome, Replica};
-use crate::store::Pages;
-use crate::store::rows::{self, KIND_DATA, KIND_DUE};
+use crate::store::rows::{self, KIND_DATA};
+use crate::store::{DueEntry, Pages};
 use crate::{caches, transact};
 use futures_util::future::join_all;
 use gramme_core::gossip::level::Feature;
@@ -39,23 +40,25 @@ use std::rc::Rc;
 
 /// Reclaims tombstones and expired values, forever. The same rounds evict idle large collections from memory.
 pub(crate) async fn run_loop(node: Healer) {
+    let wait = async || match node.eviction.is_enabled() || caches::is_half_full(&node.env.memory()) {
+        true => hurry_while_needed(&node).await,
+        false => node.sleep_with_jitter(RECLAIM_MS).await,
+    };
     let mut round = 0;
-    loop {
-        match node.eviction.is_enabled() || caches::is_half_full(&node.env.memory()) {
-            true => hurry_while_needed(&node).await,
-            false => node.sleep_with_jitter(RECLAIM_MS).await,
-        }
+    let step = async |()| {
         round += 1;
-        retention::follow_feeds(&node, round).await;
+        let mut errors = retention::follow_feeds(&node, round).await;
         node.store.expire_states();
         if round % (COLLECTION_IDLE_MS / RECLAIM_MS) as u32 == 0 {
             node.store.age_collections();
         }
         for (partition, replica) in node.homes().into_iter().take_while(|_| !is_urgent(&node)) {
-            // If the store refuses a change, the next round tries again. The store reports the cause itself.
-            let _ = pass(&node, partition, &replica, round % RECLAIM_QUIET_ROUNDS == 0).await;
+            let result = pass(&node, partition, &replica, round % RECLAIM_QUIET_ROUNDS == 0).await;
+            errors.extend(result.err().map(|error| (partition, error.to_string())));
         }
-    }
+        Step::Round(errors)
+    };
+    Task::new("reclaim").run(&node, wait, step).await;
 }
 
 /// Whether the node needs the memory of its tombstones or expired values for new keys.
@@ -209,17 +212,10 @@ async fn check_due(
     after: Option<bytes::Bytes>,
     until_s: u32,
 ) -> Result<u32, EngineError> {
-    let mut pages =
-        Pages::new(rows::row(partition.0, KIND_DUE, &[]), 256, RECLAIM_SLICE_BYTES as usize).after(after);
-    while let Some(page) = pages.next(|scan| node.store.scan(scan)).await? {
-        let (mut cost, mut hashes, mut next_s) = (0, Vec::new(), None);
-        for (entry, _) in &page.rows {
-            let Some((at_s, key)) = rows::parse_due_row(entry) else { continue };
-            if at_s > until_s {
-                next_s = Some(at_s);
-                break;
-            }
-            cost += ROW_COST_BYTES;
+    let mut entries = node.store.due_entries(partition, after, until_s);
+    while let Some(page) = entries.next_page().await? {
+        let (cost, mut hashes) = (page.len() as u64 * ROW_COST_BYTES, Vec::new());
+        for DueEntry { row: ref entry, key, .. } in page {
             if expiry::awaits_conversion(node, replica, &key).await {
                 replica.dequeue(
                     entry,
@@ -236,7 +232,7 @@ async fn check_due(
             }
         }
         join_all(hashes.iter().map(|key| transact::remove_expired_fields(node, replica, key))).await;
-        if let Some(next_s) = next_s {
+        if let Some(next_s) = entries.next_s {
             return Ok(next_s);
         }
         match is_urgent(node) {

@@ -17,6 +17,7 @@ pub(crate) mod locate;
 mod one_home;
 
 use crate::heal::Healer;
+use crate::heal::runner::{self, Task};
 use crate::peers::{PeerOutcome, Step};
 use crate::probe::Probe;
 use crate::replica::Replica;
@@ -35,20 +36,19 @@ use std::time::Duration;
 /// Repairs damaged rows one at a time, forever. If a row cannot be repaired yet, pauses, and tries all other damaged rows before retrying
 /// it.
 pub(crate) async fn run_loop(node: Healer) {
-    let mut last = Bytes::new();
-    let mut reported = false;
-    loop {
-        let row = node.store.next_damaged(&last).await;
+    let (mut last, mut reported) = (Bytes::new(), false);
+    let wait = async || {
+        last = node.store.next_damaged(&last).await;
+        last.clone()
+    };
+    let step = async |row: Bytes| {
         if !reported && is_only_copy(&node, &row) {
             reported = true;
             node.env.probe(Probe::OnlyCopyDamaged);
         }
-        if repair_row(&node, &row).await.is_none() {
-            let env = &node.env;
-            env.sleep_until(env.now() + Duration::from_millis(ROW_REPAIR_RETRY_MS)).await;
-        }
-        last = row;
-    }
+        repair_row(&node, &row).await.map_or(runner::Step::Postponed, |()| runner::Step::DONE)
+    };
+    Task::new("row repair").pausing(Duration::from_millis(ROW_REPAIR_RETRY_MS)).run(&node, wait, step).await;
 }
 
 /// Whether no other node has a copy from which the row could be repaired.

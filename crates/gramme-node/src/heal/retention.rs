@@ -2,20 +2,21 @@
 
 use crate::heal::Healer;
 use crate::replica::{Replica, Retentions};
-use crate::store::Pages;
-use crate::store::rows::{self, KIND_DUE};
-use gramme_core::limits::RECLAIM_SLICE_BYTES;
+use crate::store::rows;
+use gramme_core::PartitionId;
 use gramme_storage::EngineError;
 
-/// Called before each round of reclaiming. If the store refuses a change, a later round tries again.
-pub(super) async fn follow_feeds(node: &Healer, round: u32) {
-    let retentions = retentions(node);
-    for (_, home) in node.homes() {
-        _ = home.follow_feeds(&retentions, node.is_complete(&home));
+/// Called before each round of reclaiming. Returns the partitions for which the store has refused a change.
+pub(super) async fn follow_feeds(node: &Healer, round: u32) -> Vec<(PartitionId, String)> {
+    let (retentions, mut errors) = (retentions(node), Vec::new());
+    for (partition, home) in node.homes() {
+        let mut result = home.follow_feeds(&retentions, node.is_complete(&home));
         if !retentions.is_empty() && round.is_multiple_of(RELEASE_ROUNDS) && node.store.is_short_of_room() {
-            _ = release(node, &home, &retentions).await;
+            result = result.and(release(node, &home, &retentions).await);
         }
+        errors.extend(result.err().map(|error| (partition, error.to_string())));
     }
+    errors
 }
 
 fn retentions(node: &Healer) -> Retentions {
@@ -27,15 +28,11 @@ fn retentions(node: &Healer) -> Retentions {
 /// Removes the retained tombstones that all homes have seen. Their entries in the reclaim queue lie in the future.
 async fn release(node: &Healer, home: &Replica, retentions: &Retentions) -> Result<(), EngineError> {
     let (partition, now_s) = (home.partition(), (node.env.time_ms() / 1000) as u32);
-    let mut pages = Pages::new(rows::row(partition.0, KIND_DUE, &[]), 256, RECLAIM_SLICE_BYTES as usize)
-        .after(Some(rows::due_row(partition, now_s + 1, &[])));
-    while let Some(page) = pages.next(|scan| node.store.scan(scan)).await? {
-        for (entry, _) in &page.rows {
-            if let Some((_, key)) =
-                rows::parse_due_row(entry).filter(|(_, key)| retentions.contains_key(key.bucket()))
-            {
-                home.remove_expired(entry, &key, 0).await?;
-            }
+    let mut entries =
+        node.store.due_entries(partition, Some(rows::due_row(partition, now_s + 1, &[])), u32::MAX);
+    while let Some(page) = entries.next_page().await? {
+        for entry in page.iter().filter(|entry| retentions.contains_key(entry.key.bucket())) {
+            home.remove_expired(&entry.row, &entry.key, 0).await?;
         }
         node.env.yield_now().await;
     }

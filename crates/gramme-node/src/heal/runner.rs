@@ -1,4 +1,5 @@
-//! Runs the steps of recurring background tasks: retries them with backoff, and keeps their errors for `gramme repair status`.
+//! Runs all recurring repair and cleanup: waits until a task is due, retries its steps with backoff, and keeps their results for
+//! `gramme repair status`. The tasks end when the store breaks.
 
 pub(super) mod outcomes;
 
@@ -8,34 +9,105 @@ use crate::request::TaskStatus;
 use gramme_core::PartitionId;
 use std::time::Duration;
 
-/// Runs a task for one partition. Retries it while the pauses add up to less than `retry_for`. Returns whether it has succeeded.
-pub(super) async fn run(
-    node: &Healer,
-    task: &'static str,
-    partition: PartitionId,
-    mut retry_for: Duration,
-    step: impl AsyncFn() -> Result<(), String>,
-) -> bool {
-    let (env, mut pause) = (&node.env, FIRST_PAUSE);
-    loop {
-        let result = step().await;
-        let has_succeeded = result.is_ok();
-        node.outcomes.record(task, partition, result, env.now());
-        if has_succeeded {
-            return true;
+#[derive(Clone, Copy)]
+pub(crate) struct Task {
+    name: &'static str,
+    /// A failed step is repeated while the pauses add up to less than this.
+    retry_for: Duration,
+    /// The pause after a step that has been given up, or postponed.
+    pause: Duration,
+}
+
+/// The result of a step.
+pub(crate) enum Step {
+    /// It went over all partitions, and failed for these.
+    Round(Vec<(PartitionId, String)>),
+    Partition(PartitionId, Result<(), String>),
+    /// It needs something that is not there yet, such as a peer.
+    Postponed,
+    Idle,
+}
+
+impl Step {
+    pub(crate) const DONE: Step = Step::Round(Vec::new());
+}
+
+impl Task {
+    pub(crate) const fn new(name: &'static str) -> Task {
+        Task { name, retry_for: Duration::ZERO, pause: Duration::ZERO }
+    }
+
+    pub(crate) const fn retrying_for(self, retry_for: Duration) -> Task {
+        Task { retry_for, ..self }
+    }
+
+    pub(crate) const fn pausing(self, pause: Duration) -> Task {
+        Task { pause, ..self }
+    }
+
+    /// Takes a step about every `interval_ms`.
+    pub(crate) async fn every(self, node: &Healer, interval_ms: u64, mut step: impl AsyncFnMut() -> Step) {
+        self.run(node, async || node.sleep_with_jitter(interval_ms).await, async |()| step().await).await;
+    }
+
+    /// Takes a step whenever `wait` has found work for it.
+    pub(crate) async fn run<W: Clone>(
+        self,
+        node: &Healer,
+        mut wait: impl AsyncFnMut() -> W,
+        mut step: impl AsyncFnMut(W) -> Step,
+    ) {
+        while node.store.broken().is_none() {
+            let (work, mut remaining, mut backoff) = (wait().await, self.retry_for, FIRST_BACKOFF);
+            while !self.record(node, step(work.clone()).await) {
+                let rest = remaining.checked_sub(backoff);
+                let pause = if rest.is_some() { backoff } else { self.pause };
+                if !pause.is_zero() {
+                    node.env.sleep_until(node.env.now() + pause).await;
+                }
+                let Some(rest) = rest else { break };
+                (remaining, backoff) = (rest, 2 * backoff);
+            }
         }
-        env.probe(Probe::TaskFailed);
-        let Some(rest) = retry_for.checked_sub(pause) else { return false };
-        env.sleep_until(env.now() + pause).await;
-        (retry_for, pause) = (rest, 2 * pause);
+    }
+
+    /// Returns whether the step needs no other attempt.
+    fn record(self, node: &Healer, step: Step) -> bool {
+        let (mut outcomes, now) = (node.outcomes.for_task(self.name), node.env.now());
+        let has_succeeded = match step {
+            Step::Idle => return true,
+            Step::Postponed => return false,
+            Step::Round(errors) => {
+                outcomes.errors = errors.into_iter().collect();
+                outcomes.errors.is_empty()
+            }
+            Step::Partition(partition, Ok(())) => {
+                outcomes.errors.remove(&partition);
+                true
+            }
+            Step::Partition(partition, Err(error)) => {
+                outcomes.errors.insert(partition, error);
+                false
+            }
+        };
+        match has_succeeded {
+            true => outcomes.succeeded_at = Some(now),
+            false => node.env.probe(Probe::TaskFailed),
+        }
+        has_succeeded
     }
 }
 
 /// Reports the tasks that have run. Errors count only for partitions that this shard still has.
 pub(super) fn status(node: &Healer) -> Vec<TaskStatus> {
     let (now, all) = (node.env.now(), node.outcomes.all());
-    let status = all.iter().map(|(&name, outcomes)| {
-        let current = outcomes.errors.iter().filter(|(partition, _)| node.home(**partition).is_some());
+    let has = |partition: &PartitionId| {
+        node.home(*partition).is_some() || node.former_homes.borrow().contains_key(partition)
+    };
+    let have_run =
+        all.iter().filter(|(_, outcomes)| outcomes.succeeded_at.is_some() || !outcomes.errors.is_empty());
+    let status = have_run.map(|(&name, outcomes)| {
+        let current = outcomes.errors.iter().filter(|(partition, _)| has(partition));
         TaskStatus {
             name,
             succeeded_ms: outcomes.succeeded_at.map(|at| now.since(at).as_millis() as u64),
@@ -45,4 +117,4 @@ pub(super) fn status(node: &Healer) -> Vec<TaskStatus> {
     status.collect()
 }
 
-const FIRST_PAUSE: Duration = Duration::from_secs(2);
+const FIRST_BACKOFF: Duration = Duration::from_secs(2);

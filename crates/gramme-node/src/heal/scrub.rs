@@ -3,8 +3,9 @@
 //!
 //! Strict buckets scrub their own rows.
 
+use crate::heal::Healer;
+use crate::heal::runner::{Step, Task};
 use crate::heal::trees::scan::{self, Scanned};
-use crate::heal::{Healer, runner};
 use crate::probe::Work;
 use crate::request::Findings;
 use crate::store::rows::{self, KIND_DATA, KIND_ELEMENT, KIND_HINT, KIND_HINT_ELEMENT};
@@ -24,24 +25,24 @@ pub(crate) async fn run_loop(node: Healer) {
     let turn_ms = (options.upkeep.scrub_ms / partitions).max(1);
     let clock_ms = || env.wall_ms() + node.id().0 % (turn_ms * partitions);
     let mut last_turn = clock_ms() / turn_ms;
-    while node.store.broken().is_none() {
+    let wait = async || {
         let now_ms = clock_ms();
         let current_turn = now_ms / turn_ms;
         // The clock may jump either way, and a slow scrub may fall behind.
         last_turn = last_turn.clamp(current_turn.saturating_sub(partitions), current_turn);
         if last_turn == current_turn {
             env.sleep_until(env.now() + Duration::from_millis(turn_ms - now_ms % turn_ms)).await;
-            continue;
+            return None;
         }
         last_turn += 1;
-        let partition = PartitionId((last_turn % partitions) as u16);
-        if has_data(&node, partition) {
-            let step = async || {
-                scrub(&node, partition, None, Work::Scrub).await.map(drop).map_err(|error| error.to_string())
-            };
-            runner::run(&node, "scrub", partition, RETRY_FOR, step).await;
-        }
-    }
+        Some(PartitionId((last_turn % partitions) as u16)).filter(|&partition| has_data(&node, partition))
+    };
+    let step = async |partition: Option<PartitionId>| {
+        let Some(partition) = partition else { return Step::Idle };
+        let result = scrub(&node, partition, None, Work::Scrub).await;
+        Step::Partition(partition, result.map(drop).map_err(|error| error.to_string()))
+    };
+    Task::new("scrub").retrying_for(RETRY_FOR).run(&node, wait, step).await;
 }
 
 /// Whether this shard is a home of the partition, or has hints of it.

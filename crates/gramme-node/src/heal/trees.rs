@@ -20,6 +20,7 @@ pub(crate) mod repair;
 pub(crate) mod roots;
 pub(crate) mod scan;
 
+use crate::heal::runner::{Step, Task};
 use crate::heal::{Healer, scrub};
 use futures_util::future::{FutureExt, join};
 use gramme_core::limits::TREE_CHECKPOINT_MS;
@@ -41,16 +42,15 @@ pub(crate) fn checkpoint_all(node: &Healer) {
 }
 
 async fn checkpoint_loop(node: Healer) {
-    let env = node.env.clone();
-    while node.store.broken().is_none() {
-        env.sleep_until(env.now() + Duration::from_millis(TREE_CHECKPOINT_MS)).await;
+    let wait =
+        async || node.env.sleep_until(node.env.now() + Duration::from_millis(TREE_CHECKPOINT_MS)).await;
+    let step = async |()| {
         // Stores only a few checkpoints at a time, since they share a batch with writes that clients wait for.
         let rows = node.trees.checkpoints(false, CHECKPOINTS_MAX);
-        if !rows.is_empty() {
-            // If the store refuses, the next start builds the trees again.
-            let _ = node.store.append_raw(rows);
-        }
-    }
+        // If the store refuses, the next start builds the trees again.
+        if rows.is_empty() || node.store.append_raw(rows).is_ok() { Step::DONE } else { Step::Postponed }
+    };
+    Task::new("checkpoints").run(&node, wait, step).await;
 }
 
 const CHECKPOINTS_MAX: usize = 64;

@@ -6,8 +6,8 @@
 //! early gets a timer as soon as its expiry is within that lag.
 
 use crate::replica::Replica;
-use crate::store::Pages;
-use crate::store::rows::{self, KIND_DUE};
+use crate::store::DueEntry;
+use crate::store::rows;
 use bytes::Bytes;
 use gramme_core::collection::field_ttls;
 use gramme_core::limits::{RECLAIM_AGAIN_MS, RECLAIM_SLICE_BYTES};
@@ -146,14 +146,10 @@ impl Replica {
 
     async fn read_entries(&self, from_s: u32, until_s: u32) -> Result<(), EngineError> {
         self.store.wait_all().await?;
-        let entries =
-            Pages::new(rows::row(self.partition.0, KIND_DUE, &[]), 256, RECLAIM_SLICE_BYTES as usize);
-        let mut pages = entries.after(Some(rows::due_row(self.partition, from_s, &[])));
-        while let Some(page) = pages.next(|scan| self.store.scan(scan)).await? {
-            for (at_s, key) in page.rows.iter().filter_map(|(entry, _)| rows::parse_due_row(entry)) {
-                if at_s > until_s {
-                    return Ok(());
-                }
+        let mut entries =
+            self.store.due_entries(self.partition, Some(rows::due_row(self.partition, from_s, &[])), until_s);
+        while let Some(page) = entries.next_page().await? {
+            for DueEntry { key, .. } in page {
                 // A damaged row gets its timer when it is repaired.
                 if database_of(&key).is_some()
                     && let Ok(stored) = self.store.latest(&self.row(&key)).await

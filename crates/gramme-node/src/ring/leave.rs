@@ -11,6 +11,7 @@
 //! The node sends no frontier along with this data, so values that the homes know to be deleted stay deleted.
 
 use super::copies;
+use crate::heal::runner::{self, Task};
 use crate::peers::{PeerOutcome, Step};
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
@@ -32,25 +33,17 @@ use std::time::Duration;
 
 /// Runs forever. Each round tries to hand over every partition for which this node is no longer a home.
 pub(crate) async fn run_loop(node: Membership) {
-    let env = node.env.clone();
-    loop {
-        env.sleep_until(env.now() + Duration::from_millis(HANDOFF_MS)).await;
+    let wait = async || node.env.sleep_until(node.env.now() + Duration::from_millis(HANDOFF_MS)).await;
+    let step = async |()| {
         copies::offer_dropped(&node).await;
-        let all: Vec<(PartitionId, Rc<FormerHome>)> = node
-            .former_homes
-            .borrow()
-            .iter()
-            .map(|(&partition, former)| (partition, former.clone()))
-            .collect();
-        for (partition, former) in all {
-            if node.transfers.paused.get() {
-                break;
-            }
-            // If this fails, the next round tries again. The error does not go unnoticed, because the store then refuses clients' writes
-            // too.
-            let _ = hand_over(&node, partition, &former).await;
+        let (all, mut errors) = (node.former_homes.borrow().clone(), Vec::new());
+        for (partition, former) in all.into_iter().take_while(|_| !node.transfers.paused.get()) {
+            let result = hand_over(&node, partition, &former).await;
+            errors.extend(result.err().map(|error| (partition, error.to_string())));
         }
-    }
+        runner::Step::Round(errors)
+    };
+    Task::new("handover").run(&node, wait, step).await;
 }
 
 async fn hand_over(

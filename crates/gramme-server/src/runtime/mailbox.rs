@@ -226,6 +226,7 @@ const ENVELOPES_MAX: usize = gramme_core::limits::PEER_QUEUE_MESSAGES_MAX;
 mod tests {
     use super::*;
     use futures_util::FutureExt;
+    use gramme_node::request::AdminRequest;
     use gramme_node::request::Request;
 
     fn status() -> Call {

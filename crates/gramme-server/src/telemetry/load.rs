@@ -152,6 +152,7 @@ const TOLERANCE: f64 = 0.15;
 mod tests {
     use super::*;
     use gramme_core::{Member, NodeId};
+    use gramme_node::request::AdminRequest;
     use gramme_node::request::Get;
 
     fn get(partition: PartitionId) -> Call {

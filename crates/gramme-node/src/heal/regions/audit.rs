@@ -11,7 +11,8 @@
 
 use super::verify::{DoubtfulPages, lacking_at};
 use super::{complete_home, healthy_homes_ahead, push, requests};
-use crate::heal::{Healer, runner};
+use crate::heal::Healer;
+use crate::heal::runner::{Step, Task};
 use crate::probe::Probe;
 use crate::shard::state::Remote;
 use crate::store::disk;
@@ -28,12 +29,14 @@ pub(crate) async fn run_loop(node: Healer) {
     let Some(pause_ms) = node.options.upkeep.region_audit_ms.checked_div(partitions.len() as u64) else {
         return;
     };
-    for &partition in partitions.iter().cycle().skip(node.env.random() as usize % partitions.len()) {
-        let pause = Duration::from_millis(pause_ms.max(1));
+    let pause = Duration::from_millis(pause_ms.max(1));
+    let mut turns = partitions.iter().copied().cycle().skip(node.env.random() as usize % partitions.len());
+    let wait = async || {
         node.env.sleep_until(node.env.now() + pause).await;
-        runner::run(&node, "region audit", partition, pause, async || audit_all(&node, partition).await)
-            .await;
-    }
+        turns.next().expect("the cycle has a partition")
+    };
+    let step = async |partition| Step::Partition(partition, audit_all(&node, partition).await);
+    Task::new("region audit").retrying_for(pause).run(&node, wait, step).await;
 }
 
 /// Audits a partition against all connected regions, and returns the first error.

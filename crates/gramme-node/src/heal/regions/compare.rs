@@ -5,6 +5,7 @@
 //! reporting region has linked. Otherwise a value could reach a third region, and its delete be forgotten here before that region is linked.
 
 use super::{complete_home, healthy_homes_ahead, pull, reply, third};
+use crate::heal::runner::{Step, Task};
 use crate::heal::{Healer, closing, reclaim};
 use crate::replica::Replica;
 use crate::shard::Layer;
@@ -19,20 +20,28 @@ use std::time::Duration;
 
 /// Compares this shard's partitions with all connected regions, forever. A round begins at once when a region connects.
 pub(crate) async fn run_loop(node: Healer) {
-    for round in 0.. {
-        let regions = node.connected_regions();
+    let (mut round, mut compared) = (0, None::<Vec<RegionId>>);
+    let wait = async || {
+        if let Some(regions) = &compared {
+            let usual_ms =
+                if reclaim::is_urgent(&node) { REGION_COMPARE_URGENT_MS } else { REGION_COMPARE_MS };
+            let pause = Duration::from_millis(usual_ms * 3 / 4 + node.env.random() % (usual_ms / 2));
+            let has_new =
+                || node.connected_regions().iter().any(|region| !regions.contains(region)).then_some(());
+            node.wait_until(node.env.now() + pause, &node.regions.news, has_new).await;
+        }
+        compared.insert(node.connected_regions()).clone()
+    };
+    let step = async |regions: Vec<RegionId>| {
         forget_obsolete(&node);
         third::resume_postponed(&node);
         join_all(regions.iter().map(|&region| compare_with(&node, region, round))).await;
         regions.iter().for_each(|&region| want_missed(&node, region));
         pull::start_wanted(&node);
-        let usual_ms = if reclaim::is_urgent(&node) { REGION_COMPARE_URGENT_MS } else { REGION_COMPARE_MS };
-        let pause_ms = usual_ms * 3 / 4 + node.env.random() % (usual_ms / 2);
-        let has_new =
-            || node.connected_regions().iter().any(|region| !regions.contains(region)).then_some(());
-        let until = node.env.now() + Duration::from_millis(pause_ms);
-        node.wait_until(until, &node.regions.news, has_new).await;
-    }
+        round += 1;
+        Step::DONE
+    };
+    Task::new("region exchange").run(&node, wait, step).await;
 }
 
 fn forget_obsolete(node: &Healer) {

@@ -9,6 +9,7 @@
 
 use crate::env::Mono;
 use crate::heal::Healer;
+use crate::heal::runner::{Step, Task};
 use crate::probe::Work;
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
@@ -22,10 +23,8 @@ use std::time::Duration;
 
 /// Searches the partitions with damaged pages for unreadable rows, forever.
 pub(crate) async fn run_loop(node: Healer) {
-    let env = node.env.clone();
-    let mut searched_at: BTreeMap<PartitionId, Mono> = BTreeMap::new();
-    loop {
-        node.sleep_with_jitter(UNKNOWN_KEYS_MS).await;
+    let (env, mut searched_at) = (&node.env, BTreeMap::<PartitionId, Mono>::new());
+    let step = async || {
         let damaged = node.store.partitions_with_damage();
         searched_at.retain(|partition, _| damaged.contains(partition));
         for partition in damaged {
@@ -35,7 +34,9 @@ pub(crate) async fn run_loop(node: Healer) {
                 searched_at.insert(partition, env.now());
             }
         }
-    }
+        Step::DONE
+    };
+    Task::new("damage search").every(&node, UNKNOWN_KEYS_MS, step).await;
 }
 
 /// Asks all other homes of the partition for their keys, and reads each key from this node's disk. Returns whether each

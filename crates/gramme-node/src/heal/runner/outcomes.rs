@@ -2,7 +2,7 @@
 
 use crate::env::Mono;
 use gramme_core::PartitionId;
-use std::cell::{Ref, RefCell};
+use std::cell::{Ref, RefCell, RefMut};
 use std::collections::BTreeMap;
 
 /// The outcomes of each task, by its name.
@@ -17,22 +17,8 @@ pub(crate) struct TaskOutcomes {
 }
 
 impl Outcomes {
-    pub(crate) fn record(
-        &self,
-        task: &'static str,
-        partition: PartitionId,
-        result: Result<(), String>,
-        now: Mono,
-    ) {
-        let mut all = self.0.borrow_mut();
-        let outcomes = all.entry(task).or_default();
-        match result {
-            Ok(()) => {
-                outcomes.succeeded_at = Some(now);
-                outcomes.errors.remove(&partition);
-            }
-            Err(error) => _ = outcomes.errors.insert(partition, error),
-        }
+    pub(crate) fn for_task(&self, task: &'static str) -> RefMut<'_, TaskOutcomes> {
+        RefMut::map(self.0.borrow_mut(), |all| all.entry(task).or_default())
     }
 
     pub(crate) fn all(&self) -> Ref<'_, BTreeMap<&'static str, TaskOutcomes>> {

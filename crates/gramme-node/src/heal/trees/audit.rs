@@ -21,6 +21,7 @@
 
 use crate::heal::Healer;
 use crate::heal::regions::pace;
+use crate::heal::runner::{Step, Task};
 use crate::heal::trees::roots::{send_roots, verified};
 use crate::heal::trees::scan;
 use crate::probe::{Probe, Work};
@@ -43,13 +44,12 @@ use std::time::Duration;
 
 /// Sends the roots every few minutes and audits whatever differs, forever.
 pub(crate) async fn run_loop(node: Healer) {
-    let env = node.env.clone();
-    let audits = &node.audits;
+    let (env, audits) = (&node.env, &node.audits);
     let interval_ms = node.options.upkeep.audit_ms.max(4);
     // The pause is random, so that nodes that were started together do not all compare at once.
     let pause = || Duration::from_millis(interval_ms / 4 * 3 + env.random() % (interval_ms / 2));
     let mut round_at = env.now() + pause() / 2;
-    while node.store.broken().is_none() {
+    let wait = async || {
         let is_wanted = || (audits.now.get() || audits.waiting() > 0).then_some(());
         node.wait_until(round_at, &audits.changed, is_wanted).await;
         let now = audits.now.take();
@@ -57,10 +57,14 @@ pub(crate) async fn run_loop(node: Healer) {
             round_at = env.now() + pause();
             node.peers().collect::<Vec<_>>().into_iter().for_each(|peer| send_roots(&node, peer, now));
         }
+    };
+    let step = async |()| {
         if let Some((partition, peer)) = audits.next() {
             audit(&node, partition, peer).await;
         }
-    }
+        Step::DONE
+    };
+    Task::new("audit").run(&node, wait, step).await;
 }
 
 /// The audit of one partition with one peer.

@@ -4,7 +4,8 @@
 //! A shard scans one partition at a time, and each page is charged to the background budget. An unreadable row is counted and skipped, so
 //! it blocks neither the tree nor the other rows.
 
-use crate::heal::{Healer, runner};
+use crate::heal::Healer;
+use crate::heal::runner::{Step, Task};
 use crate::probe::{Probe, Work};
 use crate::replica::Footprint;
 use crate::request::Findings;
@@ -20,19 +21,14 @@ use std::time::Duration;
 
 /// Scans the partitions that need it, one at a time, forever.
 pub(crate) async fn run_loop(node: Healer) {
-    let env = node.env.clone();
-    while node.store.broken().is_none() {
-        let Some(partition) = next(&node) else {
-            node.wait_until(env.now() + POLL_INTERVAL, &node.trees.added, || next(&node)).await;
-            continue;
-        };
-        let step =
-            async || scan(&node, partition, Work::Rebuild).await.map(drop).map_err(|error| error.to_string());
-        if !runner::run(&node, "scan", partition, Duration::ZERO, step).await {
-            // The partition is scanned again later, if it is still the most urgent.
-            env.sleep_until(env.now() + RETRY).await;
-        }
-    }
+    let wait =
+        async || node.wait_until(node.env.now() + POLL_INTERVAL, &node.trees.added, || next(&node)).await;
+    let step = async |partition: Option<PartitionId>| {
+        let Some(partition) = partition else { return Step::Idle };
+        let result = scan(&node, partition, Work::Rebuild).await;
+        Step::Partition(partition, result.map(drop).map_err(|error| error.to_string()))
+    };
+    Task::new("scan").pausing(RETRY).run(&node, wait, step).await;
 }
 
 /// Chooses the partition to scan next, by priority: one without a tree, one that was marked for a scan, and one whose tree has too many

@@ -145,7 +145,7 @@ impl ListOptions {
         };
         Ok(listing
             .page_by(
-                if self.hidden { AdminRequest::ListHidden.into() } else { Request::List },
+                if self.hidden { |page| AdminRequest::ListHidden(page).into() } else { Request::List },
                 service,
                 partition,
                 after,

@@ -302,10 +302,10 @@ mod tests {
         let digits = "00c0ffee00c0ffee00c0ffee00c0ffee";
         let hash = LayoutHash(0x00c0_ffee_00c0_ffee_00c0_ffee_00c0_ffee);
         assert!(
-            matches!(commit(object(json!({"hash": digits}))), Ok(AdminRequest::Commit(named).into()) if named == hash)
+            matches!(commit(object(json!({"hash": digits}))), Ok(Request::Admin(AdminRequest::Commit(named))) if named == hash)
         );
         let forced = commit(object(json!(Commit { hash: digits.to_owned(), force: true })));
-        assert!(matches!(forced, Ok(AdminRequest::ForceCommit(named).into()) if named == hash));
+        assert!(matches!(forced, Ok(Request::Admin(AdminRequest::ForceCommit(named))) if named == hash));
         for short in ["00c0ffee", "+0c0ffee00c0ffee00c0ffee00c0ffee", ""] {
             assert!(commit(object(json!({"hash": short}))).is_err(), "{short}");
         }
