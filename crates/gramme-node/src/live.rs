@@ -176,7 +176,7 @@ impl LiveLayouts {
     }
 
     /// The number that a write carries, so that replicas which have adopted a later layout refuse the write.
-    pub(crate) fn fence(&self) -> u64 {
+    pub(crate) fn layout_version(&self) -> u64 {
         fence_of(self.newest_decree())
     }
 

@@ -220,9 +220,9 @@ pub enum StrictReply {
         leader: NodeId,
         result: Served,
     },
-    /// For `Fetch`. No row is older than the entry `level`.
+    /// For `Fetch`. No row is older than the entry `content_index`.
     Fetched {
-        level: u64,
+        content_index: u64,
         page: RowPage,
     },
     /// For `Prepare`.

@@ -49,7 +49,7 @@ impl Batch {
     /// [`split_for_peers`], and `partition` that of one of them.
     pub(super) fn send(
         node: &Coordinator,
-        (partition, fence): (PartitionId, u64),
+        (partition, layout_version): (PartitionId, u64),
         records: impl Iterator<Item = (NodeId, Replicated)>,
         deadline: Mono,
     ) -> Batch {
@@ -58,10 +58,10 @@ impl Batch {
         let records_max = messages.values().map(Vec::len).max().unwrap_or(0);
         let (gather, own) = (node.routes.open(partition, deadline), messages.remove(&node.id()));
         for (peer, records) in messages {
-            gather.ask(peer, PeerRequest::MergeBatch { fence, records });
+            gather.ask(peer, PeerRequest::MergeBatch { layout_version, records });
         }
         if let Some(own) = own {
-            merge_batch(node, node.id(), fence, own, gather.ask_here(node.id()));
+            merge_batch(node, node.id(), layout_version, own, gather.ask_here(node.id()));
         }
         node.env.probe(Probe::BatchSent);
         Batch { node: node.clone(), gather, records_max }

@@ -89,7 +89,9 @@ pub(crate) async fn create_here(
     let candidates = absent_at_other_homes(node, candidates).await;
     let mut outcomes = vec![Outcome::NotApplied; puts.len()];
     let builder = BatchBuilder::new(node, candidates.len(), deadline.since(node.env.now()));
-    let Some(mut builder) = builder.filter(|_| node.live().fence() == live.fence()) else { return outcomes };
+    let Some(mut builder) = builder.filter(|_| node.live().layout_version() == live.layout_version()) else {
+        return outcomes;
+    };
     node.env.with_one_clock_reading(|| {
         for candidate @ Candidate { position, partition, put } in &candidates {
             if candidate.is_new_here(node) && builder.add(*partition, put, Origin::NewKey(arrival)) {

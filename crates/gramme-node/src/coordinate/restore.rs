@@ -154,7 +154,8 @@ pub(crate) async fn restore_batch<'r>(
         })
     };
     let send = async |group: Vec<(PartitionId, &'r Pulled)>| {
-        let mut batch = Batch::send(node, (group[0].0, live.fence()), group.iter().flat_map(copies), until);
+        let mut batch =
+            Batch::send(node, (group[0].0, live.layout_version()), group.iter().flat_map(copies), until);
         while batch.gather.is_waiting() {
             if batch.next_ack(until).await.is_none() {
                 return group;

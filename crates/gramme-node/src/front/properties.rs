@@ -103,9 +103,15 @@ impl<'r> Properties<'r> {
             PeerRequest::Read { key, .. } => (FOR_CLIENT | READS | EXPIRES, Scope::Key(key), 0),
             PeerRequest::ReadPrimary { key, .. } => (FOR_CLIENT | FOR_PRIMARY | READS, Scope::Key(key), 0),
             PeerRequest::Check { keys } => (FOR_CLIENT | READS, Scope::Keys(keys), 0),
-            PeerRequest::Merge { key, fence, .. } => (FOR_CLIENT | SHED, merged(key, *fence), *fence),
-            PeerRequest::MergeCommitted { key, fence, .. } => (FOR_CLIENT, merged(key, *fence), *fence),
-            PeerRequest::MergeBatch { records, fence } => (FOR_CLIENT | SHED, Scope::Batch(records), *fence),
+            PeerRequest::Merge { key, layout_version, .. } => {
+                (FOR_CLIENT | SHED, merged(key, *layout_version), *layout_version)
+            }
+            PeerRequest::MergeCommitted { key, layout_version, .. } => {
+                (FOR_CLIENT, merged(key, *layout_version), *layout_version)
+            }
+            PeerRequest::MergeBatch { records, layout_version } => {
+                (FOR_CLIENT | SHED, Scope::Batch(records), *layout_version)
+            }
             PeerRequest::Forward { put } => (ONCE | EXPIRES, Scope::Key(&put.key), 0),
             PeerRequest::Set { put } => (FOR_PRIMARY | ONCE | EXPIRES | SHED, Scope::Key(&put.key), 0),
             PeerRequest::Create { puts } => (ONCE | EXPIRES, Scope::Puts(puts), 0),

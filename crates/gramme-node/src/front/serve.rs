@@ -70,7 +70,9 @@ pub(crate) fn serve(
                 fetch::serve_fetch(node, partition, &key, state, &wanted).await
             })
         }
-        PeerRequest::MergeBatch { fence, records } => merge_batch(node, from, fence, records, respond),
+        PeerRequest::MergeBatch { layout_version, records } => {
+            merge_batch(node, from, layout_version, records, respond)
+        }
         PeerRequest::Merge { ref key, ref record, hint_for: None, buffered, after, .. }
             if let Some(batch) = take_over(node, partition, key, record, after) =>
         {
@@ -154,16 +156,18 @@ pub(crate) fn serve(
                 handoff::on_offer(node, from, partition, &seen, source).await
             })
         }
-        PeerRequest::Survey { fence, .. } | PeerRequest::Freeze { fence, .. }
-            if fence > 0 && fence != node.live().fence() =>
+        PeerRequest::Survey { layout_version, .. } | PeerRequest::Freeze { layout_version, .. }
+            if layout_version > 0 && layout_version != node.live().layout_version() =>
         {
             steps::differs(node, from);
             respond(refused(Reason::StaleLayout));
         }
         // A survey without a fence closes nothing.
-        PeerRequest::Survey { about, fence: 0 } => serve_async(node, "survey", respond, async move |node| {
-            closing::report(node, partition, &about).await
-        }),
+        PeerRequest::Survey { about, layout_version: 0 } => {
+            serve_async(node, "survey", respond, async move |node| {
+                closing::report(node, partition, &about).await
+            })
+        }
         PeerRequest::Survey { about, .. } => serve_async(node, "survey", respond, async move |node| {
             closing::survey(node, partition, &about).await
         }),
@@ -247,15 +251,15 @@ fn screen(
 
 /// Whether a client's write must be refused because it uses older layouts than this node has adopted. If it were accepted, a new home that
 /// has already pulled everything from this node would miss it (`docs/protocol/membership.md#ring-changes`).
-fn is_fenced(node: &Node, from: NodeId, fence: u64) -> bool {
-    if fence == 0 {
+fn is_fenced(node: &Node, from: NodeId, layout_version: u64) -> bool {
+    if layout_version == 0 {
         return false;
     }
-    let mine = node.live().fence();
-    if fence != mine {
+    let mine = node.live().layout_version();
+    if layout_version != mine {
         steps::differs(node, from);
     }
-    fence < mine
+    layout_version < mine
 }
 
 fn arrival_from(node: &Node, from: NodeId) -> Arrival {

@@ -43,7 +43,7 @@ async fn release_if_empty(node: &Healer, home: &Replica, holder: NodeId, noted_a
 /// Whether a fallback replies that it has no hint store, and so no incarnation, for the partition.
 async fn is_empty(node: &Healer, home: &Replica, fallback: NodeId) -> bool {
     let (survey, timeout) =
-        (PeerRequest::Survey { about: Vec::new(), fence: 0 }, Duration::from_millis(HANDOFF_MS));
+        (PeerRequest::Survey { about: Vec::new(), layout_version: 0 }, Duration::from_millis(HANDOFF_MS));
     let reply = node.routes.ask(fallback, home.partition(), survey, timeout).await;
     matches!(reply, Some(PeerReply::Survey { live: None, .. }))
 }

@@ -10,7 +10,7 @@ use crate::store::DueEntry;
 use crate::store::rows;
 use bytes::Bytes;
 use gramme_core::collection::field_ttls;
-use gramme_core::limits::{RECLAIM_AGAIN_MS, RECLAIM_SLICE_BYTES};
+use gramme_core::limits::RECLAIM_AGAIN_MS;
 use gramme_core::notifications::database_of;
 use gramme_core::{Key, NodeId, Record};
 use gramme_storage::EngineError;

@@ -127,7 +127,7 @@ async fn merge(
     respond: impl FnOnce(PeerReply) + 'static,
 ) {
     let (request, standing) = match request {
-        PeerRequest::MergeCommitted { key, record, hint_for, sender_frontier, fence, changes } => {
+        PeerRequest::MergeCommitted { key, record, hint_for, sender_frontier, layout_version, changes } => {
             let (buffered, after) = (false, None);
             (
                 PeerRequest::Merge {
@@ -136,7 +136,7 @@ async fn merge(
                     hint_for,
                     sender_frontier,
                     buffered,
-                    fence,
+                    layout_version,
                     after,
                     changes,
                 },
@@ -145,7 +145,9 @@ async fn merge(
         }
         request => (request, LimitCheck::Requested),
     };
-    let PeerRequest::Merge { key, record, hint_for, sender_frontier, buffered, fence, changes, .. } = request
+    let PeerRequest::Merge {
+        key, record, hint_for, sender_frontier, buffered, layout_version, changes, ..
+    } = request
     else {
         return respond(refused(Reason::Invalid("a merge was expected".to_string())));
     };
@@ -160,7 +162,7 @@ async fn merge(
         // A home stores the record as its own data, even if the sender meant it as a hint for another home.
         (Some(replica), _) => {
             // Layouts may have changed while the merge waited for the row's lock.
-            let is_stale = || fence > 0 && fence < node.live().fence();
+            let is_stale = || layout_version > 0 && layout_version < node.live().layout_version();
             let precheck = || if is_stale() { Err(Reason::StaleLayout) } else { Ok(()) };
             replica.merge(standing, &key, incoming, &sender_frontier, &[], precheck).await
         }
@@ -286,7 +288,7 @@ fn forward_hint(node: &Shard, partition: PartitionId, home: NodeId, key: &Key, r
             hint_for: None,
             sender_frontier: Frontier::none(),
             buffered: false,
-            fence: 0,
+            layout_version: 0,
             after: None,
             changes: Bytes::new(),
         };

@@ -14,20 +14,20 @@ use std::rc::Rc;
 pub(crate) fn merge_batch(
     node: &Shard,
     from: NodeId,
-    fence: u64,
+    layout_version: u64,
     mut records: Vec<Replicated>,
     respond: impl FnOnce(PeerReply) + 'static,
 ) {
     let last_batch = overwrite_all(node, &mut records);
     if records.len() < 2 {
-        return merge_each(node, from, fence, records, last_batch, respond);
+        return merge_each(node, from, layout_version, records, last_batch, respond);
     }
     now_or_later(node, "merge a batch", async move |node| {
         node.store.preload(records.iter().map(|record| (record.partition, &record.key))).await;
         // If this node has adopted a layout meanwhile, the merges refuse the records.
-        let is_stale = fence > 0 && fence < node.live().fence();
+        let is_stale = layout_version > 0 && layout_version < node.live().layout_version();
         let last_batch = last_batch.max(if is_stale { 0 } else { overwrite_all(&node, &mut records) });
-        merge_each(&node, from, fence, records, last_batch, respond);
+        merge_each(&node, from, layout_version, records, last_batch, respond);
     });
 }
 
@@ -51,7 +51,7 @@ fn overwrite_all(node: &Shard, records: &mut Vec<Replicated>) -> BatchId {
 fn merge_each(
     node: &Shard,
     from: NodeId,
-    fence: u64,
+    layout_version: u64,
     records: Vec<Replicated>,
     last_batch: BatchId,
     respond: impl FnOnce(PeerReply) + 'static,
@@ -66,7 +66,7 @@ fn merge_each(
             hint_for: None,
             sender_frontier,
             buffered,
-            fence,
+            layout_version,
             after,
             changes,
         };

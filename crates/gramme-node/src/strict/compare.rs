@@ -198,9 +198,9 @@ async fn page_differences(
     prefix: &Bytes,
     after: Option<Bytes>,
 ) -> Option<Differences> {
-    let (group, own_level) = (parts.disk.group, parts.state_machine.applied_index());
+    let (group, own_index) = (parts.disk.group, parts.state_machine.applied_index());
     let fetch = StrictRequest::Fetch { prefix: prefix.clone(), after, rows_max: u64::MAX };
-    let StrictReply::Fetched { level, page } =
+    let StrictReply::Fetched { content_index, page } =
         ask(node, peer, group, fetch, node.timeouts().scale(TIMEOUT)).await?
     else {
         return None;
@@ -219,7 +219,7 @@ async fn page_differences(
             (node.env.now() < until).then_some(())?;
             node.sleep_with_jitter(POLL_MS).await;
         }
-        remove_changed(parts, own_level.min(level), &mut rows).await?;
+        remove_changed(parts, own_index.min(content_index), &mut rows).await?;
     }
     Some(Differences { rows, peers: 1, end: page.end().cloned() })
 }

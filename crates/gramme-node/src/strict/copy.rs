@@ -57,7 +57,7 @@ pub(super) async fn receive(parts: &Parts, sent: CopyPage) -> Option<bool> {
     let Parts { disk, state_machine, .. } = parts;
     // An entry that removes rows by prefix takes a while.
     let _paused = state_machine.applying.lock().await;
-    if sent.index <= state_machine.level() {
+    if sent.index <= state_machine.content_index() {
         return Some(true);
     }
     let position = Position { copy: sent.copy, kind: sent.kind, after: sent.page.after.clone() };

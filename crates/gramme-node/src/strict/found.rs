@@ -74,20 +74,21 @@ pub(crate) fn unconfirmed_by(node: &Strict, bucket: &StrictBucket) -> Option<Reg
 async fn take_over(disk: &Rc<Disk>, id: ReplicaId) -> Vec<(Bytes, Option<Bytes>)> {
     let mut state: AppliedRow = disk.get(KIND_RAFT_APPLIED).await.ok().flatten().unwrap_or_default();
     let applied = state.applied.last.unwrap_or(LogId { term: 0, index: 0 });
-    let level = applied.index.max(state.copied);
+    let content_index = applied.index.max(state.copied);
     let log = Log::open(disk, 0).await.ok().flatten();
-    let (last, purged, voted_in) =
-        match log.and_then(|log| Some((log.last().filter(|last| last.index >= level)?, log.replica()))) {
-            Some((last, replica)) => (last, replica.purged, replica.vote.map_or(0, |vote| vote.term)),
-            None => {
-                // New sessions are named by their entries, which may now reuse old indexes.
-                for kind in [KIND_RAFT_LOG, KIND_SESSION] {
-                    disk.remove_all(disk.row(kind, &[])).await;
-                }
-                let last = LogId { term: applied.term.max(1), index: level.max(1) };
-                (last, Some(last), 0)
+    let (last, purged, voted_in) = match log
+        .and_then(|log| Some((log.last().filter(|last| last.index >= content_index)?, log.replica())))
+    {
+        Some((last, replica)) => (last, replica.purged, replica.vote.map_or(0, |vote| vote.term)),
+        None => {
+            // New sessions are named by their entries, which may now reuse old indexes.
+            for kind in [KIND_RAFT_LOG, KIND_SESSION] {
+                disk.remove_all(disk.row(kind, &[])).await;
             }
-        };
+            let last = LogId { term: applied.term.max(1), index: content_index.max(1) };
+            (last, Some(last), 0)
+        }
+    };
     state.applied.last = state.applied.last.max(purged);
     let (term, index) = (last.term.max(voted_in) + 1, last.index + 1);
     let payload = Payload::Membership(Membership { voters: vec![vec![id]], learners: Vec::new() });

@@ -1,4 +1,4 @@
-//! Replaces damaged rows with those of another replica (`docs/strict-design.md#damaged-rows`). That replica's level must be at least this
+//! Replaces damaged rows with those of another replica (`docs/strict-design.md#damaged-rows`). That replica's content index must be at least this
 //! one's, so that the invariant of the [state machine](super::state_machine) holds.
 
 use super::disk::page_of;
@@ -104,11 +104,11 @@ async fn repair_page(
     let state_machine = &replica.parts.state_machine;
     let _paused = state_machine.applying.lock().await;
     let rows_max = if only.is_some() { 1 } else { u64::MAX };
-    let (level, page) =
+    let (content_index, page) =
         fetch(node, replica, StrictRequest::Fetch { prefix: prefix.clone(), after, rows_max }).await?;
     let may_write = || {
         state_machine.copy.take();
-        state_machine.level() <= level
+        state_machine.content_index() <= content_index
     };
     let writer = ranges::replace(&replica.parts, prefix, &page, may_write).await?;
     let gone = only.filter(|&only| page.rows.first().is_none_or(|(first, _)| first != only));
@@ -117,7 +117,7 @@ async fn repair_page(
     Some(page)
 }
 
-/// Asks the other replicas of this region, until one has reached this replica's level.
+/// Asks the other replicas of this region, until one has reached this replica's content index.
 async fn fetch(node: &Strict, replica: &Replica, request: StrictRequest) -> Option<(u64, RowPage)> {
     let (env, parts) = (&node.env, &replica.parts);
     let peers: Vec<NodeId> = match replica.bucket.remote {
@@ -130,8 +130,10 @@ async fn fetch(node: &Strict, replica: &Replica, request: StrictRequest) -> Opti
     let fetch_from = async |peer: NodeId| loop {
         let reply = ask(node, peer, parts.disk.group, request.clone(), timeout).await;
         match reply {
-            Some(StrictReply::Fetched { level, page }) if level >= parts.state_machine.level() => {
-                return (level, page);
+            Some(StrictReply::Fetched { content_index, page })
+                if content_index >= parts.state_machine.content_index() =>
+            {
+                return (content_index, page);
             }
             _ => env.sleep_until(env.now() + PAUSE).await,
         }
@@ -148,11 +150,12 @@ pub(super) async fn serve_fetch(
     after: Option<Bytes>,
     rows_max: u64,
 ) -> Option<StrictReply> {
-    let level = Some(parts.state_machine.level()).filter(|_| ranges::is_shared(parts, &prefix))?;
+    let content_index =
+        Some(parts.state_machine.content_index()).filter(|_| ranges::is_shared(parts, &prefix))?;
     parts.disk.sync().await;
     let page = ranges::read(parts, prefix, after, rows_max.try_into().unwrap_or(usize::MAX)).await?;
     let is_intact = page.rows.iter().all(|(row, value)| is_decodable(row, value));
-    is_intact.then_some(StrictReply::Fetched { level, page })
+    is_intact.then_some(StrictReply::Fetched { content_index, page })
 }
 
 /// The replica applies nothing meanwhile, so this is short.

@@ -77,7 +77,7 @@ pub(super) fn admits(parts: &Parts, request: &RaftRequest) -> bool {
         RaftRequest::Transfer { .. } => true,
         // This node may have crashed since the copy's last page.
         RaftRequest::Install { applied, .. } => {
-            applied.last.is_some_and(|last| last.index <= parts.state_machine.level())
+            applied.last.is_some_and(|last| last.index <= parts.state_machine.content_index())
         }
     }
 }

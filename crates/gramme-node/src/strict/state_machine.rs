@@ -1,6 +1,6 @@
 //! Applies committed entries to a replica's rows (`docs/strict-design.md#rounds`).
 //!
-//! Invariant: every row holds a committed value from the replica's *level* or later. The level is the last applied index, or that of the
+//! Invariant: every row holds a committed value from the replica's *content index* or later. The content index is the last applied index, or that of the
 //! last complete [copy](super::copy) if that is greater.
 
 use super::copy::Position;
@@ -23,7 +23,7 @@ pub(super) struct StateMachine {
     is_cache_current: Cell<bool>,
     /// Where the next page of the incoming copy must begin, if there is one.
     pub(super) copy: RefCell<Option<Position>>,
-    /// Repairs and copies lock this, so that the level stays where it is.
+    /// Repairs and copies lock this, so that the content index stays where it is.
     pub(super) applying: Mutex<()>,
 }
 
@@ -49,7 +49,7 @@ impl StateMachine {
         self.state.borrow().applied.last.map_or(0, |last| last.index)
     }
 
-    pub(super) fn level(&self) -> u64 {
+    pub(super) fn content_index(&self) -> u64 {
         self.applied_index().max(self.state.borrow().copied)
     }
 

@@ -98,7 +98,7 @@ fn an_applied_entry_cancels_a_copy() {
         let [first, rest @ ..] = pages(&parts, 7, 9, "a", "9");
         assert_eq!(receive(&parts, first).await, Some(false));
         apply(&parts, 1, "a", "1").await;
-        assert_eq!((receive_all(&parts, rest).await, parts.state_machine.level()), (None, 1));
+        assert_eq!((receive_all(&parts, rest).await, parts.state_machine.content_index()), (None, 1));
     });
 }
 
@@ -108,7 +108,7 @@ fn another_copy_cancels_a_copy() {
         let ([first, rest @ ..], [older, ..]) =
             (pages(&parts, 7, 9, "a", "9"), pages(&parts, 8, 5, "a", "5"));
         assert_eq!(receive_all(&parts, [first, older]).await, Some(false));
-        assert_eq!((receive_all(&parts, rest).await, parts.state_machine.level()), (None, 0));
+        assert_eq!((receive_all(&parts, rest).await, parts.state_machine.content_index()), (None, 0));
     });
 }
 

@@ -129,7 +129,7 @@ fn replicated(name: &str, incarnation: u64, n: u64, value: &'static str) -> Repl
 #[test]
 fn a_home_replies_to_a_batch_once_it_has_synced_all_records_also_those_that_it_had_to_join() {
     let harness = Harness::at_second_home();
-    let batch = |records| PeerRequest::MergeBatch { fence: 0, records };
+    let batch = |records| PeerRequest::MergeBatch { layout_version: 0, records };
     harness.receive(harness.list[0], 1, 500_000, batch(vec![replicated("a", 7, 1, "first")]));
     harness.take_sent();
     harness.world.disk.hold_commits(true);
@@ -146,7 +146,7 @@ fn a_home_replies_to_a_batch_once_it_has_synced_all_records_also_those_that_it_h
 #[test]
 fn a_home_reads_the_records_of_a_batch_together_and_keeps_a_write_that_lands_meanwhile() {
     let harness = Harness::at_home();
-    let batch = |records| PeerRequest::MergeBatch { fence: 0, records };
+    let batch = |records| PeerRequest::MergeBatch { layout_version: 0, records };
     harness.receive(harness.list[1], 1, 500_000, merge("a", encode_record(&foreign(7, 1, "first"))));
     let harness = harness.restarted();
     harness.world.disk.hold_reads(true);
@@ -165,7 +165,7 @@ fn a_home_reads_the_records_of_a_batch_together_and_keeps_a_write_that_lands_mea
 fn a_node_that_is_no_home_refuses_a_batch() {
     let harness = Harness::at_fallback();
     let records = vec![replicated("a", 7, 1, "v"), replicated("b", 7, 2, "v")];
-    harness.receive(harness.list[0], 1, 500_000, PeerRequest::MergeBatch { fence: 0, records });
+    harness.receive(harness.list[0], 1, 500_000, PeerRequest::MergeBatch { layout_version: 0, records });
     assert_eq!(harness.take_kinds(), [(harness.list[0], "refused")]);
 }
 

@@ -187,7 +187,7 @@ fn a_home_that_is_not_the_first_names_the_node_that_is_gone_and_leads_when_the_f
 #[test]
 fn a_node_that_keeps_nothing_of_a_partition_promises_durably_all_the_same() {
     let harness = Harness::at_fallback();
-    let freeze = PeerRequest::Freeze { incarnation: DEAD, set: only(2), fence: 0 };
+    let freeze = PeerRequest::Freeze { incarnation: DEAD, set: only(2), layout_version: 0 };
     harness.receive(harness.list[0], 5, 500_000, freeze);
     let sent = harness.take_sent();
     assert_eq!(sent[0].body, Body::Reply(PeerReply::Freeze { frozen: true, seen: only(2) }));
@@ -209,14 +209,24 @@ fn nobody_freezes_what_it_lives_or_has_seen_more_of() {
     let harness = Harness::at_home();
     harness.receive(harness.list[1], 5, 500_000, merge_of(2));
     harness.take_sent();
-    harness.receive(harness.list[1], 6, 500_000, PeerRequest::Survey { about: vec![DEAD], fence: 0 });
+    harness.receive(
+        harness.list[1],
+        6,
+        500_000,
+        PeerRequest::Survey { about: vec![DEAD], layout_version: 0 },
+    );
     let Body::Reply(PeerReply::Survey { live: Some(live), seen, .. }) = harness.take_sent().remove(0).body
     else {
         panic!("a home lives")
     };
     assert_eq!(seen.row(DEAD), Some(&only(2)));
     let freeze = |incarnation, set| {
-        harness.receive(harness.list[1], 7, 500_000, PeerRequest::Freeze { incarnation, set, fence: 0 });
+        harness.receive(
+            harness.list[1],
+            7,
+            500_000,
+            PeerRequest::Freeze { incarnation, set, layout_version: 0 },
+        );
         harness.take_sent().remove(0).body
     };
     assert_eq!(kind_of(&freeze(live, only(1))), "refused");
@@ -232,7 +242,7 @@ fn a_state_that_bears_a_void_write_is_refused_whole() {
         harness.list[1],
         5,
         500_000,
-        PeerRequest::Freeze { incarnation: DEAD, set: only(2), fence: 0 },
+        PeerRequest::Freeze { incarnation: DEAD, set: only(2), layout_version: 0 },
     );
     harness.take_sent();
     let both = foreign(DEAD.0, 1, "void").join(&foreign(77, 1, "real"));
@@ -280,7 +290,7 @@ fn a_hint_store_that_gives_up_what_is_void_claims_no_more_than_its_hints_show() 
     harness.take_sent();
     assert_eq!(harness.world.probed(Probe::VoidDropped), 1);
     let about = vec![DEAD, Incarnation(77), Incarnation(78)];
-    harness.receive(harness.list[1], 8, 500_000, PeerRequest::Survey { about, fence: 0 });
+    harness.receive(harness.list[1], 8, 500_000, PeerRequest::Survey { about, layout_version: 0 });
     let sent = harness.take_sent().remove(0);
     let Body::Reply(PeerReply::Survey { home: None, seen, .. }) = sent.body else { panic!("{sent:?}") };
     let rows: Vec<Incarnation> = seen.rows().map(|(incarnation, _)| incarnation).collect();

@@ -6,7 +6,7 @@ use gramme_core::gossip::{Difference, Entry, Gossip, Name, NodeFact};
 use gramme_core::limits::{FACT_AHEAD_MS_MAX, GOSSIP_PUSHES};
 use gramme_core::paxos::Decree;
 use gramme_core::{LayoutHash, NodeId, Stamp};
-use gramme_node::request::{AdminRequest, NodeKnown, Request, Response};
+use gramme_node::request::{AdminRequest, NodeKnown, Response};
 use gramme_node::rows::{KIND_CLUSTER, node_row};
 use gramme_node::{DataState, Event, Probe};
 use gramme_storage::memory::MemoryEngine;

@@ -150,7 +150,7 @@ fn a_replica_answers_a_buffered_merge_at_once_and_syncs_it_all_the_same() {
         hint_for,
         sender_frontier: gramme_core::Frontier::none(),
         buffered: true,
-        fence: 0,
+        layout_version: 0,
         after: None,
         changes: Default::default(),
     };
@@ -173,7 +173,7 @@ fn a_reader_sees_a_buffered_write_only_once_what_it_joined_is_durable() {
         hint_for: None,
         sender_frontier: gramme_core::Frontier::none(),
         buffered,
-        fence: 0,
+        layout_version: 0,
         after: None,
         changes: Default::default(),
     };
@@ -197,7 +197,7 @@ fn a_hint_is_durable_before_it_is_acknowledged_even_for_a_buffered_write() {
         hint_for: Some(harness.list[1]),
         sender_frontier: gramme_core::Frontier::none(),
         buffered: true,
-        fence: 0,
+        layout_version: 0,
         after: None,
         changes: Default::default(),
     };

@@ -6,7 +6,7 @@ use gramme_core::bucket::{BucketFact, BucketSettings, Evict, Mode};
 use gramme_core::cache::{CacheFrontier, CacheFrontiers};
 use gramme_core::codec::encode_record;
 use gramme_core::{Content, Frontier, Incarnation, Key, Record, Sibling, Stamp};
-use gramme_node::request::{AdminRequest, Request};
+use gramme_node::request::AdminRequest;
 use gramme_node::rows::{self, KIND_CACHE_FRONTIERS, KIND_DUE};
 use gramme_node::{DataState, Memory, MemoryLimits, Probe};
 use gramme_storage::memory::MemoryEngine;

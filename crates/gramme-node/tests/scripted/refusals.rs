@@ -313,7 +313,7 @@ fn a_full_home_stores_a_committed_change() {
             record,
             hint_for: None,
             sender_frontier,
-            fence: 0,
+            layout_version: 0,
             changes,
         };
         harness.receive(harness.list[0], 9, 500_000, merge);

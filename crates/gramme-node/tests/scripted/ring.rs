@@ -143,19 +143,19 @@ fn reads_go_by_the_old_layout_until_everyone_has_filled_the_new_one() {
 #[test]
 fn a_replica_refuses_a_write_by_older_layouts_alone_and_takes_what_is_no_clients_write() {
     let harness = changing(0);
-    let fenced = |fence| PeerRequest::Merge {
+    let fenced = |layout_version| PeerRequest::Merge {
         key: key("k"),
         record: gramme_core::codec::encode_record(&foreign(9, 1, "v")),
         hint_for: None,
         sender_frontier: gramme_core::Frontier::none(),
         buffered: false,
-        fence,
+        layout_version,
         after: None,
         changes: Default::default(),
     };
-    let reply_at_fence = |fence| {
+    let reply_at_fence = |layout_version| {
         harness.take_sent();
-        harness.receive(harness.list[1], 70, 500_000, fenced(fence));
+        harness.receive(harness.list[1], 70, 500_000, fenced(layout_version));
         harness.take_sent().into_iter().find(|sent| sent.correlation == 70).map(|sent| sent.body)
     };
     match reply_at_fence(1) {

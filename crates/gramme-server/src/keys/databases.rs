@@ -6,7 +6,7 @@ use crate::telemetry::audit;
 pub(crate) use gramme_core::bucket::BUCKETS_OF_DATABASES as BUCKETS;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::limits::{DATABASES, GOSSIP_MS, REQUEST_MS};
-use gramme_node::request::{AdminRequest, Request, Response};
+use gramme_node::request::{AdminRequest, Response};
 use gramme_wire::Failure;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;

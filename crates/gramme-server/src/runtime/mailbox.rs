@@ -10,7 +10,7 @@ use crate::net::ConnectionPermit;
 use crate::net::client_state;
 use bytes::BytesMut;
 use gramme_core::NodeId;
-use gramme_node::request::{AdminRequest, Call, Response};
+use gramme_node::request::{Call, Response};
 use gramme_node::{Event, Fact};
 use gramme_wire::hello::Hello;
 use gramme_wire::pubsub::PubSub;
@@ -227,7 +227,6 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
     use gramme_node::request::AdminRequest;
-    use gramme_node::request::Request;
 
     fn status() -> Call {
         Call::new(1, AdminRequest::Status.into())

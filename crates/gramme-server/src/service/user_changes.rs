@@ -6,7 +6,7 @@ use crate::users::{DEFAULT, UserEntry};
 use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::user::User;
 use gramme_core::limits::REQUEST_MS;
-use gramme_node::request::{AdminRequest, Request, Response};
+use gramme_node::request::{AdminRequest, Response};
 use gramme_wire::Failure;
 use std::sync::Arc;
 

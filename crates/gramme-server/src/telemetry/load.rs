@@ -6,7 +6,7 @@
 use super::hot_keys::{self, HotKeys};
 use gramme_core::ring::partition_of;
 use gramme_core::{Key, Layout, PartitionId};
-use gramme_node::request::{AdminRequest, Call, Request};
+use gramme_node::request::{Call, Request};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -8,7 +8,7 @@ use crate::harness::cluster::Cluster;
 use crate::world::armed;
 use clap::{Args, ValueEnum};
 use clients::{Clients, Workload};
-use gramme_node::request::{AdminRequest, Call, Request};
+use gramme_node::request::{AdminRequest, Call};
 use std::hash::RandomState;
 use std::process::ExitCode;
 use std::rc::Rc;

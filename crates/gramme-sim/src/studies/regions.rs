@@ -14,7 +14,7 @@ use crate::world::log::Trace;
 use crate::world::{World, WorldOptions};
 use clap::Args;
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_node::request::{AdminRequest, Request};
+use gramme_node::request::AdminRequest;
 use load::{BUCKET, Latency, Load};
 use serde::Serialize;
 use std::process::ExitCode;

@@ -46,7 +46,7 @@ pub enum PeerRequest {
         buffered: bool,
         /// The number of the newest layout that the sender writes to. A replica that has adopted a later layout refuses the record. 0 if
         /// the record is not a client's write, in which case the replica skips this check.
-        fence: u64,
+        layout_version: u64,
         /// The mark of the record that this one replaces at the coordinator. A home that has that record can overwrite it without merging.
         after: Option<Mark>,
         /// What the write has changed in a large collection ([`gramme_core::collection::Changes`]); may be empty.
@@ -59,12 +59,12 @@ pub enum PeerRequest {
         record: Bytes,
         hint_for: Option<NodeId>,
         sender_frontier: Frontier,
-        fence: u64,
+        layout_version: u64,
         changes: Bytes,
     },
     /// A primary sends another home the records of several writes. The reply is `Merge` if the home has all of them. After any other
     /// outcome, the primary resends each record in a `Merge` of its own.
-    MergeBatch { fence: u64, records: Vec<Replicated> },
+    MergeBatch { layout_version: u64, records: Vec<Replicated> },
     /// A node asks a home to reply once the key's record no longer has this tag. In any case the home replies before the request's
     /// deadline.
     Watch { key: Key, tag: u64 },
@@ -204,7 +204,7 @@ pub enum PeerRequest {
         about: Vec<Incarnation>,
         /// The number of the requester's newest layout, if it surveys every node. A node that uses another layout refuses. 0 if the layout
         /// does not matter.
-        fence: u64,
+        layout_version: u64,
     },
     /// A partition's first home tells every node to freeze an incarnation: to refuse any of its writes that the node has not yet seen,
     /// unless they are in `set` (`docs/protocol/deletes.md#holes-after-a-crash`).
@@ -213,7 +213,7 @@ pub enum PeerRequest {
         /// All writes of the incarnation that any node has seen.
         set: SeenRow,
         /// The number of the requester's newest layout; see `Survey`.
-        fence: u64,
+        layout_version: u64,
     },
     /// A node tells a peer that these incarnations are closed, so their sets of valid writes are final. There is no reply.
     Ends {
@@ -248,7 +248,16 @@ impl PeerRequest {
         hint_for: Option<NodeId>,
         sender_frontier: Frontier,
     ) -> PeerRequest {
-        let (buffered, fence, after, changes) = (false, 0, None, Bytes::new());
-        PeerRequest::Merge { key, record, hint_for, sender_frontier, buffered, fence, after, changes }
+        let (buffered, layout_version, after, changes) = (false, 0, None, Bytes::new());
+        PeerRequest::Merge {
+            key,
+            record,
+            hint_for,
+            sender_frontier,
+            buffered,
+            layout_version,
+            after,
+            changes,
+        }
     }
 }

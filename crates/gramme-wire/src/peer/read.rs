@@ -48,7 +48,7 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
             PeerRequest::Confirm { incarnation, first, last }
         }
         NOTIFY => PeerRequest::Notify { entry: Field::read(r)? },
-        MERGE_BATCH => PeerRequest::MergeBatch { fence: Field::read(r)?, records: Field::read(r)? },
+        MERGE_BATCH => PeerRequest::MergeBatch { layout_version: Field::read(r)?, records: Field::read(r)? },
         RELAY => PeerRequest::Relay(Field::read(r)?),
         CHECK => PeerRequest::Check { keys: Field::read(r)? },
         LAST_USED => PeerRequest::LastUsed { keys: Field::read(r)? },
@@ -69,14 +69,14 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
             hint_for: if r.flag()? { Some(NodeId(r.r.u64()?)) } else { None },
             sender_frontier: r.frontier()?,
             buffered: r.flag()?,
-            fence: read_fence(r)?,
+            layout_version: read_fence(r)?,
             after: read_mark(r)?,
             changes: if r.r.remaining() > 0 { r.bytes()? } else { Bytes::new() },
         },
         MERGE_COMMITTED => {
             let (key, record, hint_for) = Field::read(r)?;
-            let (sender_frontier, fence, changes) = Field::read(r)?;
-            PeerRequest::MergeCommitted { key, record, hint_for, sender_frontier, fence, changes }
+            let (sender_frontier, layout_version, changes) = Field::read(r)?;
+            PeerRequest::MergeCommitted { key, record, hint_for, sender_frontier, layout_version, changes }
         }
         WATCH => PeerRequest::Watch { key: r.key()?, tag: r.r.u64()? },
         FORWARD => PeerRequest::Forward { put: Box::new(read_put(r)?) },
@@ -136,12 +136,12 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
         SURVEY => {
             let count = r.r.count(SURVEY_MAX)?;
             let about = (0..count).map(|_| r.r.u64().map(Incarnation)).collect::<Result<_, _>>()?;
-            PeerRequest::Survey { about, fence: read_fence(r)? }
+            PeerRequest::Survey { about, layout_version: read_fence(r)? }
         }
         FREEZE => PeerRequest::Freeze {
             incarnation: Incarnation(r.r.u64()?),
             set: read_row(&mut r.r)?,
-            fence: read_fence(r)?,
+            layout_version: read_fence(r)?,
         },
         ENDS => PeerRequest::Ends { ends: read_closed(&mut r.r)? },
         ACCEPTOR => PeerRequest::Acceptor,

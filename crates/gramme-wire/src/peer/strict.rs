@@ -75,7 +75,7 @@ enums! {
         7 => Copied { is_complete },
         8 => Described(description),
         9 => Served { leader, result },
-        10 => Fetched { level, page },
+        10 => Fetched { content_index, page },
         11 => Prepared(id),
         12 => Stopped,
         13 => Checked { is_empty },

@@ -137,7 +137,16 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
                 w.u8(range.is_missing.into());
             }
         }
-        PeerRequest::Merge { key, record, hint_for, sender_frontier, buffered, fence, after, changes } => {
+        PeerRequest::Merge {
+            key,
+            record,
+            hint_for,
+            sender_frontier,
+            buffered,
+            layout_version,
+            after,
+            changes,
+        } => {
             w.slice(key.as_bytes());
             w.bytes(record);
             w.u8(hint_for.is_some().into());
@@ -148,20 +157,20 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             w.u8((*buffered).into());
             let after = after.as_ref().or((!changes.is_empty()).then_some(&NO_MARK));
             match after {
-                None => write_fence(w, *fence),
-                Some(_) => w.varint(*fence),
+                None => write_fence(w, *layout_version),
+                Some(_) => w.varint(*layout_version),
             }
             write_mark(w, after);
             if !changes.is_empty() {
                 w.bytes(changes);
             }
         }
-        PeerRequest::MergeCommitted { key, record, hint_for, sender_frontier, fence, changes } => {
+        PeerRequest::MergeCommitted { key, record, hint_for, sender_frontier, layout_version, changes } => {
             key.write(w);
             record.write(w);
             hint_for.write(w);
             sender_frontier.write(w);
-            fence.write(w);
+            layout_version.write(w);
             changes.write(w);
         }
         PeerRequest::Watch { key, tag } => {
@@ -175,8 +184,8 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
         }
         PeerRequest::Confirm { incarnation, first, last } => (*incarnation, *first, *last).write(w),
         PeerRequest::Notify { entry } => entry.write(w),
-        PeerRequest::MergeBatch { fence, records } => {
-            fence.write(w);
+        PeerRequest::MergeBatch { layout_version, records } => {
+            layout_version.write(w);
             records.write(w);
         }
         PeerRequest::Check { keys } | PeerRequest::LastUsed { keys } => keys.write(w),
@@ -258,15 +267,15 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
                 w.u8(1);
             }
         }
-        PeerRequest::Survey { about, fence } => {
+        PeerRequest::Survey { about, layout_version } => {
             w.varint(about.len() as u64);
             about.iter().for_each(|incarnation| w.u64(incarnation.0));
-            write_fence(w, *fence);
+            write_fence(w, *layout_version);
         }
-        PeerRequest::Freeze { incarnation, set, fence } => {
+        PeerRequest::Freeze { incarnation, set, layout_version } => {
             w.u64(incarnation.0);
             w.core(|w| write_row(w, set));
-            write_fence(w, *fence);
+            write_fence(w, *layout_version);
         }
         PeerRequest::Ends { ends } => w.core(|w| write_closed(w, ends)),
         PeerRequest::Acceptor => {}
@@ -472,9 +481,9 @@ pub(super) fn put_frontier(w: &mut FrameWriter<'_>, frontier: &Frontier) {
 
 /// Writes the fence as a message's last field, and omits it if it is 0, as release 5feb7bb does. If another field follows, the caller must
 /// write the fence itself, even if it is 0.
-fn write_fence(w: &mut FrameWriter<'_>, fence: u64) {
-    if fence > 0 {
-        w.varint(fence);
+fn write_fence(w: &mut FrameWriter<'_>, layout_version: u64) {
+    if layout_version > 0 {
+        w.varint(layout_version);
     }
 }
 

@@ -92,12 +92,12 @@ proptest! {
         // Trailing fields are omitted when they are empty, so fill them in before appending.
         let omitted: &[u8] = match &message.body {
             Body::Request(PeerRequest::Merge { changes, .. }) if !changes.is_empty() => &[],
-            Body::Request(PeerRequest::Merge { fence: 0, after: None, .. }) => &[0; 15],
+            Body::Request(PeerRequest::Merge { layout_version: 0, after: None, .. }) => &[0; 15],
             Body::Request(PeerRequest::Merge { after: None, .. }) => &[0; 14],
             Body::Request(PeerRequest::Merge { .. }) => &[0],
             Body::Request(PeerRequest::Read { have: None, base: None, .. }) => &[0; 14],
             Body::Request(PeerRequest::Read { base: None, .. }) => &[0],
-            Body::Request(PeerRequest::Survey { fence: 0, .. }) | Body::Request(PeerRequest::Freeze { fence: 0, .. }) => &[0],
+            Body::Request(PeerRequest::Survey { layout_version: 0, .. }) | Body::Request(PeerRequest::Freeze { layout_version: 0, .. }) => &[0],
             Body::Request(PeerRequest::Forward { put }) => match **put {
                 Put { events: Some(_), .. } => &[],
                 Put { expires_ms: Some(_), .. } => &[0],
@@ -123,8 +123,8 @@ proptest! {
                     PeerRequest::Forward { put } => put.events.is_none(),
                     PeerRequest::Read { base, .. } => base.is_none(),
                     PeerRequest::Merge { changes, .. } => changes.is_empty(),
-                    PeerRequest::Survey { fence, .. }
-                    | PeerRequest::Freeze { fence, .. } => fence == 0,
+                    PeerRequest::Survey { layout_version, .. }
+                    | PeerRequest::Freeze { layout_version, .. } => layout_version == 0,
                     PeerRequest::Offer { former_home, .. } => !former_home,
                     _ => false,
                 };

@@ -48,8 +48,14 @@ fn between_members() -> Vec<(&'static str, Message)> {
         ("witnessed", DeliveryMessage::Witnessed { door, is_reachable: true }.into()),
     ];
     let (record, sender_frontier, changes) = ("record".into(), Frontier::none(), "changes".into());
-    let merge =
-        PeerRequest::MergeCommitted { key, record, hint_for: Some(door), sender_frontier, fence: 3, changes };
+    let merge = PeerRequest::MergeCommitted {
+        key,
+        record,
+        hint_for: Some(door),
+        sender_frontier,
+        layout_version: 3,
+        changes,
+    };
     let requests = transacts
         .map(|(name, transact)| (name, PeerRequest::Transact { shard: 1, message: Box::new(transact) }));
     requests

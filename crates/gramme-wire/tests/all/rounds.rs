@@ -126,8 +126,10 @@ fn envelopes_and_fenced_replies_do_not_nest() {
             PeerRequest::Relay(Box::new(Relay { from: NodeId(1), shard: 0, to: NodeId(2), content })).into(),
         )
     };
-    let fence = |reply| PeerReply::Fenced { shard: 0, terms: Vec::new(), reply: Box::new(reply) };
-    for nested in [relay(relay(ran(Vec::new()))), with_body(fence(fence(PeerReply::Merge)).into())] {
+    let layout_version = |reply| PeerReply::Fenced { shard: 0, terms: Vec::new(), reply: Box::new(reply) };
+    for nested in
+        [relay(relay(ran(Vec::new()))), with_body(layout_version(layout_version(PeerReply::Merge)).into())]
+    {
         assert_eq!(peer::decode(body(&nested)), Err(WireError::Malformed));
     }
 }

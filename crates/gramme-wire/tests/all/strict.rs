@@ -125,7 +125,7 @@ fn replies() -> Vec<(&'static str, StrictReply)> {
         ("installed", StrictReply::Installed(VOTE)),
         ("copied", StrictReply::Copied { is_complete: true }),
         ("described", StrictReply::Described(Some(description))),
-        ("fetched", StrictReply::Fetched { level: 200, page: row_page() }),
+        ("fetched", StrictReply::Fetched { content_index: 200, page: row_page() }),
         ("opened", served(Served::Opened(5))),
         ("prepared", StrictReply::Prepared(A)),
         ("stopped", StrictReply::Stopped),

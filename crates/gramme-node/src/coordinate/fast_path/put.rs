@@ -142,7 +142,8 @@ impl LocalPut {
         let (now, missing) = (node.env.now(), self.written.need - 1);
         let LocalPut { partition, live, asked, sender_frontier, written } = self;
         let (key, buffered, batch) = (written.key.clone(), written.buffered, written.minted.batch);
-        let (fence, Sent { record, after, changes }) = (live.fence(), written.minted.sent.clone());
+        let (layout_version, Sent { record, after, changes }) =
+            (live.layout_version(), written.minted.sent.clone());
         let number = node.fast_path.begin(FastRequest {
             partition,
             live,
@@ -161,7 +162,7 @@ impl LocalPut {
             hint_for: None,
             sender_frontier: sender_frontier.clone(),
             buffered,
-            fence,
+            layout_version,
             after,
             changes: changes.clone(),
         });

@@ -105,7 +105,7 @@ impl WriteBatch {
             .iter()
             .flat_map(|write| write.put.asked.iter().flatten().map(|asked| (asked.peer, &write.put)));
         let records = copies.map(|(peer, put)| (peer, replicated(put)));
-        let batch = Batch::send(node, (first.partition, first.live.fence()), records, deadline);
+        let batch = Batch::send(node, (first.partition, first.live.layout_version()), records, deadline);
         batch.gather.watch_silence(true);
         // Leaving early helps only if some node could be a fallback.
         let timeout = match first.live.members().len() > first.live.reads().n() {

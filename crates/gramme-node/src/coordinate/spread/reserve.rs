@@ -22,15 +22,22 @@ impl Spread {
             let homes = self.live.homes(self.partition);
             let missing = homes.iter().copied().find(|&home| !self.quorum.has_acked(home));
             let hint_for = missing.filter(|_| !homes.contains(&peer));
-            let (key, sender_frontier, fence) =
-                (self.key.clone(), self.sender_frontier.clone(), self.live.fence());
+            let (key, sender_frontier, layout_version) =
+                (self.key.clone(), self.sender_frontier.clone(), self.live.layout_version());
             let Sent { record, changes, .. } = self.sent.clone();
             self.node.env.probe(Probe::ReserveAsked);
             self.asked_for_reserve.push(peer);
             self.quorum.asked(peer);
             self.gather.ask(
                 peer,
-                PeerRequest::MergeCommitted { key, record, hint_for, sender_frontier, fence, changes },
+                PeerRequest::MergeCommitted {
+                    key,
+                    record,
+                    hint_for,
+                    sender_frontier,
+                    layout_version,
+                    changes,
+                },
             );
         }
     }

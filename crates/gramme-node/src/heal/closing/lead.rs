@@ -50,8 +50,8 @@ pub(super) async fn survey(
     partition: PartitionId,
     about: &[Incarnation],
 ) -> Result<Vec<Report>, BTreeSet<NodeId>> {
-    let fence = node.live().fence();
-    let survey = PeerRequest::Survey { about: about.to_vec(), fence };
+    let layout_version = node.live().layout_version();
+    let survey = PeerRequest::Survey { about: about.to_vec(), layout_version };
     let replies = ask_all(node, partition, &required_nodes(node), survey).await;
     let reports: Vec<Report> = replies.into_iter().filter_map(|(from, body)| report(from, body)).collect();
     let waits_for = missing_reports(node, partition, &reports);
@@ -120,8 +120,8 @@ pub(super) async fn freeze(
     let asked = required_nodes(node);
     let mut silent: BTreeSet<NodeId> = asked.iter().copied().collect();
     let mut more: Option<SeenRow> = None;
-    let fence = node.live().fence();
-    let request = PeerRequest::Freeze { incarnation, set: set.clone(), fence };
+    let layout_version = node.live().layout_version();
+    let request = PeerRequest::Freeze { incarnation, set: set.clone(), layout_version };
     for (from, body) in ask_all(node, partition, &asked, request).await {
         match body {
             PeerReply::Freeze { frozen: true, .. } => {
@@ -148,7 +148,7 @@ fn announce(node: &Healer, partition: PartitionId, incarnation: Incarnation, set
 /// Asks a peer which incarnations are closed, and records them locally.
 pub(crate) async fn learn_from(node: &Healer, partition: PartitionId, peer: NodeId) -> Result<(), Reason> {
     let replies =
-        ask_all(node, partition, &[peer], PeerRequest::Survey { about: Vec::new(), fence: 0 }).await;
+        ask_all(node, partition, &[peer], PeerRequest::Survey { about: Vec::new(), layout_version: 0 }).await;
     match replies.into_iter().find_map(|(from, body)| report(from, body)) {
         Some(report) => {
             learn_all(node, partition, &report.ends);

@@ -111,7 +111,7 @@ async fn seen_at(node: &Strict, home: NodeId, partition: PartitionId, about: &[I
     if !node.reaches(home) {
         return None;
     }
-    let survey = PeerRequest::Survey { about: about.to_vec(), fence: 0 };
+    let survey = PeerRequest::Survey { about: about.to_vec(), layout_version: 0 };
     match node.routes.ask(home, partition, survey, Duration::from_millis(SURVEY_MS)).await? {
         PeerReply::Survey { home: Some(_), seen, .. } => Some(seen),
         _ => None,

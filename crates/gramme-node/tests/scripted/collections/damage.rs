@@ -6,7 +6,7 @@ use gramme_core::Frontier;
 use gramme_core::codec::encode_record;
 use gramme_core::limits::ROW_REPAIR_RETRY_MS;
 use gramme_node::Probe;
-use gramme_node::request::{AdminRequest, Request, Response};
+use gramme_node::request::{AdminRequest, Response};
 use gramme_node::rows::{KIND_DATA, KIND_ELEMENT, KIND_HINT, decode_hint, element_row, key_row};
 use gramme_wire::{PeerReply, PeerRequest, Reason};
 

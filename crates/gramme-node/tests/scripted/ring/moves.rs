@@ -172,8 +172,8 @@ fn a_former_home_that_keeps_hints_too_shows_both() {
     for (name, expected) in [("other", &["v"][..]), ("k", &["hint", "v"])] {
         let record = gramme_core::codec::encode_record(&foreign(8, name.len() as u64, "hint"));
         let mut hint = PeerRequest::merge(key(name), record, hint_for, Default::default());
-        if let PeerRequest::Merge { fence, .. } = &mut hint {
-            *fence = 2;
+        if let PeerRequest::Merge { layout_version, .. } = &mut hint {
+            *layout_version = 2;
         }
         harness.receive(harness.list[1], 73, 500_000, hint);
         harness.pass_ms(1);

@@ -18,7 +18,7 @@ use crate::world::timer::Sleep;
 use gramme_core::RegionId;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::limits::SIBLINGS_MAX;
-use gramme_node::request::{AdminRequest, Call, Request};
+use gramme_node::request::{AdminRequest, Call};
 
 impl Simulation<'_> {
     /// Changes the settings of one bucket twice, at two nodes. The later change must win everywhere.

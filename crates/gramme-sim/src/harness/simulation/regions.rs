@@ -12,7 +12,7 @@ use crate::world::{host_of, node_id};
 use gramme_core::bucket::BucketSettings;
 use gramme_core::region::LinkState;
 use gramme_core::{Dot, Incarnation, Key, Layout, NodeId, Record, RegionId, Seen, Sibling};
-use gramme_node::request::{AdminRequest, Call, Request};
+use gramme_node::request::{AdminRequest, Call};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Simulation<'_> {

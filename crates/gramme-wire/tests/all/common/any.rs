@@ -65,18 +65,18 @@ fn body() -> impl Strategy<Value = Body> {
             |(complete, record, frontier)| Body::Reply(PeerReply::Read { complete, record, frontier })
         ),
         (key(), value(), option::of(node()), frontier(), any::<bool>(), any::<u64>(), option::of(mark()))
-            .prop_map(|(key, record, hint_for, sender_frontier, buffered, fence, after)| Body::Request(
-                PeerRequest::Merge {
+            .prop_map(|(key, record, hint_for, sender_frontier, buffered, layout_version, after)| {
+                Body::Request(PeerRequest::Merge {
                     key,
                     hint_for,
                     sender_frontier,
                     buffered,
-                    fence,
+                    layout_version,
                     after,
                     changes: record.slice(..record.len() / 2),
                     record,
-                }
-            )),
+                })
+            }),
         Just(Body::Reply(PeerReply::Merge)),
         Just(Body::Request(PeerRequest::Paxos(Box::new(prepare())))),
         Just(Body::Request(PeerRequest::Paxos(Box::new(accept())))),
@@ -216,7 +216,7 @@ fn exchange() -> impl Strategy<Value = Body> {
         ),
         vec(any::<u64>(), 0..9).prop_map(|about| Body::Request(PeerRequest::Survey {
             about: about.into_iter().map(Incarnation).collect(),
-            fence: 0
+            layout_version: 0
         })),
         (option::of(generation()), option::of(any::<u64>()), seen(), closed()).prop_map(
             |(home, live, seen, ends)| Body::Reply(PeerReply::Survey {
@@ -229,7 +229,7 @@ fn exchange() -> impl Strategy<Value = Body> {
         (any::<u64>(), row()).prop_map(|(incarnation, set)| Body::Request(PeerRequest::Freeze {
             incarnation: Incarnation(incarnation),
             set,
-            fence: 0
+            layout_version: 0
         })),
         (any::<bool>(), row()).prop_map(|(frozen, seen)| Body::Reply(PeerReply::Freeze { frozen, seen })),
         closed().prop_map(|ends| Body::Request(PeerRequest::Ends { ends })),

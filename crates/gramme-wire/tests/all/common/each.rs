@@ -130,7 +130,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
                 hint_for: Some(NodeId(5)),
                 sender_frontier: Frontier::none(),
                 buffered: true,
-                fence: 0,
+                layout_version: 0,
                 after: None,
                 changes: Bytes::new(),
             }),
@@ -359,7 +359,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             "survey",
             Body::Request(PeerRequest::Survey {
                 about: vec![Incarnation(0xa1), Incarnation(0xb2)],
-                fence: 0,
+                layout_version: 0,
             }),
         ),
         (
@@ -380,7 +380,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             Body::Request(PeerRequest::Freeze {
                 incarnation: Incarnation(0xa1),
                 set: SeenRow::from_ranges([(0, 7), (9, 300)]),
-                fence: 0,
+                layout_version: 0,
             }),
         ),
         (
@@ -445,7 +445,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
                 hint_for: None,
                 sender_frontier: Frontier::none(),
                 buffered: false,
-                fence: 1 << 48 | 5,
+                layout_version: 1 << 48 | 5,
                 after: None,
                 changes: Bytes::new(),
             }),
@@ -490,7 +490,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
                 hint_for: None,
                 sender_frontier: Frontier::none(),
                 buffered: false,
-                fence: 1 << 48 | 5,
+                layout_version: 1 << 48 | 5,
                 after: Some(mark),
                 changes: Default::default(),
             }),
@@ -528,7 +528,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
                 hint_for: None,
                 sender_frontier: Frontier::none(),
                 buffered: false,
-                fence: 0,
+                layout_version: 0,
                 after: Some(mark),
                 changes: Bytes::from_static(b"changes"),
             }),

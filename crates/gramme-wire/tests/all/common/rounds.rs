@@ -55,7 +55,7 @@ pub(crate) fn one_of_each_for_rounds() -> Vec<(String, Message)> {
     };
     let records = vec![replicated("a", have), replicated("b", None)];
     let others: [(_, Body); 16] = [
-        ("merge_batch", PeerRequest::MergeBatch { fence: 3, records }.into()),
+        ("merge_batch", PeerRequest::MergeBatch { layout_version: 3, records }.into()),
         ("stored", PeerReply::Stored { dot: DOT }.into()),
         ("confirm", PeerRequest::Confirm { incarnation: DOT.incarnation, first: 7, last: 300 }.into()),
         ("confirmed", PeerReply::Confirmed { is_durable: true }.into()),

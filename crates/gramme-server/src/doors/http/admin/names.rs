@@ -9,7 +9,7 @@ use gramme_api::layout::NodeName;
 use gramme_api::ring::KeyName;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Key, NodeId};
-use gramme_node::request::{AdminRequest, Request, Response};
+use gramme_node::request::{AdminRequest, Response};
 use std::collections::BTreeMap;
 
 /// All nodes that this node knows, by id.

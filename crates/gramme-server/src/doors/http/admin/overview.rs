@@ -25,7 +25,7 @@ use gramme_api::status::{Member, Status};
 use gramme_api::{Verbatim, overview};
 use gramme_core::LayoutHash;
 use gramme_core::limits::REQUEST_MS;
-use gramme_node::request::{self, AdminRequest, Request};
+use gramme_node::request::{self, AdminRequest};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;

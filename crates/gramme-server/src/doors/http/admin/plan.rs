@@ -16,7 +16,7 @@ use gramme_core::layout::plan::{Plan, Share};
 use gramme_core::limits::{RECORD_COST_BYTES, REQUEST_MS};
 use gramme_core::paxos::Decree;
 use gramme_core::{Layout, NodeId};
-use gramme_node::request::{AdminRequest, Planned, Request, Response, Status};
+use gramme_node::request::{AdminRequest, Planned, Response, Status};
 use gramme_storage::Engine;
 use gramme_text::figures::bytes;
 use std::collections::{BTreeMap, BTreeSet};

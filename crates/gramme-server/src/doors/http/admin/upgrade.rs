@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 use gramme_api::settings::{NodeRelease, Upgrade};
 use gramme_core::gossip::level::{LEVEL, level_of};
 use gramme_core::limits::REQUEST_MS;
-use gramme_node::request::{AdminRequest, Health, NodeKnown, Request, Response};
+use gramme_node::request::{AdminRequest, Health, NodeKnown, Response};
 use std::sync::Arc;
 
 /// `GET`: returns the cluster's format level, and each node's release.

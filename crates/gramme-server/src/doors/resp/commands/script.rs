@@ -15,7 +15,7 @@ use gramme_commands::table::Entry;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_core::gossip::user::Right;
 use gramme_core::limits::{REQUEST_MS, SCRIPT_MS, SHARD_SCRIPT_MS};
-use gramme_node::request::{AdminRequest, Request, Response};
+use gramme_node::request::{AdminRequest, Response};
 use gramme_wire::resp::Reply;
 pub(in crate::doors::resp) use queries::answer as answer_query;
 use std::time::{Duration, Instant};

@@ -15,7 +15,7 @@ use gramme_core::limits::{
     DATABASES, PATTERN_BYTES_MAX, REQUEST_MS, SLOW_COMMAND_MS, SLOW_COMMANDS_MAX, VALUE_BYTES_MAX,
 };
 use gramme_core::notifications::Flags;
-use gramme_node::request::{AdminRequest, Request, Response};
+use gramme_node::request::{AdminRequest, Response};
 use gramme_wire::resp::Reply;
 use std::collections::BTreeSet;
 use std::fmt::Display;
