@@ -71,7 +71,8 @@ fn abstain(node: &Membership) {
 
 /// Lets this member vote again. A provisional acceptor lasts only until its decree is settled, or the process ends.
 pub(super) fn resume(node: &Membership, acceptor: Acceptor, is_provisional: bool) {
-    node.ring_change.acceptor.replace(Some(acceptor));
+    let former = node.ring_change.acceptor.replace(Some(acceptor));
+    assert!(former.is_none(), "a member casts no vote while it regains its acceptor");
     node.ring_change.is_provisional.set(is_provisional);
     if save(node).is_err() {
         abstain(node);

@@ -60,6 +60,10 @@ impl StateMachine {
     /// Returns whether the entry is a round that takes effect. It does not wait for the disk: after a crash, the log has the entry.
     pub(super) async fn apply(&self, LogEntry { id, payload }: LogEntry) -> bool {
         let _applying = self.applying.lock().await;
+        assert!(
+            self.state.borrow().applied.last.is_none_or(|last| last.index < id.index),
+            "entries are applied in order"
+        );
         let has_effect =
             matches!(&payload, Payload::Round(round) if round.base.checked_add(1) == Some(id.index));
         let is_above_copy = id.index > self.state.borrow().copied;

@@ -6,6 +6,7 @@ use crate::transact::announce_work;
 use crate::transact::executor::coalesce::key_of;
 use crate::transact::executor::committer::{Committer, Receipts, ResultsByKey};
 use crate::transact::executor::queue;
+use crate::transact::executor::state::ClaimState;
 use crate::transact::next::Next;
 use crate::transact::primary::apply::bulk_ms;
 use crate::transact::send::is_long_work;
@@ -81,6 +82,10 @@ impl Round {
             let Ending::Finished(finished) = ending else {
                 unreachable!("the other jobs have left the round")
             };
+            assert!(
+                finished.writers.is_empty() || job.claim != ClaimState::None,
+                "a run writes only with its door's consent"
+            );
             let own = by_key.as_mut().map(|results| self.own_result(&job, results));
             let mut reply =
                 job_result(&self.node, &job, finished, own.as_ref().unwrap_or(&result), is_shared);

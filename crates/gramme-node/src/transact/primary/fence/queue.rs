@@ -89,7 +89,7 @@ impl FenceTicket {
                 .queues
                 .borrow_mut()
                 .get_mut(&self.key)
-                .expect("a line stays while a change waits in it"),
+                .expect("a queue stays while a change waits in it"),
         )
     }
 }
@@ -97,9 +97,8 @@ impl FenceTicket {
 impl Drop for FenceTicket {
     fn drop(&mut self) {
         let is_empty = self.with_queue(|queue| {
-            if let Some(position) = queue.waiting.iter().position(|&stamp| stamp == self.stamp) {
-                queue.waiting.swap_remove(position);
-            }
+            let position = queue.waiting.iter().position(|&stamp| stamp == self.stamp);
+            queue.waiting.swap_remove(position.expect("a ticket stays in its queue until it is dropped"));
             queue.waiting.is_empty()
         });
         if is_empty {
