@@ -67,7 +67,7 @@ impl fmt::Display for Flags {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Notifications {
     pub flags: Flags,
-    /// When `expired` was enabled, in milliseconds since 1970. Values that expired earlier stay on disk for a while, and must not cause
+    /// When `expired` was enabled, in milliseconds since 1970. Values that had expired by then stay on disk for a while, and must not cause
     /// events now.
     pub expired_since_ms: u64,
 }
@@ -92,7 +92,7 @@ impl Notifications {
         }
         let times =
             record.siblings().iter().filter_map(|sibling| sibling.expires_ms()).chain(record.expires_ms());
-        let recent = times.filter(|at| (self.expired_since_ms.max(1)..=now_ms).contains(at));
+        let recent = times.filter(|at| (self.expired_since_ms + 1..=now_ms).contains(at));
         let last = recent.filter(|at| record.has_visible_value(mode, at - 1)).max();
         last.filter(|_| !record.has_visible_value(mode, now_ms))
     }

@@ -18,7 +18,7 @@ pub(crate) async fn set(node: &Membership, flags: Flags) -> Result<(), String> {
         };
     }
     let before = node.cluster.known().get(&Name::Notifications).map(|entry| entry.stamp);
-    let setting = current_setting(node).with_flags(flags, node.env.time_ms());
+    let setting = current_setting(node).with_flags(flags, node.reading_ms());
     let (name, entry) = setting.entry(node.stamp_after(before.unwrap_or_default()), node.id());
     cluster_gossip::publish(node, vec![(name, entry.clone())]).await?;
     let peers: Vec<NodeId> = node.peers().filter(|&peer| node.reaches(peer)).collect();

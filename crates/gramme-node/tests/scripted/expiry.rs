@@ -2,9 +2,10 @@
 
 use crate::world::*;
 use gramme_core::limits::{EXPIRY_HELD_BACK_MS, RECLAIM_MS};
+use gramme_core::notifications::Flags;
 use gramme_core::record::Content;
-use gramme_core::{Record, Sibling, Stamp, View};
-use gramme_node::request::Response;
+use gramme_core::{Key, Record, RequestId, Sibling, Stamp, View};
+use gramme_node::request::{AdminRequest, Response};
 use gramme_node::{DataState, Probe};
 use gramme_storage::memory::MemoryEngine;
 use gramme_wire::{Body, Op, PeerReply, PeerRequest, Put};
@@ -207,4 +208,21 @@ fn expired_values_are_left_out_by_reads_before_they_are_buried() {
         Response::Got(got) => assert_eq!(got.record.view(got.mode, got.now_ms), View::Deleted),
         other => panic!("an answer was expected: {other:?}"),
     }
+}
+
+/// Regression test: a key that expired in the same millisecond was already gone, and still caused an event.
+#[test]
+fn switching_notifications_on_finds_the_keys_that_expire_later_and_not_those_that_have_expired() {
+    let harness = Harness::only_member(MemoryEngine::new());
+    harness.pass_ms(1_000);
+    for (name, ttl_ms) in [("old", 10), ("new", 3_000)] {
+        let key = Key::new("default", name.as_bytes()).unwrap();
+        let request = RequestId(ttl_ms.into());
+        harness.request_fresh(write(Put { key, request, ..short_lived(name, ttl_ms) })).done();
+    }
+    harness.pass_ms(10);
+    let setting = harness.request_fresh(AdminRequest::SetNotifications(Flags::parse(b"Ex").unwrap()).into());
+    harness.pass_ms(5_000);
+    assert!(matches!(setting.response(), Response::Published));
+    assert_eq!(harness.world.messages.take(), [("__keyevent@0__:expired".into(), "new".into())]);
 }

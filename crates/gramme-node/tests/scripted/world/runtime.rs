@@ -1,6 +1,9 @@
 //! The scripted clock, network and randomness of the node under test.
 
 use super::*;
+use bytes::Bytes;
+use gramme_core::notifications::Notifications;
+use gramme_wire::pubsub::Subject;
 
 #[derive(Clone)]
 pub struct ScriptEnv(pub Rc<World>);
@@ -92,6 +95,18 @@ impl Runtime for ScriptEnv {
             None => work(),
         }
         Box::pin(std::future::ready(()))
+    }
+
+    fn notifications(&self) -> Notifications {
+        self.0.notifications.get()
+    }
+
+    fn set_notifications(&self, setting: Notifications) {
+        self.0.notifications.set(setting);
+    }
+
+    fn publish(&self, _: Subject, channel: &Bytes, message: &Bytes) {
+        self.0.messages.borrow_mut().push((channel.clone(), message.clone()));
     }
 
     fn engine(&self) -> &dyn AnyEngine {

@@ -29,6 +29,9 @@ pub struct World {
     pub probes: RefCell<Vec<Probe>>,
     /// The ring states that the node has published.
     pub rings: RefCell<Vec<Arc<gramme_node::Ring>>>,
+    pub(super) notifications: Cell<gramme_core::notifications::Notifications>,
+    /// The channel and the text of each message for subscribers.
+    pub messages: RefCell<Vec<(bytes::Bytes, bytes::Bytes)>>,
     pub disk: ScriptEngine,
     pub memory: Cell<Memory>,
     /// While this is `Some`, the work for other threads waits in it.
@@ -55,6 +58,8 @@ impl Wake for TaskWaker {
 impl World {
     pub(super) fn new(memory: MemoryEngine, seed: u64) -> Rc<World> {
         Rc::new(World {
+            notifications: Cell::default(),
+            messages: RefCell::default(),
             peer_features: Cell::new(gramme_wire::hello::FEATURES),
             peers_slow_ppm: Cell::new(0),
             peers_ahead_ms: Cell::new(0),

@@ -197,15 +197,12 @@ fn a_node_that_asks_to_join_learns_the_setting() {
 }
 
 #[test]
-fn switching_on_finds_the_keys_that_expire_later_and_not_those_that_have_expired() {
+fn switching_on_sends_no_event_for_a_key_that_has_expired() {
     let (cluster, mut clients) = start(&ONE, "\"\"");
     let mut subscriber = Subscriber::at(&cluster, 0);
-    call(&mut clients[0], "SET old 1 PX 1; SET new 1 PX 3000");
+    call(&mut clients[0], "SET old 1 PX 1");
     until(|| call(&mut clients[0], "EXISTS old") == ":0").unwrap();
     assert!(call(&mut clients[0], "CONFIG SET notify-keyspace-events EQ").contains("Invalid event class"));
     assert_eq!(call(&mut clients[0], "CONFIG SET notify-keyspace-events Ex"), "+OK");
-    if call(&mut clients[0], "EXISTS new") == ":1" {
-        subscriber.expect("new: expired");
-    }
     subscriber.expect_no_more(&mut clients[0]);
 }
