@@ -128,7 +128,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 161] = [
+pub const ALL: [Scenario; 162] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -522,6 +522,7 @@ pub const ALL: [Scenario; 161] = [
     cache::FAULTS,
     cache::ABSENT,
     flush::FAULTS,
+    flush::LAGGING,
     flush::RING,
     jobs::CAPS,
     jobs::DEATH,

@@ -135,7 +135,7 @@ pub const ALL: &[Planted] = &[
     within(Bug::EvictsUnlocked, "cache-healthy", 500),
     within(Bug::CacheNotPurged, "cache-absent", 20),
     within(Bug::FlushNotRecorded, "flush-faults", 200),
-    within(Bug::CreatedUnchecked, "flush-faults", 200),
+    within(Bug::CreatedUnchecked, "flush-lagging", 200),
     within(Bug::ReplyBeforeCommit, "strict-elections", 200),
     within(Bug::ReadUnconfirmed, "strict-deposed", 100),
     within(Bug::ServesAtStartup, "strict-forgotten-alone", 100),

@@ -18,6 +18,19 @@ pub(super) const FAULTS: Scenario = Scenario {
     )
 };
 
+pub(super) const LAGGING: Scenario = Scenario {
+    set: |options, rng| add_flushes(options, rng, false),
+    must_cover: &["keys created"],
+    ..scenario(
+        "flush-lagging",
+        "full queues drop messages, so that a home lacks keys that others have",
+        |s| {
+            s.at(BEGIN_MS, Fault::Refuse { permille: 150 });
+            s.at(s.length_ms, Fault::Refuse { permille: 0 });
+        },
+    )
+};
+
 pub(super) const RING: Scenario = Scenario {
     set: |options, rng| {
         add_flushes(options, rng, false);
