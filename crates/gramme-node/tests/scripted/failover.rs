@@ -38,7 +38,8 @@ fn a_run_that_a_broken_link_has_swallowed_is_retransmitted_through_a_relay() {
     let _reply = harness.request(Request::Run(Box::new(run(&["INCR", "k"]))));
     let swallowed = harness.take_sent().remove(0).body;
     harness.pass_ms(160);
-    assert!(harness.take_kinds().contains(&(relay, "relay")));
+    assert!(harness.world.relays_asked.borrow().contains(&relay));
+    harness.take_sent();
     let echo = Relay { from: primary, shard: 0, to: me, content: Relayed::Echo { boot: 1 } };
     harness.receive(relay, 0, 0, PeerRequest::Relay(Box::new(echo)));
     let Sent { to, body: Body::Request(PeerRequest::Relay(envelope)), .. } = harness.take_sent().remove(0)

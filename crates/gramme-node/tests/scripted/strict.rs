@@ -245,8 +245,8 @@ fn a_conversion_removes_only_the_ordinary_values_that_it_has_copied() {
     before.pass_ms(1_000);
     execute(&before, "SET copied 1").unwrap();
     let ordinary = |harness: &Harness| {
-        let is_ordinary = |row: &Bytes| row[0] < 0x80 && row[2] == KIND_DATA;
-        Vec::from_iter(harness.world.disk.rows(&[]).into_iter().map(|(row, _)| row).filter(is_ordinary))
+        let rows = (0..4).flat_map(|partition| harness.world.disk.rows(&[0, partition, KIND_DATA]));
+        Vec::from_iter(rows.map(|(row, _)| row))
     };
     let copied = ordinary(&before).pop().unwrap();
     let is_cleaning = || {

@@ -386,6 +386,11 @@ impl Harness {
 
     /// Delivers an event, and runs the node until it is idle.
     pub fn post(&self, event: Event) {
+        match event {
+            Event::PeerDown(peer) => _ = self.world.disconnected.borrow_mut().insert(peer),
+            Event::PeerUp(peer) => _ = self.world.disconnected.borrow_mut().remove(&peer),
+            _ => {}
+        }
         self.world.post(event);
         self.world.run();
     }

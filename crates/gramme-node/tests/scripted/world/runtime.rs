@@ -4,6 +4,7 @@ use super::*;
 use bytes::Bytes;
 use gramme_core::notifications::Notifications;
 use gramme_wire::pubsub::Subject;
+use gramme_wire::{Relay, Relayed};
 
 #[derive(Clone)]
 pub struct ScriptEnv(pub Rc<World>);
@@ -63,6 +64,24 @@ impl Runtime for ScriptEnv {
                 body: Body::Reply(PeerReply::Ping { time: clock }),
             };
             self.0.post(Event::Message { from: to, connection: 1, message: pong });
+        }
+        // No relay reaches a peer that the node has lost.
+        if let Body::Request(PeerRequest::Relay(relay)) = &body
+            && matches!(relay.content, Relayed::Probe { .. })
+        {
+            self.0.relays_asked.borrow_mut().insert(to);
+            if self.0.disconnected.borrow().contains(&relay.to) && !self.0.frozen.borrow().contains(&to) {
+                let notice = Relay {
+                    from: relay.to,
+                    to: relay.from,
+                    shard: relay.shard,
+                    content: Relayed::Unreachable,
+                };
+                let (body, sent_ns) = (PeerRequest::Relay(Box::new(notice)).into(), self.0.peers_now());
+                let message = Message { body, sent_ns, ..message.clone() };
+                self.0.post(Event::Message { from: to, connection: 1, message });
+            }
+            return true;
         }
         self.0.sent.borrow_mut().push(Sent { to, correlation, body });
         true

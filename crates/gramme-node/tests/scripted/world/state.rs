@@ -22,6 +22,10 @@ pub struct World {
     /// What the node has sent to its other shards.
     pub(super) facts: RefCell<Vec<Fact>>,
     pub unreachable: RefCell<BTreeSet<NodeId>>,
+    /// The peers whose connection has ended.
+    pub(super) disconnected: RefCell<BTreeSet<NodeId>>,
+    /// The peers through which the node has searched for another.
+    pub relays_asked: RefCell<BTreeSet<NodeId>>,
     /// The features that all peers report.
     pub peer_features: Cell<u64>,
     /// Peers that do not reply to pings. Ignoring their other requests is up to the test.
@@ -60,6 +64,8 @@ impl World {
         Rc::new(World {
             notifications: Cell::default(),
             messages: RefCell::default(),
+            disconnected: RefCell::default(),
+            relays_asked: RefCell::default(),
             peer_features: Cell::new(gramme_wire::hello::FEATURES),
             peers_slow_ppm: Cell::new(0),
             peers_ahead_ms: Cell::new(0),
