@@ -68,6 +68,21 @@ async def bloom() -> object:
     return [await asking("ann@example.com"), await asking("bob@example.com")]
 
 
+async def client_side() -> object:
+    near = Cache()
+    near.setup(sys.argv[1], suppress=False, socket_timeout=30, client_side=True, client_side_prefix="near:")
+    await near.init()
+    await near.set("price", 1)
+    before = await near.get("price")
+    await other.set("near:price", 2)
+    async with asyncio.timeout(30):
+        while await near.get("price") == before:
+            await asyncio.sleep(0.01)
+    after = await near.get("price")
+    await near.close()
+    return [before, after]
+
+
 async def main() -> None:
     await show_async("set and count", store)
     await show_async("cached function", cached)
@@ -78,6 +93,7 @@ async def main() -> None:
     await show_async("sliding rate limit", lambda: rate_limit("slice_rate_limit"))
     await show_async("bit fields", bits)
     await show_async("Bloom filter", bloom)
+    await show_async("client-side cache", client_side)
     for cache in caches:
         await cache.close()
 
