@@ -250,19 +250,9 @@ impl Env {
         self.clocks.borrow_mut()
     }
 
-    /// See [`Runtime::random`].
-    pub fn random(&self) -> u64 {
-        self.runtime.random()
-    }
-
     /// Returns a random id for a write that has none from a client.
     pub(crate) fn new_request_id(&self) -> RequestId {
         RequestId(u128::from(self.random()) << 64 | u128::from(self.random()))
-    }
-
-    /// See [`Runtime::sleep_until`].
-    pub fn sleep_until(&self, at: Mono) -> Task {
-        self.runtime.sleep_until(at)
     }
 
     /// See [`Runtime::spawn`].
@@ -290,44 +280,9 @@ impl Env {
         self.runtime.peer_features(peer) & feature != 0
     }
 
-    /// See [`Runtime::shard_stride`].
-    pub(crate) fn shard_stride(&self) -> usize {
-        self.runtime.shard_stride()
-    }
-
-    /// See [`Runtime::bulk_bytes_from`].
-    pub(crate) fn bulk_bytes_from(&self, address: &str) -> u64 {
-        self.runtime.bulk_bytes_from(address)
-    }
-
-    /// See [`Runtime::send_to_region`].
-    pub fn send_to_region(&self, address: &str, message: Message) -> bool {
-        self.runtime.send_to_region(address, message)
-    }
-
     /// Waits for an event, then moves up to `max` events into `events`, in order of arrival.
     pub async fn recv_many(&self, events: &mut Vec<Event>, max: usize) {
         poll_fn(|cx| self.runtime.poll_events(cx, events, max)).await;
-    }
-
-    /// See [`Runtime::notify_shards`].
-    pub fn notify_shards(&self, fact: Fact) {
-        self.runtime.notify_shards(fact);
-    }
-
-    /// See [`Runtime::notify_shard`].
-    pub fn notify_shard(&self, shard: usize, fact: Fact) {
-        self.runtime.notify_shard(shard, fact);
-    }
-
-    /// See [`Runtime::yield_now`].
-    pub fn yield_now(&self) -> Task {
-        self.runtime.yield_now()
-    }
-
-    /// See [`Runtime::spawn_thread`].
-    pub fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>) {
-        self.runtime.spawn_thread(work);
     }
 
     /// Runs a long computation on another thread, so that the shard serves its other clients meanwhile.
@@ -346,71 +301,6 @@ impl Env {
         drop(self.runtime.run_in_pool(Box::new(move || drop(garbage))));
     }
 
-    /// See [`Runtime::thread_slots`].
-    pub fn thread_slots(&self) -> Option<Arc<Semaphore>> {
-        self.runtime.thread_slots()
-    }
-
-    /// See [`Runtime::waits_for_threads`].
-    pub fn waits_for_threads(&self) -> bool {
-        self.runtime.waits_for_threads()
-    }
-
-    /// See [`Runtime::script_meter`].
-    pub fn script_meter(&self) -> Meter {
-        self.runtime.script_meter()
-    }
-
-    /// See [`Runtime::script_ms`].
-    pub fn script_ms(&self) -> u64 {
-        self.runtime.script_ms()
-    }
-
-    /// See [`Runtime::publish`].
-    pub fn publish(&self, subject: Subject, channel: &Bytes, message: &Bytes) {
-        self.runtime.publish(subject, channel, message);
-    }
-
-    /// See [`Runtime::subscribers`].
-    pub fn subscribers(&self, subject: Subject, channel: &Bytes) -> u64 {
-        self.runtime.subscribers(subject, channel)
-    }
-
-    /// See [`Runtime::is_tracked`].
-    pub fn is_tracked(&self) -> bool {
-        self.runtime.is_tracked()
-    }
-
-    /// See [`Runtime::report_change`].
-    pub fn report_change(&self, row: &Bytes, value: Option<&Bytes>) {
-        self.runtime.report_change(row, value);
-    }
-
-    /// See [`Runtime::engine`].
-    pub fn engine(&self) -> &dyn AnyEngine {
-        self.runtime.engine()
-    }
-
-    /// See [`Runtime::memory`].
-    pub fn memory(&self) -> Memory {
-        self.runtime.memory()
-    }
-
-    /// See [`Runtime::share_cache_usage`].
-    pub fn share_cache_usage(&self, own: CacheUsage) -> CacheUsage {
-        self.runtime.share_cache_usage(own)
-    }
-
-    /// See [`Runtime::set_ring`].
-    pub fn set_ring(&self, ring: Arc<Ring>) {
-        self.runtime.set_ring(ring);
-    }
-
-    /// See [`Runtime::set_accounts`].
-    pub fn set_accounts(&self, accounts: Accounts) {
-        self.runtime.set_accounts(accounts);
-    }
-
     /// Returns the level of the formats that this shard may write ([`gramme_core::gossip::level`]).
     pub(crate) fn level(&self) -> u32 {
         self.level.get()
@@ -419,20 +309,14 @@ impl Env {
     pub(crate) fn raise_level(&self, level: u32) {
         self.level.set(self.level().max(level));
     }
+}
 
-    /// See [`Runtime::notifications`].
-    pub fn notifications(&self) -> Notifications {
-        self.runtime.notifications()
-    }
+/// The methods of [`Env`] come first, so its `now`, `wall_ms`, `spawn` and `send` replace those of the runtime.
+impl std::ops::Deref for Env {
+    type Target = dyn Runtime;
 
-    /// See [`Runtime::set_notifications`].
-    pub fn set_notifications(&self, setting: Notifications) {
-        self.runtime.set_notifications(setting);
-    }
-
-    /// See [`Runtime::probe`].
-    pub fn probe(&self, probe: Probe) {
-        self.runtime.probe(probe);
+    fn deref(&self) -> &Self::Target {
+        &*self.runtime
     }
 }
 
