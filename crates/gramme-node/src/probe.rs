@@ -1,6 +1,8 @@
 //! Probes: events that a node reports about its own work. The server turns them into metrics. The simulator uses them as coverage: a run is
 //! valid only if certain events have occurred.
 
+mod names;
+
 use gramme_core::Dot;
 use gramme_core::paxos::Decree;
 use std::time::Duration;

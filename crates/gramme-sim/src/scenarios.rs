@@ -208,7 +208,7 @@ pub const ALL: [Scenario; 162] = [
     Scenario {
         // Switches the cache off, because reads of cached records do not reach the disk.
         set: |options, _| options.cache_bytes = 0,
-        must_cover: &["read repair"],
+        must_cover: &["read_repair"],
         ..scenario("D6", "reads of one disk fail their checksums", |s| {
             let host = s.host();
             let permille = s.rng.pick(&[200, 500, 1000]);
@@ -222,7 +222,7 @@ pub const ALL: [Scenario; 162] = [
             options.classes = vec![FaultClass::SilentLoss];
             (options.audit_ms, options.scrub_ms) = (2_500, 30_000);
         },
-        must_cover: &["lost in silence", "tree mismatch", "audit repaired"],
+        must_cover: &["lost in silence", "tree_mismatch", "audit_repaired"],
         ..scenario("D7", "one key of one home is gone without a trace", |s| {
             let host = s.host();
             // A later write of the key would hide the loss.
@@ -256,7 +256,7 @@ pub const ALL: [Scenario; 162] = [
     },
     Scenario {
         set: |options, _| options.mix = Mix::Churn,
-        must_cover: &["hint stored"],
+        must_cover: &["hint_stored"],
         ..scenario("D11", "a fallback with hints is cut off until everyone else has moved on", |s| {
             let (home, fallback) = s.pair();
             s.down(BEGIN_MS..1_800, home);
@@ -265,7 +265,7 @@ pub const ALL: [Scenario; 162] = [
     },
     Scenario {
         set: |options, _| options.healer = Healer::Exchange,
-        must_cover: &["pull broken", "pull whole"],
+        must_cover: &["pull_broken", "pull_whole"],
         ..scenario("D12", "links break all the time while nodes catch up", |s| {
             let host = s.host();
             s.down(BEGIN_MS..2_000, host);
@@ -280,7 +280,7 @@ pub const ALL: [Scenario; 162] = [
     },
     Scenario {
         set: |options, _| (options.mix, options.keys) = (Mix::Churn, 1),
-        must_cover: &["hint stored"],
+        must_cover: &["hint_stored"],
         ..scenario(
             "D13",
             "a delete reaches two homes and a fallback, the key is recreated, the fallback returns",
@@ -299,7 +299,7 @@ pub const ALL: [Scenario; 162] = [
     ring::D18_LEFT,
     Scenario {
         set: |options, _| (options.keys, options.hot_percent) = (2, 60),
-        must_cover: &["hint stored", "forwarded"],
+        must_cover: &["hint_stored", "forwarded"],
         ..scenario("D19", "hot keys while homes leave and return in a loop", |s| {
             let mut at = BEGIN_MS;
             while at < s.length_ms {
@@ -313,7 +313,7 @@ pub const ALL: [Scenario; 162] = [
     },
     Scenario {
         set: |options, _| (options.attempt_ms, options.mix) = (150, Mix::Blind),
-        must_cover: &["retry adopted"],
+        must_cover: &["retry_adopted"],
         ..scenario("D20", "acknowledgements are lost and clients try again elsewhere", |s| {
             s.at(BEGIN_MS, Fault::Slower { by: 5 });
             let mut at = BEGIN_MS;
@@ -340,7 +340,7 @@ pub const ALL: [Scenario; 162] = [
     },
     Scenario {
         set: |options, _| options.mix = Mix::Roaming,
-        must_cover: &["session waited"],
+        must_cover: &["session_waited"],
         ..scenario("D22", "clients change nodes at every step and pass their tokens", |s| {
             let mut at = BEGIN_MS;
             while at < s.length_ms {
@@ -361,7 +361,7 @@ pub const ALL: [Scenario; 162] = [
     load::D23,
     Scenario {
         extra_check: |evidence, _| acknowledged_at_least(evidence, 80),
-        must_cover: &["hint stored"],
+        must_cover: &["hint_stored"],
         ..scenario("D24", "a zone is gone, then two zones flap", |s| {
             let gone = s.zone(2);
             s.cut_off(BEGIN_MS..2_500, &gone, false);
@@ -377,7 +377,7 @@ pub const ALL: [Scenario; 162] = [
     },
     Scenario {
         set: |options, _| (options.mix, options.attempt_ms) = (Mix::Blind, 150),
-        must_cover: &["thawed", "retry adopted"],
+        must_cover: &["thawed", "retry_adopted"],
         ..scenario("riak-2A9", "coordinators are frozen in the middle of blind writes", |s| {
             let mut at = BEGIN_MS;
             while at < s.length_ms {
@@ -390,7 +390,7 @@ pub const ALL: [Scenario; 162] = [
     },
     Scenario {
         set: |options, _| (options.classes, options.healer) = (vec![FaultClass::Wipe], Healer::Exchange),
-        must_cover: &["hint stored", "wiped", "refilled"],
+        must_cover: &["hint_stored", "wiped", "refilled"],
         ..scenario("riak-2C21", "the first home to come back takes all hints and loses its disk", |s| {
             let homes: Vec<usize> = (0..s.zones()).map(|zone| s.one_of(zone)).collect();
             let back_ms = s.rng.between(1_500, 2_500);

@@ -7,7 +7,6 @@
 //! Each shard has its own counters (label `shard`), to avoid false sharing. Queries must sum over the shards.
 
 mod buckets;
-mod events;
 mod families;
 mod labels;
 mod node;
@@ -24,7 +23,6 @@ use crate::telemetry::feeds::Feeds;
 use crate::telemetry::recent::Window;
 use crate::telemetry::tally::{LatencyHistory, Tally};
 use buckets::BucketMetrics;
-use events::event_name;
 use families::Families;
 use gramme_node::probe::{Probe, WORKS};
 use gramme_storage::Stats;
@@ -322,7 +320,7 @@ impl ShardMetrics {
             self.budget.set(i64::try_from(bytes_per_s).unwrap_or(i64::MAX));
             return;
         }
-        let Some(name) = event_name(probe) else { return };
+        let Some(name) = probe.event_name() else { return };
         self.event(name).inc();
     }
 }

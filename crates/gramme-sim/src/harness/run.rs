@@ -106,22 +106,22 @@ impl Plan {
         let mut report = |text: &str| violations.push(Violation::new("false alarm", text.to_string()));
         let forgets_writes =
             self.knobs.redis.as_ref().and_then(|redis| redis.strict?.forgets_until_ms).is_some();
-        if was_raised("strict diverged") && !forgets_writes && !self.faults.iter().any(loses) {
+        if was_raised("strict_diverged") && !forgets_writes && !self.faults.iter().any(loses) {
             report(
                 "a replica of the strict bucket has diverged, although no majority has forgotten anything",
             );
         }
-        if was_raised("amnesia") && !self.faults.iter().any(forgets) {
+        if was_raised("tripwire") && !self.faults.iter().any(forgets) {
             report("a node reported that it had lost data, but it had not");
         }
         let damages = |timed: &TimedFault| matches!(timed.fault, Fault::Rot { .. }) || loses(timed);
-        if was_raised("row damaged") && !self.faults.iter().any(damages) {
+        if was_raised("row_damaged") && !self.faults.iter().any(damages) {
             report("a node reported a damaged row, but there was none");
         }
         // If several clocks are wrong, the cluster's time may jump back. A value is then alive again at one home, while
         // another has removed it as expired.
         let is_expiry = self.knobs.buries() && !self.has_one_wrong_clock();
-        if (was_raised("audit conflict") || was_raised("conflict"))
+        if (was_raised("audit_conflict") || was_raised("conflict"))
             && !self.faults.iter().any(loses)
             && !is_expiry
         {
@@ -131,7 +131,7 @@ impl Plan {
             matches!(timed.fault, Fault::Order { order: AdminCommand::ParkRegion { .. }, .. })
         };
         // A region that is linked later may receive a tombstone that the other has already begun to remove.
-        if was_raised("region delete applied")
+        if was_raised("region_delete_applied")
             && self.knobs.regions.as_ref().is_some_and(|regions| regions.are_linked)
             && !self.faults.iter().any(|timed| parks(timed) || forgets(timed))
         {

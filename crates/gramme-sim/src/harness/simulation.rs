@@ -140,12 +140,12 @@ impl<'a> Simulation<'a> {
             // home that lost its copy may lack a tombstone that the others still have, or a disk may have lost a row silently.
             asker.read_all();
             self.advance(self.now_ms() + POLL_MS);
-            let repairs = self.counted("read repair");
+            let repairs = self.counted("read_repair");
             asker.read_all();
             // Count repairs only if no expired value can still be waiting for its tombstone. A tombstone that a node writes after the first
             // pass would cause a repair too.
             if claims.buried || !claims.buries {
-                facts.needless_repairs = self.counted("read repair") - repairs;
+                facts.needless_repairs = self.counted("read_repair") - repairs;
             }
         }
         facts.wrong_mirrors = self.wrong_mirrors();

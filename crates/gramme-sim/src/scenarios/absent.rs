@@ -25,7 +25,7 @@ pub(super) const DOWN: Scenario = Scenario {
         options.length_ms = 8_000;
     },
     shape: |_, clients| clients.iter_mut().flatten().for_each(default_quorums),
-    must_cover: &["ring committed", "home left", "old layout retired"],
+    must_cover: &["ring committed", "home_left", "layout_retired"],
     ..scenario(
         "absent-down",
         "a member is replaced while an uninvolved one is down, frozen or cut off",
@@ -60,7 +60,7 @@ pub(super) const STALE: Scenario = Scenario {
         }
         clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms > 2_500));
     },
-    must_cover: &["ring committed", "old layout retired", "read fenced"],
+    must_cover: &["ring committed", "layout_retired", "read_fenced"],
     ..scenario("absent-stale", "a skipped member serves reads before it has stored the new layout", |s| {
         let (bystander, back) = (bystanders(&s.options)[0], s.rng.between(4_000, 7_000));
         s.cut_off(BEGIN_MS..back, &[bystander], false);
@@ -84,7 +84,7 @@ pub(super) const FAULTS: Scenario = Scenario {
         options.classes.push(FaultClass::Crash);
         options.grow_machines(rng);
     },
-    must_cover: &["old layout retired"],
+    must_cover: &["layout_retired"],
     ..scenario(
         "absent-faults",
         "one of nine members is long away during the faults and ring changes of an ordinary run",
@@ -104,7 +104,7 @@ pub(super) const REDIS: Scenario = Scenario {
         sparse(options, rng);
         redis::run_for(options, 5_000);
     },
-    must_cover: &["old layout retired"],
+    must_cover: &["layout_retired"],
     ..scenario(
         "absent-redis",
         "a member is replaced under Redis clients while an uninvolved one is cut off",

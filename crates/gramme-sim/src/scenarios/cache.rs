@@ -12,7 +12,7 @@ pub(super) const HEALTHY: Scenario = Scenario {
         (redis::HEALTHY.set)(options, rng);
         add_caches(options, rng, true);
     },
-    must_cover: &["evicted", "eviction averted", "waited for eviction", "reclaimed"],
+    must_cover: &["evicted", "eviction_averted", "waited_for_eviction", "reclaimed"],
     ..scenario("cache-healthy", "clients write more to caches than the nodes can hold", |s| {
         let permille = s.rng.pick(&[0, 20, 100]);
         s.at(BEGIN_MS, Fault::Hold { permille, up_to_ms: 30 });
@@ -28,7 +28,7 @@ pub(super) const RING: Scenario = Scenario {
         cache.may_be_full = true;
         cache.room[options.hosts] = 10_000;
     },
-    must_cover: &["evicted", "home came", "home left"],
+    must_cover: &["evicted", "home_came", "home_left"],
     ..scenario("cache-ring", "a node joins while caches evict", |s| {
         let (at, admin, node) =
             (BEGIN_MS + s.rng.below(2_000), s.rng.index(s.options.hosts), s.options.hosts);
@@ -43,7 +43,7 @@ pub(super) const FAULTS: Scenario = Scenario {
         (options.r, options.w) = rng.pick(&[(0, 0), (1, 1)]);
         add_caches(options, rng, false);
     },
-    must_cover: &["evicted", "took over", "reclaimed"],
+    must_cover: &["evicted", "took_over", "reclaimed"],
     ..scenario("cache-faults", "nodes crash, freeze and are cut off while caches evict", |s| {
         let mut at = BEGIN_MS + 500;
         while at + 500 < s.length_ms {
@@ -63,7 +63,7 @@ pub(super) const ABSENT: Scenario = Scenario {
         (options.hosts, options.net.straggler_permille) = (3, 0);
         add_long_caches(options, rng).has_majority = true;
     },
-    must_cover: &["evicted", "cache forgot", "cache purged"],
+    must_cover: &["evicted", "cache_forgot", "cache_purged"],
     ..scenario("cache-absent", "a home is away while the caches turn over several times", |s| {
         let (host, from) = (s.host(), BEGIN_MS + s.rng.between(1_000, 4_000));
         let span = from..from + s.rng.between(5_000, 9_000);

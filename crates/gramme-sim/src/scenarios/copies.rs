@@ -19,7 +19,7 @@ pub(super) const ROUND_TRIP: Scenario = Scenario {
     },
     shape: |_, clients| clients.iter_mut().flatten().for_each(default_quorums),
     extra_check: |evidence, _| [acknowledged_at_least(evidence, 80), ends_with_copies(evidence, 3)].concat(),
-    must_cover: &["ring committed", "home came", "home left", "left wiped"],
+    must_cover: &["ring committed", "home_came", "home_left", "left_wiped"],
     ..scenario(
         "copies-round-trip",
         "three copies become five and three again, and a node is killed each time",
@@ -51,7 +51,7 @@ pub(super) const LONE: Scenario = Scenario {
         }
     },
     extra_check: |evidence, _| ends_with_copies(evidence, 2),
-    must_cover: &["ring committed", "home left"],
+    must_cover: &["ring committed", "home_left"],
     ..scenario("copies-lone", "N shrinks while the only copy of some writes cannot be read", |s| {
         let lone = s.rng.index(3);
         s.cut_off(BEGIN_MS..1_500, &[lone], false);
@@ -87,7 +87,7 @@ pub(super) const REDIS: Scenario = Scenario {
         (options.hosts, options.newest_formats) = (5, true);
         options.grow_machines(rng);
     },
-    must_cover: &["ring committed", "home came"],
+    must_cover: &["ring committed", "home_came"],
     ..scenario("copies-redis", "N goes up and down under Redis clients", |s| change_at_random(s, 1))
 };
 

@@ -57,7 +57,7 @@ pub fn slow_node(evidence: &Evidence, facts: &Facts, slow: NodeId, slow_ms: u64)
         let text = format!("clients wait {degraded:.1} ms beside a slow disk, and {healthy:.1} ms without");
         violations.push(Violation::new("patience", text));
     }
-    if !facts.counts.contains_key("peer degraded") && !facts.counts.contains_key("disk stalled") {
+    if !facts.counts.contains_key("peer_degraded") && !facts.counts.contains_key("disk_stalled") {
         violations.push(Violation::new("patience", "the slow disk was not detected".to_string()));
     }
     violations

@@ -45,7 +45,7 @@ pub(super) const FAULTS: Scenario = Scenario {
         options.spares = 1;
         options.grow_machines(rng);
     },
-    must_cover: &["feed page", "home came", "refilled"],
+    must_cover: &["feed page", "home_came", "refilled"],
     ..scenario("feed-faults", "nodes are killed and cut off, one loses its disk, and one joins", |s| {
         let (at, node) = (s.rng.between(1_500, 4_000), s.options.hosts);
         s.change(at, 0, &[AdminCommand::Join { node, weight: 1 }]);

@@ -10,7 +10,7 @@ use crate::world::rng::Rng;
 
 pub(super) const FAULTS: Scenario = Scenario {
     set: |options, rng| add_flushes(options, rng, true),
-    must_cover: &["page flushed", "cache purged", "keys created", "flush failed", "refilled"],
+    must_cover: &["page_flushed", "cache_purged", "keys created", "flush failed", "refilled"],
     ..scenario(
         "flush-faults",
         "nodes crash, freeze, lose a disk and are cut off during flushes and bulk writes",
@@ -37,7 +37,7 @@ pub(super) const RING: Scenario = Scenario {
         options.spares = 1;
         options.grow_machines(rng);
     },
-    must_cover: &["page flushed", "home came", "home left", "pull broken"],
+    must_cover: &["page_flushed", "home_came", "home_left", "pull_broken"],
     ..scenario(
         "flush-ring",
         "the same while a node joins and another leaves, so that transfers break at any page",

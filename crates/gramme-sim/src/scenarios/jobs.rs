@@ -21,7 +21,7 @@ pub(super) const CAPS: Scenario = Scenario {
             (rng.chance(700), rng.between(capped::REQUESTS / 3, capped::REQUESTS * 3 / 2));
         options.jobs = Some(JobOptions::Capped(CappedOptions { limit_bytes, fills_nodes, squeeze_after }));
     },
-    must_cover: &[capped::REFUSED, "reserve asked"],
+    must_cover: &[capped::REFUSED, "reserve_asked"],
     ..scenario(
         "jobs-caps",
         "transactions fill queues and nodes with different memory limits, then drain them",
@@ -34,13 +34,13 @@ pub(super) const CAPS: Scenario = Scenario {
 
 pub(super) const DEATH: Scenario = Scenario {
     set: |options, rng| with_workers(options, rng, Fate::Dies),
-    must_cover: &["put back", "delivery taken over"],
+    must_cover: &["put_back", "delivery_taken_over"],
     ..scenario("jobs-death", "a node is killed or dies silently during blocking pops", kill)
 };
 
 pub(super) const KEEPER: Scenario = Scenario {
     set: |options, rng| with_workers(options, rng, Fate::IsAbsent),
-    must_cover: &["put back"],
+    must_cover: &["put_back"],
     ..scenario("jobs-keeper", "a node that keeps copies of popped jobs is paused or cut off", |s| {
         let (host, span) = victim_and_span(s);
         match s.rng.below(4) {
@@ -114,7 +114,7 @@ pub(super) const STRICT: Scenario = Scenario {
         });
         redis::strict::make_strict(options, rng);
     },
-    must_cover: &["put back", "delivery taken over"],
+    must_cover: &["put_back", "delivery_taken_over"],
     ..scenario(
         "strict-jobs",
         "a node is killed or dies silently during blocking pops in a strict bucket",

@@ -10,7 +10,7 @@ pub(super) const ZONE: Scenario = Scenario {
     set: |options, rng| set_size(options, rng, 30, 0),
     shape: |_, clients| clients.iter_mut().flatten().for_each(default_quorums),
     extra_check: |evidence, _| acknowledged_at_least(evidence, 80),
-    must_cover: &["hint stored", "peer silent"],
+    must_cover: &["hint_stored", "peer_silent"],
     ..scenario("large-zone", "one zone of 30 nodes loses power", |s| {
         for host in s.zone(2) {
             s.at(BEGIN_MS, Fault::PowerOff { host });
@@ -23,7 +23,7 @@ pub(super) const CHURN: Scenario = Scenario {
     set: |options, rng| set_size(options, rng, 30, 0),
     shape: ZONE.shape,
     extra_check: ZONE.extra_check,
-    must_cover: &["hint stored", "thawed"],
+    must_cover: &["hint_stored", "thawed"],
     ..scenario("large-churn", "of 30 nodes, some are always down or frozen", |s| {
         for host in (0..s.hosts).step_by(3) {
             let span = s.span(BEGIN_MS, s.length_ms, 2_000);
@@ -34,7 +34,7 @@ pub(super) const CHURN: Scenario = Scenario {
 
 pub(super) const JOIN: Scenario = Scenario {
     set: |options, rng| set_size(options, rng, 10, 20),
-    must_cover: &["ring committed", "home came", "home left"],
+    must_cover: &["ring committed", "home_came", "home_left"],
     ..scenario("large-join", "twenty nodes join ten at once", |s| {
         let joins =
             (s.options.hosts..s.options.machines()).map(|node| AdminCommand::Join { node, weight: 1 });

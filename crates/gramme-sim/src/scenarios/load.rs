@@ -19,7 +19,7 @@ pub(super) const D8: Scenario = Scenario {
     },
     shape: |_, clients| clients.iter_mut().flatten().for_each(default_quorums),
     extra_check: |evidence, facts| expectations::slow_node(evidence, facts, node_id(SLOW), SLOW_MS),
-    must_cover: &["peer degraded"],
+    must_cover: &["peer_degraded"],
     ..scenario("D8", "one disk is a hundred times slower", |s| {
         s.at(SLOW_MS, Fault::SlowDisk { host: SLOW, factor: 100 });
         s.at(s.length_ms, Fault::SlowDisk { host: SLOW, factor: 1 });
@@ -52,7 +52,7 @@ pub(super) const D23: Scenario = Scenario {
         }
     },
     extra_check: |evidence, _| expectations::goodput(evidence, OVERLOAD_MS),
-    must_cover: &["slice", "pull whole"],
+    must_cover: &["slice", "pull_whole"],
     ..scenario("D23", "three times the load on slow disks, then an ordinary one", |s| {
         s.at(OVERLOAD_MS.start, Fault::Hold { permille: 8, up_to_ms: 700 });
         s.at(OVERLOAD_MS.end, Fault::Hold { permille: 0, up_to_ms: 700 });

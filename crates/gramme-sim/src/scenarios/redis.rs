@@ -20,7 +20,7 @@ use gramme_check::redis::Mix;
 
 pub(super) const HEALTHY: Scenario = Scenario {
     set: |options, rng| healthy(options, rng, 2_000, 250),
-    must_cover: &["round wounded", "round ran again", "round coalesced"],
+    must_cover: &["round_wounded", "round_ran_again", "round_coalesced"],
     ..scenario("redis-healthy", "Redis clients at all nodes race for a few keys", hiccups)
 };
 
@@ -40,7 +40,7 @@ pub(super) const SLOW: Scenario = Scenario {
         healthy(options, rng, 2_000, 150);
         redis(options).set_mixes(&[Mix::SlowScript]);
     },
-    must_cover: &["round on thread"],
+    must_cover: &["round_on_thread"],
     ..scenario("redis-slow", "a slow script competes with short commands for its keys", hiccups)
 };
 
@@ -51,7 +51,7 @@ pub(super) const RING: Scenario = Scenario {
         (options.n, options.r, options.w, options.spares) = (3, 0, 0, 2);
         options.grow_machines(rng);
     },
-    must_cover: &["ring committed", "home came", "home left"],
+    must_cover: &["ring committed", "home_came", "home_left"],
     ..scenario("redis-ring", "members join, leave and change their weight under Redis clients", |s| {
         hiccups(s);
         let (spare, member) = (s.options.hosts, s.rng.index(s.options.hosts));
@@ -76,7 +76,7 @@ pub(super) const RETURN: Scenario = Scenario {
         (options.n, options.r, options.w) = (3, 0, 0);
         redis(options).from_ms = RETURN_LOAD_MS;
     },
-    must_cover: &["took over"],
+    must_cover: &["took_over"],
     ..scenario("redis-return", "a node that was down returns under Redis clients", |s| {
         hiccups(s);
         let host = s.host();
@@ -111,7 +111,7 @@ pub(super) const HANDOVER: Scenario = Scenario {
         redis.set_mixes(&[rng.pick(&[Mix::Registers, Mix::Transfers, Mix::Queue, Mix::Counter])]);
         (redis.burst, redis.is_healthy) = (60, true);
     },
-    must_cover: &["took over"],
+    must_cover: &["took_over"],
     ..scenario(
         "redis-handover",
         "a primary stops or returns while its locks are busy and messages are late",
@@ -156,7 +156,7 @@ pub(super) const KILL: Scenario = Scenario {
         one_burst(options, rng);
         redis(options).promises = vec![Promise::NoErrors, Promise::Atomic];
     },
-    must_cover: &["change sent again", "kept change sent"],
+    must_cover: &["change_sent_again", "kept_change_sent"],
     ..scenario("redis-kill", "one process is killed in the middle of Redis transactions", |s| {
         let (host, at) = (s.host(), within_burst(s));
         // Lose the last frames to only one peer. If no peer got a commit that its executor has stored, no protocol could keep the
@@ -221,7 +221,7 @@ pub(super) const FAULTS: Scenario = Scenario {
         });
         options.draw_timeout_factor(rng.clone().draw());
     },
-    must_cover: &["took over", "change fenced"],
+    must_cover: &["took_over", "change_fenced"],
     ..scenario("redis-faults", "Redis clients under the faults and ring changes of an ordinary run", |s| {
         for timed in nemesis::draw(s.rng.draw(), &s.options) {
             s.at(timed.at_ms, timed.fault);

@@ -20,7 +20,7 @@ pub(super) const FAULTS: Scenario = Scenario {
         options.spares = spares;
         options.grow_machines(rng);
     },
-    must_cover: &["region push confirmed", "region push dropped", "region pulled", "region read"],
+    must_cover: &["region_push_confirmed", "region_push_dropped", "region_pull_whole", "region_read"],
     ..scenario(
         "regions-faults",
         "two or three regions under the faults and ring changes of an ordinary run",
@@ -42,7 +42,12 @@ pub(super) const SMALL: Scenario = Scenario {
         options.wall_offset_ms.truncate(options.hosts);
         options.drift_ppm.truncate(options.hosts);
     },
-    must_cover: &["region push confirmed", "region push dropped", "region pulled", "region overwritten seen"],
+    must_cover: &[
+        "region_push_confirmed",
+        "region_push_dropped",
+        "region_pull_whole",
+        "region_overwritten_seen",
+    ],
     ..scenario(
         "regions-small",
         "two or three regions of two nodes and two partitions, under the faults of an ordinary run",
@@ -58,7 +63,7 @@ pub(super) const CUT: Scenario = Scenario {
         options.regions.iter_mut().for_each(|regions| regions.link_bytes_per_s = 125_000);
     },
     shape: |_, clients| clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms < 16_000)),
-    must_cover: &["region pulled", "region push dropped"],
+    must_cover: &["region_pull_whole", "region_push_dropped"],
     ..scenario(
         "regions-cut",
         "clients delete while a region is cut off, and it returns long after they have stopped",
@@ -77,7 +82,7 @@ pub(super) const LINK: Scenario = Scenario {
         options.classes = vec![FaultClass::Crash];
         options.regions.iter_mut().for_each(|regions| regions.are_linked = false);
     },
-    must_cover: &["ring committed", "region pulled"],
+    must_cover: &["ring committed", "region_pull_whole"],
     ..scenario("regions-link", "regions are linked one by one while clients delete and nodes crash", |s| {
         let until = s.length_ms / 2;
         nemesis::draw(s.rng.draw(), &RunOptions { length_ms: until, ..s.options.clone() })
@@ -102,7 +107,7 @@ pub(super) const PARK: Scenario = Scenario {
         add_crdt_clients(options, rng.pick(&[24_000, 24_000, 60_000]));
     },
     shape: |_, clients| clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms < 24_000)),
-    must_cover: &["ring committed", "region delete applied"],
+    must_cover: &["ring committed", "region_delete_applied"],
     ..scenario(
         "regions-park",
         "one region or both park the other during a long cut, forget deletes, and link it again",
@@ -142,7 +147,7 @@ pub(super) const PARK_THREE: Scenario = Scenario {
         };
         clients.iter_mut().for_each(|steps| steps.retain(is_kept));
     },
-    must_cover: &["region delete applied", "region check postponed"],
+    must_cover: &["region_delete_applied", "region_check_postponed"],
     ..scenario(
         "regions-park-three",
         "three regions park each other, and two are linked again before the third",
@@ -185,7 +190,7 @@ pub(super) const SET_BACK: Scenario = Scenario {
         add_crdt_clients(options, 20_000);
     },
     shape: |_, clients| clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms < 20_000)),
-    must_cover: &["region delete applied"],
+    must_cover: &["region_delete_applied"],
     ..scenario(
         "regions-set-back",
         "all disks of a region are restored from before deletes that the other has forgotten",
@@ -225,7 +230,7 @@ pub(super) const LOST_ROWS: Scenario = Scenario {
         (options.classes, options.cache_bytes, options.think_ms) = (vec![FaultClass::SilentLoss], 0, 200);
     },
     shape: |_, clients| clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms < 6_000)),
-    must_cover: &["lost in silence", "region repair sent", "region audit equal"],
+    must_cover: &["lost in silence", "region_repair_sent", "region_audit_equal"],
     ..scenario(
         "regions-lost-rows",
         "a disk silently loses rows just before another region pulls from it",
@@ -244,7 +249,7 @@ pub(super) const CACHE: Scenario = Scenario {
         (options.hosts, options.net.straggler_permille, options.think_ms) = (6, 0, 300);
         super::cache::add_caches(options, rng, false);
     },
-    must_cover: &["evicted", "reclaimed", "region pulled", "used in other region"],
+    must_cover: &["evicted", "reclaimed", "region_pull_whole", "used_in_other_region"],
     ..scenario("regions-cache", "two regions evict from the same caches, and their link fails", |s| {
         let span = s.span(3_000, 6_000, 3_000);
         cut_region(s, span, 1);
@@ -257,7 +262,7 @@ pub(super) const CACHE_APART: Scenario = Scenario {
         (options.hosts, options.net.straggler_permille) = (6, 0);
         super::cache::add_long_caches(options, rng).roams = true;
     },
-    must_cover: &["cache forgot", "cache purged", "cache cut off"],
+    must_cover: &["cache_forgot", "cache_purged", "cache_cut_off"],
     ..scenario(
         "regions-cache-apart",
         "clients write the same keys of a cache in two regions that are cut apart",
@@ -271,7 +276,12 @@ pub(super) const CACHE_APART: Scenario = Scenario {
 
 pub(super) const REDIS: Scenario = Scenario {
     set: active_active_clients,
-    must_cover: &["drained another region's write", "written after expiry", "ttl changed", "region pulled"],
+    must_cover: &[
+        "drained another region's write",
+        "written after expiry",
+        "ttl changed",
+        "region_pull_whole",
+    ],
     ..scenario("regions-redis", "each region runs Redis commands on the same keys, and the link fails", |s| {
         let (span, region) = (s.span(active_active::BEGIN_MS, s.length_ms, 5_000), s.rng.index(2));
         cut_region(s, span, region);
@@ -283,7 +293,7 @@ pub(super) const REDIS_FAULTS: Scenario = Scenario {
         active_active_clients(options, rng);
         options.classes = vec![FaultClass::Crash, FaultClass::Cut, FaultClass::Weather, FaultClass::Freeze];
     },
-    must_cover: &["drained another region's write", "took over"],
+    must_cover: &["drained another region's write", "took_over"],
     ..scenario(
         "regions-redis-faults",
         "the same, while nodes crash, freeze and are cut off",
@@ -293,7 +303,7 @@ pub(super) const REDIS_FAULTS: Scenario = Scenario {
 
 pub(super) const COMMANDS: Scenario = Scenario {
     set: redis_clients,
-    must_cover: &["region ran"],
+    must_cover: &["region_ran"],
     ..scenario(
         "regions-commands",
         "Redis clients in two regions race for keys whose commands run in the first",
@@ -306,7 +316,7 @@ pub(super) const COMMANDS_FAULTS: Scenario = Scenario {
         redis_clients(options, rng);
         options.redis.iter_mut().for_each(|redis| redis.is_healthy = false);
     },
-    must_cover: &["region ran"],
+    must_cover: &["region_ran"],
     ..scenario(
         "regions-commands-faults",
         "the same, while the link fails, messages are duplicated and a node crashes",

@@ -10,7 +10,7 @@ use crate::world::rng::Rng;
 pub(super) const D14: Scenario = Scenario {
     set: |options, rng| ring(options, rng, 2),
     shape: |_, clients| clients.iter_mut().flatten().for_each(strict_quorums),
-    must_cover: &["ring committed", "home came", "pull by root", "home left", "left wiped"],
+    must_cover: &["ring committed", "home_came", "pull_served_by_root", "home_left", "left_wiped"],
     ..scenario("D14", "members come and go while the network is partitioned and nodes crash", |s| {
         let admin = s.rng.index(3);
         s.change(
@@ -38,7 +38,7 @@ pub(super) const D15: Scenario = Scenario {
         ring(options, rng, 1);
         options.loses_node = true;
     },
-    must_cover: &["ring committed", "home came", "refilled"],
+    must_cover: &["ring committed", "home_came", "refilled"],
     ..scenario(
         "D15",
         "a member is destroyed and replaced, and another dies while the new one is filled",
@@ -153,7 +153,7 @@ pub(super) const D18_LEFT: Scenario = Scenario {
         ring(options, rng, 0);
         options.mix = Mix::Churn;
     },
-    must_cover: &["ring committed", "left wiped"],
+    must_cover: &["ring committed", "left_wiped"],
     ..scenario("D18-left", "a member leaves, stops before it has handed over, and comes back", |s| {
         let leaving = s.rng.index(5);
         s.change(1_500, (leaving + 1) % 5, &[AdminCommand::Leave { node: leaving }]);
@@ -164,7 +164,7 @@ pub(super) const D18_LEFT: Scenario = Scenario {
 
 pub(super) const RIAK_2C22: Scenario = Scenario {
     set: |options, rng| ring(options, rng, 1),
-    must_cover: &["hint stored", "home came", "hint store destroyed"],
+    must_cover: &["hint_stored", "home_came", "hint_store_destroyed"],
     ..scenario(
         "riak-2C22",
         "a fallback with hints restarts while the home that they are for is replaced",
@@ -184,7 +184,7 @@ pub(super) const RIAK_2C25: Scenario = Scenario {
         ring(options, rng, 1);
         options.classes = vec![FaultClass::Rot];
     },
-    must_cover: &["rotted", "home came"],
+    must_cover: &["rotted", "home_came"],
     ..scenario("riak-2C25", "rows that cannot be read stop no transfer", |s| {
         let (host, admin) = (s.rng.index(5), s.rng.index(5));
         (0..4).for_each(|nth| s.at(2_400 + nth * 60, Fault::Rot { host }));
@@ -194,7 +194,7 @@ pub(super) const RIAK_2C25: Scenario = Scenario {
 
 pub(super) const RIAK_2C26: Scenario = Scenario {
     set: |options, rng| ring(options, rng, 1),
-    must_cover: &["home came", "left wiped"],
+    must_cover: &["home_came", "left_wiped"],
     ..scenario("riak-2C26", "the receiving node runs at a tenth of its speed", |s| {
         let admin = s.rng.index(5);
         s.at(1_400, Fault::SlowDisk { host: 5, factor: 10 });
@@ -208,7 +208,7 @@ pub(super) const GROW_SHRINK: Scenario = Scenario {
         (options.hosts, options.mix, options.length_ms) = (3, Mix::Churn, 12_000);
         ring(options, rng, 3);
     },
-    must_cover: &["ring committed", "home came", "home left", "left wiped"],
+    must_cover: &["ring committed", "home_came", "home_left", "left_wiped"],
     ..scenario("grow-shrink", "three members become six and three again while keys come and go", |s| {
         s.at(BEGIN_MS, Fault::ClockJump { host: 0, by_ms: 100 });
         s.change(1_000, 0, &[3, 4, 5].map(|node| AdminCommand::Join { node, weight: 1 }));
@@ -222,7 +222,7 @@ pub(super) const SINGLE: Scenario = Scenario {
         ring(options, rng, 2);
     },
     shape: |_, clients| clients.iter_mut().flatten().for_each(default_quorums),
-    must_cover: &["ring committed", "home came", "left wiped"],
+    must_cover: &["ring committed", "home_came", "left_wiped"],
     ..scenario("single", "a single node grows to three, with one copy of everything", |s| {
         s.at(BEGIN_MS, Fault::ClockJump { host: 0, by_ms: 100 });
         s.change(1_000, 0, &[AdminCommand::Join { node: 1, weight: 1 }]);
@@ -237,7 +237,7 @@ pub(super) const LONE_COPY: Scenario = Scenario {
         ring(options, rng, 1);
     },
     shape: |_, clients| clients.iter_mut().flatten().for_each(one_writes_all_read),
-    must_cover: &["ring committed", "home came", "left wiped"],
+    must_cover: &["ring committed", "home_came", "left_wiped"],
     ..scenario(
         "lone-copy",
         "the node with the only copy of some writes is replaced, and cannot be read for a while",
@@ -270,7 +270,7 @@ pub(super) const LONE_LEFT: Scenario = Scenario {
         clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms < 1_000 && is_put(step)));
         clients.iter_mut().flatten().for_each(default_quorums);
     },
-    must_cover: &["ring committed", "home came", "left wiped", "wiped", "refilled"],
+    must_cover: &["ring committed", "home_came", "left_wiped", "wiped", "refilled"],
     ..scenario(
         "lone-left",
         "the node that took over the only copy of some writes loses its disk before replicating them",
@@ -310,7 +310,7 @@ pub(super) const LATE_WRITER: Scenario = Scenario {
             steps.iter_mut().for_each(default_quorums);
         }
     },
-    must_cover: &["ring committed", "home came", "write fenced", "wiped", "refilled"],
+    must_cover: &["ring committed", "home_came", "write_fenced", "wiped", "refilled"],
     ..scenario(
         "late-writer",
         "a node that hears late of a change writes with the old ring, and loses its disk",

@@ -14,7 +14,7 @@ pub(super) const AMONG_REDIS_CLIENTS: Scenario = Scenario {
         options.redis.iter_mut().for_each(|redis| redis.has_long_elements = true);
         options.scrub_ms = rng.pick(&[SCRUB_MS, 10 * SCRUB_MS]);
     },
-    must_cover: &["rotted", "element rotted", "row mended"],
+    must_cover: &["rotted", "element rotted", "row_mended"],
     ..scenario("redis-rot", "like redis-faults, while the rows of one disk keep rotting", |s| {
         let seed = s.rng.draw();
         nemesis::draw(seed, &s.options).into_iter().for_each(|timed| s.at(timed.at_ms, timed.fault));
@@ -25,7 +25,7 @@ pub(super) const AMONG_REDIS_CLIENTS: Scenario = Scenario {
 
 pub(super) const TWICE: Scenario = Scenario {
     set: three_homes,
-    must_cover: &["element rotted", "row mended"],
+    must_cover: &["element rotted", "row_mended"],
     ..scenario("rot-twice", "the same key rots at two of its three homes at once", |s| {
         let (first, second) = s.pair();
         for at in (2_000..=s.length_ms).step_by(2_000) {
@@ -41,7 +41,7 @@ pub(super) const BEHIND: Scenario = Scenario {
         (options.cache_bytes, options.fields_clients) = (0, 0);
     },
     shape: |_, clients| clients.iter_mut().flatten().for_each(default_quorums),
-    must_cover: &["row mended"],
+    must_cover: &["row_mended"],
     ..scenario("rot-behind", "rows rot at a home that can reach only a home that is behind", |s| {
         let (rotting, behind) = s.pair();
         let current = 3 - rotting - behind;

@@ -54,7 +54,7 @@ pub fn run_cli(arguments: &OverloadArguments) -> ExitCode {
 fn run(workload: Workload, bottleneck: Bottleneck, hides_departures: bool) -> Vec<String> {
     let cluster = start(workload, bottleneck);
     let (world, clients) = (cluster.world().clone(), Clients::new(&cluster, workload, hides_departures));
-    let lost_peers = || ["relay chosen", "deposed"].map(|event| world.log.borrow().count_of(event));
+    let lost_peers = || ["relay_chosen", "deposed"].map(|event| world.log.borrow().count_of(event));
     let (mut misses, lost_at_start) = (Vec::new(), lost_peers());
     let peak =
         clients.closed_loop(if workload == Workload::Strict { STRICT_PEAK_CLIENTS } else { PEAK_CLIENTS }, 2);

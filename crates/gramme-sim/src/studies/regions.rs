@@ -146,7 +146,7 @@ impl Setup {
         let (world, hosts) = (self.cluster.world(), self.cluster.options().hosts);
         let busy_ns = || (0..hosts).map(|host| world.busy_ns(host)).sum::<u64>() / hosts as u64;
         let pulls =
-            || world.log.borrow().count_of("pull whole") + world.log.borrow().count_of("region pulled");
+            || world.log.borrow().count_of("pull_whole") + world.log.borrow().count_of("region_pull_whole");
         let (busy_before, pulls_before, mut seconds) = (busy_ns(), pulls(), 0);
         self.load.take_latency();
         while seconds == 0 || !is_over(seconds) {
@@ -232,7 +232,7 @@ mod tests {
     fn keys_that_are_overwritten_before_their_push_cause_no_pulls() {
         let both = Setup::start(2, &FEW_KEYS);
         let phase = both.measure(|seconds| seconds == 20);
-        assert!(both.cluster.world().log.borrow().count_of("region overwritten seen") > 20);
+        assert!(both.cluster.world().log.borrow().count_of("region_overwritten_seen") > 20);
         assert_eq!((phase.pulls, phase.failed), (0, 0));
         both.end().expect("a healthy cluster");
     }

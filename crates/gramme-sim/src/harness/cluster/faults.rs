@@ -95,7 +95,7 @@ impl Cluster {
             }
             Fault::Lies { host, lies } => world.with_disk(host, |disk| disk.condition.lies = lies),
             Fault::Stall { host, stalled } => {
-                world.log.borrow_mut().count("disk stalled");
+                world.log.borrow_mut().count("disk_stalled");
                 world.with_disk(host, |disk| disk.condition.stalled = stalled);
             }
             Fault::ReadOnly { host, read_only } => {

@@ -249,5 +249,5 @@ fn stored_values(dumps: &[Dump], includes_expiring: bool) -> BTreeMap<Key, BTree
 pub(super) const SETTINGS_MS: u64 = 1_000;
 /// Enough time for the second home of a partition to pull in place of the first.
 const PULLS_DONE_MS: u64 = 90_000;
-const PUSHED: &str = "region push confirmed";
+const PUSHED: &str = "region_push_confirmed";
 const RULE: &str = "regions";

@@ -15,7 +15,7 @@ use gramme_check::redis::Mix;
 
 pub(crate) const CONVERT: Scenario = Scenario {
     set: |options, rng| begin_ordinary(options, rng, HOSTS, 5_000),
-    must_cover: &["made strict", "strict opened", "page flushed"],
+    must_cover: &["made strict", "strict_opened", "page_flushed"],
     ..scenario(
         "strict-convert",
         "a bucket is converted while clients use it, and a node dies at any step of that",
@@ -36,7 +36,7 @@ pub(crate) const CONVERT_POWER: Scenario = Scenario {
         // An ordinary bucket promises only to lose nothing.
         redis(options).promises.clear();
     },
-    must_cover: &["made strict", "strict opened"],
+    must_cover: &["made strict", "strict_opened"],
     ..scenario("strict-convert-power", "all nodes lose power at any step of a conversion", |s| {
         let at = order(s, AdminCommand::MakeStrict) + s.rng.below(CONVERSION_MS);
         for host in 0..s.hosts {
@@ -52,7 +52,7 @@ pub(crate) const CONVERT_CUT: Scenario = Scenario {
         begin_ordinary(options, rng, &[5], 7_000);
         redis(options).promises.clear();
     },
-    must_cover: &["made strict", "strict opened"],
+    must_cover: &["made strict", "strict_opened"],
     ..scenario(
         "strict-convert-cut",
         "two nodes are cut off before they learn of a conversion, and go on writing",
@@ -66,7 +66,7 @@ pub(crate) const CONVERT_CUT: Scenario = Scenario {
 
 pub(crate) const CONVERT_LATE: Scenario = Scenario {
     set: CONVERT_POWER.set,
-    must_cover: &["made strict", "strict opened"],
+    must_cover: &["made strict", "strict_opened"],
     ..scenario(
         "strict-convert-late",
         "messages are late, so that some nodes learn of a conversion long after others",
@@ -84,7 +84,7 @@ pub(crate) const ABORT: Scenario = Scenario {
         // Each node returns to the ordinary rules when it learns of the abort.
         redis(options).promises.retain(|promise| *promise != Promise::Serializable);
     },
-    must_cover: &["made strict", "made ordinary", "strict opened"],
+    must_cover: &["made strict", "made ordinary", "strict_opened"],
     ..scenario("strict-abort", "an abort races with the end of a conversion", |s| {
         let (at, host) = (order(s, AdminCommand::MakeStrict) + s.rng.below(CONVERSION_MS), s.host());
         s.at(at, Fault::Order { host, order: AdminCommand::MakeOrdinary });
@@ -97,7 +97,7 @@ pub(crate) const FORGOTTEN: Scenario = Scenario {
         // An old copy keeps its expired leases until it replaces them with tombstones.
         options.expiry_after_ms = 1_500;
     },
-    must_cover: &["strict opened", "wiped", "restored"],
+    must_cover: &["strict_opened", "wiped", "restored"],
     ..scenario(
         "strict-forgotten",
         "a node returns on a directory that knows nothing of the conversion",
@@ -131,7 +131,7 @@ pub(crate) const FORGOTTEN_PAIR: Scenario = Scenario {
         begin_ordinary(options, rng, &[3, 5, 5], 9_000);
         redis(options).strict.iter_mut().for_each(|strict| strict.is_remembered = true);
     },
-    must_cover: &["strict opened"],
+    must_cover: &["strict_opened"],
     ..scenario("strict-forgotten-pair", "two such nodes reach only each other", |s| {
         let homes = strict_founders(&s.options);
         // Two of three homes would lose the bucket. So with three nodes, one is alone.
@@ -154,7 +154,7 @@ pub(crate) const CONVERT_EVENTS: Scenario = Scenario {
         redis.promises.push(Promise::Events);
         redis.notifies = true;
     },
-    must_cover: &["strict opened"],
+    must_cover: &["strict_opened"],
     ..scenario("strict-convert-events", "leases expire during a conversion", |s| {
         _ = order(s, AdminCommand::MakeStrict)
     })
@@ -180,7 +180,7 @@ pub(crate) const RECOVER: Scenario = Scenario {
         let redis = redis(options);
         (redis.period_ms, redis.burst) = (BURST_PERIOD_MS, 10);
     },
-    must_cover: &["strict recovered", "strict voters changed"],
+    must_cover: &["strict recovered", "strict_voters_changed"],
     ..scenario(
         "strict-recover",
         "two homes lose their disks, and the bucket is recovered from the third",

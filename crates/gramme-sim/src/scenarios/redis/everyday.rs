@@ -15,7 +15,7 @@ pub(crate) const HEAL: Scenario = Scenario {
         with_backlog(options, rng);
         avoid_hosts(options, rng, 2);
     },
-    must_cover: &["hint stored", "took over"],
+    must_cover: &["hint_stored", "took_over"],
     ..scenario("redis-heal", "a 3|2 network partition heals, with clients only on the larger side", |s| {
         let side = redis(&mut s.options).avoided_hosts.clone();
         let healed = FAULT_MS + s.rng.between(600, 2_200);
@@ -25,7 +25,7 @@ pub(crate) const HEAL: Scenario = Scenario {
 
 pub(crate) const SIDES: Scenario = Scenario {
     set: |options, rng| steady(options, rng, 5, 5_000, &[Promise::Writeable]),
-    must_cover: &["hint stored", "took over"],
+    must_cover: &["hint_stored", "took_over"],
     ..scenario("redis-sides", "both sides of a 3|2 network partition keep accepting writes", |s| {
         let (first, second) = s.pair();
         let healed = FAULT_MS + s.rng.between(2_200, 3_200);
@@ -42,7 +42,7 @@ pub(crate) const RESTART_TWO: Scenario = Scenario {
             avoid_hosts(options, rng, 2);
         }
     },
-    must_cover: &["drained", "hint stored"],
+    must_cover: &["drained", "hint_stored"],
     ..scenario("redis-restart-two", "two of five nodes stop gracefully, and return together", |s| {
         let (first, second) = match redis(&mut s.options).avoided_hosts[..] {
             [first, second] => (first, second),
@@ -112,7 +112,7 @@ pub(crate) const DISK: Scenario = Scenario {
 
 pub(crate) const DEATH: Scenario = Scenario {
     set: KILL.set,
-    must_cover: &["fault: power off", "took over"],
+    must_cover: &["fault: power off", "took_over"],
     ..scenario("redis-death", "one machine dies silently in the middle of Redis transactions", |s| {
         let (host, to, at) = (s.host(), s.host(), within_burst(s));
         let back = at + s.rng.pick(&[200, 1_000, 3_000]);
@@ -127,7 +127,7 @@ pub(crate) const SLOW_DEATH: Scenario = Scenario {
         (KILL.set)(options, rng);
         options.timeout_factor = gramme_node::Timeouts::FACTOR_MAX;
     },
-    must_cover: &["proposal finished", "took over"],
+    must_cover: &["proposal_finished", "took_over"],
     ..scenario("redis-slow-death", "like redis-death, with all timeouts ten times as long", |s| {
         let (host, to, at) = (s.host(), s.host(), within_burst(s));
         s.at(at, Fault::LoseUnsent { from: host, to });
@@ -143,7 +143,7 @@ pub(crate) const MUTE: Scenario = Scenario {
         redis(options).set_mixes(&[Mix::Counter, rng.pick(&[Mix::Transfers, Mix::Queue])]);
         avoid_hosts(options, rng, 1);
     },
-    must_cover: &["change sent again", "proposal finished", "deposed"],
+    must_cover: &["change_sent_again", "proposal_finished", "deposed"],
     ..scenario("redis-mute", "one node can only receive, in the middle of Redis transactions", |s| {
         let (host, at) = (redis(&mut s.options).avoided_hosts[0], within_burst(s));
         s.cut(at..at + 1_000, |from, _| from == host);
@@ -157,7 +157,7 @@ pub(crate) const PAUSE: Scenario = Scenario {
         steady(options, rng, hosts, length_ms, &[Promise::Writeable]);
         (redis(options).clients, redis(options).tracers) = (2, 8);
     },
-    must_cover: &["fault: freeze", "took over"],
+    must_cover: &["fault: freeze", "took_over"],
     ..scenario("redis-pause", "one process or virtual machine is paused for 0.3 to 10 s", |s| {
         let host = s.host();
         let pause = if s.rng.chance(250) { Fault::Pause { host } } else { Fault::Freeze { host } };

@@ -16,7 +16,7 @@ pub(crate) const HEALTHY: Scenario = Scenario {
         healthy(options, rng, 2_500, 250);
         make_strict(options, rng);
     },
-    must_cover: &["round on thread"],
+    must_cover: &["round_on_thread"],
     ..scenario("strict-healthy", "clients at all nodes race for a few keys of a strict bucket", |s| {
         hiccups(s);
         let permille = s.rng.pick(&[0, 30, 300]);
@@ -33,7 +33,7 @@ pub(crate) const FAILOVER: Scenario = Scenario {
         // With their grace period, clients give up after a second.
         (redis(options).avoided_hosts, redis(options).request_ms) = (vec![victim], 500);
     },
-    must_cover: &["strict run relayed", "strict run resent"],
+    must_cover: &["strict_run_relayed", "strict_run_resent"],
     ..scenario(
         "strict-failover",
         "a strict bucket's leader dies, pauses or loses links, and no other client notices",
@@ -59,7 +59,7 @@ pub(crate) const DISKS: Scenario = Scenario {
         steady(options, rng, 3, 6_000, &[Promise::NoErrors]);
         make_strict(options, rng);
     },
-    must_cover: &["strict handed over", "strict rows repaired"],
+    must_cover: &["strict_handed_over", "strict_rows_repaired"],
     ..scenario(
         "strict-disks",
         "one home's rows rot, while the others stop gracefully or have a full disk in turn",
@@ -93,7 +93,7 @@ pub(crate) const FAULTS: Scenario = Scenario {
         }
         make_strict(options, rng);
     },
-    must_cover: &["strict round failed", "strict copied", "strict voters changed"],
+    must_cover: &["strict_round_failed", "strict_copied", "strict_voters_changed"],
     ..scenario("strict-faults", "a strict bucket under the faults and ring changes of an ordinary run", |s| {
         for timed in nemesis::draw(s.rng.draw(), &s.options) {
             s.at(timed.at_ms, timed.fault);
@@ -107,7 +107,7 @@ pub(crate) const ELECTIONS: Scenario = Scenario {
         steady(options, rng, hosts, 7_000, &[]);
         make_strict(options, rng);
     },
-    must_cover: &["strict round failed", "strict run resent", "strict copied"],
+    must_cover: &["strict_round_failed", "strict_run_resent", "strict_copied"],
     ..scenario(
         "strict-elections",
         "one home after another is cut off, paused or killed, while messages are late",
@@ -170,7 +170,7 @@ pub(crate) const RING: Scenario = Scenario {
         (super::RING.set)(options, rng);
         make_strict(options, rng);
     },
-    must_cover: &["strict voters changed", "strict replica deleted"],
+    must_cover: &["strict_voters_changed", "strict_replica_deleted"],
     ..scenario(
         "strict-ring",
         "members join and leave, and a strict bucket's voters follow",
@@ -180,7 +180,7 @@ pub(crate) const RING: Scenario = Scenario {
 
 pub(crate) const WIPE: Scenario = Scenario {
     set: with_time_for_restarts,
-    must_cover: &["wiped", "strict voters changed"],
+    must_cover: &["wiped", "strict_voters_changed"],
     ..scenario(
         "strict-wipe",
         "one of the two homes that have the latest writes returns empty, long before the other",
@@ -218,7 +218,7 @@ pub(crate) const DIVERGE: Scenario = Scenario {
         redis.promises.clear();
         redis.strict.iter_mut().for_each(|strict| strict.forgets_until_ms = Some(LAST_START_MS));
     },
-    must_cover: &["restored", "strict diverged"],
+    must_cover: &["restored", "strict_diverged"],
     ..scenario(
         "strict-diverge",
         "the same, but the other returns only after the bucket has gone on without it",

@@ -18,7 +18,7 @@ pub(crate) const CUT: Scenario = Scenario {
         let (count, is_confirmed) = (rng.pick(&[2, 2, 3]), rng.chance(300));
         in_regions(options, rng, count, is_confirmed);
     },
-    must_cover: &["strict run resent", "strict copied"],
+    must_cover: &["strict_run_resent", "strict_copied"],
     ..scenario("strict-regions-cut", "the link between regions fails, and so does the bucket's leader", |s| {
         let permille = s.rng.pick(&[0, 200]);
         s.at(FROM_MS, Fault::Duplicate { permille });
@@ -37,7 +37,7 @@ pub(crate) const FAULTS: Scenario = Scenario {
         options.spares = 2;
         options.grow_machines(rng);
     },
-    must_cover: &["ring committed", "strict voters changed", "strict replica deleted"],
+    must_cover: &["ring committed", "strict_voters_changed", "strict_replica_deleted"],
     ..scenario(
         "strict-regions-faults",
         "nodes of both regions crash, freeze, are cut off, join and leave",
@@ -63,7 +63,7 @@ pub(crate) const CONVERT: Scenario = Scenario {
         redis.promises.clear();
         (redis.from_ms, redis.until_ms) = (FIRST_WRITE_MS, FIRST_WRITE_MS + 2_000);
     },
-    must_cover: &["made strict", "strict opened", "strict not empty"],
+    must_cover: &["made strict", "strict_opened", "strict_not_empty"],
     ..scenario("strict-regions-convert", "an empty bucket is converted as its clients begin to write", |s| {
         let (hosts, lead_ms) = (hosts_of(s, 0), s.rng.pick(&[100, 500, 3_000]));
         let (at, host) = (FIRST_WRITE_MS + 30 - s.rng.below(lead_ms), s.rng.pick(&hosts));
@@ -84,7 +84,7 @@ pub(crate) const LINK: Scenario = Scenario {
         (redis.avoided_hosts, redis.from_ms, redis.until_ms) = (new_region, 2_000, 5_000);
         redis.promises.push(Promise::NoErrors);
     },
-    must_cover: &["ring committed", "strict copied"],
+    must_cover: &["ring committed", "strict_copied"],
     ..scenario("strict-regions-link", "a new region is linked while clients use a strict bucket", |s| {
         let at = s.rng.between(2_000, 4_000);
         s.change(at, 0, &[AdminCommand::AddRegion { region: 1 }]);
@@ -100,7 +100,7 @@ pub(crate) const LOST: Scenario = Scenario {
         // A read may have shown a write that was never acknowledged, and is lost.
         redis.promises.retain(|promise| *promise != Promise::Serializable);
     },
-    must_cover: &["ring committed", "strict recovered", "strict voters changed"],
+    must_cover: &["ring committed", "strict recovered", "strict_voters_changed"],
     ..scenario(
         "strict-regions-lost",
         "the voters' region is destroyed while clients write with regions=1",
