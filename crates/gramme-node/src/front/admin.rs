@@ -21,10 +21,7 @@ impl Node {
     ) -> Result<Response, Failure> {
         Ok(match request {
             AdminRequest::SetNotifications(flags) => {
-                let set = async move |node: &Node| {
-                    notifications::set(node, flags).await.map(|()| Response::Published)
-                };
-                self.change("notifications", set).await?
+                self.publish("notifications", async move |node| notifications::set(node, flags).await).await?
             }
             AdminRequest::Buckets => Response::Buckets(self.all_settings()),
             AdminRequest::ConfiguredBuckets => Response::ConfiguredBuckets(bucket_gossip::configured(self)),
@@ -38,16 +35,14 @@ impl Node {
                 Response::Bucket(self.task("settings", set).await?)
             }
             AdminRequest::MakeStrict(name) => {
-                let make = async move |node: &Node| {
-                    strict_buckets::make_strict(node, &name).await.map(|()| Response::Published)
-                };
-                self.change("make strict", make).await?
+                self.publish("make strict", async move |node| strict_buckets::make_strict(node, &name).await)
+                    .await?
             }
             AdminRequest::MakeOrdinary(name) => {
-                let make = async move |node: &Node| {
-                    strict_buckets::make_ordinary(node, &name).await.map(|()| Response::Published)
-                };
-                self.change("make ordinary", make).await?
+                self.publish("make ordinary", async move |node| {
+                    strict_buckets::make_ordinary(node, &name).await
+                })
+                .await?
             }
             AdminRequest::Recover(name) => {
                 let recover = async move |node: &Node| {
@@ -98,16 +93,13 @@ impl Node {
                 self.change("abort", abort).await?
             }
             AdminRequest::Upgrade => {
-                let start = async |node: &Node| upgrade::upgrade(node).await.map(|()| Response::Published);
-                self.change("upgrade", start).await?
+                self.publish("upgrade", async |node| upgrade::upgrade(node).await).await?
             }
             AdminRequest::SetUser { name, before, after } => {
-                let set = async move |node: &Node| {
-                    users::set(node, &name, before.as_deref(), after.as_deref())
-                        .await
-                        .map(|()| Response::Published)
-                };
-                self.change("user", set).await?
+                self.publish("user", async move |node| {
+                    users::set(node, &name, before.as_deref(), after.as_deref()).await
+                })
+                .await?
             }
             AdminRequest::Transfers => Response::Transfers(Box::new(transfers::status(self))),
             AdminRequest::PauseTransfers(paused) => {
@@ -126,6 +118,14 @@ impl Node {
 
     fn ring(&self) -> Response {
         Response::Ring(Box::new(ring::status::status(self)))
+    }
+
+    async fn publish(
+        &self,
+        name: &'static str,
+        work: impl AsyncFnOnce(&Node) -> Result<(), String> + 'static,
+    ) -> Result<Response, Failure> {
+        self.change(name, async move |node| work(node).await.map(|()| Response::Published)).await
     }
 
     /// Runs an admin operation in its own task, which continues even if the caller drops the future.

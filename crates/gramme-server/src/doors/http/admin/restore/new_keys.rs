@@ -31,14 +31,7 @@ pub(super) async fn create(
     }
     let (batches, mut remaining) = into_batches(service, rows, puts);
     let sent = stream::iter(batches).map(|batch| batch.create(service)).buffer_unordered(CONCURRENT_BATCHES);
-    let (mut written, mut unsure) = (Vec::new(), Vec::new());
-    for (row, outcome) in sent.concat().await {
-        match outcome {
-            Outcome::Applied => written.push((row.key, Ok(RowResult::Changed))),
-            Outcome::NotApplied => remaining.push(row),
-            Outcome::MaybeApplied => unsure.push(row),
-        }
-    }
+    let (mut written, unsure) = sort_by_outcome(sent.concat().await, &mut remaining);
     let resent =
         stream::iter(unsure).map(|row| resend(service, row, mode, run)).buffer_unordered(super::CONCURRENCY);
     for (row, result) in resent.collect::<Vec<_>>().await {
@@ -63,18 +56,24 @@ pub(super) async fn merge(service: &Service, rows: Vec<Row>) -> (Vec<Written>, V
     }
     let (batches, mut remaining) = into_batches(service, rows, records);
     let sent = stream::iter(batches).map(|batch| batch.merge(service)).buffer_unordered(CONCURRENT_BATCHES);
+    let (mut written, unsure) = sort_by_outcome(sent.concat().await, &mut remaining);
+    let join_new = async |row: Row| (row.key.clone(), join(service, row, KeyState::New).await);
+    let joined = stream::iter(unsure).map(join_new).buffer_unordered(super::CONCURRENCY);
+    written.extend(joined.collect::<Vec<_>>().await);
+    (written, remaining)
+}
+
+/// Returns the rows that are written, and those that may be. Adds the others to `remaining`.
+fn sort_by_outcome(sent: Vec<(Row, Outcome)>, remaining: &mut Vec<Row>) -> (Vec<Written>, Vec<Row>) {
     let (mut written, mut unsure) = (Vec::new(), Vec::new());
-    for (row, outcome) in sent.concat().await {
+    for (row, outcome) in sent {
         match outcome {
             Outcome::Applied => written.push((row.key, Ok(RowResult::Changed))),
             Outcome::NotApplied => remaining.push(row),
             Outcome::MaybeApplied => unsure.push(row),
         }
     }
-    let join_new = async |row: Row| (row.key.clone(), join(service, row, KeyState::New).await);
-    let joined = stream::iter(unsure).map(join_new).buffer_unordered(super::CONCURRENCY);
-    written.extend(joined.collect::<Vec<_>>().await);
-    (written, remaining)
+    (written, unsure)
 }
 
 /// Groups the rows by shard, each with what to send for it. Also returns the rows for which there is nothing.
