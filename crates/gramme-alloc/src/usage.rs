@@ -4,7 +4,8 @@
 //! adds up its own changes and publishes them in steps, so threads rarely write to the shared counter.
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicIsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// A thread publishes its changes once they add up to this size, so the count is off by less than this per thread.
 const STEP_BYTES: usize = 64 << 10;

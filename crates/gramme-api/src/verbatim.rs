@@ -1,8 +1,7 @@
 //! Passes on a response that a node of another release may have written.
 
 use serde::de::{DeserializeOwned, Error};
-use serde::{Deserialize, Serialize};
-use serde::{Deserializer, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 use std::ops::Deref;
 

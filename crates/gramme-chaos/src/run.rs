@@ -3,13 +3,12 @@
 //!
 //! Each round has its own keys, so after a round only the cluster itself changes what is stored under them.
 
-use super::Chaos;
 use super::counts::Counts;
 use super::load::{ClientLog, Keys, SharedState, TTL_SECONDS, Worker};
 use super::report::{self, Round};
-use super::settle;
 use super::test_cluster::TestCluster;
 use super::verdict::Grade;
+use super::{Chaos, settle};
 use fastrand::Rng;
 use gramme_api::overview::Overview;
 use gramme_check::{History, Key, Violation, judge};

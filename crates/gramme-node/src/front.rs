@@ -30,14 +30,15 @@ mod strict;
 use crate::coordinate::{self, Coordinator};
 use crate::data_state::DataState;
 use crate::env::{Env, Mono};
-use crate::heal::Healer;
-use crate::heal::trees;
-use crate::heal::{closing, exchange, handoff, hint_holders, merge_siblings, reclaim, repair_row};
+use crate::heal::{
+    Healer, closing, exchange, handoff, hint_holders, merge_siblings, reclaim, repair_row, trees,
+};
 use crate::peers::{Arrival, Once};
 use crate::request::{Call, ClientState, Response};
-use crate::ring::Membership;
-use crate::ring::{cluster_gossip, install, leave, lost_votes, startup, steps, strict_buckets};
-use crate::ring::{notifications, upgrade, users, votes};
+use crate::ring::{
+    Membership, cluster_gossip, install, leave, lost_votes, notifications, startup, steps, strict_buckets,
+    upgrade, users, votes,
+};
 use crate::shard::{Layer, Options, Shard, layer};
 use crate::strict::Strict;
 use crate::transact::{self, Popped, Transactor};

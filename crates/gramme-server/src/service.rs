@@ -6,14 +6,10 @@ pub(crate) mod regions;
 pub(crate) mod sampling;
 pub(crate) mod user_changes;
 
-use crate::config::settings::RedisRole;
-use crate::config::settings::Token;
+use crate::config::settings::{RedisRole, Token};
 use crate::config::store::Store;
-use crate::net::Addresses;
-use crate::net::ConnectionLimit;
-use crate::net::Door;
-use crate::net::Phase;
 use crate::net::memory_limit::MemoryLimit;
+use crate::net::{Addresses, ConnectionLimit, Door, Phase};
 use crate::peers::ClusterState;
 use crate::runtime::mailbox::Shards;
 use crate::telemetry::audit::Backups;

@@ -4,20 +4,14 @@
 pub(crate) mod env;
 mod newcomers;
 
-use crate::doors::Doors;
-use crate::doors::{http, resp};
+use crate::doors::{Doors, http, resp};
 use crate::keys::ShardHandle;
-use crate::net::ConnectionPermit;
-use crate::net::Door;
-use crate::net::Phase;
-use crate::net::caller;
-use crate::net::client_state;
+use crate::net::{ConnectionPermit, Door, Phase, caller, client_state};
 use crate::os::random::Random;
 use crate::peers::{Links, Peers, Relay};
 use crate::runtime::inbox::Inbox;
 use crate::runtime::mailbox::{Envelope, Serve, register_local};
-use crate::service::Service;
-use crate::service::sampling;
+use crate::service::{Service, sampling};
 use crate::shard::env::TokioEnv;
 use crate::telemetry::load::imbalance_of;
 use crate::telemetry::metrics::ShardMetrics;

@@ -14,7 +14,8 @@ use crate::config::settings::Token;
 use gramme_core::gossip::user::{Right, Scope, TokenHash, User};
 use gramme_node::Accounts;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, PoisonError, RwLock};
 
 /// This node's copy of a user.

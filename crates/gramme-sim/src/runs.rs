@@ -2,12 +2,10 @@
 
 use super::{ExtraCheck, Run};
 use gramme_sim::check::exemption;
-use gramme_sim::harness::batch;
 use gramme_sim::harness::batch::{Failed, Kind, Outcome, Seeds};
-use gramme_sim::harness::regression;
 use gramme_sim::harness::regression::Regression;
 use gramme_sim::harness::run::Plan;
-use gramme_sim::harness::{meta, shrink};
+use gramme_sim::harness::{batch, meta, regression, shrink};
 use gramme_sim::scenarios::{self, Scenario};
 use gramme_sim::world::log::Trace;
 use serde_json::json;

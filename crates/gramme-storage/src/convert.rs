@@ -13,10 +13,9 @@ use crate::fjall::{FjallEngine, FjallOptions};
 use crate::log::{LogEngine, LogOptions};
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::fmt;
-use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::{fmt, fs};
 
 /// Why a conversion failed. The store is unchanged.
 #[derive(Debug)]

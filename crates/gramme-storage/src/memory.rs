@@ -13,7 +13,8 @@ use hashbrown::HashMap;
 use std::collections::BTreeSet;
 use std::future::{Future, ready};
 use std::ops::Bound;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A handle to one store in memory; clones share it.

@@ -7,8 +7,7 @@ pub mod groups;
 mod read;
 pub mod write;
 
-use crate::options;
-use crate::time;
+use crate::{options, time};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;

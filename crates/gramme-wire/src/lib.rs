@@ -19,14 +19,11 @@ pub mod strict;
 pub mod transact;
 
 pub use frame::{Frame, FrameReader, Kind, WireError};
-pub use message::{Acks, Body, Done, Entry, Expect, Failure, Message, Op, Put, Reason, TimeReport};
 pub use message::{
-    Appended, Deltas, Greeting, Handover, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply,
-    RegionRequest, SurveyReport,
-};
-pub use message::{
-    Compared, Difference, Digest, Generation, PeerReply, PeerRequest, PullOptions, PullPage, PullSource,
-    Pulled, Purge, Reconcile, Relay, Relayed, Remembered, Replicated, TreeRoot,
+    Acks, Appended, Body, Compared, Deltas, Difference, Digest, Done, Entry, Expect, Failure, Generation,
+    Greeting, Handover, Message, NamedBucket, Op, Overwritten, PartitionReport, PeerReply, PeerRequest,
+    PullOptions, PullPage, PullSource, Pulled, Purge, Put, Reason, Reconcile, RegionCall, RegionReply,
+    RegionRequest, Relay, Relayed, Remembered, Replicated, SurveyReport, TimeReport, TreeRoot,
 };
 pub use outgoing::Outgoing;
 pub use refusal::Refusal;

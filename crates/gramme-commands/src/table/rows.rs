@@ -3,11 +3,12 @@
 use super::Run::{Door, Keys, Script, Strings};
 use super::{Entry, KeySpec, Needs, Run};
 use crate::types::bitmaps::{self, fields};
-use crate::types::dumps;
 use crate::types::hashes::ttls;
 use crate::types::sorted_sets::{geo, ranges, unions};
-use crate::types::{blocking, expiry, generic, hashes, lists, sets, sort, sorted_sets, streams, strings};
-use crate::types::{hyperloglogs, lcs};
+use crate::types::{
+    blocking, dumps, expiry, generic, hashes, hyperloglogs, lcs, lists, sets, sort, sorted_sets, streams,
+    strings,
+};
 use gramme_core::gossip::user::Right::{Admin, Metrics, Read, Write};
 
 #[rustfmt::skip]

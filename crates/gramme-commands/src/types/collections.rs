@@ -3,11 +3,9 @@
 pub(crate) mod joins;
 mod scan;
 
-use crate::Access;
 use crate::action::{Action, WRONG_TYPE};
 use crate::numbers::integer;
-use crate::word;
-use crate::{Draft, ReadMode};
+use crate::{Access, Draft, ReadMode, word};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, EditError, EditOp, Elements, Kind};
 use gramme_core::limits::VISIT_BYTES;

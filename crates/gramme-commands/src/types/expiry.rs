@@ -1,9 +1,8 @@
 //! The commands that read or set a key's expiry.
 
-use crate::Expiry;
 use crate::action::Action;
 use crate::numbers::ExpiryOption;
-use crate::word;
+use crate::{Expiry, word};
 use bytes::Bytes;
 use gramme_wire::resp::Reply;
 

@@ -1,11 +1,9 @@
 //! The commands for keys of any type: EXISTS, DEL, TYPE, RENAME, COPY and the like.
 
-use crate::Access;
 use crate::action::Action;
 use crate::errors::{unknown_subcommand, wrong_arity};
 use crate::numbers::integer;
-use crate::word;
-use crate::{Draft, ReadMode};
+use crate::{Access, Draft, ReadMode, word};
 use bytes::Bytes;
 use gramme_core::collection::Kind;
 use gramme_core::record::Content;

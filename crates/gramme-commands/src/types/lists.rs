@@ -3,10 +3,9 @@
 mod pop;
 
 use super::collections::{self, change, error_reply, parse_count};
-use crate::Draft;
 use crate::action::Action;
 use crate::numbers::integer;
-use crate::word;
+use crate::{Draft, word};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, EditOp, Elements, Kind, items};
 use gramme_wire::resp::Reply;

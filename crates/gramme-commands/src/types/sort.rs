@@ -3,11 +3,9 @@
 
 use super::collections::error_reply;
 use super::lists::{End, push_edits};
-use crate::Access;
 use crate::action::{Action, WRONG_TYPE};
 use crate::numbers::{double, integer};
-use crate::word;
-use crate::{Draft, ReadMode};
+use crate::{Access, Draft, ReadMode, word};
 use bytes::Bytes;
 use gramme_core::collection::{Elements, Kind, elements_of};
 use gramme_core::limits::VISIT_BYTES;

@@ -7,11 +7,10 @@ pub(crate) mod unions;
 use super::collections::{
     change, error_reply, parse_count, parse_mpop_args, parse_random_args, read_only, remove, sample, scan,
 };
-use crate::Draft;
 use crate::action::Action;
 use crate::errors::wrong_arity;
 use crate::numbers::double;
-use crate::word;
+use crate::{Draft, word};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, EditOp, Elements, Kind};
 use gramme_core::notifications::Event;

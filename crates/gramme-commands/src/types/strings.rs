@@ -4,13 +4,11 @@ mod conditions;
 
 pub(crate) use conditions::{delex, digest};
 
-use crate::Access;
 use crate::action::{Action, WRONG_TYPE, value_reply};
 use crate::decimal::{Decimal, INFINITE};
 use crate::numbers::{ExpiryOption, integer};
 use crate::types::collections::parse_count;
-use crate::word;
-use crate::{Draft, Expiry, ReadMode};
+use crate::{Access, Draft, Expiry, ReadMode, word};
 use bytes::{Bytes, BytesMut};
 use conditions::Condition;
 use gramme_core::limits::VALUE_BYTES_MAX;

@@ -184,12 +184,11 @@ impl Quorums {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gramme_core::Member;
-    use gramme_core::Stamp;
     use gramme_core::change::{Cause, Chain, Link};
     use gramme_core::layout::plan::plan;
     use gramme_core::layout::staged::{CLUSTER, Change, Staged};
     use gramme_core::paxos::Decree;
+    use gramme_core::{Member, Stamp};
     use std::collections::BTreeSet;
 
     fn member(id: u64) -> Member {

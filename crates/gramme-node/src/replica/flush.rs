@@ -5,8 +5,7 @@
 
 use crate::probe::Probe;
 use crate::replica::Replica;
-use crate::store::rows;
-use crate::store::{StoredRecord, disk};
+use crate::store::{StoredRecord, disk, rows};
 use bytes::Bytes;
 use gramme_core::cache::{self, CacheFrontier, Outline, Stale};
 use gramme_core::codec::decode_record;

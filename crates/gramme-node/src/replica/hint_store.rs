@@ -2,9 +2,8 @@
 //! keeps the store from being removed.
 
 use crate::replica::Replica;
-use crate::store::element_bytes;
 use crate::store::large::changed_elements;
-use crate::store::{BatchId, StoredRecord, rows};
+use crate::store::{BatchId, StoredRecord, element_bytes, rows};
 use bytes::Bytes;
 use gramme_core::{NodeId, Record};
 use gramme_storage::EngineError;

@@ -21,8 +21,7 @@ use gramme_core::limits::{
     COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
 };
 use gramme_core::notifications::Event;
-use gramme_core::{Content, Context, Dot, Key, NodeId, Record, RequestId, Sibling, Stamp};
-use gramme_core::{counter, lww};
+use gramme_core::{Content, Context, Dot, Key, NodeId, Record, RequestId, Sibling, Stamp, counter, lww};
 use gramme_storage::EngineError;
 use gramme_wire::transact::ChangeId;
 use gramme_wire::{Expect, Op, Put, Reason};

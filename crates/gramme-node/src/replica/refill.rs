@@ -13,8 +13,7 @@ use crate::store::disk;
 use crate::store::rows::{self, KIND_CACHE_FRONTIERS, KIND_FRONTIER, KIND_MEMBERS, KIND_REPLICA};
 use bytes::Bytes;
 use gramme_core::merkle::Item;
-use gramme_core::reclaim;
-use gramme_core::{Frontier, Incarnation, NodeId, Record, Seen};
+use gramme_core::{Frontier, Incarnation, NodeId, Record, Seen, reclaim};
 use gramme_storage::EngineError;
 use gramme_wire::{Generation, Reason, Remembered};
 

@@ -6,8 +6,7 @@
 //! early gets a timer as soon as its expiry is within that lag.
 
 use crate::replica::Replica;
-use crate::store::DueEntry;
-use crate::store::rows;
+use crate::store::{DueEntry, rows};
 use bytes::Bytes;
 use gramme_core::collection::field_ttls;
 use gramme_core::limits::RECLAIM_AGAIN_MS;

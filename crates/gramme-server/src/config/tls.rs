@@ -21,11 +21,10 @@ use gramme_api::status::Certificate;
 use gramme_text::time;
 use rustls::pki_types::ServerName;
 use secured::Socket;
-use std::fmt;
-use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use std::{fmt, io};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 

@@ -14,11 +14,8 @@ mod problem;
 mod routes;
 
 use crate::config::tls::Negotiated;
-use crate::net::ConnectionPermit;
-use crate::net::Door;
-use crate::net::Phase;
-use crate::net::connection_limit;
 use crate::net::memory_limit::STALL_TIMEOUT;
+use crate::net::{ConnectionPermit, Door, Phase, connection_limit};
 use crate::service::{Service, failure_of};
 use crate::telemetry::metrics::{Op, RequestResult, ShardMetrics};
 pub(crate) use admin::overview::Overview;

@@ -1,8 +1,7 @@
 //! Lists the cluster's buckets, and deletes a bucket's keys. The cluster keeps no list of buckets: their names are part of the keys.
 
-use super::Listing;
 use super::cursor::Cursor;
-use super::databases;
+use super::{Listing, databases};
 use crate::service::{Service, failure_of, multi_write_failure};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};

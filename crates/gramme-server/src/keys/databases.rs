@@ -8,7 +8,8 @@ use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::limits::{DATABASES, GOSSIP_MS, REQUEST_MS};
 use gramme_node::request::{AdminRequest, Response};
 use gramme_wire::Failure;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::Mutex;
 

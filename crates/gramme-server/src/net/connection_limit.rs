@@ -2,12 +2,12 @@
 //! A client over the limit gets an error in its door's protocol, and is disconnected.
 
 use crate::config::tls::{ClientStream, Negotiated, Tls};
-use crate::net::Door;
-use crate::net::Phase;
+use crate::net::{Door, Phase};
 use crate::os::files;
 use gramme_core::limits::{CLIENTS_MAX, REFUSED_MAX};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -10,7 +10,8 @@
 
 use gramme_core::limits::{ARRIVING_SMALL_BYTES, SILENT_CONTENDED_MS, SILENT_MS, VALUE_BYTES_DEFAULT_MAX};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

@@ -16,7 +16,8 @@ use gramme_wire::outgoing::SHARED_BYTES_MIN;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::Notify;
 

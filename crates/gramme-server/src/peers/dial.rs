@@ -4,9 +4,8 @@
 //!
 //! Only shard 0 dials seeds, since they serve only to discover the peers and their addresses.
 
-use super::handshake;
 use super::handshake::{Established, PeerError};
-use super::{Absence, Peers, prepare, within_handshake_timeout};
+use super::{Absence, Peers, handshake, prepare, within_handshake_timeout};
 use gramme_core::NodeId;
 use gramme_core::limits::SMALL_CLUSTER_PEERS_MAX;
 use gramme_node::{Event, Fact, Ring};

@@ -14,8 +14,7 @@ use gramme_wire::hello::{
 };
 use gramme_wire::{Frame, FrameReader, Refusal, WireError};
 use std::collections::BTreeSet;
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The result of a successful handshake.

@@ -5,9 +5,8 @@ use crate::config::identity::IdentityError;
 use crate::config::settings::SettingsError;
 use gramme_core::NodeId;
 use gramme_storage::fjall::OpenError;
-use std::fmt;
-use std::io;
 use std::path::PathBuf;
+use std::{fmt, io};
 
 /// Why a server did not start, or stopped. `Display` is one sentence.
 #[derive(Debug)]

@@ -4,8 +4,7 @@
 use super::{RunError, Sockets, runtime};
 use crate::config::tls::Tls;
 use crate::doors::http::while_opening;
-use crate::net::ConnectionLimit;
-use crate::net::Door;
+use crate::net::{ConnectionLimit, Door};
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::thread::JoinHandle;

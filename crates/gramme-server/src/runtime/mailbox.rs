@@ -6,8 +6,7 @@
 //! updates between shards).
 
 use crate::config::tls::Secured;
-use crate::net::ConnectionPermit;
-use crate::net::client_state;
+use crate::net::{ConnectionPermit, client_state};
 use bytes::BytesMut;
 use gramme_core::NodeId;
 use gramme_node::request::{Call, Response};

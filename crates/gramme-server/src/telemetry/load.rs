@@ -152,8 +152,7 @@ const TOLERANCE: f64 = 0.15;
 mod tests {
     use super::*;
     use gramme_core::{Member, NodeId};
-    use gramme_node::request::AdminRequest;
-    use gramme_node::request::Get;
+    use gramme_node::request::{AdminRequest, Get};
 
     fn get(partition: PartitionId) -> Call {
         let key = Key::new("b", b"k").unwrap_or_else(|e| panic!("{e}"));

@@ -1,8 +1,7 @@
 //! A simulated client. It sends the requests of its steps one after the other, and keeps the contexts of the responses. If an attempt times
 //! out or fails, it tries one other node with the same request id. It records everything in the history.
 
-use crate::check::history::Waited;
-use crate::check::history::{Attempt, GetOp, GetResponse, History, ListOp, PutOp, PutResponse};
+use crate::check::history::{Attempt, GetOp, GetResponse, History, ListOp, PutOp, PutResponse, Waited};
 use crate::harness::cluster::{CallResult, Cluster, OnResponse};
 use crate::workload::options::RunOptions;
 use crate::workload::{Action, ContextSource, Expected, LWW, Step};

@@ -2,11 +2,10 @@
 //! nothing, so that tasks which are being dropped have no effects.
 
 use crate::harness::coverage;
-use crate::world::armed;
 use crate::world::engine::SimEngine;
 use crate::world::executor::Owner;
 use crate::world::timer::Sleep;
-use crate::world::{World, host_of, name, node_id};
+use crate::world::{World, armed, host_of, name, node_id};
 use bytes::Bytes;
 use gramme_core::NodeId;
 use gramme_node::env::Task;

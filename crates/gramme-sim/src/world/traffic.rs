@@ -28,7 +28,8 @@ pub struct Traffic {
 
 impl Traffic {
     pub(super) fn count(&mut self, message: &Message, bytes: usize) {
-        use {PeerReply as Reply, PeerRequest as Request};
+        use PeerReply as Reply;
+        use PeerRequest as Request;
         let total = match &message.body {
             Body::Request(
                 Request::Read { .. }

@@ -11,9 +11,8 @@
 //! ```
 
 use crate::directory::{OpenError, io_error};
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Returns an error if a list of tables fails its checksum. A keyspace without a list is new, and passes.

@@ -7,15 +7,14 @@
 //! Only the damaged rows of a segment are lost. The index still knows them, and compaction moves them with a damage marker, so that a
 //! reader gets an error rather than an older value.
 
-use super::Shared;
 use super::disk::Disk;
 use super::format::{value_in, write_lost, write_record};
 use super::group_reader::GroupReader;
-use super::hint;
 use super::index::Place;
 use super::moves::Move;
 use super::sectors::read_around;
 use super::segments::{FIRST_GROUP_AT, Segment};
+use super::{Shared, hint};
 use crate::engine::Change;
 use bytes::Bytes;
 use std::io;

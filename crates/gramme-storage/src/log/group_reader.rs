@@ -5,9 +5,8 @@ use super::format::{GROUP_BYTES, GroupHead, Record, group_head, is_intact};
 use super::salvage::{Damaged, Salvaged};
 use super::sectors::read_around;
 use super::segments::{End, Segment};
-use std::io;
-use std::iter;
 use std::ops::Range;
+use std::{io, iter};
 
 /// How much is read at once.
 const WINDOW_BYTES: usize = 1 << 20;

@@ -1,18 +1,17 @@
 //! Opens a log: replays all groups, oldest first, to rebuild the index.
 
-use super::Shared;
 use super::compact::SPARES;
 use super::disk::{Disk, DiskFile};
 use super::find::{Files, find, may_follow};
 use super::format::{GROUP_BYTES, Header};
 use super::group_reader::GroupReader;
-use super::hint;
 use super::index::{Index, Place};
 use super::loss::Losses;
 use super::moves::Moves;
 use super::sectors::{read_around, write_around};
 use super::segments::{End, SPARE, Segment, Segments, Sizes, write_header};
 use super::writer::Writer;
+use super::{Shared, hint};
 use crate::directory::is_out_of_space;
 use std::io;
 use std::ops::Range;

@@ -86,7 +86,8 @@ macro_rules! enums {
     )*};
 }
 
-pub(super) use {enums, structs};
+pub(super) use enums;
+pub(super) use structs;
 
 fields! { value, w, r;
     bool: w.u8((*value).into()), r.flag()?;

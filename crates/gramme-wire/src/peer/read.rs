@@ -6,9 +6,9 @@ use super::reconcile::read_reconcile;
 use super::source::Source;
 use super::tags::*;
 use crate::frame::WireError;
-use crate::message::{Body, Entry, PeerReply, PeerRequest, TimeReport};
 use crate::message::{
-    Compared, Difference, Digest, PullOptions, PullPage, PullSource, Pulled, Remembered, TreeRoot,
+    Body, Compared, Difference, Digest, Entry, PeerReply, PeerRequest, PullOptions, PullPage, PullSource,
+    Pulled, Remembered, TimeReport, TreeRoot,
 };
 use bytes::Bytes;
 use gramme_core::bucket::read_bucket_fact;
@@ -17,9 +17,9 @@ use gramme_core::codec::{BadBytes, Mark};
 use gramme_core::collection::fetch::Wanted;
 use gramme_core::frontier::Frontier;
 use gramme_core::limits::{
-    AUDIT_LEAVES_MAX, PARTITIONS_MAX, PULL_LARGE_PAGE_RECORDS_MAX, SURVEY_MAX, TREE_KEYS_MAX, TREE_NODES_MAX,
+    AUDIT_LEAVES_MAX, BUCKETS_MAX, FETCH_RANGES_MAX, LIST_PAGE_KEYS_MAX, PARTITIONS_MAX,
+    PULL_LARGE_PAGE_RECORDS_MAX, SURVEY_MAX, TREE_KEYS_MAX, TREE_NODES_MAX,
 };
-use gramme_core::limits::{BUCKETS_MAX, FETCH_RANGES_MAX, LIST_PAGE_KEYS_MAX};
 use gramme_core::merkle::FAN_OUT;
 use gramme_core::paxos::{Acceptor, read_reply, read_request};
 use gramme_core::seen::read_row;

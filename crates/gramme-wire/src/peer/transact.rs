@@ -6,11 +6,10 @@ use super::field::{Field, enums, structs};
 use super::source::Source;
 use crate::frame::WireError;
 use crate::outgoing::FrameWriter;
-use crate::transact::{CacheRoom, Capacity, ClaimReply, DeliveryMessage, Shortage};
 use crate::transact::{
-    Change, ChangeId, Claim, Command, Commit, DoorCopy, End, FirstAttempt, Grant, Granted, Latest, Lock,
-    Proposal, Ran, Read, Recover, Refused, Run, Taken, TakeoverPolicy, Transact, Vote, Voter, Wanted,
-    Watched,
+    CacheRoom, Capacity, Change, ChangeId, Claim, ClaimReply, Command, Commit, DeliveryMessage, DoorCopy,
+    End, FirstAttempt, Grant, Granted, Latest, Lock, Proposal, Ran, Read, Recover, Refused, Run, Shortage,
+    Taken, TakeoverPolicy, Transact, Vote, Voter, Wanted, Watched,
 };
 use gramme_core::limits::DATABASES;
 use gramme_core::locks::{Address, Owner};

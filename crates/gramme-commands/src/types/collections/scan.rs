@@ -1,11 +1,10 @@
 //! HSCAN, SSCAN and ZSCAN. [`Elements::scan`] implements the cursors.
 
 use super::{error_reply, read_only};
-use crate::Budget;
 use crate::action::Action;
 use crate::glob::Pattern;
 use crate::numbers::integer;
-use crate::word;
+use crate::{Budget, word};
 use bytes::Bytes;
 use gramme_core::collection::{Elements, Kind};
 use gramme_wire::resp::Reply;

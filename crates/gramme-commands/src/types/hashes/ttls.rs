@@ -3,11 +3,10 @@
 mod options;
 
 use super::{field_reply, fields, set_one};
-use crate::Draft;
 use crate::action::Action;
 use crate::numbers::ExpiryOption::{self, Ex, ExAt, Px, PxAt};
 use crate::types::collections::change;
-use crate::word;
+use crate::{Draft, word};
 use bytes::Bytes;
 use gramme_core::collection::EditOp;
 use gramme_core::gossip::level::Feature;

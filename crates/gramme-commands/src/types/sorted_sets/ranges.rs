@@ -1,11 +1,10 @@
 //! Sorted set commands on a range of members: by rank, by score or lexicographically.
 
 use super::{Member, members, members_reply, read_only, set_to, take};
-use crate::Budget;
 use crate::action::Action;
 use crate::numbers::integer;
 use crate::types::collections::{change, error_reply};
-use crate::word;
+use crate::{Budget, word};
 use bytes::Bytes;
 use gramme_core::collection::{Elements, Kind};
 use gramme_wire::resp::Reply;

@@ -3,11 +3,10 @@
 use super::groups::{check_name, commit, find};
 use super::options::{self, id};
 use super::{Stream, id_reply};
-use crate::Draft;
 use crate::action::Action;
 use crate::numbers::integer;
 use crate::types::collections::change;
-use crate::word;
+use crate::{Draft, word};
 use bytes::Bytes;
 use gramme_core::collection::entries::{Header, Id};
 use gramme_core::collection::groups::{Group, Pending};

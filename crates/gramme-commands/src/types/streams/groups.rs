@@ -2,12 +2,11 @@
 
 use super::options::{end, id};
 use super::{Stream, edit, require_level, stream};
-use crate::Draft;
 use crate::action::Action;
 use crate::errors::{SHOWN_BYTES_MAX, unknown_subcommand, wrong_arity};
 use crate::numbers::integer;
 use crate::types::collections::change;
-use crate::word;
+use crate::{Draft, word};
 use bytes::Bytes;
 use gramme_core::collection::Edit;
 use gramme_core::collection::entries::{Header, Id};

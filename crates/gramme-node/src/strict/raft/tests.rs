@@ -8,7 +8,8 @@ use gramme_core::NodeId;
 use gramme_wire::strict::ReplicaId;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
-use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+use std::sync::atomic::AtomicU16;
+use std::sync::atomic::Ordering::Relaxed;
 
 #[test]
 fn the_storage_passes_the_librarys_suite_with_its_log_in_memory_and_on_disk() {

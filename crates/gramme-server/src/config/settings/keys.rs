@@ -1,7 +1,6 @@
 //! The table of all settings: each key's name, its TOML type, and the function that parses its value.
 
-use super::read;
-use super::{ClientFiles, ClientTls, EngineKind, LogFormat, RedisRole, Settings, TlsFiles, Token};
+use super::{ClientFiles, ClientTls, EngineKind, LogFormat, RedisRole, Settings, TlsFiles, Token, read};
 use gramme_core::NodeId;
 use gramme_core::limits::{
     AUDIT_MS, HINTS_MB, HINTS_MB_MAX, MEMBER_TEXT_BYTES_MAX, REGION_AUDIT_MS, SCRIPT_MS, SCRUB_MS,

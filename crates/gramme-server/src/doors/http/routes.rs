@@ -1,12 +1,11 @@
 //! The HTTP door's routes: for each path and method, the required permission, whether it is audited, and the handler. The door checks the
 //! permission before the handler runs.
 
-use super::RouterState;
 use super::admin::{
     buckets, changes, cluster, overview, plan, records, repair, restore, ring, transfers, ui, upgrade, users,
 };
 use super::data::{elements, feed, fields, kv, list};
-use super::input;
+use super::{RouterState, input};
 use axum::http::{Method, Uri};
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
 use gramme_core::gossip::user::Right;

@@ -9,8 +9,7 @@ pub(crate) mod stats;
 use super::session::config::Encodings;
 use super::session::sentinel::failover::Failover;
 use crate::keys::ShardHandle;
-use crate::service::Service;
-use crate::service::readiness;
+use crate::service::{Service, readiness};
 use crate::telemetry::redis::Count;
 use crate::telemetry::tally::redis_sum;
 use clients::Clients;
@@ -18,7 +17,8 @@ use slow_log::SlowLog;
 use stats::InfoStats;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// A shard, together with the Redis door's shared state.
 #[derive(Clone)]

@@ -1,8 +1,7 @@
 //! The end of a run with several regions. Each region is checked like a cluster of its own, against the history of all clients: it must have
 //! every write that any region has acknowledged, and no value that was replaced in any region. All regions must also have the same values.
 
-use super::Owner;
-use super::{CONVERGE_MS, Facts, LATE_POLL_MS, POLL_MS, QUIET_FRONTIER_MS, SOON_MS, Simulation};
+use super::{CONVERGE_MS, Facts, LATE_POLL_MS, Owner, POLL_MS, QUIET_FRONTIER_MS, SOON_MS, Simulation};
 use crate::check::evidence::{Claims, Dump, Evidence, RingHistory, Violation};
 use crate::check::exemption::Exemption;
 use crate::check::{self, convergence, no_loss, ring};

@@ -1,7 +1,8 @@
 //! Reads single key presses from the terminal on stdin, without echoing them. Ctrl-C and Ctrl-Z still send their signals.
 
-use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios};
-use rustix::termios::{tcgetattr, tcgetpgrp, tcsetattr};
+use rustix::termios::{
+    LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetpgrp, tcsetattr,
+};
 use std::io::stdin;
 use std::time::Duration;
 

@@ -3,10 +3,9 @@
 //! Invariant: the screen never exceeds the given size. Nodes with problems take priority over all others.
 
 use super::activity::{Activity, load_sentence};
-use super::busy;
-use super::ring;
 use super::terminal::{Line, Size, Style};
 use super::view::{Rate, Row, View};
+use super::{busy, ring};
 use crate::ops::status::load::Load;
 use gramme_api::overview::{Level, ListedProblem, NodeOverview};
 use gramme_api::status::{Colour, Pressure, Status};

@@ -3,9 +3,8 @@
 mod regions;
 pub(crate) mod strict;
 
-use crate::doors::http::failed;
-use crate::doors::http::input;
 use crate::doors::http::problem::{Problem, level, level_problem, unknown};
+use crate::doors::http::{failed, input};
 use crate::keys::{Cursor, buckets};
 use crate::service::Service;
 use axum::Json;

@@ -7,9 +7,8 @@ mod from_json;
 mod to_json;
 
 use super::names::Names;
-use crate::doors::http::failed;
-use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
+use crate::doors::http::{failed, input};
 use crate::service::Service;
 use axum::Json;
 use axum::extract::{Request, State};

@@ -1,23 +1,18 @@
 //! Handles requests about this node and its cluster: status, load, the homes of a key, health and metrics.
 
-use super::busy;
 use super::compact::{self, Form};
-use super::load;
 use super::names::key_name;
-use crate::doors::http::admit;
-use crate::doors::http::failed;
-use crate::doors::http::input;
+use super::{busy, load};
 use crate::doors::http::problem::Problem;
+use crate::doors::http::{admit, failed, input};
 use crate::keys::sizes::{self, Replicas};
 use crate::net::Door;
-use crate::service::Service;
-use crate::service::{readiness, regions};
-use crate::telemetry::host_report;
+use crate::service::{Service, readiness, regions};
 use crate::telemetry::load::imbalance_of;
 use crate::telemetry::metrics::Format;
 use crate::telemetry::recent::Totals;
-use crate::telemetry::tally;
 use crate::telemetry::tally::Tally;
+use crate::telemetry::{host_report, tally};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;

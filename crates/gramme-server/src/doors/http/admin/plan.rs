@@ -3,9 +3,8 @@
 
 use super::changes::{layout_id, layout_number};
 use crate::config::partitions::ClusterSize;
-use crate::doors::http::failed;
-use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
+use crate::doors::http::{failed, input};
 use crate::service::Service;
 use axum::Json;
 use axum::extract::State;

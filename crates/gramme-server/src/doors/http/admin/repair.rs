@@ -2,9 +2,8 @@
 //! start. A repair continues in the background, and the status shows its progress.
 
 use super::names::key_name;
-use crate::doors::http::failed;
-use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
+use crate::doors::http::{failed, input};
 use crate::service::Service;
 use axum::Json;
 use axum::extract::State;

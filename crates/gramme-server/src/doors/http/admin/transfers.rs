@@ -2,9 +2,8 @@
 //! these transfers.
 
 use super::names::Names;
-use crate::doors::http::failed;
-use crate::doors::http::input;
 use crate::doors::http::problem::{Problem, unknown};
+use crate::doors::http::{failed, input};
 use crate::service::Service;
 use axum::Json;
 use axum::extract::{Request, State};

@@ -1,8 +1,7 @@
 //! Handles `/v1/cluster/upgrade`: reports which release each node runs, and switches the cluster to the newest formats.
 
-use crate::doors::http::failed;
-use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
+use crate::doors::http::{failed, input};
 use crate::service::Service;
 use axum::Json;
 use axum::extract::State;

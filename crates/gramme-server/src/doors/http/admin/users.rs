@@ -5,9 +5,8 @@ pub(crate) mod restore;
 
 use crate::doors::http::problem::{Problem, unknown};
 use crate::doors::http::{admit, input};
-use crate::service::Service;
-use crate::service::user_changes;
 use crate::service::user_changes::UserChangeError;
+use crate::service::{Service, user_changes};
 use crate::users::{Principal, grants, tokens};
 use axum::Json;
 use axum::extract::{Path, Request, State};

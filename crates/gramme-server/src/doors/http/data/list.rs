@@ -5,10 +5,9 @@
 
 use super::exact::{self, ExactSibling};
 use super::output;
-use crate::doors::http::browsers;
-use crate::doors::http::input;
 use crate::doors::http::input::Consistency;
 use crate::doors::http::problem::Problem;
+use crate::doors::http::{browsers, input};
 use crate::keys::{Listing, written_at};
 use crate::service::Service;
 use axum::body::Body;

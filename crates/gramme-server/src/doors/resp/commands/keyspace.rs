@@ -12,8 +12,7 @@ use gramme_core::limits::{DBSIZE_COUNTED_MAX, REQUEST_MS};
 use gramme_core::{PartitionId, Record};
 use gramme_node::request::{AdminRequest, Request, Response};
 use gramme_wire::Failure;
-use gramme_wire::resp::Reply;
-use gramme_wire::resp::hash_slot;
+use gramme_wire::resp::{Reply, hash_slot};
 use std::cell::Cell;
 
 /// `KEYS pattern`.

@@ -1,8 +1,7 @@
 //! PUBLISH, SPUBLISH and PUBSUB, which span the subscribers of all nodes.
 
-use crate::doors::resp::RespShard;
 use crate::doors::resp::session::{unknown_subcommand, wrong_arity};
-use crate::doors::resp::word;
+use crate::doors::resp::{RespShard, word};
 use crate::peers::sentinel_events;
 use bytes::Bytes;
 use gramme_core::notifications::channel_key;

@@ -2,10 +2,9 @@
 
 mod queries;
 
-use crate::doors::resp::RespShard;
 use crate::doors::resp::dispatch::handlers::ReplyFuture;
 use crate::doors::resp::session::{Session, unknown_subcommand, wrong_arity};
-use crate::doors::resp::word;
+use crate::doors::resp::{RespShard, word};
 use crate::os::script_timer;
 use crate::service::Service;
 use bytes::Bytes;

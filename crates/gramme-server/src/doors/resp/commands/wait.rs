@@ -2,8 +2,7 @@
 //!
 //! The first copy of a write stands for Redis's master, and the others for its replicas.
 
-use crate::doors::resp::RespShard;
-use crate::doors::resp::word;
+use crate::doors::resp::{RespShard, word};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use gramme_commands::numbers::integer;

@@ -1,23 +1,20 @@
 //! Runs the commands that a client has sent, in batches.
 
-use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::{script, wait};
 use crate::doors::resp::dispatch::command::Command;
-use crate::doors::resp::dispatch::rounds;
-use crate::doors::resp::dispatch::waiting;
 use crate::doors::resp::dispatch::waiting::Started;
+use crate::doors::resp::dispatch::{rounds, waiting};
 use crate::doors::resp::session::blocked::Awaited;
 use crate::doors::resp::session::{Dispatched, Session};
 use crate::doors::resp::state::slow_log::{RunningCommand, SLOW};
-use crate::doors::resp::table;
+use crate::doors::resp::{RespShard, table};
 use crate::net::Door;
 use crate::telemetry::metrics::Op;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::join_all;
 use gramme_core::Outcome;
 use gramme_core::limits::{UNREAD_CLIENT_BYTES_MAX, UNREAD_PAUSE_BYTES};
-use gramme_wire::resp::Reply;
-use gramme_wire::resp::{Parser, Replies};
+use gramme_wire::resp::{Parser, Replies, Reply};
 use gramme_wire::{Failure, Outgoing};
 use std::cell::Cell;
 use std::time::Instant;

@@ -1,12 +1,11 @@
 //! The handlers of the commands that the door runs itself: those with `Run::Door` in the command table.
 
-use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::{
     acl, conflicts, flush, gramme, keyspace, publish, scan, script, transaction,
 };
 use crate::doors::resp::conn::scope::Scope;
-use crate::doors::resp::session;
 use crate::doors::resp::session::{Session as Client, cluster, sentinel, server};
+use crate::doors::resp::{RespShard, session};
 use crate::service::Service;
 use bytes::Bytes;
 use gramme_commands::table::Entry;

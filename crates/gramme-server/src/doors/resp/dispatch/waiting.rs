@@ -2,10 +2,9 @@
 //! it.
 
 use super::command::Command;
-use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::state::slow_log::RunningCommand;
-use crate::doors::resp::{table, word};
+use crate::doors::resp::{RespShard, table, word};
 use crate::keys::{AwaitedType, QueueEntry};
 use bytes::Bytes;
 use gramme_commands::group_among;

@@ -1,12 +1,11 @@
 //! The state of a blocked connection, and CLIENT UNBLOCK.
 
 use super::Session;
-use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::wait::AwaitedCopies;
 use crate::doors::resp::conn::pipeline;
 use crate::doors::resp::dispatch::waiting::Waiting;
 use crate::doors::resp::state::slow_log::RunningCommand;
-use crate::doors::resp::word;
+use crate::doors::resp::{RespShard, word};
 use crate::telemetry::metrics::Op;
 use bytes::Bytes;
 use gramme_commands::numbers::integer;

@@ -8,14 +8,12 @@ use crate::config::settings::RedisRole;
 use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::keyspace;
 use crate::doors::resp::conn::scope::Scope;
-use crate::service::Service;
-use crate::service::readiness;
 use crate::service::readiness::Readiness;
+use crate::service::{Service, readiness};
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
 use gramme_core::NodeId;
-use gramme_wire::resp::Reply;
-use gramme_wire::resp::{HASH_SLOTS, hash_slot};
+use gramme_wire::resp::{HASH_SLOTS, Reply, hash_slot};
 use md5::{Digest, Md5};
 
 /// `CLUSTER subcommand [argument]`.

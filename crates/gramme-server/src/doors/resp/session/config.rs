@@ -1,10 +1,9 @@
 //! CONFIG GET, SET and RESETSTAT.
 
 use super::{unknown_subcommand, wrong_arity};
-use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::state::stats::InfoStats;
-use crate::doors::resp::word;
+use crate::doors::resp::{RespShard, word};
 use crate::service::{Service, failure_of};
 use bytes::Bytes;
 use gramme_commands::glob::Pattern;
@@ -19,7 +18,8 @@ use gramme_node::request::{AdminRequest, Response};
 use gramme_wire::resp::Reply;
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// This node's values of [`ENCODINGS`]. They have no effect, and are only shown by CONFIG GET.
 pub(in crate::doors::resp) struct Encodings([AtomicI64; ENCODINGS.len()]);

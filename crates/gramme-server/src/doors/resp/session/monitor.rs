@@ -7,7 +7,8 @@ use bytes::Bytes;
 use gramme_commands::table::Entry;
 use gramme_wire::resp::Reply;
 use std::fmt::Write as _;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 #[derive(Default)]

@@ -3,10 +3,9 @@
 use super::config::eviction_policy;
 use super::sentinel::run_id;
 use crate::config::settings::RedisRole;
-use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::state::stats::{InfoStats, Line};
-use crate::doors::resp::word;
+use crate::doors::resp::{RespShard, word};
 use crate::keys::{buckets, databases};
 use crate::net::Door;
 use crate::service::Service;

@@ -1,9 +1,8 @@
 //! A connection's subscriptions: SUBSCRIBE, PSUBSCRIBE, SSUBSCRIBE, and the matching UNSUBSCRIBE commands.
 
 use super::Session;
-use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::permissions;
-use crate::doors::resp::word;
+use crate::doors::resp::{RespShard, word};
 use crate::peers::Interest;
 use crate::peers::channels::Subscriber;
 use crate::service::Service;
@@ -11,8 +10,7 @@ use bytes::{Buf, Bytes};
 use gramme_commands::table::Entry;
 use gramme_wire::Outgoing;
 use gramme_wire::pubsub::Subject;
-use gramme_wire::resp::Reply;
-use gramme_wire::resp::{Replies, Version};
+use gramme_wire::resp::{Replies, Reply, Version};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use gramme_wire::pubsub::KeyChange;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 

@@ -4,8 +4,7 @@
 
 use crate::config::tls::{Secured, Tls};
 use crate::doors::http::admin::compact::Form;
-use crate::service::Service;
-use crate::service::node_auth;
+use crate::service::{Service, node_auth};
 use axum::body::Body;
 use axum::http::{HeaderValue, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};

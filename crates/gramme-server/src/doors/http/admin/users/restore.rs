@@ -6,8 +6,7 @@
 use super::grants;
 use crate::doors::http::admit::authenticate_among;
 use crate::doors::http::{Problem, input};
-use crate::service::Service;
-use crate::service::user_changes;
+use crate::service::{Service, user_changes};
 use crate::users::{Users, tokens};
 use axum::Json;
 use axum::extract::{Request, State};

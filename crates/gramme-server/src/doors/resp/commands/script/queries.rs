@@ -1,17 +1,15 @@
 //! Runs a script's commands that must query other nodes, such as SCAN and PUBSUB. The script is then rerun with the replies.
 
-use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::{keyspace, publish, scan};
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::session::tracking::track_key;
 use crate::doors::resp::session::{cluster, command, help, server};
-use crate::doors::resp::word;
+use crate::doors::resp::{RespShard, word};
 use crate::keys::databases::{self, Closed};
 use crate::telemetry::audit;
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
-use gramme_commands::script::tracking;
-use gramme_commands::script::{Query, scan_page};
+use gramme_commands::script::{Query, scan_page, tracking};
 use gramme_core::bucket::Mode;
 use gramme_core::limits::{DATABASES, SCRIPT_MEMORY_BYTES_MAX};
 use gramme_wire::Failure;

@@ -6,8 +6,7 @@
 
 use super::{NAMES, others, split_address};
 use crate::peers::sentinel_events::{SDOWN, SWITCH_MASTER};
-use crate::service::Service;
-use crate::service::readiness;
+use crate::service::{Service, readiness};
 use bytes::Bytes;
 use gramme_core::NodeId;
 use gramme_core::limits::{SENTINEL_NAME_BYTES_MAX, SENTINEL_NAMES_MAX};
