@@ -79,6 +79,8 @@ const FOUND_BY: &[(Bug, &str)] = &[
         Bug::StalledReadAwaited,
         "grants::a_primary_whose_disk_stalls_during_a_read_sends_the_round_to_the_next_home",
     ),
+    (Bug::CheckSkipped, "grants::only_the_copy_of_a_door_that_is_a_home_saves_the_check"),
+    (Bug::ReadUnsynced, "grants::a_value_that_a_slow_primary_has_not_synced_is_shown_once_another_home_has"),
     (Bug::ListingOfQuorum, "lists::after_a_return_two_stale_homes_do_not_hide_the_keys_of_the_third"),
     (
         Bug::NotRetransmitted,
