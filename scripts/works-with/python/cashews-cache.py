@@ -70,9 +70,9 @@ async def bloom() -> object:
 
 async def client_side() -> object:
     near = Cache()
-    near.setup(sys.argv[1], suppress=False, socket_timeout=30, client_side=True, client_side_prefix="near:")
+    near.setup(sys.argv[1], suppress=False, socket_timeout=30, client_side=True, client_side_prefix="near:", protocol=2)
     await near.init()
-    await near.set("price", 1)
+    await other.set("near:price", 1)
     before = await near.get("price")
     await other.set("near:price", 2)
     async with asyncio.timeout(30):
