@@ -5,7 +5,7 @@
 //! A controller sees only its own shard's latencies. But a node's shards share one disk, so if another shard loads it, this shard's
 //! requests slow down too, and its controller notices.
 //!
-//! Transfers need no slices while the shard is [idle](Admission::is_idle).
+//! Transfers need no slices while the shard is idle.
 //!
 //! Every eighth slice goes to the work that has waited longest, whatever its kind, so urgent work cannot starve the rest.
 

@@ -1,7 +1,7 @@
 //! Counts the reads and writes of this node's clients per partition, and derives how evenly the members are loaded.
 //!
 //! Invariant: a request is counted exactly once, on the node that the client contacted, by the shard that owns the partition. So the counts
-//! of several nodes can be summed. Memory use is two counters per partition regardless of the load, and a few hundred [hot keys](super::hot_keys).
+//! of several nodes can be summed. Memory use is two counters per partition regardless of the load, and a few hundred hot keys.
 
 use super::hot_keys::{self, HotKeys};
 use gramme_core::ring::partition_of;
