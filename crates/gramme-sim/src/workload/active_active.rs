@@ -211,10 +211,11 @@ impl Client {
 
     /// Sends an action to a random member of a region, unless the workload has ended. Returns whether it was applied.
     async fn perform(&mut self, region: usize, action: Action) -> bool {
-        let (commands, options, invoked_ms) = (self.commands(action), self.cluster.options(), self.now_ms());
-        if invoked_ms > options.writes_until_ms() {
+        // A client may wake after the history has been taken for the checks.
+        if self.now_ms() > self.cluster.options().writes_until_ms() {
             return false;
         }
+        let (commands, options, invoked_ms) = (self.commands(action), self.cluster.options(), self.now_ms());
         let host = region + options.region_count() * self.rng.index(options.hosts / options.region_count());
         let result = send(&self.cluster, host, &commands).await;
         let key = &mut self.history.borrow_mut().active_active.keys[self.key];
