@@ -11,8 +11,8 @@ use gramme_sim::harness::regression::Regression;
 use gramme_sim::harness::simulation::Facts;
 use gramme_sim::studies::{balance, placement, plans, scale};
 use runs::{check_determinism, plan_of, replay, run_many, run_one, run_scenarios, shrink_one};
-use serde_json::json;
-use std::path::{Path, PathBuf};
+use serde_json::{Value, json};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// Runs the real node code in a simulated world, seed by seed.
@@ -35,6 +35,20 @@ struct Figure {
     /// Also write the figure to this SVG file
     #[arg(long)]
     out: Option<PathBuf>,
+}
+
+impl Figure {
+    /// Prints the results, and writes the picture if there is a file for it. Returns whether that has succeeded.
+    fn show(&self, json: &Value, table: &str, picture: &str) -> bool {
+        if self.json {
+            println!("{json}");
+        } else {
+            print!("{table}");
+        }
+        let Some(path) = &self.out else { return true };
+        let written = std::fs::write(path, picture);
+        written.inspect_err(|error| eprintln!("{} cannot be written: {error}", path.display())).is_ok()
+    }
 }
 
 #[derive(Subcommand)]
@@ -234,17 +248,12 @@ fn main() -> ExitCode {
         Command::Cost(arguments) => return gramme_sim::studies::cost::run_cli(&arguments),
         Command::Overload(arguments) => return gramme_sim::studies::overload::run_cli(&arguments),
         Command::Counts(arguments) => return gramme_sim::studies::counts::run_cli(&arguments),
-        Command::Placement { runs, figure: Figure { first, json, out } } => {
-            show_placement(&placement::figure(first, runs), json, out.as_deref())
+        Command::Placement { runs, figure } => {
+            show_placement(&placement::figure(figure.first, runs), &figure)
         }
-        Command::Balance { runs, figure: Figure { first, json, out } } => {
-            let day = balance::day(first, runs);
-            if json {
-                println!("{}", balance::as_json(&day));
-            } else {
-                print!("{}", balance::table(&day));
-            }
-            out.is_none_or(|path| draw(&path, &balance::svg(&day)))
+        Command::Balance { runs, figure } => {
+            let day = balance::day(figure.first, runs);
+            figure.show(&balance::as_json(&day), &balance::table(&day), &balance::svg(&day))
         }
         Command::Scale { nodes, figure } => show_scale(&nodes, &figure),
         Command::Plans { nodes, json } => show_plans(nodes, json),
@@ -257,13 +266,8 @@ fn main() -> ExitCode {
 }
 
 /// Prints the points of the figure. Returns whether the results of all strategies agree with the paper.
-fn show_placement(points: &[placement::Point], json: bool, out: Option<&Path>) -> bool {
-    if json {
-        println!("{}", placement::as_json(points));
-    } else {
-        print!("{}", placement::table(points));
-    }
-    if out.is_some_and(|path| !draw(path, &placement::svg(points))) {
+fn show_placement(points: &[placement::Point], figure: &Figure) -> bool {
+    if !figure.show(&placement::as_json(points), &placement::table(points), &placement::svg(points)) {
         return false;
     }
     let off = placement::outliers(points);
@@ -281,14 +285,11 @@ fn show_scale(sizes: &[u16], figure: &Figure) -> bool {
         scale::measure(figure.first, nodes.into()).map_err(|error| eprintln!("{nodes} nodes: {error}"))
     };
     let Ok(points) = sizes.iter().map(measure).collect::<Result<Vec<_>, ()>>() else { return false };
-    if figure.json {
-        println!("{}", scale::report::as_json(&points));
-    } else {
-        print!("{}", scale::report::table(&points));
-    }
+    let (json, table) = (scale::report::as_json(&points), scale::report::table(&points));
+    let is_shown = figure.show(&json, &table, &scale::report::svg(&points));
     let misses = scale::misses(&points);
     misses.iter().for_each(|miss| eprintln!("{miss}"));
-    figure.out.as_ref().is_none_or(|path| draw(path, &scale::report::svg(&points))) && misses.is_empty()
+    is_shown && misses.is_empty()
 }
 
 fn show_plans(members: u16, json: bool) -> bool {
@@ -299,14 +300,6 @@ fn show_plans(members: u16, json: bool) -> bool {
         Err(error) => eprintln!("{error}"),
     }
     timings.is_ok()
-}
-
-fn draw(path: &Path, picture: &str) -> bool {
-    let written = std::fs::write(path, picture);
-    if let Err(error) = &written {
-        eprintln!("{} cannot be written: {error}", path.display());
-    }
-    written.is_ok()
 }
 
 /// An additional checker for the runs of a scenario.

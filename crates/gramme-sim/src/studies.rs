@@ -6,5 +6,6 @@ pub mod counts;
 pub mod overload;
 pub mod placement;
 pub mod plans;
+mod plot;
 pub mod regions;
 pub mod scale;

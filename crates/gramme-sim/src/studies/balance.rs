@@ -5,7 +5,7 @@
 //! requests touch more of the popular keys. The paper gives neither the number of nodes nor the workload. Here the ring is a real layout,
 //! key popularity follows a Zipf distribution, and each request costs 1 at each home of its key.
 
-use crate::studies::placement;
+use crate::studies::{placement, plot};
 use crate::world::rng::Rng;
 use gramme_core::{Key, Layout, PartitionId, ring};
 use serde_json::{Value, json};
@@ -107,41 +107,19 @@ pub fn svg(day: &[Window]) -> String {
     let busiest = day.iter().map(|window| window.requests).max().unwrap_or(1).max(1) as f64;
     let x = |at: usize| LEFT + at as f64 * (WIDTH - LEFT - RIGHT) / (WINDOWS - 1) as f64;
     let y = |part: f64| HEIGHT - BOTTOM - part * (HEIGHT - TOP - BOTTOM);
-    let mut s = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" font-family=\"sans-serif\" font-size=\"13\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n<text x=\"{LEFT}\" y=\"24\" font-size=\"16\">Nodes out of balance while the load rises and falls: {NODES} nodes (the paper, Figure 6)</text>\n"
-    );
+    let title =
+        format!("Nodes out of balance while the load rises and falls: {NODES} nodes (the paper, Figure 6)");
+    let mut s = plot::begin(WIDTH, HEIGHT) + &plot::title(LEFT, &title);
     for fifth in 0..=5 {
-        let (at, label) = (y(f64::from(fifth) / 5.0), fifth * 10);
-        let _ = writeln!(
-            s,
-            "<line x1=\"{LEFT}\" x2=\"{:.1}\" y1=\"{at:.1}\" y2=\"{at:.1}\" stroke=\"#ddd\"/><text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{label} %</text>",
-            WIDTH - RIGHT,
-            LEFT - 8.0,
-            at + 4.0
-        );
+        s += &plot::grid_line(LEFT, WIDTH - RIGHT, y(f64::from(fifth) / 5.0), &format!("{} %", fifth * 10));
     }
     for at in (0..WINDOWS).step_by(8) {
-        let _ = writeln!(
-            s,
-            "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"middle\">{}:00</text>",
-            x(at),
-            HEIGHT - BOTTOM + 20.0,
-            at / 2
-        );
+        s += &plot::label(x(at), HEIGHT - BOTTOM + 20.0, plot::CENTRED, &format!("{}:00", at / 2));
     }
     let mut line = |order: usize, name: &str, colour: &str, height: &dyn Fn(&Window) -> f64| {
-        let points: Vec<String> = day
-            .iter()
-            .enumerate()
-            .map(|(at, window)| format!("{:.1},{:.1}", x(at), y(height(window).min(1.0))))
-            .collect();
-        let _ = writeln!(
-            s,
-            "<polyline points=\"{}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"2\"/>\n<text x=\"{:.1}\" y=\"{:.1}\" fill=\"{colour}\">{name}</text>",
-            points.join(" "),
-            LEFT + 12.0,
-            TOP + 18.0 * (order + 1) as f64
-        );
+        let corners = day.iter().enumerate().map(|(at, window)| (x(at), y(height(window).min(1.0))));
+        s += &plot::curve(corners, colour, 2);
+        s += &plot::label(LEFT + 12.0, TOP + 18.0 * (order + 1) as f64, &format!("fill=\"{colour}\""), name);
     };
     // The axis ends at 50 % of the nodes, so the fraction is doubled.
     line(0, "nodes out of balance", "#c0392b", &|window| 2.0 * window.out_of_balance);

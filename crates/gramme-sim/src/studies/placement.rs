@@ -11,6 +11,7 @@
 //! This module implements strategies 1 to 3 itself, because Gramme has no tokens. For Gramme's own columns it calls `Layout::first` and
 //! `plan`, as a cluster does.
 
+use crate::studies::plot;
 use crate::world::rng::Rng;
 use gramme_core::layout::plan::plan;
 use gramme_core::layout::staged::{Change, Staged};
@@ -250,45 +251,30 @@ pub fn as_json(points: &[Point]) -> Value {
 pub fn svg(points: &[Point]) -> String {
     let x = |at: usize| LEFT + at as f64 * (WIDTH - LEFT - RIGHT) / (METADATA.len() - 1) as f64;
     let y = |efficiency: f64| TOP + (1.0 - efficiency) * (HEIGHT - TOP - BOTTOM) / (1.0 - LOWEST);
-    let mut s = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" font-family=\"sans-serif\" font-size=\"13\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n<text x=\"{LEFT}\" y=\"24\" font-size=\"16\">Load balance by metadata per node: {NODES} nodes, {COPIES} copies (the paper, Figure 8)</text>\n"
-    );
-    for tenth in 4..=10 {
-        let (at, label) = (y(f64::from(tenth) / 10.0), f64::from(tenth) / 10.0);
-        let _ = writeln!(
-            s,
-            "<line x1=\"{LEFT}\" x2=\"{:.1}\" y1=\"{at:.1}\" y2=\"{at:.1}\" stroke=\"#ddd\"/><text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{label:.1}</text>",
-            WIDTH - RIGHT,
-            LEFT - 8.0,
-            at + 4.0
-        );
+    let title =
+        format!("Load balance by metadata per node: {NODES} nodes, {COPIES} copies (the paper, Figure 8)");
+    let mut s = plot::begin(WIDTH, HEIGHT) + &plot::title(LEFT, &title);
+    for efficiency in (4..=10).map(|tenth: u8| f64::from(tenth) / 10.0) {
+        s += &plot::grid_line(LEFT, WIDTH - RIGHT, y(efficiency), &format!("{efficiency:.1}"));
     }
     for (at, point) in points.iter().enumerate() {
-        let _ = writeln!(
-            s,
-            "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"middle\">{}</text>",
-            x(at),
-            HEIGHT - BOTTOM + 20.0,
-            point.metadata
-        );
+        s += &plot::label(x(at), HEIGHT - BOTTOM + 20.0, plot::CENTRED, &point.metadata.to_string());
     }
+    let middle = f64::midpoint(LEFT, WIDTH - RIGHT);
+    s += &plot::label(middle, HEIGHT - 12.0, plot::CENTRED, "metadata at each node: tokens or partitions");
     let _ = writeln!(
         s,
-        "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"middle\">metadata at each node: tokens or partitions</text>\n<text transform=\"translate(18 {:.1}) rotate(-90)\" text-anchor=\"middle\">efficiency: mean load / load of the busiest</text>",
-        f64::midpoint(LEFT, WIDTH - RIGHT),
-        HEIGHT - 12.0,
+        "<text transform=\"translate(18 {:.1}) rotate(-90)\" text-anchor=\"middle\">efficiency: mean load / load of the busiest</text>",
         HEIGHT / 2.0
     );
     let mut line = |order: usize, name: &str, colour: &str, values: Vec<(usize, f64)>| {
-        let path: Vec<String> =
-            values.iter().map(|&(at, value)| format!("{:.1},{:.1}", x(at), y(value))).collect();
         // The line of the first layout is wider, so that it stays visible under the line of the grown one.
         let wide = if order == 3 { 6 } else { 2 };
         let key = HEIGHT - BOTTOM - 120.0 + 20.0 * order as f64;
+        s += &plot::curve(values.iter().map(|&(at, value)| (x(at), y(value))), colour, wide);
         let _ = writeln!(
             s,
-            "<polyline points=\"{}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"{wide}\"/>\n<line x1=\"{:.1}\" x2=\"{:.1}\" y1=\"{key:.1}\" y2=\"{key:.1}\" stroke=\"{colour}\" stroke-width=\"{wide}\"/><text x=\"{:.1}\" y=\"{:.1}\">{name}</text>",
-            path.join(" "),
+            "<line x1=\"{:.1}\" x2=\"{:.1}\" y1=\"{key:.1}\" y2=\"{key:.1}\" stroke=\"{colour}\" stroke-width=\"{wide}\"/><text x=\"{:.1}\" y=\"{:.1}\">{name}</text>",
             WIDTH - RIGHT - 330.0,
             WIDTH - RIGHT - 300.0,
             WIDTH - RIGHT - 292.0,

@@ -1,6 +1,7 @@
 //! Shows the results of the study as a table, as JSON and as a plot.
 
 use super::{COSTS, GROWTH_MAX, Point, SPREAD_S_MAX};
+use crate::studies::plot::{self, label};
 use crate::world::traffic::Traffic;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -61,12 +62,9 @@ pub fn svg(points: &[Point]) -> String {
             series("all nodes read from it", &|point| point.finished_s),
         ],
     };
-    format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {} {HEIGHT}\" font-family=\"sans-serif\" font-size=\"13\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n{}<g transform=\"translate({WIDTH})\">\n{}</g>\n</svg>\n",
-        2.0 * WIDTH,
-        costs.draw(points),
-        times.draw(points)
-    )
+    let (left, right) = (costs.draw(points), times.draw(points));
+    plot::begin(2.0 * WIDTH, HEIGHT)
+        + &format!("{left}<g transform=\"translate({WIDTH})\">\n{right}</g>\n</svg>\n")
 }
 
 struct Panel {
@@ -97,24 +95,16 @@ impl Panel {
         svg += &line(y(self.bound), "stroke=\"#555\" stroke-dasharray=\"5\"");
         svg += &label(RIGHT, y(self.bound) - 5.0, "text-anchor=\"end\" fill=\"#555\"", "target");
         for point in points {
-            svg += &label(x(point), BOTTOM + 18.0, "text-anchor=\"middle\"", &point.nodes.to_string());
+            svg += &label(x(point), BOTTOM + 18.0, plot::CENTRED, &point.nodes.to_string());
         }
         svg += &label(RIGHT, BOTTOM + 36.0, "text-anchor=\"end\"", "nodes");
         for (row, ((name, values), colour)) in self.series.iter().zip(COLOURS).enumerate() {
-            let corner = |(point, &value): (&Point, &f64)| format!("{:.1},{:.1}", x(point), y(value));
-            let corners = points.iter().zip(values).map(corner).collect::<Vec<_>>().join(" ");
-            let _ = writeln!(
-                svg,
-                "<polyline points=\"{corners}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"2\"/>"
-            );
+            let corners = points.iter().zip(values).map(|(point, &value)| (x(point), y(value)));
+            svg += &plot::curve(corners, colour, 2);
             svg += &label(LEFT, BOTTOM + 48.0 + 18.0 * row as f64, &format!("fill=\"{colour}\""), name);
         }
         svg
     }
-}
-
-fn label(x: f64, y: f64, style: &str, text: &str) -> String {
-    format!("<text x=\"{x:.1}\" y=\"{y:.1}\" {style}>{text}</text>\n")
 }
 
 const COLOURS: [&str; 3] = ["#2471a3", "#c0392b", "#1e8449"];
