@@ -22,7 +22,11 @@ pub mod watcher;
 
 use crate::workload::options::RunOptions;
 use crate::world::rng::Rng;
+use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
+
+/// The work of one client.
+pub type Work = LocalBoxFuture<'static, ()>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {

@@ -28,7 +28,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-pub use strict::{STRICT_BUCKET, STRICT_DATABASE, strict_founders};
+pub use strict::{STRICT_BUCKET, strict_founders};
 
 /// The simulated cluster. Clones share its state.
 #[derive(Clone)]

@@ -7,8 +7,8 @@ use crate::workload::admin::AdminCommand;
 use crate::workload::nemesis::{Fault, TimedFault};
 use crate::workload::options::{RunOptions, SHORT_SCRUB_MS};
 use crate::workload::{self, Step, nemesis};
+use crate::world::World;
 use crate::world::log::Trace;
-use crate::world::{World, WorldOptions};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,11 +76,20 @@ impl Plan {
             self.knobs.wall_offset_ms.get(*host).is_some_and(|ms| ms.unsigned_abs() > RIGHT_CLOCK_MS)
         };
         let mut wrong: BTreeSet<usize> = (0..self.knobs.machines()).filter(wrong_at_first).collect();
-        wrong.extend(self.faults.iter().filter_map(|timed| match timed.fault {
+        wrong.extend(self.disturbed_clocks());
+        wrong.len() <= 1 && self.knobs.hosts / self.knobs.region_count() > 2
+    }
+
+    /// Whether no fault makes a clock jump, stop or change its pace.
+    pub(crate) fn has_steady_clocks(&self) -> bool {
+        self.disturbed_clocks().next().is_none()
+    }
+
+    fn disturbed_clocks(&self) -> impl Iterator<Item = usize> {
+        self.faults.iter().filter_map(|timed| match timed.fault {
             Fault::ClockJump { host, .. } | Fault::Pause { host } | Fault::Slew { host, .. } => Some(host),
             _ => None,
-        }));
-        wrong.len() <= 1 && self.knobs.hosts / self.knobs.region_count() > 2
+        })
     }
 
     /// Finds false alarms: a node reports that it has lost data although no disk failed, or that a home has silently lost data although
@@ -151,15 +160,7 @@ impl Plan {
     ) -> Verdict {
         let options = &self.knobs;
         let is_traced = trace != Trace::Off;
-        let world = World::new(WorldOptions {
-            seed: self.seed,
-            schedule: self.schedule,
-            hosts: options.machines(),
-            shards: options.shards,
-            net: options.net.clone(),
-            disk: options.disk.clone(),
-            trace,
-        });
+        let world = options.new_world(self.seed, self.schedule, trace);
         let simulation = Simulation::new(world.clone(), self);
         let ended = simulation.run();
         let mut violations: Vec<Violation> = world

@@ -31,7 +31,6 @@ use crate::workload::options::Healer;
 use crate::workload::queue::queue_key;
 use crate::workload::redis::phases::Phases;
 use crate::workload::{self, LWW};
-use crate::world::executor::Owner;
 use crate::world::{World, host_of, node_id};
 use dumps::dump;
 use gramme_core::gossip::Name;
@@ -194,7 +193,7 @@ impl<'a> Simulation<'a> {
         self.advance(CONNECT_MS);
         self.spawn_settings();
         self.spawn_region_settings();
-        self.spawn_active_active_clients();
+        self.spawn_all(workload::active_active::clients(self.plan, &self.cluster, &self.history));
         self.spawn_clients();
         self.spawn_feed_clients();
         for timed in &self.plan.faults {
@@ -325,9 +324,8 @@ impl<'a> Simulation<'a> {
     }
 
     fn read_as_client(&self, key: usize, attempt: usize) -> bool {
-        let options = &self.plan.knobs;
         let (cluster, keys, history) = (self.cluster.clone(), self.keys.clone(), self.history.clone());
-        let mut reader = Client::new(options.clients, cluster, options, keys, history);
+        let mut reader = Client::new(self.plan.knobs.clients, cluster, keys, history);
         let hosts = self.asker().hosts;
         let host = hosts[(key + attempt + self.plan.seed as usize % hosts.len()) % hosts.len()];
         let read = async move { reader.get(host, key, None, 0, None).await };
@@ -369,7 +367,7 @@ impl<'a> Simulation<'a> {
     }
 
     fn counted(&self, event: &str) -> u64 {
-        self.world.log.borrow().counts().get(event).copied().unwrap_or(0)
+        self.world.log.borrow().count_of(event)
     }
 
     /// Runs the world until this time, and lets the supervisor restart processes meanwhile.

@@ -3,8 +3,8 @@
 
 use crate::harness::cluster::{CallResult, Cluster};
 use crate::workload::options::{HOUR_MS, Healer, RunOptions};
+use crate::world::World;
 use crate::world::log::Trace;
-use crate::world::{World, WorldOptions};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use gramme_core::bucket::{BucketSettings, Mode};
@@ -59,15 +59,7 @@ pub(super) fn start_cluster(adjust: impl FnOnce(&mut RunOptions)) -> (Rc<World>,
     (options.healer, options.audit_ms) = (Healer::Exchange, AUDIT_MS);
     (options.disk.read_waits_permille, options.disk.is_log) = (0, false);
     adjust(&mut options);
-    let world = World::new(WorldOptions {
-        seed: 0,
-        schedule: 0,
-        hosts: options.hosts,
-        shards: 1,
-        net: options.net.clone(),
-        disk: options.disk.clone(),
-        trace: Trace::Off,
-    });
+    let world = options.new_world(0, 0, Trace::Off);
     let cluster = Cluster::new(world.clone(), &options);
     (0..options.hosts).for_each(|host| cluster.start(host));
     world.run_until(SETTLED_NS);
@@ -103,7 +95,7 @@ fn send_request(world: &Rc<World>, cluster: &Cluster, kind: Kind, at: u64) {
 fn call(world: &Rc<World>, cluster: &Cluster, request: Request) {
     let cluster = cluster.clone();
     let call = Call::new(1000, request);
-    let result = world.run_for(SETTLED_NS, async move { cluster.call(0, call, Box::new(|_, _| {})).await });
+    let result = world.run_for(SETTLED_NS, async move { cluster.call(0, call).await });
     let failed =
         !matches!(&result, Some(CallResult::Answered(response)) if !matches!(response, Response::Failed(_)));
     assert!(!failed, "a healthy cluster serves every request: {result:?}");

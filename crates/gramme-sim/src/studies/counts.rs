@@ -109,7 +109,7 @@ async fn send(
     let began = cluster.world().now();
     for number in (client..KEYS).step_by(clients) {
         let call = Call::new(1000, request(command, format!("{prefix}:{number}")));
-        let result = cluster.call(client % cluster.options().hosts, call, Box::new(|_, _| {})).await;
+        let result = cluster.call(client % cluster.options().hosts, call).await;
         let has_succeeded = match &result {
             CallResult::Answered(Response::Ran(ran)) => {
                 matches!(ran.replies[..], [Reply::Ok | Reply::Integer(1)])

@@ -100,7 +100,7 @@ fn start(workload: Workload, bottleneck: Bottleneck) -> Cluster {
         armed::exempt(RandomState::new);
         let (admin, call) =
             (cluster.clone(), Call::new(5000, AdminRequest::MakeStrict("default".to_owned()).into()));
-        world.run_for(5 * SECOND_NS, async move { admin.call(0, call, Box::new(|_, _| {})).await });
+        world.run_for(5 * SECOND_NS, async move { admin.call(0, call).await });
         world.run_until(world.now() + 5 * SECOND_NS);
     }
     match bottleneck {

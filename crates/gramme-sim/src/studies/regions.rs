@@ -6,12 +6,11 @@ mod load;
 #[cfg(test)]
 mod slow_link;
 
-use super::scale::{call, options};
+use super::scale::{call, options, run_call};
 use crate::harness::cluster::Cluster;
 use crate::workload::nemesis::Fault;
 use crate::workload::options::{RegionOptions, RunOptions};
 use crate::world::log::Trace;
-use crate::world::{World, WorldOptions};
 use clap::Args;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_node::request::AdminRequest;
@@ -91,11 +90,11 @@ fn measure(arguments: &RegionArguments) -> Result<Results, String> {
     let both = Setup::start(2, arguments);
     let linked = both.measure(|seconds| seconds == arguments.seconds);
     eprintln!("simulating the network partition");
-    both.on_links_between_regions(|from, to| Fault::Cut { from, to });
+    on_links_between_regions(&both.cluster, |from, to| Fault::Cut { from, to });
     both.load.writes_new_keys.set(true);
     both.run(arguments.cut_seconds);
     both.load.writes_new_keys.set(false);
-    both.on_links_between_regions(|from, to| Fault::Mend { from, to });
+    on_links_between_regions(&both.cluster, |from, to| Fault::Mend { from, to });
     eprintln!("simulating the catch-up");
     let catching_up =
         both.measure(|seconds| seconds > 10 * arguments.cut_seconds || both.load.has_all_arrived());
@@ -113,17 +112,13 @@ struct Setup {
 impl Setup {
     fn start(regions: usize, arguments: &RegionArguments) -> Setup {
         let options = region_options(regions);
-        let (hosts, net, disk) = (options.hosts, options.net.clone(), options.disk.clone());
-        let world =
-            World::new(WorldOptions { seed: 0, schedule: 0, hosts, shards: 1, net, disk, trace: Trace::Off });
+        let world = options.new_world(0, 0, Trace::Off);
         world.add_cores();
         let cluster = Cluster::new(world.clone(), &options);
-        (0..hosts).for_each(|host| cluster.start(host));
+        (0..options.hosts).for_each(|host| cluster.start(host));
         world.run_until(SETTLE_S * SECOND_NS);
         let settings = BucketSettings { mode: Mode::Lww, ..BucketSettings::default_for(BUCKET) };
-        let (admin, request) =
-            (cluster.clone(), AdminRequest::SetBucket(BUCKET.to_string(), settings).into());
-        world.run_for(SECOND_NS, async move { call(&admin, 0, request).await });
+        run_call(&cluster, SECOND_NS, 0, AdminRequest::SetBucket(BUCKET.to_string(), settings).into());
         world.run_until(2 * SETTLE_S * SECOND_NS);
         let setup =
             Setup { load: Load::start(&cluster, arguments.keys, arguments.rate / NODES as u64), cluster };
@@ -158,18 +153,18 @@ impl Setup {
         Phase { seconds, latency, cpu_percent, pulls: pulls() - pulls_before, failed }
     }
 
-    fn on_links_between_regions(&self, fault: impl Fn(usize, usize) -> Fault) {
-        let options = self.cluster.options();
-        for from in 0..options.hosts {
-            let others = (0..options.hosts).filter(|&to| options.region_of(to) != options.region_of(from));
-            others.for_each(|to| self.cluster.inject(fault(from, to)));
-        }
-    }
-
     fn end(&self) -> Result<(), String> {
         let error = self.cluster.world().fatal_error();
         self.cluster.world().end();
         error.map_or(Ok(()), |error| Err(format!("{}: {}", error.rule, error.text)))
+    }
+}
+
+fn on_links_between_regions(cluster: &Cluster, fault: impl Fn(usize, usize) -> Fault) {
+    let options = cluster.options();
+    for from in 0..options.hosts {
+        let others = (0..options.hosts).filter(|&to| options.region_of(to) != options.region_of(from));
+        others.for_each(|to| cluster.inject(fault(from, to)));
     }
 }
 

@@ -6,14 +6,14 @@
 mod load;
 pub mod report;
 
-use crate::harness::cluster::{CallResult, Cluster};
+use crate::harness::cluster::Cluster;
 use crate::workload::options::{HOUR_MS, Healer, RunOptions};
 use crate::world::executor::Owner;
 use crate::world::log::Trace;
+use crate::world::name;
 use crate::world::net::NetProfile;
 use crate::world::timer::Sleep;
 use crate::world::traffic::Traffic;
-use crate::world::{World, WorldOptions, name};
 use gramme_core::layout::size::partitions_for;
 use gramme_core::limits::AUDIT_MS;
 use gramme_core::paxos::Decree;
@@ -97,15 +97,7 @@ pub fn misses(points: &[Point]) -> Vec<String> {
 /// Measures a cluster of this size.
 pub fn measure(seed: u64, nodes: usize) -> Result<Point, String> {
     let options = options(nodes);
-    let world = World::new(WorldOptions {
-        seed,
-        schedule: seed,
-        hosts: options.machines(),
-        shards: options.shards,
-        net: options.net.clone(),
-        disk: options.disk.clone(),
-        trace: Trace::Off,
-    });
+    let world = options.new_world(seed, seed, Trace::Off);
     let point = run(seed, &Cluster::new(world.clone(), &options), nodes);
     let error = world.fatal_error();
     world.end();
@@ -148,10 +140,7 @@ fn run(seed: u64, cluster: &Cluster, nodes: usize) -> Result<Point, String> {
 /// Lets a host join the hosts before it. Returns [`Point::spread_s`] and [`Point::finished_s`].
 fn join(cluster: &Cluster, joining: usize) -> Result<(f64, f64), String> {
     let world = cluster.world();
-    let ask = |request: Request| {
-        let cluster = cluster.clone();
-        world.run_for(CHANGE_NS_MAX, async move { call(&cluster, 0, request).await }).flatten()
-    };
+    let ask = |request: Request| run_call(cluster, CHANGE_NS_MAX, 0, request);
     ask(AdminRequest::Stage(ChangeRequest::Join { node: name(joining), weight: None, zone: None }).into());
     let plan = match ask(AdminRequest::Plan.into()) {
         Some(Response::Planned(planned)) => planned.plan,
@@ -191,10 +180,13 @@ async fn wait_for(cluster: &Cluster, host: usize, is_reached: impl Fn(&RingStatu
 }
 
 pub(super) async fn call(cluster: &Cluster, host: usize, request: Request) -> Option<Response> {
-    match cluster.call(host, Call::new(REQUEST_MS, request), Box::new(|_, _| {})).await {
-        CallResult::Answered(response) => Some(response),
-        CallResult::Unreachable | CallResult::Broken => None,
-    }
+    cluster.call(host, Call::new(REQUEST_MS, request)).await.response()
+}
+
+/// Runs the world until a call has ended, but at most for `limit_ns`.
+pub(super) fn run_call(cluster: &Cluster, limit_ns: u64, host: usize, request: Request) -> Option<Response> {
+    let client = cluster.clone();
+    cluster.world().run_for(limit_ns, async move { call(&client, host, request).await })?
 }
 
 /// How many times the baseline a cost may be.

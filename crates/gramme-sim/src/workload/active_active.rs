@@ -12,21 +12,19 @@ pub use commands::{DataType, Token};
 use crate::check::history::History;
 use crate::harness::cluster::{CallResult, Cluster};
 use crate::harness::run::Plan;
-use crate::workload::LWW;
 use crate::workload::admin::AdminCommand;
 use crate::workload::nemesis::Fault;
+use crate::workload::{LWW, Work};
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
 use commands::TOKENS_MAX;
-use futures_util::future::{Either, LocalBoxFuture, select};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Key, Outcome};
 use gramme_node::request::{Call, Request, Response};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, Run};
 use std::cell::RefCell;
-use std::pin::pin;
 use std::rc::Rc;
 
 #[derive(Debug, Default)]
@@ -90,11 +88,7 @@ impl KeyHistory {
 }
 
 /// Returns the work of each client of a run.
-pub fn clients(
-    plan: &Plan,
-    cluster: &Cluster,
-    history: &Rc<RefCell<History>>,
-) -> Vec<LocalBoxFuture<'static, ()>> {
+pub fn clients(plan: &Plan, cluster: &Cluster, history: &Rc<RefCell<History>>) -> Vec<Work> {
     let Some(regions) = plan.knobs.regions.filter(|regions| regions.is_active_active) else {
         return Vec::new();
     };
@@ -105,11 +99,9 @@ pub fn clients(
     history.borrow_mut().active_active.parked_from_ms =
         parked_ms.map(|at_ms| first_ms(|fault| matches!(fault, Fault::Cut { .. })).unwrap_or(at_ms));
     // Timestamps order the changes of a TTL, so its rules assume correct clocks.
-    let has_right_clocks =
-        first_ms(|fault| matches!(fault, Fault::ClockJump { .. } | Fault::Pause { .. } | Fault::Slew { .. }))
-            .is_none();
+    let has_right_clocks = plan.has_steady_clocks();
     let mut rng = Rng::stream(plan.seed, "active-active", 0);
-    let mut work: Vec<LocalBoxFuture<'static, ()>> = Vec::new();
+    let mut work: Vec<Work> = Vec::new();
     for data_type in DataType::ALL {
         let new_key = |usage: &str| {
             let (keys, name) =
@@ -278,18 +270,15 @@ async fn send(cluster: &Cluster, host: usize, lines: &[String]) -> Result<Vec<Re
         |line: &String| Command::new(0, line.split(' ').map(|word| Bytes::from(word.to_owned())).collect());
     let commands = lines.iter().map(parse).collect();
     let run = if lines.len() == 1 { Run::pipeline(commands) } else { Run::multi(commands, Vec::new()) };
-    let timeout = pin!(Sleep::span(cluster.world().clone(), TIMEOUT_MS * 1_000_000));
-    let result = match select(pin!(submit(cluster, host, run)), timeout).await {
-        Either::Left((result, _)) => result,
-        Either::Right(_) => Err(Outcome::MaybeApplied),
-    };
+    let submitted = cluster.world().within(TIMEOUT_MS, submit(cluster, host, run)).await;
+    let result = submitted.unwrap_or(Err(Outcome::MaybeApplied));
     cluster.world().note("redis", host as u64, 0, || format!("at host {host}: {lines:?}: {result:?}"));
     result
 }
 
 /// Does what the Redis door does with a run: submits it, and waits for other regions if its database requires that.
 async fn submit(cluster: &Cluster, host: usize, run: Run) -> Result<Vec<Reply>, Outcome> {
-    let call = |request| cluster.call(host, Call::new(REQUEST_MS, request), Box::new(|_, _| {}));
+    let call = |request| cluster.call(host, Call::new(REQUEST_MS, request));
     let ran = match call(Request::Run(Box::new(run))).await {
         CallResult::Answered(Response::Ran(ran)) => *ran,
         CallResult::Answered(Response::Failed(failure)) => return Err(failure.outcome),

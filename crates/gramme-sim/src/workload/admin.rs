@@ -6,7 +6,7 @@
 //!
 //! The administrators do not check whether a command makes sense. Nodes must decline what cannot be done.
 
-use crate::harness::cluster::{CallResult, Cluster, STRICT_BUCKET, region_name};
+use crate::harness::cluster::{Cluster, STRICT_BUCKET, region_name};
 use crate::workload::nemesis::{BEGIN_MS, Fault, TimedFault};
 use crate::workload::options::RunOptions;
 use crate::world::name;
@@ -202,10 +202,7 @@ async fn attempt(cluster: &Cluster, host: usize, command: AdminCommand) -> Comma
 }
 
 async fn call(cluster: &Cluster, host: usize, request: Request) -> Option<Response> {
-    match cluster.call(host, Call::new(1_000, request), Box::new(|_, _| {})).await {
-        CallResult::Answered(response) => Some(response),
-        CallResult::Unreachable | CallResult::Broken => None,
-    }
+    cluster.call(host, Call::new(1_000, request)).await.response()
 }
 
 /// Generates the admin commands, and picks the host that is destroyed, for a run in which the ring changes.

@@ -2,12 +2,11 @@
 //! [`crate::check::cache`] checks what they record.
 
 use crate::harness::cluster::{CallResult, Cluster};
-use crate::workload::options::RunOptions;
+use crate::workload::Work;
 use crate::world::memory::CACHE_BUCKETS;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
-use futures_util::future::{Either, LocalBoxFuture, select};
 use gramme_core::bucket::{BucketSettings, Evict, Mode};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Content, Key, Outcome, RequestId};
@@ -18,7 +17,6 @@ use gramme_wire::{Put, Reason};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::rc::Rc;
 
 /// The caches of one run, and their clients.
@@ -106,12 +104,8 @@ impl CacheOptions {
 }
 
 /// Returns the work of each client of a run.
-pub fn clients(
-    seed: u64,
-    options: &RunOptions,
-    cluster: &Cluster,
-    history: &Rc<RefCell<CacheHistory>>,
-) -> Vec<LocalBoxFuture<'static, ()>> {
+pub fn clients(seed: u64, cluster: &Cluster, history: &Rc<RefCell<CacheHistory>>) -> Vec<Work> {
+    let options = cluster.options();
     let Some(cache) = &options.cache else { return Vec::new() };
     history.borrow_mut().is_healthy = cache.is_healthy;
     history.borrow_mut().has_majority = cache.has_majority;
@@ -247,16 +241,13 @@ impl CacheClient {
 
     /// Sends a request to a random host.
     async fn call(&mut self, request: Request) -> Result<Response, Access> {
-        let (host, world) = (self.rng.pick(&self.hosts), self.cluster.world().clone());
-        let called = pin!(self.cluster.call(host, Call::new(REQUEST_MS, request), Box::new(|_, _| {})));
-        match select(called, pin!(Sleep::span(world, TIMEOUT_MS * 1_000_000))).await {
-            Either::Left((CallResult::Answered(Response::Failed(failure)), _)) => {
+        let called = self.cluster.call(self.rng.pick(&self.hosts), Call::new(REQUEST_MS, request));
+        match self.cluster.world().within(TIMEOUT_MS, called).await {
+            Some(CallResult::Answered(Response::Failed(failure))) => {
                 Err(Access::Failed(failure.outcome, failure.reason))
             }
-            Either::Left((CallResult::Answered(response), _)) => Ok(response),
-            Either::Left((CallResult::Unreachable, _)) => {
-                Err(Access::Failed(Outcome::NotApplied, Reason::Unavailable))
-            }
+            Some(CallResult::Answered(response)) => Ok(response),
+            Some(CallResult::Unreachable) => Err(Access::Failed(Outcome::NotApplied, Reason::Unavailable)),
             _ => Err(Access::Failed(Outcome::MaybeApplied, Reason::Unavailable)),
         }
     }

@@ -8,7 +8,6 @@ use crate::workload::{Action, ContextSource, Expected, LWW, Step};
 use crate::world::node_id;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
-use futures_util::future::{Either, select};
 use gramme_core::bucket::Level;
 use gramme_core::record::Content;
 use gramme_core::{Clock, Context, Key, Outcome, RequestId, ring};
@@ -16,13 +15,11 @@ use gramme_node::request::{Call, Get, Got, ListPage, Request, Response};
 use gramme_wire::{Done, Expect, Put};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::rc::Rc;
 
 pub struct Client {
     number: usize,
     cluster: Cluster,
-    options: RunOptions,
     keys: Rc<Vec<Key>>,
     history: Rc<RefCell<History>>,
     known: BTreeMap<usize, KeyState>,
@@ -53,37 +50,23 @@ struct WriteOptions {
     buffered: bool,
 }
 
-/// The result of an attempt, as the client sees it.
-pub(crate) enum AttemptResult {
-    Answered(Response),
-    Unreachable,
-    /// The attempt timed out, or its connection broke.
-    Unknown,
-}
-
 impl Client {
     /// Returns a client that has read and written nothing yet.
-    pub fn new(
-        number: usize,
-        cluster: Cluster,
-        options: &RunOptions,
-        keys: Rc<Vec<Key>>,
-        history: Rc<RefCell<History>>,
-    ) -> Client {
-        Client { number, cluster, options: options.clone(), keys, history, known: BTreeMap::new(), writes: 0 }
+    pub fn new(number: usize, cluster: Cluster, keys: Rc<Vec<Key>>, history: Rc<RefCell<History>>) -> Client {
+        Client { number, cluster, keys, history, known: BTreeMap::new(), writes: 0 }
     }
 
     /// Takes the steps, one after the other.
     pub async fn run(mut self, steps: Vec<Step>) {
         for step in steps {
             let overdue = step.at_ms + 1..=self.cluster.world().now() / 1_000_000;
-            if self.options.catch_up_ms.iter().any(|at_ms| overdue.contains(at_ms)) {
+            if self.options().catch_up_ms.iter().any(|at_ms| overdue.contains(at_ms)) {
                 continue;
             }
             Sleep::until(self.cluster.world().clone(), step.at_ms * 1_000_000).await;
             match step.action {
                 Action::Get { r, pr } => {
-                    self.get(step.host, step.key, self.level(r, self.options.r), pr, None).await;
+                    self.get(step.host, step.key, self.level(r, self.options().r), pr, None).await;
                 }
                 Action::SessionGet => {
                     let min = self.known.get(&step.key).map(|state| state.context.clone());
@@ -91,7 +74,7 @@ impl Client {
                 }
                 Action::Put { with, w, pw, ttl_ms, expect, buffered } => {
                     let state = self.context(step, with).await;
-                    let w = self.level(w, self.options.w);
+                    let w = self.level(w, self.options().w);
                     let write_options = WriteOptions { ttl_ms: Some(ttl_ms), w, pw, expect, buffered };
                     self.put(step.host, step.key, state, write_options).await;
                 }
@@ -106,7 +89,7 @@ impl Client {
 
     async fn context(&mut self, step: Step, with: ContextSource) -> Option<KeyState> {
         if with == ContextSource::Fresh {
-            self.get(step.host, step.key, self.level(0, self.options.r), 0, None).await?;
+            self.get(step.host, step.key, self.level(0, self.options().r), 0, None).await?;
         }
         if with == ContextSource::Nothing { None } else { self.known.get(&step.key).cloned() }
     }
@@ -123,10 +106,11 @@ impl Client {
         let invoked = self.now();
         let full_key = self.keys[key].clone();
         let get = Get { key: full_key.clone(), r, pr, min: min.clone(), explain: false };
-        let shard = ring::partition_of(&full_key, self.options.partitions).0 as usize % self.options.shards;
-        let boots = || (0..self.options.machines()).map(|host| self.cluster.world().boot_of(host));
+        let shard =
+            ring::partition_of(&full_key, self.options().partitions).0 as usize % self.options().shards;
+        let boots = || (0..self.options().machines()).map(|host| self.cluster.world().boot_of(host));
         let before: Vec<Option<u32>> = boots().collect();
-        let (answered, found) = match self.call_one(host, Request::Get(get)).await {
+        let (answered, found) = match self.call(host, Request::Get(get)).await {
             Some((host, Response::Got(got))) => (Some(host), Some(*got)),
             _ => (None, None),
         };
@@ -134,7 +118,7 @@ impl Client {
         let coordinator = answered.zip(boot).map(|(host, boot)| (node_id(host), boot, shard));
         let before = if let Some(got) = &found {
             let live = got.record.siblings().iter().map(|s| s.request).collect();
-            let tag = Some(got.etag(self.options.first_level()));
+            let tag = Some(got.etag(self.options().first_level()));
             let state = KeyState { context: got.context.clone(), shown: got.record.clock.clone(), live, tag };
             self.known.insert(key, state)
         } else {
@@ -243,7 +227,7 @@ impl Client {
     /// more node.
     async fn attempts(&self, host: usize, mut put: Put, at: usize) -> Option<Box<Done>> {
         for nth in 0..ATTEMPTS_MAX {
-            let host = (host + nth) % self.options.machines();
+            let host = (host + nth) % self.options().machines();
             let number = self.attempt_begins(at, host);
             let history = self.history.clone();
             let world = self.cluster.world().clone();
@@ -260,8 +244,8 @@ impl Client {
                     _ => (None, None),
                 };
             });
-            match self.attempt(host, Request::Put(Box::new(put.clone())), on_response).await {
-                AttemptResult::Answered(Response::Done(done)) => {
+            match attempt(&self.cluster, host, Request::Put(Box::new(put.clone())), on_response).await {
+                CallResult::Answered(Response::Done(done)) => {
                     let response = PutResponse {
                         dot: done.dot,
                         clock: done.context.clock.clone(),
@@ -272,16 +256,16 @@ impl Client {
                     (history.puts[at].outcome, history.puts[at].done) = (Outcome::Applied, Some(response));
                     return Some(done);
                 }
-                AttemptResult::Answered(Response::Failed(failure)) => {
+                CallResult::Answered(Response::Failed(failure)) => {
                     self.record_outcome(at, failure.outcome);
                     if !failure.reason.retryable() {
                         return None;
                     }
                 }
-                AttemptResult::Answered(_) | AttemptResult::Unknown => {
+                CallResult::Answered(_) | CallResult::Broken => {
                     self.record_outcome(at, Outcome::MaybeApplied)
                 }
-                AttemptResult::Unreachable => {
+                CallResult::Unreachable => {
                     let ended = Some(self.now());
                     let attempt = &mut self.history.borrow_mut().puts[at].attempts[number];
                     (attempt.outcome, attempt.ended) = (Some(Outcome::NotApplied), ended);
@@ -317,16 +301,16 @@ impl Client {
         let mut after = None;
         for _ in 0..PAGES_MAX {
             let page = ListPage {
-                partition: ring::partition_of(key, self.options.partitions),
+                partition: ring::partition_of(key, self.options().partitions),
                 bucket: key.bucket().to_string(),
                 prefix: Bytes::from_static(b"key-"),
                 after: after.clone(),
                 keys_max,
                 values,
-                r: self.level(0, self.options.r),
+                r: self.level(0, self.options().r),
             };
             let listed = match self.call(host, Request::List(page)).await {
-                Some(Response::Listed(listed)) => Some(listed),
+                Some((_, Response::Listed(listed))) => Some(listed),
                 _ => None,
             };
             let next = listed.as_ref().and_then(|listed| listed.next_after.clone());
@@ -344,26 +328,17 @@ impl Client {
         }
     }
 
-    /// Sends a read to one node, and to one more if the first attempt fails.
-    async fn call(&self, host: usize, request: Request) -> Option<Response> {
-        self.call_one(host, request).await.map(|(_, response)| response)
-    }
-
-    /// Like `call`, but also returns the host that responded.
-    async fn call_one(&self, host: usize, request: Request) -> Option<(usize, Response)> {
+    /// Sends a read to one node, and to one more if the first attempt fails. Also returns the host that responded.
+    async fn call(&self, host: usize, request: Request) -> Option<(usize, Response)> {
         for nth in 0..ATTEMPTS_MAX {
-            let host = (host + nth) % self.options.machines();
-            match self.attempt(host, request.clone(), Box::new(|_, _| {})).await {
-                AttemptResult::Answered(Response::Failed(failure)) if failure.reason.retryable() => {}
-                AttemptResult::Answered(response) => return Some((host, response)),
-                AttemptResult::Unreachable | AttemptResult::Unknown => {}
+            let host = (host + nth) % self.options().machines();
+            match response_to(&self.cluster, host, request.clone()).await {
+                Some(Response::Failed(failure)) if failure.reason.retryable() => {}
+                Some(response) => return Some((host, response)),
+                None => {}
             }
         }
         None
-    }
-
-    async fn attempt(&self, host: usize, request: Request, on_response: OnResponse) -> AttemptResult {
-        attempt(&self.cluster, &self.options, host, request, on_response).await
     }
 
     /// Returns a value that nobody else writes, with a varying length.
@@ -377,40 +352,35 @@ impl Client {
         level(own).or(level(default))
     }
 
+    fn options(&self) -> &RunOptions {
+        self.cluster.options()
+    }
+
     fn now(&self) -> u64 {
         self.cluster.world().now()
     }
 }
 
-/// Sends a request to one node, and waits for the run's attempt timeout.
-pub(crate) async fn attempt(
-    cluster: &Cluster,
-    options: &RunOptions,
-    host: usize,
-    request: Request,
-    on_response: OnResponse,
-) -> AttemptResult {
+/// Sends a request to one node. After the run's attempt timeout, the connection counts as broken.
+async fn attempt(cluster: &Cluster, host: usize, request: Request, on_response: OnResponse) -> CallResult {
+    let options = cluster.options();
     let regions = options.regions.filter(|regions| regions.are_writes_confirmed).map(|_| 1);
-    let call =
-        pin!(cluster.call(host, Call { regions, ..Call::new(options.request_ms, request) }, on_response));
-    let timeout = pin!(Sleep::span(cluster.world().clone(), options.attempt_ms * 1_000_000));
-    match select(call, timeout).await {
-        Either::Left((CallResult::Answered(response), _)) => AttemptResult::Answered(response),
-        Either::Left((CallResult::Unreachable, _)) => AttemptResult::Unreachable,
-        Either::Left((CallResult::Broken, _)) | Either::Right(_) => AttemptResult::Unknown,
-    }
+    let call = Call { regions, ..Call::new(options.request_ms, request) };
+    let called = cluster.call_observed(host, cluster.shard_of(&call), call, on_response);
+    cluster.world().within(options.attempt_ms, called).await.unwrap_or(CallResult::Broken)
 }
 
 /// Like [`attempt`], for a client that needs only the response, if there is one.
-pub(crate) async fn response_to(
-    cluster: &Cluster,
-    options: &RunOptions,
-    host: usize,
-    request: Request,
-) -> Option<Response> {
-    match attempt(cluster, options, host, request, Box::new(|_, _| {})).await {
-        AttemptResult::Answered(response) => Some(response),
-        AttemptResult::Unreachable | AttemptResult::Unknown => None,
+pub(crate) async fn response_to(cluster: &Cluster, host: usize, request: Request) -> Option<Response> {
+    attempt(cluster, host, request, Box::new(|_, _| {})).await.response()
+}
+
+/// Returns what a client can conclude from the response to a put, or from the lack of one.
+pub(crate) fn outcome_of(response: Option<&Response>) -> Outcome {
+    match response {
+        Some(Response::Done(_)) => Outcome::Applied,
+        Some(Response::Failed(failure)) => failure.outcome,
+        _ => Outcome::MaybeApplied,
     }
 }
 

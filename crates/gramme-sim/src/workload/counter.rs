@@ -4,9 +4,8 @@
 
 use crate::check::history::{Addition, History};
 use crate::harness::cluster::Cluster;
-use crate::workload::LWW;
-use crate::workload::client::{level, response_to};
-use crate::workload::options::RunOptions;
+use crate::workload::client::{level, outcome_of, response_to};
+use crate::workload::{LWW, Work};
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use gramme_core::record::Content;
@@ -16,9 +15,8 @@ use gramme_wire::{Op, Put};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-pub struct CounterClient {
+struct CounterClient {
     cluster: Cluster,
-    options: RunOptions,
     history: Rc<RefCell<History>>,
     rng: Rng,
     last_request: u128,
@@ -29,26 +27,26 @@ pub fn counter_key() -> Key {
     Key::new(LWW, b"counter").expect("a valid key")
 }
 
-impl CounterClient {
-    pub fn new(
-        number: usize,
-        seed: u64,
-        cluster: Cluster,
-        options: &RunOptions,
-        history: Rc<RefCell<History>>,
-    ) -> CounterClient {
-        let (rng, last_request) =
-            (Rng::stream(seed, "counter", number as u64), (FIRST_CLIENT + number as u128) << 64);
-        CounterClient { cluster, options: options.clone(), history, rng, last_request }
-    }
+/// Returns the work of each client of a run.
+pub fn clients(seed: u64, cluster: &Cluster, history: &Rc<RefCell<History>>) -> Vec<Work> {
+    let client = |number: usize| CounterClient {
+        cluster: cluster.clone(),
+        history: history.clone(),
+        rng: Rng::stream(seed, "counter", number as u64),
+        last_request: (FIRST_CLIENT + number as u128) << 64,
+    };
+    (0..cluster.options().counter_clients).map(|number| Box::pin(client(number).run()) as _).collect()
+}
 
+impl CounterClient {
     /// Changes the counter until the workload ends.
-    pub async fn run(mut self) {
+    async fn run(mut self) {
+        let until_ms = self.cluster.options().writes_until_ms();
         loop {
             // Pace the additions so that they are spread over the whole run.
-            let think_ns = self.rng.below(self.options.writes_until_ms() / ADDITIONS_MAX as u64) * 1_000_000;
+            let think_ns = self.rng.below(until_ms / ADDITIONS_MAX as u64) * 1_000_000;
             Sleep::span(self.cluster.world().clone(), think_ns).await;
-            if self.cluster.world().now() > self.options.writes_until_ms() * 1_000_000 {
+            if self.cluster.world().now() > until_ms * 1_000_000 {
                 return;
             }
             if self.rng.chance(250) { self.add().await } else { self.persist().await }
@@ -61,7 +59,7 @@ impl CounterClient {
             return;
         }
         let (by, invoked) = (1 << (2 * at), self.cluster.world().now());
-        let named = self.options.counter_named && self.rng.chance(500);
+        let named = self.cluster.options().counter_named && self.rng.chance(500);
         let attempts = if named { 2 } else { 1 };
         self.history.borrow_mut().additions.push(Addition {
             by,
@@ -73,11 +71,7 @@ impl CounterClient {
         let mut outcome = Outcome::NotApplied;
         // Send the second attempt even after a success, as if the reply had been lost.
         for _ in 0..attempts {
-            let result = match self.send(Request::Put(Box::new(put.clone()))).await {
-                Some(Response::Done(_)) => Outcome::Applied,
-                Some(Response::Failed(failure)) => failure.outcome,
-                _ => Outcome::MaybeApplied,
-            };
+            let result = outcome_of(self.send(Request::Put(Box::new(put.clone()))).await.as_ref());
             if (outcome, result) == (Outcome::Applied, Outcome::Applied) {
                 self.cluster.world().log.borrow_mut().count("addition repeated");
             }
@@ -89,7 +83,7 @@ impl CounterClient {
 
     /// Reads the counter at one node, and removes its TTL at a random node, whose copy may be stale.
     async fn persist(&mut self) {
-        let get = Get { r: level(self.options.r), ..Get::new(counter_key()) };
+        let get = Get { r: level(self.cluster.options().r), ..Get::new(counter_key()) };
         let Some(Response::Got(mut got)) = self.send(Request::Get(get)).await else { return };
         got.record.resolve(got.now_ms);
         let Some(last) = got.record.last_written() else { return };
@@ -103,11 +97,12 @@ impl CounterClient {
 
     fn put(&mut self, op: Op) -> Put {
         self.last_request += 1;
-        Put { w: level(self.options.w), ..Put::with_op(counter_key(), op, RequestId(self.last_request)) }
+        let w = level(self.cluster.options().w);
+        Put { w, ..Put::with_op(counter_key(), op, RequestId(self.last_request)) }
     }
 
     async fn send(&mut self, request: Request) -> Option<Response> {
-        response_to(&self.cluster, &self.options, self.rng.index(self.options.machines()), request).await
+        response_to(&self.cluster, self.rng.index(self.cluster.options().machines()), request).await
     }
 }
 

@@ -1,11 +1,11 @@
 //! A consumer that mirrors buckets from their change feeds, and a client that puts and deletes keys for it. The consumer moves from node to
 //! node, stays away, and crashes back to the cursors that it has saved.
 
-use crate::harness::cluster::{CallResult, Cluster};
+use crate::harness::cluster::Cluster;
+use crate::workload::Work;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
-use futures_util::future::{Either, LocalBoxFuture, select};
 use gramme_core::bucket::BucketSettings;
 use gramme_core::feed::{Cursor, FeedId, Position};
 use gramme_core::{Content, Key, PartitionId, Record, RegionId, RequestId};
@@ -15,7 +15,6 @@ use gramme_wire::{Put, Reason};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::rc::Rc;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,7 +91,7 @@ pub struct FeedClient {
 }
 
 impl FeedClient {
-    pub fn tasks(&self, seed: u64, mirrors: &Mirrors, until_ms: u64) -> Vec<LocalBoxFuture<'static, ()>> {
+    pub fn tasks(&self, seed: u64, mirrors: &Mirrors, until_ms: u64) -> Vec<Work> {
         let consumer = |(number, mirror): (usize, &Rc<RefCell<Mirror>>)| {
             Box::pin(self.clone().consume(mirror.clone(), Rng::stream(seed, "feed", number as u64), until_ms))
                 as _
@@ -205,11 +204,7 @@ impl FeedClient {
     }
 
     async fn call(&self, host: usize, call: Call) -> Option<Response> {
-        let timeout = pin!(self.pause(call.timeout_ms + 500));
-        match select(pin!(self.cluster.call(host, call, Box::new(|_, _| {}))), timeout).await {
-            Either::Left((CallResult::Answered(response), _)) => Some(response),
-            _ => None,
-        }
+        self.cluster.world().within(call.timeout_ms + 500, self.cluster.call(host, call)).await?.response()
     }
 
     async fn pause(&self, ms: u64) {

@@ -4,9 +4,8 @@
 
 use crate::check::history::{FieldsOp, History};
 use crate::harness::cluster::Cluster;
-use crate::workload::LWW;
-use crate::workload::client::{level, response_to};
-use crate::workload::options::RunOptions;
+use crate::workload::client::{level, outcome_of, response_to};
+use crate::workload::{LWW, Work};
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
@@ -17,10 +16,9 @@ use gramme_wire::{Expect, Op, Put};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-pub struct FieldsClient {
+struct FieldsClient {
     number: usize,
     cluster: Cluster,
-    options: RunOptions,
     history: Rc<RefCell<History>>,
     rng: Rng,
     writes: u32,
@@ -47,27 +45,29 @@ pub fn sum_of(client: usize) -> Bytes {
     format!("sum {client}").into()
 }
 
-impl FieldsClient {
-    pub fn new(
-        number: usize,
-        seed: u64,
-        cluster: Cluster,
-        options: &RunOptions,
-        history: Rc<RefCell<History>>,
-    ) -> FieldsClient {
-        let rng = Rng::stream(seed, "fields", number as u64);
-        FieldsClient { number, cluster, options: options.clone(), history, rng, writes: 0, sums: 0 }
-    }
+/// Returns the work of each client of a run.
+pub fn clients(seed: u64, cluster: &Cluster, history: &Rc<RefCell<History>>) -> Vec<Work> {
+    let client = |number: usize| FieldsClient {
+        number,
+        cluster: cluster.clone(),
+        history: history.clone(),
+        rng: Rng::stream(seed, "fields", number as u64),
+        writes: 0,
+        sums: 0,
+    };
+    (0..cluster.options().fields_clients).map(|number| Box::pin(client(number).run()) as _).collect()
+}
 
+impl FieldsClient {
     /// Changes the hash until the workload ends.
-    pub async fn run(mut self) {
+    async fn run(mut self) {
         loop {
-            let think_ns = self.rng.spread(2 * self.options.think_ms) * 1_000_000;
+            let think_ns = self.rng.spread(2 * self.cluster.options().think_ms) * 1_000_000;
             Sleep::span(self.cluster.world().clone(), think_ns).await;
-            if self.cluster.world().now() > self.options.writes_until_ms() * 1_000_000 {
+            if self.cluster.world().now() > self.cluster.options().writes_until_ms() * 1_000_000 {
                 return;
             }
-            let host = self.rng.index(self.options.machines());
+            let host = self.rng.index(self.cluster.options().machines());
             match self.rng.below(10) {
                 0..=6 => self.set(host).await,
                 7 => self.remove(host).await,
@@ -78,7 +78,7 @@ impl FieldsClient {
     }
 
     fn kind(&self) -> Kind {
-        Kind::ALL[self.options.fields_kind % 4]
+        Kind::ALL[self.cluster.options().fields_kind % 4]
     }
 
     async fn set(&mut self, host: usize) {
@@ -97,11 +97,13 @@ impl FieldsClient {
 
     /// Reads the hash, and removes one field that it has, or sometimes all.
     async fn remove(&mut self, host: usize) {
-        let get = Get { r: level(self.options.r), ..Get::new(hash()) };
-        let Some(Response::Got(got)) = self.attempt(host, Request::Get(get)).await else { return };
+        let get = Get { r: level(self.cluster.options().r), ..Get::new(hash()) };
+        let Some(Response::Got(got)) = response_to(&self.cluster, host, Request::Get(get)).await else {
+            return;
+        };
         let Some(fields) = visible(&got.record, 0) else { return };
         let gone = |name: &Bytes| Edit { name: name.clone(), to: EditOp::Remove };
-        let choice = if self.options.fields_cleared { self.rng.below(8) } else { 7 };
+        let choice = if self.cluster.options().fields_cleared { self.rng.below(8) } else { 7 };
         if choice == 0 {
             let set = fields.names().filter(|name| !name.starts_with(b"sum"));
             return self.change(host, set.map(gone).collect(), Precondition::All(got.context)).await;
@@ -136,7 +138,7 @@ impl FieldsClient {
         self.writes += 1;
         let request = RequestId(((FIRST + self.number as u128) << 64) | u128::from(self.writes));
         let attempts = if list.iter().any(|edit| matches!(edit.to, EditOp::Sum(_))) { 1 } else { 2 };
-        let (clears, w) = (matches!(precondition, Precondition::All(_)), level(self.options.w));
+        let (clears, w) = (matches!(precondition, Precondition::All(_)), level(self.cluster.options().w));
         let op = match clears {
             true => Op::Delete { collection: Some(self.kind()) },
             false => Op::edit(Edits { kind: self.kind(), clears: false, list: list.clone() }),
@@ -160,35 +162,24 @@ impl FieldsClient {
         };
         let at = self.history.borrow().fields.len();
         self.history.borrow_mut().fields.push(op);
+        let options = self.cluster.options();
+        let request_ns = options.stretched_ms(options.request_ms) * 1_000_000;
         for nth in 0..attempts {
-            let host = (host + nth) % self.options.machines();
-            let response = self.attempt(host, Request::Put(Box::new(put.clone()))).await;
+            let host = (host + nth) % options.machines();
+            let response = response_to(&self.cluster, host, Request::Put(Box::new(put.clone()))).await;
             let is_forwarded_twice = matches!(&response, Some(Response::Done(done)) if self.cluster.world().has_other_coordinator(request, done.coordinator));
-            let outcome = match response {
-                Some(Response::Done(_)) => Outcome::Applied,
-                Some(Response::Failed(failure)) => failure.outcome,
-                _ => Outcome::MaybeApplied,
-            };
+            let outcome = outcome_of(response.as_ref());
             let op = &mut self.history.borrow_mut().fields[at];
             op.returned = self.cluster.world().now();
             op.is_single &= nth == 0 && !is_forwarded_twice;
-            let late = if op.is_single && outcome == Outcome::Applied {
-                0
-            } else {
-                2 * self.options.stretched_ms(self.options.request_ms) * 1_000_000
-            };
+            let late = if op.is_single && outcome == Outcome::Applied { 0 } else { 2 * request_ns };
             op.clears_until = clears.then_some(op.returned + late);
-            let known = &mut op.outcome;
-            *known = if outcome == Outcome::Applied { outcome } else { outcome.max(*known) };
-            put.retry = *known == Outcome::MaybeApplied;
+            op.outcome = op.outcome.max(outcome);
+            put.retry = op.outcome == Outcome::MaybeApplied;
             if outcome == Outcome::Applied {
                 return;
             }
         }
-    }
-
-    async fn attempt(&self, host: usize, request: Request) -> Option<Response> {
-        response_to(&self.cluster, &self.options, host, request).await
     }
 }
 

@@ -3,11 +3,12 @@
 
 use crate::check::history::History;
 use crate::harness::cluster::{CallResult, Cluster};
+use crate::workload::Work;
 use crate::workload::cache::parse_version;
+use crate::workload::client::outcome_of;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Mode};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::ring::partition_of;
@@ -90,11 +91,7 @@ pub fn numbers_in(key: &Key, record: &Record) -> BTreeSet<u64> {
 }
 
 /// Returns the work of each client of a run.
-pub fn clients(
-    seed: u64,
-    cluster: &Cluster,
-    history: &Rc<RefCell<History>>,
-) -> Vec<LocalBoxFuture<'static, ()>> {
+pub fn clients(seed: u64, cluster: &Cluster, history: &Rc<RefCell<History>>) -> Vec<Work> {
     let Some(options) = cluster.options().flush else { return Vec::new() };
     let client = |number: u64| FlushClient {
         options,
@@ -207,22 +204,16 @@ impl FlushClient {
 
     async fn add_sibling(&mut self, key: Key) {
         let (began, put) = (self.now(), self.put(key.clone(), as_value));
-        let (request, mut is_retried) = (put.request, true);
-        let outcome = match self.call(Request::Put(Box::new(put))).await {
+        let (request, number) = (put.request, self.last_number);
+        let response = self.call(Request::Put(Box::new(put))).await;
+        let is_retried = match &response {
             Some(Response::Done(done)) => {
-                is_retried = self.cluster.world().has_other_coordinator(request, done.coordinator);
-                Outcome::Applied
+                self.cluster.world().has_other_coordinator(request, done.coordinator)
             }
-            Some(Response::Failed(failure)) => failure.outcome,
-            _ => Outcome::MaybeApplied,
+            _ => true,
         };
-        self.record_write(Write {
-            key,
-            number: self.last_number,
-            outcome,
-            is_retried,
-            span: began..self.now(),
-        });
+        let outcome = outcome_of(response.as_ref());
+        self.record_write(Write { key, number, outcome, is_retried, span: began..self.now() });
     }
 
     async fn add_field(&mut self, key: Key) {
@@ -286,7 +277,7 @@ impl FlushClient {
     async fn call(&mut self, request: Request) -> Option<Response> {
         let (machines, first) = (self.cluster.options().machines(), self.rng.draw() as usize);
         for host in (0..machines).map(|step| (first % machines + step) % machines) {
-            match self.cluster.call(host, Call::new(REQUEST_MS, request.clone()), Box::new(|_, _| {})).await {
+            match self.cluster.call(host, Call::new(REQUEST_MS, request.clone())).await {
                 CallResult::Answered(response) => return Some(response),
                 CallResult::Unreachable => {}
                 CallResult::Broken => break,

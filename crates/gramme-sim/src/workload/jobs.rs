@@ -5,11 +5,11 @@ pub mod capped;
 pub mod siblings;
 
 use crate::check::history::History;
-use crate::harness::cluster::{CallResult, Cluster, STRICT_DATABASE};
+use crate::harness::cluster::{CallResult, Cluster};
+use crate::workload::Work;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::request::{Call, Request, Response};
 use gramme_wire::resp::Reply;
@@ -43,11 +43,7 @@ pub struct JobHistory {
 }
 
 /// Returns the work of a run's job clients, if it has any.
-pub fn clients(
-    seed: u64,
-    cluster: &Cluster,
-    history: &Rc<RefCell<History>>,
-) -> Option<LocalBoxFuture<'static, ()>> {
+pub fn clients(seed: u64, cluster: &Cluster, history: &Rc<RefCell<History>>) -> Option<Work> {
     let (options, history) = (cluster.options().jobs.clone()?, history.clone());
     let rng = RefCell::new(Rng::stream(seed, "jobs", 0));
     let clients = JobClients { cluster: cluster.clone(), rng, history: RefCell::default() };
@@ -76,10 +72,6 @@ impl JobClients {
         self.rng.borrow_mut().index(bound)
     }
 
-    fn database(&self) -> u8 {
-        if self.cluster.uses_strict_bucket() { STRICT_DATABASE } else { 0 }
-    }
-
     fn now_ms(&self) -> u64 {
         self.cluster.world().now() / 1_000_000
     }
@@ -93,7 +85,7 @@ impl JobClients {
         let run = Run::multi(lines.iter().map(|line| command(database, line)).collect(), Vec::new());
         let call = Call::new(REQUEST_MS, Request::Run(Box::new(run)));
         let shard = self.below(self.cluster.options().shards);
-        match self.cluster.call_shard(host, shard, call, Box::new(|_, _| {})).await {
+        match self.cluster.call_shard(host, shard, call).await {
             CallResult::Answered(Response::Ran(mut ran)) => {
                 Ok(ran.replies.pop().expect("a command has a reply"))
             }

@@ -1,6 +1,6 @@
 //! The final requests, after the clients have finished: a read of every key, a listing of every bucket, and the bucket settings.
 
-use crate::harness::cluster::{CallResult, Cluster};
+use crate::harness::cluster::Cluster;
 use crate::workload::OWN;
 use crate::workload::options::RunOptions;
 use crate::world::timer::Sleep;
@@ -8,7 +8,7 @@ use crate::world::{host_of, name};
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Level, Mode};
 use gramme_core::{Key, Layout, PartitionId, Record, ring};
-use gramme_node::request::{AdminRequest, Call, Get, ListPage, Request, Response, Verify};
+use gramme_node::request::{AdminRequest, Call, Get, ListPage, Listed, Request, Response, Verify};
 use gramme_wire::Reason;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ impl FinalReader<'_> {
     pub fn read_all(&self) -> Vec<(Key, String)> {
         let mut unread = Vec::new();
         for key in 0..self.keys.len() {
-            self.pause();
+            self.pause(PAUSE_NS);
             if let Err(reason) = self.read_one(key) {
                 unread.push((self.keys[key].clone(), reason));
             }
@@ -62,14 +62,14 @@ impl FinalReader<'_> {
                 other => last = format!("{other:?}"),
             }
             // Give the nodes time to repair damaged rows before the next attempt.
-            self.pause();
+            self.pause(PAUSE_NS);
         }
         Err(last)
     }
 
-    fn pause(&self) {
+    fn pause(&self, ns: u64) {
         let world = self.cluster.world().clone();
-        world.run_for(PAUSE_NS, Sleep::span(world.clone(), PAUSE_NS));
+        world.run_for(ns, Sleep::span(world.clone(), ns));
     }
 
     /// Returns the settings of one bucket as each host reports them.
@@ -102,12 +102,7 @@ impl FinalReader<'_> {
                     values: false,
                     r: None,
                 };
-                let responses = self.hosts.iter().map(|&host| self.call(host, Request::List(page.clone())));
-                let listed = responses.flatten().find_map(|response| match response {
-                    Response::Listed(listed) => Some(listed),
-                    _ => None,
-                });
-                let listed = match listed {
+                let listed = match self.list_page(&page, 1) {
                     Some(listed) => listed,
                     // The reply of a wiped home does not count toward the quorum, and with N=2 no other home can replace it.
                     None if self.options.n < 3 => return Some(keys),
@@ -131,13 +126,7 @@ impl FinalReader<'_> {
             let mut page =
                 ListPage { partition, bucket, prefix, after: None, keys_max: 512, values: true, r: None };
             loop {
-                let listed =
-                    self.hosts.iter().cycle().take(READ_ATTEMPTS * self.hosts.len()).find_map(|&host| {
-                        match self.call(host, Request::List(page.clone())) {
-                            Some(Response::Listed(listed)) => Some(listed),
-                            _ => None,
-                        }
-                    })?;
+                let listed = self.list_page(&page, READ_ATTEMPTS)?;
                 records.extend(listed.entries);
                 (mode, now_ms, page.after) = (listed.mode, listed.now_ms, listed.next_after);
                 if page.after.is_none() {
@@ -146,6 +135,15 @@ impl FinalReader<'_> {
             }
         }
         Some((records, mode, now_ms))
+    }
+
+    /// Asks the hosts in turn for a page, each at most `attempts` times.
+    fn list_page(&self, page: &ListPage, attempts: usize) -> Option<Listed> {
+        let mut hosts = self.hosts.iter().cycle().take(attempts * self.hosts.len());
+        hosts.find_map(|&host| match self.call(host, Request::List(page.clone()))? {
+            Response::Listed(listed) => Some(listed),
+            _ => None,
+        })
     }
 
     /// Makes every shard scrub all its rows. Returns a description of each shard whose stored Merkle trees were wrong, or that did not
@@ -177,8 +175,7 @@ impl FinalReader<'_> {
             _ => None,
         };
         if verify.is_none() {
-            let world = self.cluster.world().clone();
-            world.run_for(VERIFY_NS, Sleep::span(world.clone(), VERIFY_NS));
+            self.pause(VERIFY_NS);
         }
         verify
     }
@@ -191,11 +188,8 @@ impl FinalReader<'_> {
     fn call_shard(&self, host: usize, shard: usize, request: Request) -> Option<Response> {
         let cluster = self.cluster.clone();
         let call = Call::new(REQUEST_MS, request);
-        let future = async move { cluster.call_shard(host, shard, call, Box::new(|_, _| {})).await };
-        match self.cluster.world().run_for(2 * REQUEST_MS * 1_000_000, future) {
-            Some(CallResult::Answered(response)) => Some(response),
-            _ => None,
-        }
+        let future = async move { cluster.call_shard(host, shard, call).await };
+        self.cluster.world().run_for(2 * REQUEST_MS * 1_000_000, future)?.response()
     }
 }
 

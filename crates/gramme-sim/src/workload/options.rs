@@ -8,12 +8,15 @@ use crate::workload::flush::FlushOptions;
 use crate::workload::jobs::JobOptions;
 use crate::workload::redis::RedisOptions;
 use crate::world::disk::DiskProfile;
+use crate::world::log::Trace;
 use crate::world::net::NetProfile;
 use crate::world::rng::Rng;
+use crate::world::{World, WorldOptions};
 use gramme_core::gossip::level::LEVEL;
 use gramme_core::limits::{AUDIT_MS, N_MAX, SCRUB_MS};
 use gramme_node::Timeouts;
 use serde::{Deserialize, Serialize};
+use std::rc::Rc;
 
 /// The options of one run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -447,6 +450,12 @@ impl RunOptions {
     /// Returns the number of all hosts: the first members, and the hosts that ask to join.
     pub fn machines(&self) -> usize {
         self.hosts + self.spares
+    }
+
+    /// Returns a world with these machines, disks and network.
+    pub fn new_world(&self, seed: u64, schedule: u64, trace: Trace) -> Rc<World> {
+        let (hosts, net, disk) = (self.machines(), self.net.clone(), self.disk.clone());
+        World::new(WorldOptions { seed, schedule, hosts, shards: self.shards, net, disk, trace })
     }
 
     /// Returns the format level at which the cluster begins.

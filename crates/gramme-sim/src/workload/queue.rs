@@ -5,9 +5,8 @@
 
 use crate::check::history::History;
 use crate::harness::cluster::Cluster;
-use crate::workload::LWW;
 use crate::workload::client::{level, response_to};
-use crate::workload::options::RunOptions;
+use crate::workload::{LWW, Work};
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
@@ -59,36 +58,36 @@ pub fn queue_key() -> Key {
     Key::new(LWW, b"queue").expect("a valid key")
 }
 
-pub struct QueueClient {
+struct QueueClient {
     number: usize,
     cluster: Cluster,
-    options: RunOptions,
     history: Rc<RefCell<History>>,
     rng: Rng,
     writes: u32,
 }
 
-impl QueueClient {
-    pub fn new(
-        number: usize,
-        seed: u64,
-        cluster: Cluster,
-        options: &RunOptions,
-        history: Rc<RefCell<History>>,
-    ) -> QueueClient {
-        let rng = Rng::stream(seed, "queue", number as u64);
-        QueueClient { number, cluster, options: options.clone(), history, rng, writes: 0 }
-    }
+/// Returns the work of each client of a run.
+pub fn clients(seed: u64, cluster: &Cluster, history: &Rc<RefCell<History>>) -> Vec<Work> {
+    let client = |number: usize| QueueClient {
+        number,
+        cluster: cluster.clone(),
+        history: history.clone(),
+        rng: Rng::stream(seed, "queue", number as u64),
+        writes: 0,
+    };
+    (0..cluster.options().queue_clients).map(|number| Box::pin(client(number).run()) as _).collect()
+}
 
+impl QueueClient {
     /// Pushes and pops until the workload ends.
-    pub async fn run(mut self) {
+    async fn run(mut self) {
         while self.writes < WRITES_MAX
-            && self.cluster.world().now() < self.options.writes_until_ms() * 1_000_000
+            && self.cluster.world().now() < self.cluster.options().writes_until_ms() * 1_000_000
         {
-            let host = self.rng.index(self.options.machines());
-            let get = Get { r: level(self.options.r), ..Get::new(queue_key()) };
-            let response = response_to(&self.cluster, &self.options, host, Request::Get(get)).await;
-            let pause_ns = self.rng.spread(2 * self.options.think_ms) * 1_000_000;
+            let host = self.rng.index(self.cluster.options().machines());
+            let get = Get { r: level(self.cluster.options().r), ..Get::new(queue_key()) };
+            let response = response_to(&self.cluster, host, Request::Get(get)).await;
+            let pause_ns = self.rng.spread(2 * self.cluster.options().think_ms) * 1_000_000;
             Sleep::span(self.cluster.world().clone(), pause_ns + 1_000_000).await;
             if let Some(Response::Got(got)) = response {
                 self.step(host, &got).await;
@@ -98,7 +97,7 @@ impl QueueClient {
 
     async fn step(&mut self, host: usize, got: &Got) {
         self.writes += 1;
-        let kind = if self.options.queue_is_stream { Kind::Stream } else { Kind::List };
+        let kind = if self.cluster.options().queue_is_stream { Kind::Stream } else { Kind::List };
         let queue = visible(&got.record, 0).unwrap_or_else(|| Elements::new(kind).into());
         let value = Bytes::from(format!("item {}-{}", self.number, self.writes));
         // A stream keeps its last entry, so that its ids keep increasing.
@@ -146,8 +145,8 @@ impl QueueClient {
     ) {
         let request = RequestId(((FIRST_CLIENT + self.number as u128) << 64) | u128::from(self.writes));
         let name = edits.list[0].name.clone();
-        let put =
-            Put { expect, w: level(self.options.w), ..Put::with_op(queue_key(), Op::edit(edits), request) };
+        let w = level(self.cluster.options().w);
+        let put = Put { expect, w, ..Put::with_op(queue_key(), Op::edit(edits), request) };
         let world = self.cluster.world();
         let (outcome, invoked) = (Outcome::MaybeApplied, world.now());
         let op = QueueOp {
@@ -163,7 +162,7 @@ impl QueueClient {
         };
         let at = self.history.borrow().queue.len();
         self.history.borrow_mut().queue.push(op);
-        let response = response_to(&self.cluster, &self.options, host, Request::Put(Box::new(put))).await;
+        let response = response_to(&self.cluster, host, Request::Put(Box::new(put))).await;
         let op = &mut self.history.borrow_mut().queue[at];
         op.returned = world.now();
         match response {

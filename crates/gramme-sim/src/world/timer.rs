@@ -2,8 +2,9 @@
 //! the scheduled event is recognised as stale.
 
 use crate::world::World;
+use futures_util::future::{Either, select};
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
@@ -50,6 +51,16 @@ impl Timers {
         self.slots[at].generation += 1;
         self.free.push(at);
         self.slots[at].waker.take()
+    }
+}
+
+impl World {
+    /// Awaits `work`, but gives up after this many milliseconds.
+    pub async fn within<T>(self: &Rc<Self>, ms: u64, work: impl Future<Output = T>) -> Option<T> {
+        match select(pin!(work), Sleep::span(self.clone(), ms * 1_000_000)).await {
+            Either::Left((result, _)) => Some(result),
+            Either::Right(_) => None,
+        }
     }
 }
 

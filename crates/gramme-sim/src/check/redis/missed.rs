@@ -200,6 +200,11 @@ mod tests {
         super::check(history, &Excuses::default())
     }
 
+    /// Returns the copy that a home has from this time on.
+    fn copy_at(host: usize, from: u64) -> StoredCopy {
+        StoredCopy { host, is_hint: false, is_prefix: false, span: from..FOREVER, rotted: None }
+    }
+
     const SECOND: u64 = 1_000_000;
     const ISOLATED: [Component; 3] = [Component::Link(0, 1), Component::Link(0, 2), Component::Link(3, 0)];
 
@@ -212,23 +217,10 @@ mod tests {
     fn history(kind: KeyKind, out: &[Component], commands: &[(u64, Option<u32>, &[u32])]) -> RedisHistory {
         let mut history = RedisHistory { hosts: 4, ..RedisHistory::default() };
         out.iter().for_each(|&component| history.truth.add_outage(component, 2 * SECOND..4 * SECOND));
-        let copies = [1, 2].map(|host| StoredCopy {
-            host,
-            is_hint: host == 2,
-            is_prefix: false,
-            span: SECOND..FOREVER,
-            rotted: None,
-        });
-        history.truth.copies.insert(Token(0), copies.to_vec());
+        let copies = vec![copy_at(1, SECOND), StoredCopy { is_hint: true, ..copy_at(2, SECOND) }];
+        history.truth.copies.insert(Token(0), copies);
         // It reaches host 0 just after the outages.
-        let late_copy = StoredCopy {
-            host: 0,
-            is_hint: false,
-            is_prefix: false,
-            span: 4 * SECOND + 50..FOREVER,
-            rotted: None,
-        };
-        history.truth.copies.entry(Token(0)).or_default().push(late_copy);
+        history.truth.copies.entry(Token(0)).or_default().push(copy_at(0, 4 * SECOND + 50));
         for &(invoked, written, seen) in [(SECOND, Some(0), &[0][..])].iter().chain(commands) {
             let request = Request::Command(vec!["GET".into(), "k".into()]);
             history.traced.push(TracedCommand {
@@ -288,14 +280,7 @@ mod tests {
             history.traced[0].operation.returned = 5 * SECOND;
             history.traced[0].door = 1;
             history.truth.copies.entry(Token(0)).or_default().drain(copies..2);
-            let copy = StoredCopy {
-                host: 3,
-                is_hint: false,
-                is_prefix: false,
-                span: 3 * SECOND + 5..FOREVER,
-                rotted: None,
-            };
-            history.truth.copies.insert(Token(1), vec![copy]);
+            history.truth.copies.insert(Token(1), vec![copy_at(3, 3 * SECOND + 5)]);
             check(&history).len()
         };
         assert_eq!(late_reply(KeyKind::Set, &ISOLATED, 1), 0);
@@ -310,14 +295,7 @@ mod tests {
             let mut history = history(KeyKind::Log, &ISOLATED, &[(3 * SECOND, Some(1), &[1])]);
             (history.traced[0].operation.returned, history.traced[0].door) = (5 * SECOND, 1);
             history.truth.copies.entry(Token(0)).or_default()[1].span.start = at;
-            let copy = StoredCopy {
-                host: 3,
-                is_hint: false,
-                is_prefix: false,
-                span: 3 * SECOND + 5..FOREVER,
-                rotted: None,
-            };
-            history.truth.copies.insert(Token(1), vec![copy]);
+            history.truth.copies.insert(Token(1), vec![copy_at(3, 3 * SECOND + 5)]);
             check(&history).len()
         };
         assert_eq!((quorum_at(3 * SECOND + 4), quorum_at(3 * SECOND + 6)), (0, 1));
@@ -329,8 +307,7 @@ mod tests {
             let commands = [(3 * SECOND, Some(1), &[0, 1][..]), (9 * SECOND, None, &[0])];
             let mut history = history(KeyKind::Register, &ISOLATED, &commands);
             history.stamp_skew_us = stamp_skew_us;
-            let copy =
-                StoredCopy { host: 0, is_hint: true, is_prefix, span: 2 * SECOND..FOREVER, rotted: None };
+            let copy = StoredCopy { is_hint: true, is_prefix, ..copy_at(0, 2 * SECOND) };
             history.truth.copies.entry(Token(0)).or_default().push(copy);
             check(&history).len()
         };
@@ -348,13 +325,7 @@ mod tests {
                 &[(3 * SECOND, Some(1), &[0, 1]), (3 * SECOND + 5, Some(2), &[0, 2])],
             );
             (history.traced[1].operation.returned, history.traced[2].door) = (5 * SECOND, 1);
-            let copy = |host| StoredCopy {
-                host,
-                is_hint: false,
-                is_prefix: false,
-                span: 3 * SECOND + 9..FOREVER,
-                rotted: None,
-            };
+            let copy = |host| copy_at(host, 3 * SECOND + 9);
             history.truth.copies.insert(Token(2), vec![copy(1), copy(0)]);
             check(&history).len()
         };

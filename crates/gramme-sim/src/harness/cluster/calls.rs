@@ -10,14 +10,21 @@ use gramme_node::request::{Call, Response};
 use tokio::sync::oneshot;
 
 impl Cluster {
-    /// Calls a node as a client does. `on_response` gets the response even if the client has stopped waiting.
-    pub async fn call(&self, host: usize, call: Call, on_response: OnResponse) -> CallResult {
-        let shard = call.request.shard(self.0.options.partitions, self.0.options.shards);
-        self.call_shard(host, shard, call, on_response).await
+    /// Calls a node as a client does.
+    pub async fn call(&self, host: usize, call: Call) -> CallResult {
+        self.call_shard(host, self.shard_of(&call), call).await
     }
 
-    /// Calls one shard of a node; see [`Cluster::call`].
-    pub async fn call_shard(
+    pub async fn call_shard(&self, host: usize, shard: usize, call: Call) -> CallResult {
+        self.call_observed(host, shard, call, Box::new(|_, _| {})).await
+    }
+
+    pub fn shard_of(&self, call: &Call) -> usize {
+        call.request.shard(self.0.options.partitions, self.0.options.shards)
+    }
+
+    /// Calls one shard of a node. `on_response` gets the response even if the client has stopped waiting.
+    pub async fn call_observed(
         &self,
         host: usize,
         shard: usize,
@@ -75,4 +82,13 @@ pub enum CallResult {
     Unreachable,
     /// The connection broke before the response.
     Broken,
+}
+
+impl CallResult {
+    pub fn response(self) -> Option<Response> {
+        match self {
+            CallResult::Answered(response) => Some(response),
+            CallResult::Unreachable | CallResult::Broken => None,
+        }
+    }
 }

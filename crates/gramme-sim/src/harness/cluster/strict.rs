@@ -19,7 +19,7 @@ use std::hash::RandomState;
 use std::sync::Arc;
 
 /// The database that is strict, in the runs that have one.
-pub const STRICT_DATABASE: u8 = 1;
+const STRICT_DATABASE: u8 = 1;
 pub const STRICT_BUCKET: &str = BUCKETS_OF_DATABASES[STRICT_DATABASE as usize];
 
 pub(super) fn limits(options: &RunOptions) -> Option<StrictOptions> {
@@ -81,6 +81,11 @@ impl Cluster {
     /// Whether the Redis clients use the bucket that is, or becomes, strict.
     pub fn uses_strict_bucket(&self) -> bool {
         limits(self.options()).is_some()
+    }
+
+    /// Returns the database of the Redis clients.
+    pub fn database(&self) -> u8 {
+        if self.uses_strict_bucket() { STRICT_DATABASE } else { 0 }
     }
 
     /// Waits until the homes in all regions have the same rows of the strict bucket, and no other member has any.

@@ -123,11 +123,8 @@ impl Simulation<'_> {
     }
 
     fn are_within(&self, ms: u64) -> bool {
-        let is_jump = |timed: &crate::workload::nemesis::TimedFault| {
-            matches!(timed.fault, Fault::ClockJump { .. } | Fault::Pause { .. } | Fault::Slew { .. })
-        };
         let is_right = |offset: &i64| offset.unsigned_abs() < ms;
-        self.plan.knobs.wall_offset_ms.iter().all(is_right) && !self.plan.faults.iter().any(is_jump)
+        self.plan.knobs.wall_offset_ms.iter().all(is_right) && self.plan.has_steady_clocks()
     }
 
     /// See [`Evidence::lost_writes`].

@@ -3,14 +3,9 @@
 use super::Simulation;
 use super::regions::SETTINGS_MS;
 use crate::harness::cluster::STRICT_BUCKET;
-use crate::workload::cache::{self};
 use crate::workload::client::Client;
-use crate::workload::counter::CounterClient;
-use crate::workload::fields::FieldsClient;
-use crate::workload::queue::QueueClient;
 use crate::workload::redis::phases::Phases;
-use crate::workload::watcher::Watcher;
-use crate::workload::{self, LWW, OWN};
+use crate::workload::{LWW, OWN, Work, cache, counter, fields, flush, jobs, queue, watcher};
 use crate::world::executor::Owner;
 use crate::world::node_id;
 use crate::world::rng::Rng;
@@ -29,15 +24,9 @@ impl Simulation<'_> {
         for (at_ms, siblings_max) in
             [(self.now_ms(), siblings_max), (rng.between(600, 3000), siblings_max + 1)]
         {
-            let cluster = self.cluster.clone();
-            let host = rng.index(self.plan.knobs.hosts);
-            self.world.spawn(Owner::Harness, "settings", async move {
-                Sleep::until(cluster.world().clone(), at_ms * 1_000_000).await;
-                let siblings_max = siblings_max.min(SIBLINGS_MAX as u64);
-                let settings = BucketSettings { siblings_max, buffered, ..BucketSettings::default_for(OWN) };
-                let request = AdminRequest::SetBucket(OWN.to_string(), settings).into();
-                cluster.call(host, Call::new(1000, request), Box::new(|_, _| {})).await;
-            });
+            let siblings_max = siblings_max.min(SIBLINGS_MAX as u64);
+            let settings = BucketSettings { siblings_max, buffered, ..BucketSettings::default_for(OWN) };
+            self.set_bucket_at("settings", at_ms, rng.index(self.plan.knobs.hosts), OWN, settings);
         }
     }
 
@@ -62,58 +51,50 @@ impl Simulation<'_> {
             _ => Vec::new(),
         };
         for (at_ms, settings) in changes {
-            let cluster = self.cluster.clone();
-            self.world.spawn(Owner::Harness, "select", async move {
-                Sleep::until(cluster.world().clone(), at_ms * 1_000_000).await;
-                let request = AdminRequest::SetBucket(STRICT_BUCKET.to_owned(), settings).into();
-                cluster.call(0, Call::new(1000, request), Box::new(|_, _| {})).await;
-            });
+            self.set_bucket_at("select", at_ms, 0, STRICT_BUCKET, settings);
         }
+    }
+
+    /// Spawns a task that sends a bucket's settings to a host at some time.
+    pub(super) fn set_bucket_at(
+        &self,
+        task: &'static str,
+        at_ms: u64,
+        host: usize,
+        bucket: &str,
+        settings: BucketSettings,
+    ) {
+        let (cluster, request) = (self.cluster.clone(), AdminRequest::SetBucket(bucket.to_owned(), settings));
+        self.world.spawn(Owner::Harness, task, async move {
+            Sleep::until(cluster.world().clone(), at_ms * 1_000_000).await;
+            cluster.call(host, Call::new(1000, request.into())).await;
+        });
     }
 
     pub(super) fn spawn_clients(&self) {
         self.spawn_strict_settings();
+        let (seed, cluster, history) = (self.plan.seed, &self.cluster, &self.history);
         for (number, steps) in self.plan.clients.iter().enumerate() {
-            let client = Client::new(
-                number,
-                self.cluster.clone(),
-                &self.plan.knobs,
-                self.keys.clone(),
-                self.history.clone(),
-            );
+            let client = Client::new(number, cluster.clone(), self.keys.clone(), history.clone());
             self.spawn_client(client.run(steps.clone()));
         }
-        for number in 0..self.plan.knobs.fields_clients {
-            let (cluster, history) = (self.cluster.clone(), self.history.clone());
-            let client = FieldsClient::new(number, self.plan.seed, cluster, &self.plan.knobs, history);
-            self.spawn_client(client.run());
-        }
-        for number in 0..self.plan.knobs.counter_clients {
-            let (cluster, history) = (self.cluster.clone(), self.history.clone());
-            let client = CounterClient::new(number, self.plan.seed, cluster, &self.plan.knobs, history);
-            self.spawn_client(client.run());
-        }
-        for number in 0..self.plan.knobs.queue_clients {
-            let (cluster, history) = (self.cluster.clone(), self.history.clone());
-            let client = QueueClient::new(number, self.plan.seed, cluster, &self.plan.knobs, history);
-            self.spawn_client(client.run());
-        }
+        self.spawn_all(fields::clients(seed, cluster, history));
+        self.spawn_all(counter::clients(seed, cluster, history));
+        self.spawn_all(queue::clients(seed, cluster, history));
         if self.plan.knobs.watches {
-            let (cluster, keys, history) = (self.cluster.clone(), self.keys.clone(), self.history.clone());
-            self.spawn_client(Watcher::new(self.plan.seed, cluster, &self.plan.knobs, keys, history).run());
+            self.spawn_client(watcher::run(seed, cluster.clone(), self.keys.clone(), history.clone()));
         }
-        self.redis.iter().flat_map(Phases::clients).for_each(|client| self.spawn_client(client));
-        workload::jobs::clients(self.plan.seed, &self.cluster, &self.history)
-            .into_iter()
-            .for_each(|clients| self.spawn_client(clients));
-        workload::flush::clients(self.plan.seed, &self.cluster, &self.history)
-            .into_iter()
-            .for_each(|client| self.spawn_client(client));
-        let cache_clients = cache::clients(self.plan.seed, &self.plan.knobs, &self.cluster, &self.cache);
-        cache_clients.into_iter().for_each(|client| self.spawn_client(client));
+        self.spawn_all(self.redis.iter().flat_map(Phases::clients));
+        self.spawn_all(jobs::clients(seed, cluster, history));
+        self.spawn_all(flush::clients(seed, cluster, history));
+        self.spawn_all(cache::clients(seed, cluster, &self.cache));
     }
 
-    pub(super) fn spawn_client(&self, work: impl Future<Output = ()> + 'static) {
+    pub(super) fn spawn_all(&self, clients: impl IntoIterator<Item = Work>) {
+        clients.into_iter().for_each(|client| self.spawn_client(client));
+    }
+
+    fn spawn_client(&self, work: impl Future<Output = ()> + 'static) {
         let working = self.working.clone();
         working.set(working.get() + 1);
         self.world.spawn(Owner::Harness, "client", async move {

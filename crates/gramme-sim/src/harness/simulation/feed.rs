@@ -13,10 +13,7 @@ type Versions = BTreeMap<Bytes, Vec<Dot>>;
 impl Simulation<'_> {
     pub(super) fn spawn_feed_clients(&self) {
         let Some(client) = self.feed_client(self.hosts().collect()) else { return };
-        client
-            .tasks(self.plan.seed, &self.mirrors, self.plan.knobs.length_ms)
-            .into_iter()
-            .for_each(|task| self.spawn_client(task));
+        self.spawn_all(client.tasks(self.plan.seed, &self.mirrors, self.plan.knobs.length_ms));
     }
 
     fn feed_client(&self, hosts: Vec<usize>) -> Option<FeedClient> {

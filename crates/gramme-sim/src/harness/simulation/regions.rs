@@ -1,17 +1,15 @@
 //! The end of a run with several regions. Each region is checked like a cluster of its own, against the history of all clients: it must have
 //! every write that any region has acknowledged, and no value that was replaced in any region. All regions must also have the same values.
 
-use super::{CONVERGE_MS, Facts, LATE_POLL_MS, Owner, POLL_MS, QUIET_FRONTIER_MS, SOON_MS, Simulation};
+use super::{CONVERGE_MS, Facts, LATE_POLL_MS, POLL_MS, QUIET_FRONTIER_MS, SOON_MS, Simulation};
 use crate::check::evidence::{Claims, Dump, Evidence, RingHistory, Violation};
 use crate::check::exemption::Exemption;
 use crate::check::{self, convergence, no_loss, ring};
 use crate::workload::{LWW, active_active};
-use crate::world::timer::Sleep;
 use crate::world::{host_of, node_id};
 use gramme_core::bucket::BucketSettings;
 use gramme_core::region::LinkState;
 use gramme_core::{Dot, Incarnation, Key, Layout, NodeId, Record, RegionId, Seen, Sibling};
-use gramme_node::request::{AdminRequest, Call};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Simulation<'_> {
@@ -24,20 +22,9 @@ impl Simulation<'_> {
             regions: (regions.is_active_active && regions.are_writes_confirmed).into(),
             ..BucketSettings::default_for(LWW)
         };
-        if !settings.uses_regions() {
-            return;
+        if settings.uses_regions() {
+            self.set_bucket_at("region settings", SETTINGS_MS, 0, LWW, settings);
         }
-        let (cluster, request) =
-            (self.cluster.clone(), AdminRequest::SetBucket(LWW.to_string(), settings).into());
-        self.world.spawn(Owner::Harness, "region settings", async move {
-            Sleep::until(cluster.world().clone(), SETTINGS_MS * 1_000_000).await;
-            cluster.call(0, Call::new(1000, request), Box::new(|_, _| {})).await;
-        });
-    }
-
-    pub(super) fn spawn_active_active_clients(&self) {
-        let clients = active_active::clients(self.plan, &self.cluster, &self.history);
-        clients.into_iter().for_each(|client| self.spawn_client(client));
     }
 
     /// Lets the healed regions converge, and checks them. Returns the evidence of the first region.

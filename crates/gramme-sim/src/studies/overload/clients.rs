@@ -6,7 +6,6 @@ use crate::world::executor::Owner;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
 use clap::ValueEnum;
-use futures_util::future::{Either, select};
 use gramme_core::record::Content;
 use gramme_core::{Key, RequestId};
 use gramme_node::request::{Call, ClientState, Departure, Get, Request, Response};
@@ -14,7 +13,6 @@ use gramme_wire::Put;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, Run};
 use std::cell::{Cell, RefCell};
-use std::pin::pin;
 use std::rc::Rc;
 
 /// Each operation writes a new key.
@@ -106,9 +104,8 @@ impl Clients {
         let client =
             ClientState { emptied: None, departure: (!self.hides_departures).then(|| departure.clone()) };
         let call = Call { client, ..Call::new(1000, request) };
-        let call = self.cluster.call(turn as usize % world.host_count(), call, Box::new(|_, _| {}));
-        let timeout = Sleep::span(world.clone(), timeout_ms * 1_000_000);
-        if let Either::Left((CallResult::Answered(response), _)) = select(pin!(call), pin!(timeout)).await {
+        let call = self.cluster.call(turn as usize % world.host_count(), call);
+        if let Some(CallResult::Answered(response)) = world.within(timeout_ms, call).await {
             return Some(response);
         }
         departure.report();

@@ -1,12 +1,11 @@
 //! Two regions with four shards in each node, over a link of 10 Mbit/s and 100 ms.
 
-use super::{SECOND_NS, SETTLE_S, call, region_options};
+use super::{SECOND_NS, SETTLE_S, on_links_between_regions, region_options, run_call};
 use crate::harness::cluster::Cluster;
 use crate::workload::admin::AdminCommand;
 use crate::workload::nemesis::Fault;
 use crate::workload::options::RegionOptions;
 use crate::world::log::Trace;
-use crate::world::{World, WorldOptions};
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::collection::{Edit, EditOp, Edits, Kind};
 use gramme_core::record::Content;
@@ -27,30 +26,21 @@ fn start_with(seed: u64, adjust: fn(&mut RegionOptions)) -> Cluster {
     options.regions.iter_mut().for_each(adjust);
     (options.shards, options.partitions) = (4, 32);
     options.regions.iter_mut().for_each(|regions| regions.link_bytes_per_s = BYTES_PER_S);
-    let (hosts, net, disk) = (options.hosts, options.net.clone(), options.disk.clone());
-    let world =
-        World::new(WorldOptions { seed, schedule: 0, hosts, shards: 4, net, disk, trace: Trace::Off });
+    let world = options.new_world(seed, 0, Trace::Off);
     let cluster = Cluster::new(world.clone(), &options);
-    (0..hosts).for_each(|host| cluster.start(host));
+    (0..options.hosts).for_each(|host| cluster.start(host));
     world.run_until(2 * SETTLE_S * SECOND_NS);
     cluster
-}
-
-fn on_link(cluster: &Cluster, fault: impl Fn(usize, usize) -> Fault) {
-    let pairs = (0..6).flat_map(|from| (0..6).map(move |to| (from, to)));
-    pairs.filter(|(from, to)| from % 2 != to % 2).for_each(|(from, to)| cluster.inject(fault(from, to)));
 }
 
 /// Writes values in the first region, and returns their keys.
 fn write(cluster: &Cluster, count: u64, value_bytes: u64) -> Vec<Key> {
     let value = bytes::Bytes::from(vec![b'v'; value_bytes as usize]);
     let write_one = |number: u64| {
-        let (client, key) =
-            (cluster.clone(), Key::new("photos", number.to_string().as_bytes()).expect("a valid key"));
+        let key = Key::new("photos", number.to_string().as_bytes()).expect("a valid key");
         let put = Put::new(key.clone(), Content::Value(value.clone()), RequestId((number + 1).into()));
-        let written =
-            async move { call(&client, 2 * (number as usize % 3), Request::Put(Box::new(put))).await };
-        assert!(matches!(cluster.world().run_for(SECOND_NS, written), Some(Some(Response::Done(_)))));
+        let response = run_call(cluster, SECOND_NS, 2 * (number as usize % 3), Request::Put(Box::new(put)));
+        assert!(matches!(response, Some(Response::Done(_))));
         key
     };
     (0..count).map(write_one).collect()
@@ -82,11 +72,11 @@ fn deliver(cluster: &Cluster, mut keys: Vec<Key>, value_bytes: u64, began: u64) 
 fn a_catch_up_fills_the_link_and_sends_each_value_once() {
     for (seed, count, value_bytes) in [(0, 30, 1_000_000), (4, 30, 1_000_000), (0, 1000, 20_000)] {
         let cluster = start_with(seed, |_| {});
-        on_link(&cluster, |from, to| Fault::Cut { from, to });
+        on_links_between_regions(&cluster, |from, to| Fault::Cut { from, to });
         cluster.world().run_until(cluster.world().now() + 6 * SECOND_NS);
         let keys = write(&cluster, count, value_bytes);
         cluster.world().run_until(cluster.world().now() + SECOND_NS);
-        on_link(&cluster, |from, to| Fault::Mend { from, to });
+        on_links_between_regions(&cluster, |from, to| Fault::Mend { from, to });
         cluster.world().links.borrow_mut().carried_bytes = 0;
         let (time, bytes) = deliver(&cluster, keys, value_bytes, cluster.world().now());
         assert!(
@@ -132,10 +122,8 @@ fn a_failed_audit_shows_its_error_until_a_retry_succeeds() {
     let errors_within = |seconds: u64, is_awaited: fn(&[String]) -> bool| {
         for _ in 0..2 * seconds {
             world.run_until(world.now() + SECOND_NS / 2);
-            let client = cluster.clone();
-            let status =
-                world.run_for(SECOND_NS, async move { call(&client, 0, AdminRequest::Repair.into()).await });
-            let Some(Some(Response::Repair(status))) = status else { panic!("{status:?}") };
+            let status = run_call(&cluster, SECOND_NS, 0, AdminRequest::Repair.into());
+            let Some(Response::Repair(status)) = status else { panic!("{status:?}") };
             let errors: Vec<String> =
                 status.tasks.into_iter().flat_map(|task| task.errors).map(|(_, error)| error).collect();
             if is_awaited(&errors) {
@@ -166,8 +154,8 @@ fn the_writes_to_a_large_hash_reach_the_other_region_in_one_round_trip() {
     let cluster = start();
     let (world, key) = (cluster.world(), Key::new("users", b"names").expect("a valid key"));
     let ask = |request| {
-        let (client, began) = (cluster.clone(), world.now());
-        let response = world.run_for(2 * SECOND_NS, async move { call(&client, 0, request).await }).flatten();
+        let began = world.now();
+        let response = run_call(&cluster, 2 * SECOND_NS, 0, request);
         assert!(matches!(response, Some(Response::Done(_) | Response::Bucket(_))), "{response:?}");
         (world.now() - began) / 1_000_000
     };

@@ -55,7 +55,7 @@ pub(super) async fn run(clients: &JobClients, options: &BlockingOptions) -> Resu
         let argument = |job: u64| if queue.is_sorted { format!(" {job} {job}") } else { format!(" {job}") };
         let verb = if queue.is_sorted { "ZADD" } else { "RPUSH" };
         let push = format!("{verb} {}{}", queue.name, jobs.clone().map(argument).collect::<String>());
-        clients.require(survivor, clients.database(), &[&push]).await?;
+        clients.require(survivor, clients.cluster.database(), &[&push]).await?;
         clients.history.borrow_mut().pushed.extend(jobs);
     }
     clients.sleep_until(options.from_ms).await;
@@ -67,7 +67,7 @@ pub(super) async fn run(clients: &JobClients, options: &BlockingOptions) -> Resu
     clients.sleep_until(clients.now_ms().max(cluster.options().length_ms) + settle_ms).await;
     for queue in &queues {
         let read = format!("{} {} 0 -1", if queue.is_sorted { "ZRANGE" } else { "LRANGE" }, queue.name);
-        let remaining = clients.require(survivor, clients.database(), &[&read]).await?;
+        let remaining = clients.require(survivor, clients.cluster.database(), &[&read]).await?;
         clients.history.borrow_mut().found.extend(jobs_in(&remaining));
     }
     Ok(())
@@ -128,7 +128,7 @@ async fn pop(clients: &JobClients, host: usize, line: &str) -> Result<Popped, Ou
     let boot = world.boot_of(host).filter(|_| world.listens(host)).ok_or(Outcome::NotApplied)?;
     let node = shards[clients.below(shards.len())].clone();
     let (run, (sender, receiver)) =
-        (Run::pipeline(vec![command(clients.database(), line)]), oneshot::channel());
+        (Run::pipeline(vec![command(clients.cluster.database(), line)]), oneshot::channel());
     let (has_disconnected, sending_ns) = (clients.below(16) == 0, clients.below(2_000_000) as u64);
     clients.cluster.world().spawn(Owner::Host { host, boot }, "connection", async move {
         let popped = node.submit_blocking(run, Default::default()).await;

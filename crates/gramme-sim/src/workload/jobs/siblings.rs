@@ -67,7 +67,7 @@ fn survivor(clients: &JobClients, options: &SiblingOptions) -> usize {
 
 async fn call(clients: &JobClients, options: &SiblingOptions, request: Request) -> Result<Response, String> {
     let (host, call) = (survivor(clients, options), Call::new(REQUEST_MS, request));
-    match clients.cluster.call(host, call, Box::new(|_, _| {})).await {
+    match clients.cluster.call(host, call).await {
         CallResult::Answered(Response::Failed(failure)) => Err(failure.to_string()),
         CallResult::Answered(response) => Ok(response),
         _ => Err(format!("host {host} did not reply")),

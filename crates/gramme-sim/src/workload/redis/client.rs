@@ -1,12 +1,10 @@
 //! One simulated Redis client. It also stands in for the part of the Redis door that turns requests into calls to a node.
 
 use super::Phase;
-use crate::harness::cluster::{CallResult, Cluster, STRICT_DATABASE};
+use crate::harness::cluster::{CallResult, Cluster};
 use crate::world::rng::Rng;
-use crate::world::timer::Sleep;
 use crate::world::{name, node_id};
 use bytes::Bytes;
-use futures_util::future::{Either, select};
 use gramme_check::redis::{Operation, Reply, Request as RedisRequest, Words};
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
 use gramme_core::record::Content;
@@ -17,7 +15,6 @@ use gramme_wire::transact::{Command, Run, Watched};
 use gramme_wire::{Expect, Failure, Op, Put, Reason};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::rc::Rc;
 
 /// What the clients of one phase share.
@@ -31,6 +28,19 @@ pub(super) struct Shared {
     pub(super) w: Option<Level>,
     pub(super) request_ms: u64,
     pub(super) phase: RefCell<Phase>,
+}
+
+impl Shared {
+    /// Begins a phase with the default quorums.
+    pub(super) fn new(
+        cluster: &Cluster,
+        doors: Vec<usize>,
+        transient: BTreeSet<usize>,
+        request_ms: u64,
+    ) -> Self {
+        let (cluster, phase) = (cluster.clone(), RefCell::default());
+        Shared { cluster, doors, transient, r: None, w: None, request_ms, phase }
+    }
 }
 
 pub(super) struct RedisClient {
@@ -123,12 +133,8 @@ impl RedisClient {
         replies
     }
 
-    fn database(&self) -> u8 {
-        if self.shared.cluster.uses_strict_bucket() { STRICT_DATABASE } else { 0 }
-    }
-
     fn key(&self, name: &str) -> Key {
-        Key::new(BUCKETS_OF_DATABASES[usize::from(self.database())], name.as_bytes())
+        Key::new(BUCKETS_OF_DATABASES[usize::from(self.shared.cluster.database())], name.as_bytes())
             .expect("the workload's keys are valid")
     }
 
@@ -137,7 +143,7 @@ impl RedisClient {
             return call;
         }
         let Shared { r, w, .. } = *self.shared;
-        let database = self.database();
+        let database = self.shared.cluster.database();
         let command =
             |words: &Words| Command::new(database, words.iter().cloned().map(Bytes::from).collect());
         let commands = request.commands().iter().map(command).collect();
@@ -191,19 +197,9 @@ impl RedisClient {
         // An HTTP request has a deadline, which is the time that this client waits.
         let is_http = matches!(request, Request::Get(_) | Request::Put(_));
         let call = Call::new(if is_http { request_ms + GRACE_MS } else { *request_ms }, request);
-        let called = pin!(async {
-            if chooses_shard {
-                cluster.call_shard(host, shard, call, Box::new(|_, _| {})).await
-            } else {
-                cluster.call(host, call, Box::new(|_, _| {})).await
-            }
-        });
+        let shard = if chooses_shard { shard } else { cluster.shard_of(&call) };
         let patience_ms = cluster.options().stretched_ms(request_ms + GRACE_MS);
-        let timeout = pin!(Sleep::span(cluster.world().clone(), patience_ms * 1_000_000));
-        match select(called, timeout).await {
-            Either::Left((called, _)) => Some(called),
-            Either::Right(_) => None,
-        }
+        cluster.world().within(patience_ms, cluster.call_shard(host, shard, call)).await
     }
 
     fn replies(

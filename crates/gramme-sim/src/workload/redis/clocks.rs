@@ -6,8 +6,6 @@ use crate::workload::nemesis::{Fault, TimedFault};
 
 /// Returns how far the clocks of two nodes can differ while clients work, unless a clock is clearly wrong.
 pub(super) fn clock_error_us(plan: &Plan) -> Option<u64> {
-    let is_steady =
-        |fault| !matches!(fault, Fault::ClockJump { .. } | Fault::Pause { .. } | Fault::Slew { .. });
     let offset_ms = plan.knobs.wall_offset_ms.iter().map(|ms| ms.unsigned_abs()).max().unwrap_or(0);
     // Wall clocks drift ten times as fast as monotonic ones.
     let drift_ppm = 10 * plan.knobs.drift_ppm.iter().map(|ppm| ppm.unsigned_abs()).max().unwrap_or(0);
@@ -19,7 +17,7 @@ pub(super) fn clock_error_us(plan: &Plan) -> Option<u64> {
     let round_trip_us = 2 * (plan.knobs.net.latency_max_us() + held_us);
     let is_known = offset_ms < 1000
         && plan.knobs.net.straggler_permille == 0
-        && plan.faults.iter().all(|timed| is_steady(timed.fault))
+        && plan.has_steady_clocks()
         && plan.knobs.redis.as_ref().is_some_and(|redis| redis.is_healthy);
     is_known.then_some(error_us + round_trip_us)
 }

@@ -6,13 +6,14 @@ use super::tracer::{Tracers, add_planned_outages};
 use super::{HEALTHY_REQUEST_MS, Phase, Promise, RedisHistory, RedisOptions};
 use crate::harness::cluster::Cluster;
 use crate::harness::run::Plan;
+use crate::workload::Work;
 use crate::workload::admin::AdminCommand;
 use crate::workload::client::level;
 use crate::workload::nemesis::Fault;
 use crate::world::name;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
-use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::future::join_all;
 use gramme_check::redis::{Mix, Reply, Request, Workload, final_reads};
 use gramme_core::Layout;
 use gramme_core::notifications::{Flags, Notifications};
@@ -42,17 +43,9 @@ impl<'a> Phases<'a> {
         }
         cluster.world().truth.replace(Some(Default::default()));
         let shared = || {
-            Rc::new(Shared {
-                cluster: cluster.clone(),
-                doors: (0..plan.knobs.machines())
-                    .filter(|host| !options.avoided_hosts.contains(host))
-                    .collect(),
-                transient: transient_hosts(plan),
-                r: level(plan.knobs.r),
-                w: level(plan.knobs.w),
-                request_ms: options.request_ms,
-                phase: RefCell::default(),
-            })
+            let doors = (0..plan.knobs.machines()).filter(|host| !options.avoided_hosts.contains(host));
+            let usual = Shared::new(cluster, doors.collect(), transient_hosts(plan), options.request_ms);
+            Rc::new(Shared { r: level(plan.knobs.r), w: level(plan.knobs.w), ..usual })
         };
         Some(Phases {
             plan,
@@ -66,16 +59,10 @@ impl<'a> Phases<'a> {
     }
 
     /// Returns the work of each client.
-    pub(crate) fn clients(&self) -> Vec<LocalBoxFuture<'static, ()>> {
-        let with_default_quorums = Rc::new(Shared {
-            cluster: self.work.cluster.clone(),
-            doors: self.work.doors.clone(),
-            transient: self.work.transient.clone(),
-            r: None,
-            w: None,
-            phase: RefCell::default(),
-            ..*self.work
-        });
+    pub(crate) fn clients(&self) -> Vec<Work> {
+        let Shared { cluster, doors, transient, request_ms, .. } = &*self.work;
+        let with_default_quorums =
+            Rc::new(Shared::new(cluster, doors.clone(), transient.clone(), *request_ms));
         let mut clients = self.clients_of(self.options, "work", &self.work);
         clients.extend(self.tracers.clients(&with_default_quorums));
         clients.extend(self.clients_since_opening());
@@ -102,7 +89,7 @@ impl<'a> Phases<'a> {
     }
 
     /// The clients that begin on fresh keys as soon as a conversion has opened the bucket, or its former voters are gone.
-    fn clients_since_opening(&self) -> Vec<LocalBoxFuture<'static, ()>> {
+    fn clients_since_opening(&self) -> Vec<Work> {
         let (options, world) = (self.options, self.work.cluster.world());
         let Some(strict) = options.strict.filter(|_| !options.promises.contains(&Promise::Serializable))
         else {
@@ -111,7 +98,7 @@ impl<'a> Phases<'a> {
         let from_ms = strict.forgets_until_ms.or(destroyed_ms(self.plan));
         let until_ms = options.until_ms + SINCE_OPENING_MS;
         let options = RedisOptions { clients: 3, until_ms, period_ms: until_ms, ..options.clone() };
-        let after_opening = |client: LocalBoxFuture<'static, ()>| {
+        let after_opening = |client: Work| {
             let world = world.clone();
             Box::pin(async move {
                 Sleep::until(world.clone(), from_ms.unwrap_or(0) * 1_000_000).await;
@@ -127,12 +114,7 @@ impl<'a> Phases<'a> {
         self.clients_of(&options, "opened", &self.since_opening).into_iter().map(after_opening).collect()
     }
 
-    fn clients_of(
-        &self,
-        options: &RedisOptions,
-        phase: &str,
-        shared: &Rc<Shared>,
-    ) -> Vec<LocalBoxFuture<'static, ()>> {
+    fn clients_of(&self, options: &RedisOptions, phase: &str, shared: &Rc<Shared>) -> Vec<Work> {
         let mut mixes = Mix::ALL.to_vec();
         mixes.retain(|mix| options.mixes.iter().any(|name| name == mix.as_str()));
         // Use locks instead of leases if clocks may be wrong, because a lease would expire at an unpredictable time. A strict bucket
@@ -163,15 +145,7 @@ impl<'a> Phases<'a> {
         let cluster = &self.work.cluster;
         cluster.world().net.borrow_mut().end_stragglers();
         self.pause(RELEASE_MS);
-        let shared = Rc::new(Shared {
-            cluster: cluster.clone(),
-            doors: members,
-            transient: BTreeSet::new(),
-            r: None,
-            w: None,
-            request_ms: HEALTHY_REQUEST_MS,
-            phase: RefCell::default(),
-        });
+        let shared = Rc::new(Shared::new(cluster, members, BTreeSet::new(), HEALTHY_REQUEST_MS));
         let work = self.work.phase.take();
         let final_reads = self.read_all(&work, &shared);
         let mut since_opening = self.since_opening.phase.take();

@@ -3,13 +3,12 @@
 
 use super::client::{RedisClient, Shared};
 use crate::harness::run::Plan;
-use crate::workload::LWW;
 use crate::workload::nemesis::Fault;
+use crate::workload::{LWW, Work};
 use crate::world::host_of;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use crate::world::truth::{Component, FOREVER, GroundTruth, TRACED_PREFIX, Token};
-use futures_util::future::LocalBoxFuture;
 use gramme_check::redis::{Operation, Reply, Request, Words};
 use gramme_core::ring::partition_of;
 use gramme_core::{Key, Layout, NodeId};
@@ -123,7 +122,7 @@ impl Tracers {
         }
     }
 
-    pub(super) fn clients(self: &Rc<Self>, shared: &Rc<Shared>) -> Vec<LocalBoxFuture<'static, ()>> {
+    pub(super) fn clients(self: &Rc<Self>, shared: &Rc<Shared>) -> Vec<Work> {
         (0..self.count).map(|number| Box::pin(self.clone().work(number, shared.clone())) as _).collect()
     }
 
