@@ -16,7 +16,7 @@ use gramme_core::hlc::Stamp;
 use gramme_core::limits::{EXPLAIN_LINES_MAX, META_ENTRIES_MAX, SPENT_MAX};
 use gramme_core::notifications::Event;
 use gramme_core::record::{Content, Spent};
-use gramme_core::{Context, Dot, Incarnation, NodeId, Outcome, RequestId};
+use gramme_core::{Context, Dot, NodeId, Outcome, RequestId};
 
 pub(super) fn write_put(w: &mut FrameWriter<'_>, put: &Put) {
     w.slice(put.key.as_bytes());
@@ -202,11 +202,7 @@ pub(super) fn read_put(r: &mut Source<'_>) -> Result<Put, WireError> {
     let buffered = if has(PUT_BUFFERED) { Some(r.flag()?) } else { None };
     let expect = if has(PUT_EXPECT) { Some(read_expect(r)?) } else { None };
     let content_type = r.bytes()?;
-    let count = r.r.count(META_ENTRIES_MAX)?;
-    let mut meta = Vec::with_capacity(count);
-    for _ in 0..count {
-        meta.push((r.bytes()?, r.bytes()?));
-    }
+    let meta = r.list(META_ENTRIES_MAX, Field::read)?;
     let op = read_op(r, value)?;
     let expires_ms = if r.r.remaining() > 0 { Some(r.r.varint()?).filter(|&at| at > 0) } else { None };
     // Unknown event types, which a newer release may send, are skipped.
@@ -248,8 +244,7 @@ fn read_expect(r: &mut Source<'_>) -> Result<Expect, BadBytes> {
 }
 
 pub(super) fn write_done(w: &mut FrameWriter<'_>, done: &Done) {
-    w.u64(done.dot.incarnation.0);
-    w.varint(done.dot.n);
+    done.dot.write(w);
     w.u8(done.acks.homes);
     w.u8(done.acks.fallbacks);
     w.u8(done.buffered.into());
@@ -264,7 +259,7 @@ pub(super) fn write_done(w: &mut FrameWriter<'_>, done: &Done) {
 }
 
 pub(super) fn read_done(r: &mut Source<'_>) -> Result<Done, WireError> {
-    let dot = Dot::new(Incarnation(r.r.u64()?), r.r.varint()?);
+    let dot = Dot::read(r)?;
     let acks = r.acks()?;
     let buffered = r.flag()?;
     let siblings = r.r.u32()?;
@@ -295,62 +290,35 @@ pub(super) fn read_failure(r: &mut Source<'_>) -> Result<Failure, WireError> {
 }
 
 pub(super) fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
-    let tag_only = |w: &mut FrameWriter<'_>, tag| {
+    let mut tagged = |tag: u8, detail: &[u8]| {
         w.u8(tag);
-        w.varint(0);
+        w.slice(detail);
     };
     match reason {
-        Reason::Unavailable => tag_only(w, 1),
-        Reason::Stale => tag_only(w, 2),
-        Reason::Overloaded => tag_only(w, 3),
-        Reason::Frozen => tag_only(w, 4),
-        Reason::TooLate => tag_only(w, 5),
-        Reason::TooManySiblings(count) | Reason::SiblingsTooLarge(count) => {
-            w.u8(6);
-            w.slice(&count.to_le_bytes());
-        }
-        Reason::ContextRequired => tag_only(w, 7),
-        Reason::ValueTooLarge { bytes, max } => {
-            w.u8(8);
-            w.varint(16);
-            w.u64(*bytes);
-            w.u64(*max);
-        }
-        Reason::Disk(cause) => {
-            w.u8(9);
-            w.slice(cause.as_bytes());
-        }
-        Reason::Invalid(message) => {
-            w.u8(10);
-            w.slice(message.as_bytes());
-        }
+        Reason::Unavailable => tagged(1, &[]),
+        Reason::Stale => tagged(2, &[]),
+        Reason::Overloaded => tagged(3, &[]),
+        Reason::Frozen => tagged(4, &[]),
+        Reason::TooLate => tagged(5, &[]),
+        Reason::TooManySiblings(count) | Reason::SiblingsTooLarge(count) => tagged(6, &count.to_le_bytes()),
+        Reason::ContextRequired => tagged(7, &[]),
+        Reason::ValueTooLarge { bytes, max } => tagged(8, &[bytes.to_le_bytes(), max.to_le_bytes()].concat()),
+        Reason::Disk(cause) => tagged(9, cause.as_bytes()),
+        Reason::Invalid(message) => tagged(10, message.as_bytes()),
         Reason::NeedsUpgrade(_) | Reason::WrongType | Reason::NoSum(_) => {
-            w.u8(10);
-            w.slice(reason.to_string().as_bytes());
+            tagged(10, reason.to_string().as_bytes())
         }
-        Reason::WrongNode => tag_only(w, 11),
-        Reason::ConditionFailed => tag_only(w, 12),
-        Reason::HintsFull => tag_only(w, 13),
-        Reason::Void => tag_only(w, 14),
-        Reason::StaleLayout => tag_only(w, 17),
-        Reason::Damaged => tag_only(w, 15),
-        Reason::Locked => tag_only(w, 20),
-        Reason::Unproven(nodes) => {
-            w.u8(18);
-            w.slice(&nodes.to_le_bytes());
-        }
-        Reason::OutOfMemory(cause) => {
-            w.u8(19);
-            w.slice(cause.as_bytes());
-        }
-        Reason::Region(cause) => {
-            w.u8(21);
-            w.slice(cause.as_bytes());
-        }
-        Reason::Strict(cause) => {
-            w.u8(22);
-            w.slice(cause.as_bytes());
-        }
+        Reason::WrongNode => tagged(11, &[]),
+        Reason::ConditionFailed => tagged(12, &[]),
+        Reason::HintsFull => tagged(13, &[]),
+        Reason::Void => tagged(14, &[]),
+        Reason::Damaged => tagged(15, &[]),
+        Reason::StaleLayout => tagged(17, &[]),
+        Reason::Unproven(nodes) => tagged(18, &nodes.to_le_bytes()),
+        Reason::OutOfMemory(cause) => tagged(19, cause.as_bytes()),
+        Reason::Locked => tagged(20, &[]),
+        Reason::Region(cause) => tagged(21, cause.as_bytes()),
+        Reason::Strict(cause) => tagged(22, cause.as_bytes()),
     }
 }
 
@@ -404,10 +372,7 @@ fn parse_invalid(text: String) -> Reason {
 /// Writes a context without its signature, which is unnecessary because the handshake has already authenticated the peer.
 fn write_context(w: &mut FrameWriter<'_>, context: &Context) {
     w.core(|w| write_clock(w, &context.clock));
-    w.u8(context.preferred.is_some().into());
-    if let Some(preferred) = context.preferred {
-        w.u64(preferred.0);
-    }
+    context.preferred.write(w);
     w.varint(context.requests.len() as u64);
     for spent in &context.requests {
         w.u128(spent.request.0);
@@ -418,18 +383,11 @@ fn write_context(w: &mut FrameWriter<'_>, context: &Context) {
 
 fn read_context(r: &mut Source<'_>) -> Result<Context, WireError> {
     let clock = read_clock(&mut r.r)?;
-    let preferred = if r.flag()? { Some(NodeId(r.r.u64()?)) } else { None };
-    let count = r.r.count(SPENT_MAX)?;
-    let mut requests = Vec::with_capacity(count);
-    for _ in 0..count {
-        requests.push(Spent {
-            request: RequestId(r.r.u128()?),
-            checksum: r.r.u64()?,
-            stamp: Stamp(r.r.u64()?),
-            sequence: 0,
-            was_read: true,
-        });
-    }
+    let preferred = Field::read(r)?;
+    let requests = r.list(SPENT_MAX, |r| {
+        let (request, checksum, stamp) = (RequestId::read(r)?, r.r.u64()?, Stamp::read(r)?);
+        Ok(Spent { request, checksum, stamp, sequence: 0, was_read: true })
+    })?;
     Ok(Context { clock, preferred, requests })
 }
 
@@ -443,12 +401,7 @@ fn write_lines(w: &mut FrameWriter<'_>, lines: &[String]) {
 }
 
 fn read_lines(r: &mut Source<'_>) -> Result<Vec<String>, WireError> {
-    let count = r.r.count(EXPLAIN_LINES_MAX)?;
-    let mut lines = Vec::with_capacity(count);
-    for _ in 0..count {
-        lines.push(r.r.text()?.to_owned());
-    }
-    Ok(lines)
+    r.list(EXPLAIN_LINES_MAX, String::read)
 }
 
 const PUT_TOMBSTONE: u8 = 1;

@@ -23,7 +23,7 @@ use gramme_core::limits::{
 use gramme_core::merkle::FAN_OUT;
 use gramme_core::paxos::{Acceptor, read_reply, read_request};
 use gramme_core::seen::read_row;
-use gramme_core::{Dot, Incarnation, NodeId, PartitionId};
+use gramme_core::{Incarnation, PartitionId};
 
 pub(super) fn read_fields(r: &mut Source<'_>, tag: u8) -> Result<Body, WireError> {
     if let Some(reply) = read_reply_fields(r, tag)? {
@@ -66,7 +66,7 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
         MERGE => PeerRequest::Merge {
             key: r.key()?,
             record: r.bytes()?,
-            hint_for: if r.flag()? { Some(NodeId(r.r.u64()?)) } else { None },
+            hint_for: Field::read(r)?,
             sender_frontier: r.frontier()?,
             buffered: r.flag()?,
             layout_version: read_fence(r)?,
@@ -83,11 +83,11 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
         LIST => PeerRequest::List {
             bucket: r.r.text()?.to_owned(),
             prefix: r.bytes()?,
-            after: r.optional_bytes()?,
+            after: Field::read(r)?,
             keys_max: r.r.u32()?,
             values: r.flag()?,
         },
-        COPY => PeerRequest::Copy { after: r.optional_bytes()?, keys_max: r.r.u32()? },
+        COPY => PeerRequest::Copy { after: Field::read(r)?, keys_max: r.r.u32()? },
         PING => PeerRequest::Ping,
         BUCKETS_DIGEST => PeerRequest::BucketsDigest { digest: r.r.u64()? },
         BUCKETS => {
@@ -109,7 +109,7 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
         TREE_KEYS => PeerRequest::TreeKeys {
             depth: r.r.u8()?,
             leaves: read_numbers(r, AUDIT_LEAVES_MAX)?,
-            after: r.optional_key()?,
+            after: Field::read(r)?,
         },
         AUDIT_DONE => PeerRequest::AuditDone,
         DIGESTS => {
@@ -157,7 +157,7 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
 fn read_reply_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerReply>, WireError> {
     Ok(Some(match tag {
         READ_REPLY => {
-            PeerReply::Read { complete: r.complete()?, record: r.optional_bytes()?, frontier: r.frontier()? }
+            PeerReply::Read { complete: r.complete()?, record: Field::read(r)?, frontier: r.frontier()? }
         }
         SAME => PeerReply::Same,
         CONFIRMED => PeerReply::Confirmed { is_durable: r.flag()? },
@@ -209,7 +209,7 @@ fn read_reply_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerReply>, W
             for _ in 0..count {
                 keys.push((r.key()?, r.r.u128()?));
             }
-            PeerReply::TreeKeys { keys, next: r.optional_key()?, unreadable: r.r.u32()? }
+            PeerReply::TreeKeys { keys, next: Field::read(r)?, unreadable: r.r.u32()? }
         }
         REFUSED => PeerReply::Refused { failure: Box::new(read_failure(r)?) },
         DIGESTS_REPLY => {
@@ -220,7 +220,7 @@ fn read_reply_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerReply>, W
         OFFER_REPLY => PeerReply::Offer { covered: r.flag()? },
         SURVEY_REPLY => PeerReply::Survey {
             home: if r.flag()? { Some(r.generation()?) } else { None },
-            live: if r.flag()? { Some(Incarnation(r.r.u64()?)) } else { None },
+            live: Field::read(r)?,
             seen: r.seen()?,
             ends: read_closed(&mut r.r)?,
         },
@@ -238,11 +238,7 @@ fn read_page(r: &mut Source<'_>) -> Result<(bool, Vec<Entry>, bool, Frontier), W
     let complete = r.complete()?;
     let more = r.flag()?;
     let frontier = r.frontier()?;
-    let count = r.r.count(LIST_PAGE_KEYS_MAX)?;
-    let mut entries = Vec::with_capacity(count);
-    for _ in 0..count {
-        entries.push(Entry { key: r.bytes()?, record: r.bytes()? });
-    }
+    let entries = r.list(LIST_PAGE_KEYS_MAX, |r| Ok(Entry { key: r.bytes()?, record: r.bytes()? }))?;
     Ok((complete, entries, more, frontier))
 }
 
@@ -263,14 +259,10 @@ fn read_pull_reply(r: &mut Source<'_>) -> Result<PeerReply, WireError> {
     let session = r.r.u64()?;
     let generation = r.generation()?;
     let unreadable = r.r.u32()?;
-    let next = if r.flag()? { Some(r.key()?) } else { None };
+    let next = Field::read(r)?;
     let frontier = r.frontier()?;
-    let sender_seen = if r.flag()? { Some(Box::new(r.seen()?)) } else { None };
-    let count = r.r.count(PULL_LARGE_PAGE_RECORDS_MAX)?;
-    let mut pulled = Vec::with_capacity(count);
-    for _ in 0..count {
-        pulled.push(Pulled { key: r.key()?, record: r.bytes()? });
-    }
+    let sender_seen = Field::read(r)?;
+    let pulled = r.list(PULL_LARGE_PAGE_RECORDS_MAX, Pulled::read)?;
     let purge = if r.r.skip_if(CACHES_FOLLOW) { Some(Box::new(Field::read(r)?)) } else { None };
     Ok(PeerReply::Pull(PullPage {
         session,
@@ -300,12 +292,9 @@ fn read_fence(r: &mut Source<'_>) -> Result<u64, BadBytes> {
 }
 
 /// Reads an optional mark at the end of a message. A dot with sequence number 0 means no mark.
-fn read_mark(r: &mut Source<'_>) -> Result<Option<Mark>, BadBytes> {
-    if r.r.remaining() == 0 {
-        return Ok(None);
-    }
-    let mark = Mark { dot: Dot::new(Incarnation(r.r.u64()?), r.r.varint()?), checksum: r.r.u32()? };
-    Ok((mark.dot.n > 0).then_some(mark))
+fn read_mark(r: &mut Source<'_>) -> Result<Option<Mark>, WireError> {
+    let mark = (r.r.remaining() > 0).then(|| Mark::read(r)).transpose()?;
+    Ok(mark.filter(|mark| mark.dot.n > 0))
 }
 
 fn read_base(r: &mut Source<'_>) -> Result<Option<u64>, BadBytes> {

@@ -36,16 +36,22 @@ impl Source<'_> {
         read(&mut Source { r: Reader::new(buffer), buffer })
     }
 
-    pub(super) fn optional_bytes(&mut self) -> Result<Option<Bytes>, BadBytes> {
-        if self.flag()? { self.bytes().map(Some) } else { Ok(None) }
+    /// Reads a count of at most `max`, and that many items. It preallocates them, so `max` must be small.
+    pub(super) fn list<T>(
+        &mut self,
+        max: usize,
+        mut read: impl FnMut(&mut Self) -> Result<T, WireError>,
+    ) -> Result<Vec<T>, WireError> {
+        let count = self.r.count(max)?;
+        let mut items = Vec::with_capacity(count);
+        for _ in 0..count {
+            items.push(read(self)?);
+        }
+        Ok(items)
     }
 
     pub(super) fn key(&mut self) -> Result<Key, WireError> {
         Ok(Key::from_joined(self.r.slice()?)?)
-    }
-
-    pub(super) fn optional_key(&mut self) -> Result<Option<Key>, WireError> {
-        if self.flag()? { self.key().map(Some) } else { Ok(None) }
     }
 
     /// Reads whether a replica is complete. The flag is inverted on the wire: 0 means complete.

@@ -8,14 +8,13 @@ use crate::message::{
     Body, Compared, Difference, Entry, Generation, PeerReply, PeerRequest, PullPage, PullSource, Remembered,
 };
 use crate::outgoing::FrameWriter;
-use bytes::Bytes;
 use gramme_core::bucket::write_bucket_fact;
 use gramme_core::closed::write_closed;
 use gramme_core::codec::Mark;
 use gramme_core::frontier::{Frontier, write_frontier};
 use gramme_core::paxos::{write_reply, write_request};
 use gramme_core::seen::{write_row, write_seen};
-use gramme_core::{Dot, Incarnation, Key};
+use gramme_core::{Dot, Incarnation};
 
 pub(super) fn tag_of(body: &Body) -> u8 {
     match body {
@@ -117,7 +116,7 @@ pub(super) fn write_fields(w: &mut FrameWriter<'_>, body: &Body) {
 
 fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
     match request {
-        PeerRequest::Ping => {}
+        PeerRequest::Ping | PeerRequest::Seen | PeerRequest::AuditDone | PeerRequest::Acceptor => {}
         PeerRequest::Relay(relay) => relay.write(w),
         PeerRequest::Read { key, have, base } | PeerRequest::ReadPrimary { key, have, base } => {
             w.slice(key.as_bytes());
@@ -149,10 +148,7 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
         } => {
             w.slice(key.as_bytes());
             w.bytes(record);
-            w.u8(hint_for.is_some().into());
-            if let Some(home) = hint_for {
-                w.u64(home.0);
-            }
+            hint_for.write(w);
             put_frontier(w, sender_frontier);
             w.u8((*buffered).into());
             let after = after.as_ref().or((!changes.is_empty()).then_some(&NO_MARK));
@@ -193,7 +189,6 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             keys.write(w);
             cutoff_ms.write(w);
         }
-        PeerRequest::Seen => {}
         PeerRequest::Flush { bucket, below, after } => {
             bucket.write(w);
             below.write(w);
@@ -203,12 +198,12 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
         PeerRequest::List { bucket, prefix, after, keys_max, values } => {
             w.slice(bucket.as_bytes());
             w.bytes(prefix);
-            write_optional_bytes(w, after.as_ref());
+            after.write(w);
             w.u32(*keys_max);
             w.u8((*values).into());
         }
         PeerRequest::Copy { after, keys_max } => {
-            write_optional_bytes(w, after.as_ref());
+            after.write(w);
             w.u32(*keys_max);
         }
         PeerRequest::BucketsDigest { digest } => w.u64(*digest),
@@ -233,9 +228,8 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
         PeerRequest::TreeKeys { depth, leaves, after } => {
             w.u8(*depth);
             write_numbers(w, leaves);
-            write_optional_bytes(w, after.as_ref().map(Key::joined).as_ref());
+            after.write(w);
         }
-        PeerRequest::AuditDone => {}
         PeerRequest::Digests { digests } => {
             w.varint(digests.len() as u64);
             for digest in digests {
@@ -268,8 +262,7 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             }
         }
         PeerRequest::Survey { about, layout_version } => {
-            w.varint(about.len() as u64);
-            about.iter().for_each(|incarnation| w.u64(incarnation.0));
+            about.write(w);
             write_fence(w, *layout_version);
         }
         PeerRequest::Freeze { incarnation, set, layout_version } => {
@@ -278,7 +271,6 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             write_fence(w, *layout_version);
         }
         PeerRequest::Ends { ends } => w.core(|w| write_closed(w, ends)),
-        PeerRequest::Acceptor => {}
         PeerRequest::Feed(request) => request.write(w),
         PeerRequest::Strict(request) => request.write(w),
         PeerRequest::Region(call) => call.write(w),
@@ -290,7 +282,7 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
     match reply {
         PeerReply::Read { complete, record, frontier } => {
             w.u8((!*complete).into());
-            write_optional_bytes(w, record.as_ref());
+            record.write(w);
             put_frontier(w, frontier);
         }
         PeerReply::Changed { record, changes, frontier } => {
@@ -348,16 +340,11 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
         }
         PeerReply::TreeNodes { depth, hashes } => {
             w.u8(*depth);
-            w.varint(hashes.len() as u64);
-            hashes.iter().for_each(|hash| w.u128(*hash));
+            hashes.write(w);
         }
         PeerReply::TreeKeys { keys, next, unreadable } => {
-            w.varint(keys.len() as u64);
-            for (key, item) in keys {
-                w.slice(key.as_bytes());
-                w.u128(*item);
-            }
-            write_optional_bytes(w, next.as_ref().map(Key::joined).as_ref());
+            keys.write(w);
+            next.write(w);
             w.u32(*unreadable);
         }
         PeerReply::Refused { failure } => write_failure(w, failure),
@@ -380,17 +367,10 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
             w.u64(*session);
             write_generation(w, *generation);
             w.u32(*unreadable);
-            write_optional_bytes(w, next.as_ref().map(Key::joined).as_ref());
+            next.write(w);
             put_frontier(w, frontier);
-            w.u8(sender_seen.is_some().into());
-            if let Some(sender_seen) = sender_seen {
-                w.core(|w| write_seen(w, sender_seen));
-            }
-            w.varint(pulled.len() as u64);
-            for item in pulled {
-                w.slice(item.key.as_bytes());
-                w.bytes(&item.record);
-            }
+            sender_seen.write(w);
+            pulled.write(w);
             if let Some(purge) = purge {
                 w.u8(CACHES_FOLLOW);
                 purge.write(w);
@@ -408,10 +388,7 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
             if let Some(generation) = home {
                 write_generation(w, *generation);
             }
-            w.u8(live.is_some().into());
-            if let Some(incarnation) = live {
-                w.u64(incarnation.0);
-            }
+            live.write(w);
             w.core(|w| {
                 write_seen(w, seen);
                 write_closed(w, ends);
@@ -468,13 +445,6 @@ fn write_numbers(w: &mut FrameWriter<'_>, numbers: &[u32]) {
     numbers.iter().for_each(|number| w.u32(*number));
 }
 
-fn write_optional_bytes(w: &mut FrameWriter<'_>, bytes: Option<&Bytes>) {
-    w.u8(bytes.is_some().into());
-    if let Some(bytes) = bytes {
-        w.bytes(bytes);
-    }
-}
-
 pub(super) fn put_frontier(w: &mut FrameWriter<'_>, frontier: &Frontier) {
     if frontier.is_none() { w.varint(0) } else { w.core(|w| write_frontier(w, frontier)) }
 }
@@ -492,9 +462,7 @@ const NO_MARK: Mark = Mark { dot: Dot::new(Incarnation(0), 0), checksum: 0 };
 
 fn write_mark(w: &mut FrameWriter<'_>, mark: Option<&Mark>) {
     if let Some(mark) = mark {
-        w.u64(mark.dot.incarnation.0);
-        w.varint(mark.dot.n);
-        w.u32(mark.checksum);
+        mark.write(w);
     }
 }
 
