@@ -5,11 +5,9 @@
 //! while it catches up. It does not measure throughput.
 
 use super::foreground::{Foreground, Latencies, each_key};
-use super::settle::reported_problems;
+use super::settle::{homes_of, reported_problems};
 use super::test_cluster::TestCluster;
 use super::verdict::{Grade, Verdict};
-use gramme_api::ring::Placement;
-use gramme_cli::api::parse;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::{counted, grouped, print_json, print_text};
 use gramme_client::{Client, Options};
@@ -76,13 +74,8 @@ async fn pending_work(cluster: &TestCluster, client: &Client, writes: u32) -> Ve
     if remaining.is_empty() {
         let mut lacking = 0;
         for number in (0..writes).step_by((writes / SAMPLE).max(1) as usize) {
-            let response = client.ring(BUCKET, key(number).as_bytes()).await;
-            let placement = response.ok().and_then(|json| parse::<Placement>(&json).ok());
-            let all_hold = placement.is_some_and(|placement| {
-                placement
-                    .homes
-                    .iter()
-                    .all(|home| home.record().is_some_and(|record| record.siblings.len() == 1))
+            let all_hold = homes_of(client, BUCKET, &key(number)).await.is_some_and(|homes| {
+                homes.iter().all(|home| home.record().is_some_and(|record| record.siblings.len() == 1))
             });
             lacking += u32::from(!all_hold);
         }
@@ -139,11 +132,7 @@ impl Results {
             self.before.percentile(99),
             self.during.percentile(99),
         ))?;
-        print_text(&match verdict.grade {
-            Grade::Kept => "KEPT: within a minute, and p99 within twice its value before".to_string(),
-            _ => verdict.to_string(),
-        })?;
-        Ok(verdict.grade)
+        verdict.conclude("within a minute, and p99 within twice its value before")
     }
 }
 

@@ -5,11 +5,11 @@
 //! because a node that has not counted yet reports 0.
 
 use super::foreground::{Foreground, Latencies, each_key};
+use super::settle::homes_of;
 use super::test_cluster::TestCluster;
 use super::verdict::{Grade, Verdict};
-use gramme_api::ring::Placement;
 use gramme_api::status::Status;
-use gramme_cli::api::{Responses, parse};
+use gramme_cli::api::Responses;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::{counted, grouped, print_json, print_text};
 use gramme_client::{Client, Options, Write};
@@ -68,7 +68,8 @@ pub(super) async fn deletes(
     foreground.warm_up().await;
     let mut results = Results { deletes, ..Results::default() };
 
-    results.failed += write_and_delete(cluster, "up", deletes).await?;
+    results.failed += write(cluster, "up", deletes).await?;
+    results.failed += delete(cluster, "up", deletes).await?;
     (results.up, results.leftovers) = wait_until_reclaimed(&client, "up", deletes, timeout).await;
     results.latencies = foreground.take();
     if results.up.is_none() {
@@ -89,10 +90,6 @@ pub(super) async fn deletes(
     (results.back, results.leftovers) = wait_until_reclaimed(&client, "down", deletes, timeout).await;
     foreground.stop();
     results.print(as_json)
-}
-
-async fn write_and_delete(cluster: &TestCluster, phase: &'static str, count: u32) -> Result<u32, Failure> {
-    Ok(write(cluster, phase, count).await? + delete(cluster, phase, count).await?)
 }
 
 async fn write(cluster: &TestCluster, phase: &'static str, count: u32) -> Result<u32, Failure> {
@@ -152,9 +149,7 @@ async fn count_leftovers(client: &Client, phase: &str, count: u32) -> Leftovers 
     // Sample keys only if the nodes count no tombstones or a node is silent. Otherwise it would only waste time.
     if leftovers.counted == 0 || leftovers.silent > 0 {
         for number in (0..count).step_by((count / SAMPLE).max(1) as usize) {
-            let ring = client.ring(BUCKET, key(phase, number).as_bytes()).await;
-            let homes =
-                ring.ok().and_then(|json| parse::<Placement>(&json).ok()).map(|placement| placement.homes);
+            let homes = homes_of(client, BUCKET, &key(phase, number)).await;
             leftovers.stored +=
                 u32::from(homes.is_none_or(|homes| homes.iter().any(|home| home.record().is_some())));
         }
@@ -227,14 +222,7 @@ impl Results {
                 after(self.back)
             ))?;
         }
-        print_text(&match verdict.grade {
-            Grade::Kept => {
-                "KEPT: tombstones were removed in time, kept while a home was down, and removed in time after its return"
-                    .to_string()
-            }
-            _ => verdict.to_string(),
-        })?;
-        Ok(verdict.grade)
+        verdict.conclude("tombstones were removed in time, kept while a home was down, and removed in time after its return")
     }
 }
 

@@ -11,7 +11,7 @@ use super::test_cluster::TestCluster;
 use super::verdict::{Grade, Verdict};
 use gramme_bench::processor_time;
 use gramme_cli::failure::Failure;
-use gramme_cli::output::{lines, print_json, print_line, print_text, table};
+use gramme_cli::output::{lines, print_json, print_line, table};
 use gramme_client::{Client, Write};
 use serde_json::{Value as Json, json};
 use std::cell::{Cell, RefCell};
@@ -155,11 +155,7 @@ fn print_results([balanced, direct]: &[Results; 2], as_json: bool) -> Result<Gra
     row("the paper: any node", PAPER[0], "-".to_string());
     row("the paper: a home", PAPER[1], "-".to_string());
     print_line(&lines(&rows))?;
-    print_text(&match verdict.grade {
-        Grade::Kept => "KEPT: all four figures are lower for clients that know the homes".to_string(),
-        _ => verdict.to_string(),
-    })?;
-    Ok(verdict.grade)
+    verdict.conclude("all four figures are lower for clients that know the homes")
 }
 
 /// Table 2 of the paper: the 99.9th percentile of reads and writes, and their means, in milliseconds.

@@ -77,6 +77,7 @@ pub(super) fn draw_at(node: usize, fault: Fault, topology: Topology, rng: &mut R
     let others = || (0..nodes).filter(move |other| *other != node);
     let other = (node + 1 + rng.usize(..nodes - 1)) % nodes;
     let both = |a: usize, b: usize, link: Link| [((a, b), link), ((b, a), link)];
+    let all_links = |link: Link| Vec::from_iter(others().flat_map(|other| both(node, other, link)));
     let without_links = |description: String| (Vec::new(), description);
     let (cut, description) = match fault {
         Fault::Kill => without_links(format!("kill -9 node {node}")),
@@ -84,9 +85,7 @@ pub(super) fn draw_at(node: usize, fault: Fault, topology: Topology, rng: &mut R
         Fault::Wipe => without_links(format!("wipe node {node}")),
         Fault::OldCopy => without_links(format!("old copy of node {node}")),
         Fault::Slow => {
-            let late = Link::Late(SLOW);
-            let links = others().flat_map(|other| both(node, other, late)).collect();
-            (links, format!("{} ms on all links of node {node}", SLOW.as_millis()))
+            (all_links(Link::Late(SLOW)), format!("{} ms on all links of node {node}", SLOW.as_millis()))
         }
         Fault::Ocean => match rng.u32(..3) {
             0 => (topology.ocean(Link::Blocked), "regions cut apart".to_string()),
@@ -98,14 +97,8 @@ pub(super) fn draw_at(node: usize, fault: Fault, topology: Topology, rng: &mut R
             }
         },
         Fault::Cut => match rng.u32(..5) {
-            0 => (
-                others().flat_map(|other| both(node, other, Link::Blocked)).collect(),
-                format!("node {node} cut off"),
-            ),
-            1 => (
-                others().flat_map(|other| both(node, other, Link::Refused)).collect(),
-                format!("node {node} refused by all"),
-            ),
+            0 => (all_links(Link::Blocked), format!("node {node} cut off")),
+            1 => (all_links(Link::Refused), format!("node {node} refused by all")),
             2 => (
                 others().map(|other| ((node, other), Link::Blocked)).collect(),
                 format!("node {node} receives, sends nothing"),
@@ -157,22 +150,15 @@ impl Plan {
     ) -> Result<Option<Duration>, Failure> {
         let node = self.node;
         match self.fault {
-            Fault::Kill => {
+            Fault::Kill | Fault::Wipe | Fault::OldCopy => {
                 cluster.kill(node).await;
                 sleep(times.hold).await;
-                cluster.restart(node).await.map(Some)
-            }
-            Fault::Wipe => {
-                cluster.kill(node).await;
-                sleep(times.hold).await;
-                remove_dir(&cluster.data(node))?;
-                cluster.restart(node).await.map(Some)
-            }
-            Fault::OldCopy => {
-                cluster.kill(node).await;
-                sleep(times.hold).await;
-                remove_dir(&cluster.data(node))?;
-                copy_dir(&cluster.scratch_path("old-copy"), &cluster.data(node))?;
+                if self.fault != Fault::Kill {
+                    remove_dir(&cluster.data(node))?;
+                }
+                if self.fault == Fault::OldCopy {
+                    copy_dir(&cluster.scratch_path("old-copy"), &cluster.data(node))?;
+                }
                 cluster.restart(node).await.map(Some)
             }
             Fault::Stop => {

@@ -294,17 +294,12 @@ impl Worker {
     }
 
     async fn get(&mut self, key: Key, with_token: bool) -> bool {
-        match self.read(key, with_token).await {
-            Some((Some(context), _)) => {
-                self.contexts.insert(key, context);
-                true
-            }
-            Some((None, _)) => {
-                self.contexts.remove(&key);
-                true
-            }
-            None => false,
-        }
+        let Some((context, _)) = self.read(key, with_token).await else { return false };
+        match context {
+            Some(context) => self.contexts.insert(key, context),
+            None => self.contexts.remove(&key),
+        };
+        true
     }
 
     async fn read(&mut self, key: Key, with_token: bool) -> Option<(Option<KeyContext>, FinalState)> {
@@ -345,16 +340,13 @@ impl Worker {
         for (entry, number) in &entries {
             value.push_str(&format!(" {entry}:{number}"));
         }
-        let write_options = gramme_client::Write {
-            context: context.as_ref().map(|context| context.token.clone()),
-            ..Default::default()
-        };
+        let token = context.as_ref().map(|context| context.token.clone());
         let mut covers = context.map(|context| context.covers).unwrap_or_default();
         let effect =
             if kind == Kind::LastWriteWins { Effect::Supersedes } else { Effect::Replaces(covers.clone()) };
         // In buckets that keep siblings, some values expire soon.
         let ttl = (kind == Kind::Siblings && self.rng.u32(..6) == 0).then_some(TTL_SECONDS);
-        let write_options = gramme_client::Write { ttl_seconds: ttl, ..write_options };
+        let write_options = gramme_client::Write { context: token, ttl_seconds: ttl, ..Default::default() };
         let invoked = self.shared.now();
         let response = self.client.put_with(bucket, at.as_bytes(), value, &write_options).await;
         let (outcome, left_behind) = match &response {

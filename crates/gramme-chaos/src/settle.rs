@@ -163,12 +163,17 @@ async fn differing(regions: &[Client], keys: &[Key]) -> Vec<Key> {
     differing
 }
 
+/// Returns what each home of a key holds, or `None` if the cluster does not say. This causes no read repair.
+pub(super) async fn homes_of(client: &Client, bucket: &str, key: &str) -> Option<Vec<Home>> {
+    let ring = client.ring(bucket, key.as_bytes()).await.ok()?;
+    Some(parse::<Placement>(&ring).ok()?.homes)
+}
+
 async fn homes_agree(regions: &[Client], key: Key) -> bool {
     let ((bucket, name), mut distinct) = (place(key), BTreeSet::new());
     for client in regions {
-        let Ok(ring) = client.ring(bucket, name.as_bytes()).await else { return false };
-        let Ok(placement) = parse::<Placement>(&ring) else { return false };
-        distinct.extend(placement.homes.iter().map(versions));
+        let Some(homes) = homes_of(client, bucket, &name).await else { return false };
+        distinct.extend(homes.iter().map(versions));
     }
     distinct.len() == 1 && !distinct.contains(&None)
 }

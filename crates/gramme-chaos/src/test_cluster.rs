@@ -184,9 +184,7 @@ impl TestCluster {
     /// Stops a node for good, and gives it time to finish its requests.
     pub(super) async fn remove_node(&mut self, node: usize) {
         self.members.remove(&node);
-        if let Some((process, _)) = &self.nodes[node] {
-            process.signal(Signal::TERM);
-        }
+        self.signal(node, Signal::TERM);
         self.wait_for_exit(node).await;
     }
 
@@ -245,23 +243,15 @@ impl TestCluster {
 
     async fn wait_ready(&mut self, node: usize) -> Result<(), Failure> {
         let http = address(self.port, node, HTTP);
-        let ended = match &mut self.nodes[node] {
-            Some((_, child)) => tokio::select! {
-                ended = child.wait() => Some(ended),
-                waited = timeout(START_TIMEOUT, ready_or_joining(&http)) => match waited {
-                    Ok(()) => None,
-                    Err(_) => return Err(self.failed(node, "does not serve within a minute")),
-                },
-            },
-            None => None,
-        };
-        match ended {
-            None => Ok(()),
-            Some(_) => {
-                self.nodes[node] = None;
-                Err(self.failed(node, "ended by itself"))
+        let Some((_, child)) = &mut self.nodes[node] else { return Ok(()) };
+        tokio::select! {
+            _ = child.wait() => {}
+            waited = timeout(START_TIMEOUT, ready_or_joining(&http)) => {
+                return waited.map_err(|_| self.failed(node, "does not serve within a minute"));
             }
         }
+        self.nodes[node] = None;
+        Err(self.failed(node, "ended by itself"))
     }
 
     fn failed(&self, node: usize, problem: &str) -> Failure {

@@ -2,6 +2,8 @@
 //! acknowledged write is lost, no replaced value comes back, no write takes effect late, and no request fails. Any other problem except a
 //! crash counts as *slow*, which may be the machine's fault.
 
+use gramme_cli::failure::Failure;
+use gramme_cli::output::print_text;
 use std::fmt;
 
 /// How well a run went, from best to worst.
@@ -55,6 +57,12 @@ impl Verdict {
             (self.grade, self.reasons) = (grade, Vec::new());
         }
         self.reasons.push(reason.into());
+    }
+
+    /// Prints the verdict as the last line of a scenario's report. `kept` says what held, if all went well.
+    pub(super) fn conclude(&self, kept: &str) -> Result<Grade, Failure> {
+        print_text(&if self.grade == Grade::Kept { format!("KEPT: {kept}") } else { self.to_string() })?;
+        Ok(self.grade)
     }
 
     /// Returns the verdict on a run of several rounds. `total` includes what was broken in any round or at the end.
