@@ -7,9 +7,9 @@
 //! Each writer commits one row at a random key, waits until it is durable, and repeats. With `--read` it reads the row first, like a
 //! replica that merges. Writers are tasks on one single-threaded runtime per thread, like a server's shards.
 
-use gramme_storage::fjall::{FjallEngine, FjallOptions, OpenError};
-use gramme_storage::log::{LogEngine, LogOptions};
-use gramme_storage::{Batch, Engine};
+use gramme_storage::fjall::{FjallOptions, OpenError};
+use gramme_storage::log::LogOptions;
+use gramme_storage::{Batch, DiskEngine, Engine};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -36,13 +36,13 @@ fn main() {
     if load.log {
         measure(
             &load,
-            LogEngine::open(LogOptions::new(&load.dir)).unwrap_or_else(|refusal| refuse(&refusal)),
+            DiskEngine::open_log(LogOptions::new(&load.dir)).unwrap_or_else(|refusal| refuse(&refusal)),
             opening,
         );
     } else {
         measure(
             &load,
-            FjallEngine::open(FjallOptions::new(&load.dir)).unwrap_or_else(|refusal| refuse(&refusal)),
+            DiskEngine::open_fjall(FjallOptions::new(&load.dir)).unwrap_or_else(|refusal| refuse(&refusal)),
             opening,
         );
     }

@@ -7,10 +7,11 @@
 //! deleted.
 
 use crate::directory::{Kind, OpenError, io_error, sync_directories, sync_directory, write_format};
-use crate::engine::{AnyEngine, Batch, Engine, EngineError, Scan};
+use crate::disk_engine::DiskEngine;
+use crate::engine::{Batch, Engine, EngineError, Scan};
+use crate::fjall::FjallOptions;
 use crate::fjall::journal::remove_clean_mark;
-use crate::fjall::{FjallEngine, FjallOptions};
-use crate::log::{LogEngine, LogOptions};
+use crate::log::LogOptions;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -84,12 +85,12 @@ pub async fn convert(
         return Err(ConvertError::Same(to));
     }
     let (new, database) = (path.join(NEW), path.join(to.database()));
-    let old = OpenStore::open(path, from)?;
+    let old = open(path, from)?;
     // Remove the leftovers of an interrupted conversion.
     remove(&new)?;
     remove(&database)?;
-    let target = OpenStore::open(&new, to)?;
-    let copied = copy(&old, target.engine(), &mut progress).await?;
+    let target = open(&new, to)?;
+    let copied = copy(&old, &target, &mut progress).await?;
     target.close();
     fs::rename(new.join(to.database()), &database).map_err(|e| io_error(&database, &e))?;
     if to == Kind::Fjall {
@@ -117,23 +118,29 @@ fn remove(path: &Path) -> Result<(), OpenError> {
 }
 
 async fn copy(
-    from: &OpenStore,
-    to: &dyn AnyEngine,
+    from: &DiskEngine,
+    to: &DiskEngine,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Converted, EngineError> {
     let mut copied = Converted::default();
     let mut in_flight = VecDeque::new();
     for partition in 0..=u16::MAX {
         let prefix = Bytes::copy_from_slice(&partition.to_be_bytes());
-        let (mut after, mut is_damaged) = (None, false);
+        let mut after = None;
         loop {
             let scan = Scan { prefix: prefix.clone(), after, rows_max: PAGE_ROWS, bytes_max: PAGE_BYTES };
-            let page = from.engine().scan(scan).await?;
-            is_damaged |= page.damaged;
-            after = page.rows.last().map(|(key, _)| key.clone());
-            copied.rows += page.rows.len() as u64;
+            let page = from.scan(scan).await?;
+            if page.damaged && page.damaged_keys.is_empty() {
+                return Err(EngineError::Corrupt(format!(
+                    "rows of partition {partition}, whose keys are unknown"
+                )));
+            }
+            after = page.rows.last().map(|(key, _)| key).max(page.damaged_keys.last()).cloned();
+            copied.rows += (page.rows.len() + page.damaged_keys.len()) as u64;
+            copied.damaged += page.damaged_keys.len() as u64;
             let mut batch = Batch::new();
             page.rows.into_iter().for_each(|(key, value)| batch.set(key, value));
+            page.damaged_keys.into_iter().for_each(|key| batch.set(key, LOST));
             if !batch.changes.is_empty() {
                 in_flight.push_back(to.commit(batch));
                 progress(copied.rows);
@@ -150,12 +157,6 @@ async fn copy(
                 break;
             }
         }
-        if is_damaged {
-            let batch = damaged_rows(from, partition).await?;
-            copied.rows += batch.changes.len() as u64;
-            copied.damaged += batch.changes.len() as u64;
-            in_flight.push_back(to.commit(batch));
-        }
     }
     for last in in_flight {
         last.await?;
@@ -163,46 +164,9 @@ async fn copy(
     Ok(copied)
 }
 
-/// Returns the rows of a partition that cannot be read, with the value [`LOST`].
-async fn damaged_rows(from: &OpenStore, partition: u16) -> Result<Batch, EngineError> {
-    let OpenStore::Log(log) = from else {
-        return Err(EngineError::Corrupt(format!("rows of partition {partition}, whose keys are unknown")));
-    };
-    let mut batch = Batch::new();
-    for key in log.keys(&partition.to_be_bytes()) {
-        match Engine::get(log, &key).await {
-            Err(EngineError::Corrupt(_)) => batch.set(key, LOST),
-            found => _ = found?,
-        }
-    }
-    Ok(batch)
-}
-
-/// An open store of either engine.
-enum OpenStore {
-    Fjall(FjallEngine),
-    Log(LogEngine),
-}
-
-impl OpenStore {
-    fn open(path: &Path, kind: Kind) -> Result<OpenStore, OpenError> {
-        Ok(match kind {
-            Kind::Fjall => OpenStore::Fjall(FjallEngine::open(FjallOptions::new(path))?),
-            Kind::Log => OpenStore::Log(LogEngine::open(LogOptions::new(path))?),
-        })
-    }
-
-    fn engine(&self) -> &dyn AnyEngine {
-        match self {
-            OpenStore::Fjall(engine) => engine,
-            OpenStore::Log(engine) => engine,
-        }
-    }
-
-    fn close(&self) {
-        match self {
-            OpenStore::Fjall(engine) => engine.close(),
-            OpenStore::Log(engine) => engine.close(),
-        }
+fn open(path: &Path, kind: Kind) -> Result<DiskEngine, OpenError> {
+    match kind {
+        Kind::Fjall => DiskEngine::open_fjall(FjallOptions::new(path)),
+        Kind::Log => DiskEngine::open_log(LogOptions::new(path)),
     }
 }

@@ -27,9 +27,9 @@ pub const FORMAT_VERSION: u32 = 2;
 /// The engine that wrote a directory, as given by the version in its FORMAT file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// [`crate::fjall::FjallEngine`].
+    /// [`crate::fjall`].
     Fjall,
-    /// [`crate::log::LogEngine`].
+    /// [`crate::log`].
     Log,
 }
 
@@ -53,8 +53,8 @@ impl Kind {
         }
     }
 
-    /// The name of the subdirectory with the engine's files.
-    pub(crate) fn database(self) -> &'static str {
+    /// The engine's name, which is also that of the subdirectory with its files.
+    pub fn database(self) -> &'static str {
         match self {
             Kind::Fjall => "fjall",
             Kind::Log => "log",

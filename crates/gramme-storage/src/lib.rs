@@ -1,7 +1,7 @@
 //! Storage engines: one trait, [`Engine`], and the types that implement it.
 //!
 //! [`memory::MemoryEngine`] loses everything when the process ends. It is for caches and tests, and for measuring a
-//! node without a disk. `log::LogEngine` (feature `log`) and `fjall::FjallEngine` (feature `fjall`) keep rows on disk. If
+//! node without a disk. `DiskEngine` keeps rows on disk, in a `log` or in `fjall`, each behind the feature of that name. If
 //! you write another engine, test it with `conformance` (feature `conformance`).
 
 pub mod engine;
@@ -17,6 +17,8 @@ mod committer;
 pub mod convert;
 #[cfg(feature = "log")]
 pub mod directory;
+#[cfg(feature = "log")]
+mod disk_engine;
 #[cfg(feature = "fjall")]
 pub mod fjall;
 #[cfg(feature = "log")]
@@ -26,6 +28,8 @@ mod read_pool;
 
 #[cfg(feature = "log")]
 pub use committer::delay_syncs;
+#[cfg(feature = "log")]
+pub use disk_engine::{DiskEngine, JournalCheck};
 pub use engine::{
     AnyEngine, Batch, Change, Engine, EngineError, LOSS_ROW, NODE_ROWS, Page, Pending, Scan, Stats, Values,
     get_each,

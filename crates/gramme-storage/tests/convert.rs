@@ -4,18 +4,18 @@
 use bytes::Bytes;
 use gramme_storage::convert::{ConvertError, Converted, convert};
 use gramme_storage::directory::Kind;
-use gramme_storage::fjall::{FjallEngine, FjallOptions};
-use gramme_storage::log::{LogEngine, LogOptions};
-use gramme_storage::{AnyEngine, Batch, NODE_ROWS, Scan};
+use gramme_storage::fjall::FjallOptions;
+use gramme_storage::log::LogOptions;
+use gramme_storage::{AnyEngine, Batch, DiskEngine, NODE_ROWS, Scan};
 use std::path::Path;
 
 fn open(path: &Path, kind: Kind) -> Box<dyn AnyEngine> {
     match kind {
-        Kind::Fjall => {
-            Box::new(FjallEngine::open(FjallOptions { reserve_bytes: 0, ..FjallOptions::new(path) }).unwrap())
-        }
+        Kind::Fjall => Box::new(
+            DiskEngine::open_fjall(FjallOptions { reserve_bytes: 0, ..FjallOptions::new(path) }).unwrap(),
+        ),
         Kind::Log => {
-            Box::new(LogEngine::open(LogOptions { reserve_bytes: 0, ..LogOptions::new(path) }).unwrap())
+            Box::new(DiskEngine::open_log(LogOptions { reserve_bytes: 0, ..LogOptions::new(path) }).unwrap())
         }
     }
 }

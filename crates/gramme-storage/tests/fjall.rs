@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used)] // a test's unwrap is its assertion
 
 use bytes::Bytes;
-use gramme_storage::fjall::{FjallEngine, FjallOptions, OpenError};
-use gramme_storage::{Batch, Engine, EngineError, conformance};
+use gramme_storage::fjall::{FjallOptions, OpenError};
+use gramme_storage::{Batch, DiskEngine, Engine, EngineError, conformance};
 use std::fs;
 use std::future::Future;
 use std::path::{Path, PathBuf};
@@ -18,8 +18,8 @@ fn options(path: &Path) -> FjallOptions {
     FjallOptions { reserve_bytes: 0, ..FjallOptions::new(path) }
 }
 
-fn open(path: &Path) -> FjallEngine {
-    FjallEngine::open(options(path)).unwrap()
+fn open(path: &Path) -> DiskEngine {
+    DiskEngine::open_fjall(options(path)).unwrap()
 }
 
 fn set(key: &[u8], value: impl Into<Bytes>) -> Batch {
@@ -29,7 +29,7 @@ fn set(key: &[u8], value: impl Into<Bytes>) -> Batch {
 }
 
 /// Each batch in a sync of its own, so that the journal holds them one by one.
-fn write_batches(engine: &FjallEngine, numbers: std::ops::Range<u8>) {
+fn write_batches(engine: &DiskEngine, numbers: std::ops::Range<u8>) {
     for number in numbers {
         block_on(engine.commit(set(&[0, 1, number], vec![number; 600]))).unwrap();
     }
@@ -58,7 +58,7 @@ fn forget_clean_close(path: &Path) {
 }
 
 fn damage_of(path: &Path) -> String {
-    match FjallEngine::open(options(path)) {
+    match DiskEngine::open_fjall(options(path)) {
         Err(OpenError::Corrupt { cause, .. }) => cause,
         Err(other) => panic!("refused for another reason: {other}"),
         Ok(_) => panic!("a damaged store opened"),
@@ -82,7 +82,7 @@ fn the_fjall_engine_conforms() {
 fn the_fjall_engine_conforms_when_every_few_rows_become_a_table() {
     let dir = tempfile::tempdir().unwrap();
     let small = FjallOptions { memtable_bytes: 4 << 10, cache_bytes: 64 << 10, ..options(dir.path()) };
-    let engine = FjallEngine::open(small).unwrap();
+    let engine = DiskEngine::open_fjall(small).unwrap();
     block_on(conformance::check_random_walk(&engine, 99, 1500));
 }
 
@@ -121,7 +121,7 @@ fn a_closed_store_refuses_work_and_its_directory_is_free() {
 fn a_second_open_of_a_store_is_refused_in_one_sentence() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
-    let refusal = FjallEngine::open(options(dir.path())).err().expect("it is in use");
+    let refusal = DiskEngine::open_fjall(options(dir.path())).err().expect("it is in use");
     assert!(matches!(refusal, OpenError::InUse { .. }));
     let text = refusal.to_string();
     assert!(text.contains("is open in another process") && text.contains("directory of its own"), "{text}");
@@ -136,7 +136,7 @@ fn a_garbled_format_file_is_refused_and_nothing_is_changed() {
     let mut bytes = fs::read(&format).unwrap();
     bytes[9] ^= 1;
     fs::write(&format, &bytes).unwrap();
-    let refusal = FjallEngine::open(options(dir.path())).err().expect("it is garbled");
+    let refusal = DiskEngine::open_fjall(options(dir.path())).err().expect("it is garbled");
     assert!(matches!(refusal, OpenError::Garbled { cause: "fails its checksum", .. }), "{refusal}");
     assert_eq!(fs::read(&format).unwrap(), bytes);
 }
@@ -146,7 +146,7 @@ fn a_file_in_place_of_the_directory_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("store");
     fs::write(&path, b"not a directory").unwrap();
-    let refusal = FjallEngine::open(options(&path)).err().expect("it is a file");
+    let refusal = DiskEngine::open_fjall(options(&path)).err().expect("it is a file");
     assert!(matches!(refusal, OpenError::Io { .. }), "{refusal}");
 }
 
@@ -154,7 +154,8 @@ fn a_file_in_place_of_the_directory_is_refused() {
 #[test]
 fn a_disk_that_is_short_of_room_says_so_and_takes_what_makes_room() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = FjallEngine::open(FjallOptions { reserve_bytes: u64::MAX, ..options(dir.path()) }).unwrap();
+    let engine =
+        DiskEngine::open_fjall(FjallOptions { reserve_bytes: u64::MAX, ..options(dir.path()) }).unwrap();
     assert!(engine.is_low_on_space());
     write_batches(&engine, 0..2);
     assert_eq!(block_on(engine.get(&[0, 1, 1])), Ok(Some(Bytes::from(vec![1; 600]))));
@@ -167,7 +168,7 @@ fn a_disk_that_is_short_of_room_says_so_and_takes_what_makes_room() {
 fn on_a_disk_that_is_short_of_room_deleted_values_make_room() {
     let dir = tempfile::tempdir().unwrap();
     let small = FjallOptions { memtable_bytes: 64 << 10, reserve_bytes: u64::MAX, ..options(dir.path()) };
-    let engine = FjallEngine::open(small).unwrap();
+    let engine = DiskEngine::open_fjall(small).unwrap();
     let mut random = fastrand::Rng::with_seed(1);
     for number in 0..100u8 {
         let value: Vec<u8> = (0..20_000).map(|_| random.u8(..)).collect();
@@ -313,7 +314,7 @@ fn after_a_clean_close_damage_to_the_very_last_group_is_refused() {
 fn a_row_damaged_in_its_table_is_an_error_and_never_not_found() {
     let dir = tempfile::tempdir().unwrap();
     let small = FjallOptions { memtable_bytes: 64 << 10, cache_bytes: 0, ..options(dir.path()) };
-    let engine = FjallEngine::open(small.clone()).unwrap();
+    let engine = DiskEngine::open_fjall(small.clone()).unwrap();
     // Enough rows that tables are written out while the store is open.
     for round in 0..20u8 {
         write_batches(&engine, 0..255);
@@ -335,7 +336,7 @@ fn a_row_damaged_in_its_table_is_an_error_and_never_not_found() {
         damaged += 1;
     }
     assert!(damaged > 0, "no table was written");
-    let engine = match FjallEngine::open(small) {
+    let engine = match DiskEngine::open_fjall(small) {
         Ok(engine) => engine,
         Err(OpenError::Corrupt { .. }) => return,
         Err(other) => panic!("{other}"),

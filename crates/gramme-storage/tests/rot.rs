@@ -4,8 +4,8 @@
 #![allow(clippy::unwrap_used)] // a test's unwrap is its assertion
 
 use bytes::Bytes;
-use gramme_storage::fjall::{FjallEngine, FjallOptions};
-use gramme_storage::{Batch, Engine, EngineError, Scan};
+use gramme_storage::fjall::FjallOptions;
+use gramme_storage::{Batch, DiskEngine, Engine, EngineError, Scan};
 use std::collections::BTreeMap;
 use std::fs;
 use std::future::Future;
@@ -37,7 +37,7 @@ fn value(n: u16) -> Vec<u8> {
 
 /// A store with tables of several levels, a journal, and every row written at least once and many twice.
 fn populate(path: &Path) {
-    let engine = FjallEngine::open(options(path)).unwrap();
+    let engine = DiskEngine::open_fjall(options(path)).unwrap();
     for (round, rows) in [(0, 0..ROWS), (1, 0..ROWS / 2), (2, ROWS / 3..ROWS)] {
         for from in rows.clone().step_by(40) {
             let mut batch = Batch::new();
@@ -91,7 +91,7 @@ enum Condition {
 
 /// Opens the store and reads everything, with both gets and scans.
 fn inspect(path: &Path, label: &str) -> Condition {
-    let engine = match FjallEngine::open(options(path)) {
+    let engine = match DiskEngine::open_fjall(options(path)) {
         Ok(engine) => engine,
         Err(refusal) => {
             let message = refusal.to_string();

@@ -6,9 +6,9 @@
 #![allow(clippy::unwrap_used)] // a test's unwrap is its assertion
 
 use bytes::Bytes;
-use gramme_storage::fjall::{FjallEngine, FjallOptions};
-use gramme_storage::log::{LogEngine, LogOptions};
-use gramme_storage::{AnyEngine, Batch, Scan};
+use gramme_storage::fjall::FjallOptions;
+use gramme_storage::log::LogOptions;
+use gramme_storage::{AnyEngine, Batch, DiskEngine, Scan};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io::{BufRead, BufReader, Write};
@@ -147,12 +147,12 @@ fn value_of(number: u64) -> Bytes {
 fn open(path: &Path, kind: &str) -> Box<dyn AnyEngine> {
     if kind == "log" {
         return Box::new(
-            LogEngine::open(LogOptions { reserve_bytes: 0, dead_bytes_min: 0, ..LogOptions::new(path) })
+            DiskEngine::open_log(LogOptions { reserve_bytes: 0, dead_bytes_min: 0, ..LogOptions::new(path) })
                 .unwrap(),
         );
     }
     let options = FjallOptions { memtable_bytes: 256 << 10, reserve_bytes: 0, ..FjallOptions::new(path) };
-    Box::new(FjallEngine::open(options).unwrap())
+    Box::new(DiskEngine::open_fjall(options).unwrap())
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {

@@ -5,19 +5,16 @@ use crate::os::files;
 use bytes::Bytes;
 use futures_util::future::Either;
 use gramme_storage::directory::Kind;
-use gramme_storage::fjall::{FjallEngine, FjallOptions, OpenError};
-use gramme_storage::log::{LogEngine, LogOptions};
+use gramme_storage::fjall::{FjallOptions, OpenError};
+use gramme_storage::log::LogOptions;
 use gramme_storage::memory::MemoryEngine;
-use gramme_storage::{Batch, Engine, EngineError, Page, Scan, Stats, Values};
+use gramme_storage::{Batch, DiskEngine, Engine, EngineError, Page, Scan, Stats, Values};
 use std::future::Future;
 
 /// A handle to this process's store. Clones share the store, on any thread.
 #[derive(Clone)]
 pub(crate) enum Store {
-    /// On disk, in tables.
-    Fjall(FjallEngine),
-    /// On disk, in a log with all keys in memory.
-    Log(LogEngine),
+    Disk(DiskEngine),
     Memory(MemoryEngine),
 }
 
@@ -43,28 +40,27 @@ impl Store {
         let reserve_bytes = u64::from(settings.reserve_mb) << 20;
         if kind == Kind::Log {
             let engine =
-                LogEngine::open(LogOptions { reserve_bytes, ..LogOptions::new(&settings.data_dir) })?;
+                DiskEngine::open_log(LogOptions { reserve_bytes, ..LogOptions::new(&settings.data_dir) })?;
             let losses = engine.losses();
             if !losses.is_empty() {
                 tracing::error!(%directory, places = losses.join("; "), "disk corruption has destroyed records whose keys are unknown: this node is refilling from the other homes, and until that is done its \"not found\" replies do not count toward read quorums");
             }
             tracing::info!(%directory, "the store is open");
-            return Ok(Store::Log(engine));
+            return Ok(Store::Disk(engine));
         }
         let mut options = FjallOptions::new(&settings.data_dir);
         options.cache_bytes = cache_bytes as u64 / 2;
         options.reserve_bytes = reserve_bytes;
         options.open_tables_max = files::for_tables(files_max).min(options.open_tables_max);
-        let engine = FjallEngine::open(options)?;
+        let engine = DiskEngine::open_fjall(options)?;
         tracing::info!(%directory, journal = ?engine.journal_check(), "the store is open");
-        Ok(Store::Fjall(engine))
+        Ok(Store::Disk(engine))
     }
 
     /// Finishes pending work, marks the directory as cleanly closed, and releases it. Blocks.
     pub(crate) fn close(&self) {
         match self {
-            Store::Fjall(engine) => engine.close(),
-            Store::Log(engine) => engine.close(),
+            Store::Disk(engine) => engine.close(),
             Store::Memory(_) => {}
         }
     }
@@ -72,8 +68,7 @@ impl Store {
     /// Resolves once a write has failed. After that, this process must not use the store any more.
     pub(crate) async fn failure(&self) -> String {
         match self {
-            Store::Fjall(engine) => engine.failure().await,
-            Store::Log(engine) => engine.failure().await,
+            Store::Disk(engine) => engine.failure().await,
             Store::Memory(_) => std::future::pending().await,
         }
     }
@@ -81,8 +76,7 @@ impl Store {
     /// Returns the durations of the durable syncs since the last call, in nanoseconds.
     pub(crate) fn take_sync_nanos(&self) -> Vec<u64> {
         match self {
-            Store::Fjall(engine) => engine.take_sync_nanos(),
-            Store::Log(engine) => engine.take_sync_nanos(),
+            Store::Disk(engine) => engine.take_sync_nanos(),
             Store::Memory(_) => Vec::new(),
         }
     }
@@ -90,8 +84,8 @@ impl Store {
     /// Returns the share of `cache_bytes` that goes to the record cache. The engine uses the rest.
     pub(crate) fn record_cache_bytes(&self, cache_bytes: usize) -> usize {
         match self {
-            Store::Fjall(_) => cache_bytes / 2,
-            Store::Log(_) => cache_bytes,
+            Store::Disk(engine) if engine.kind() == Kind::Fjall => cache_bytes / 2,
+            Store::Disk(_) => cache_bytes,
             // All data is already in memory.
             Store::Memory(_) => 0,
         }
@@ -100,8 +94,7 @@ impl Store {
     /// Returns the name of the engine.
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            Store::Fjall(_) => "fjall",
-            Store::Log(_) => "log",
+            Store::Disk(engine) => engine.kind().database(),
             Store::Memory(_) => "memory",
         }
     }
@@ -110,16 +103,14 @@ impl Store {
 impl Engine for Store {
     fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Bytes>, EngineError>> {
         match self {
-            Store::Fjall(engine) => Either::Left(engine.get(key)),
-            Store::Log(engine) => Either::Right(Either::Left(engine.get(key))),
-            Store::Memory(engine) => Either::Right(Either::Right(engine.get(key))),
+            Store::Disk(engine) => Either::Left(engine.get(key)),
+            Store::Memory(engine) => Either::Right(engine.get(key)),
         }
     }
 
     async fn get_many(&self, keys: &[Bytes], bytes_max: usize) -> Result<Values, EngineError> {
         match self {
-            Store::Fjall(engine) => engine.get_many(keys, bytes_max).await,
-            Store::Log(engine) => engine.get_many(keys, bytes_max).await,
+            Store::Disk(engine) => engine.get_many(keys, bytes_max).await,
             Store::Memory(engine) => engine.get_many(keys, bytes_max).await,
         }
     }
@@ -132,56 +123,49 @@ impl Engine for Store {
 
     fn get_cached(&self, key: &[u8]) -> Option<Option<Bytes>> {
         match self {
-            Store::Fjall(engine) => engine.get_cached(key),
-            Store::Log(engine) => engine.get_cached(key),
+            Store::Disk(engine) => engine.get_cached(key),
             Store::Memory(engine) => engine.get_cached(key),
         }
     }
 
     fn commit(&self, batch: Batch) -> impl Future<Output = Result<(), EngineError>> + 'static {
         match self {
-            Store::Fjall(engine) => Either::Left(engine.commit(batch)),
-            Store::Log(engine) => Either::Right(Either::Left(engine.commit(batch))),
-            Store::Memory(engine) => Either::Right(Either::Right(engine.commit(batch))),
+            Store::Disk(engine) => Either::Left(engine.commit(batch)),
+            Store::Memory(engine) => Either::Right(engine.commit(batch)),
         }
     }
 
     fn scan(&self, scan: Scan) -> impl Future<Output = Result<Page, EngineError>> {
         match self {
-            Store::Fjall(engine) => Either::Left(engine.scan(scan)),
-            Store::Log(engine) => Either::Right(Either::Left(engine.scan(scan))),
-            Store::Memory(engine) => Either::Right(Either::Right(engine.scan(scan))),
+            Store::Disk(engine) => Either::Left(engine.scan(scan)),
+            Store::Memory(engine) => Either::Right(engine.scan(scan)),
         }
     }
 
     fn key_at(&self, prefix: &[u8], position: usize) -> Option<Bytes> {
         match self {
-            Store::Fjall(engine) => engine.key_at(prefix, position),
-            Store::Log(engine) => engine.key_at(prefix, position),
+            Store::Disk(engine) => engine.key_at(prefix, position),
             Store::Memory(engine) => engine.key_at(prefix, position),
         }
     }
 
     fn is_low_on_space(&self) -> bool {
         match self {
-            Store::Fjall(engine) => engine.is_low_on_space(),
-            Store::Log(engine) => engine.is_low_on_space(),
+            Store::Disk(engine) => engine.is_low_on_space(),
             Store::Memory(engine) => engine.is_low_on_space(),
         }
     }
 
     fn memory_bytes(&self, rows: u64, key_bytes: u64, value_bytes: u64) -> u64 {
         match self {
-            Store::Fjall(engine) => engine.memory_bytes(rows, key_bytes, value_bytes),
-            Store::Log(engine) => engine.memory_bytes(rows, key_bytes, value_bytes),
+            Store::Disk(engine) => engine.memory_bytes(rows, key_bytes, value_bytes),
             Store::Memory(engine) => engine.memory_bytes(rows, key_bytes, value_bytes),
         }
     }
 
     fn stats(&self) -> Stats {
         match self {
-            Store::Fjall(engine) => engine.stats(),
-            Store::Log(engine) => engine.stats(),
+            Store::Disk(engine) => engine.stats(),
             Store::Memory(engine) => engine.stats(),
         }
     }

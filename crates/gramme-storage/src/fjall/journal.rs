@@ -24,19 +24,12 @@
 //! ```
 
 use crate::directory::{OpenError, io_error, is_out_of_space, sync_directory};
+use crate::disk_engine::JournalCheck;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct JournalCheck {
-    /// Whether the store had been closed cleanly.
-    pub was_clean: bool,
-    /// Bytes of a torn last group that were truncated.
-    pub truncated_bytes: u64,
-}
 
 /// Checks the journals of the database in `store/fjall`, truncates a torn last group, and makes sure that the other groups are on disk.
 pub(crate) fn check(store: &Path, database: &Path) -> Result<JournalCheck, OpenError> {

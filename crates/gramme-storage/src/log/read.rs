@@ -23,14 +23,13 @@ enum RecordRead {
 const LOOKUPS_MAX: usize = 8;
 
 impl<D: Disk> Shared<D> {
-    /// Reads a row from the page cache, or returns `None` if that would wait for the disk.
-    pub(super) fn get_cached(&self, key: &[u8]) -> Option<Result<Option<Bytes>, EngineError>> {
-        self.look_up(key, true)
-    }
-
     /// Reads a row. If the record does not match, it may have been moved or overwritten, so the key is looked up again. If the index still
     /// points to the same location, the record is damaged. The value is still returned if only the key is damaged.
-    fn look_up(&self, key: &[u8], cached_only: bool) -> Option<Result<Option<Bytes>, EngineError>> {
+    pub(super) fn look_up(
+        &self,
+        key: &[u8],
+        cached_only: bool,
+    ) -> Option<Result<Option<Bytes>, EngineError>> {
         if let Some(report) = self.losses.get().and_then(|losses| losses.unsaved.as_ref())
             && key == LOSS_ROW
         {

@@ -8,7 +8,7 @@ use super::writer::Writer;
 use super::*;
 use crate::committer::{Log, NotAppended};
 use crate::conformance;
-use crate::engine::Change;
+use crate::engine::{Batch, Change, Engine};
 use crate::read_pool::Tables;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -113,6 +113,10 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
 }
 
+fn shared(engine: &DiskEngine) -> &Shared<disk::Directory> {
+    &engine.log().unwrap().0
+}
+
 fn options(dir: &tempfile::TempDir) -> LogOptions {
     LogOptions { reserve_bytes: 0, dead_bytes_min: 0, ..LogOptions::new(dir.path()) }
 }
@@ -122,9 +126,9 @@ fn the_log_engine_conforms() {
     let mut dirs = Vec::new();
     let mut fresh = || {
         dirs.push(tempfile::tempdir().unwrap());
-        LogEngine::open(options(dirs.last().unwrap())).unwrap()
+        DiskEngine::open_log(options(dirs.last().unwrap())).unwrap()
     };
-    let engines: Vec<LogEngine> = (0..8).map(|_| fresh()).collect();
+    let engines: Vec<DiskEngine> = (0..8).map(|_| fresh()).collect();
     let next = std::cell::RefCell::new(engines.into_iter());
     block_on(conformance::check_all(async || next.borrow_mut().next().unwrap(), 1));
 }
@@ -132,7 +136,7 @@ fn the_log_engine_conforms() {
 #[test]
 fn a_log_knows_without_a_read_that_a_row_is_absent() {
     let dir = tempfile::tempdir().unwrap();
-    let (engine, row) = (LogEngine::open(options(&dir)).unwrap(), &b"\0\0row"[..]);
+    let (engine, row) = (DiskEngine::open_log(options(&dir)).unwrap(), &b"\0\0row"[..]);
     assert_eq!(Engine::get_cached(&engine, row), Some(None));
     let (mut set, mut remove) = (Batch::new(), Batch::new());
     set.set(row, &b"value"[..]);
@@ -146,7 +150,7 @@ fn a_log_knows_without_a_read_that_a_row_is_absent() {
 #[test]
 fn a_log_that_is_overwritten_for_long_stays_short() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = LogEngine::open(options(&dir)).unwrap();
+    let engine = DiskEngine::open_log(options(&dir)).unwrap();
     let row = |at: u32| [&b"\0\x01"[..], &at.to_be_bytes()].concat();
     block_on(async {
         for round in 0..40u8 {
@@ -155,7 +159,7 @@ fn a_log_that_is_overwritten_for_long_stays_short() {
             engine.commit(batch).await.unwrap();
         }
         // Wait until there is nothing left to compact.
-        while engine.store.shared.next_to_compact().is_some() {
+        while shared(&engine).next_to_compact().is_some() {
             engine.commit(Batch::new()).await.unwrap();
             tokio::task::yield_now().await;
         }
@@ -168,14 +172,14 @@ fn a_log_that_is_overwritten_for_long_stays_short() {
         .unwrap()
         .map(|file| file.unwrap().metadata().unwrap().len());
     assert!(files.sum::<u64>() < 10 << 20, "20 MB were written, and half a megabyte counts");
-    let engine = LogEngine::open(options(&dir)).unwrap();
+    let engine = DiskEngine::open_log(options(&dir)).unwrap();
     assert_eq!(block_on(engine.get(&row(7))).unwrap().as_deref(), Some(&[39; 1000][..]));
 }
 
 #[test]
 fn a_small_log_is_cleaned_only_once_enough_was_overwritten() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = LogEngine::open(LogOptions { dead_bytes_min: 8 << 20, ..options(&dir) }).unwrap();
+    let engine = DiskEngine::open_log(LogOptions { dead_bytes_min: 8 << 20, ..options(&dir) }).unwrap();
     let overwrite = |times| {
         for _ in 0..times {
             let mut batch = Batch::new();
@@ -184,16 +188,16 @@ fn a_small_log_is_cleaned_only_once_enough_was_overwritten() {
         }
     };
     overwrite(7);
-    assert!(engine.store.shared.next_to_compact().is_none(), "6 MiB do not count any more");
+    assert!(shared(&engine).next_to_compact().is_none(), "6 MiB do not count any more");
     assert!(
-        engine.store.shared.segments.count() > 4,
+        shared(&engine).segments.count() > 4,
         "a log this long is cleaned if it need not leave 8 MiB alone"
     );
     overwrite(20);
-    while engine.store.shared.next_to_compact().is_some() {
+    while shared(&engine).next_to_compact().is_some() {
         block_on(engine.commit(Batch::new())).unwrap();
     }
-    let (live, dead) = engine.store.shared.segments.bytes();
+    let (live, dead) = shared(&engine).segments.bytes();
     assert!(live > 1 << 20 && dead <= 8 << 20, "{live} bytes count, and {dead} do not");
 }
 
@@ -201,13 +205,13 @@ fn a_small_log_is_cleaned_only_once_enough_was_overwritten() {
 #[test]
 fn a_tiny_store_has_few_files() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = LogEngine::open(LogOptions { dead_bytes_min: 128 << 20, ..options(&dir) }).unwrap();
+    let engine = DiskEngine::open_log(LogOptions { dead_bytes_min: 128 << 20, ..options(&dir) }).unwrap();
     for _ in 0..60 {
         let mut batch = Batch::new();
         batch.set(&b"\0\x01k"[..], vec![7; 1 << 20]);
         block_on(engine.commit(batch)).unwrap();
     }
-    let count = engine.store.shared.segments.count();
+    let count = shared(&engine).segments.count();
     assert!(count < 30, "{count} segments");
 }
 
