@@ -37,7 +37,7 @@ use crate::strict::Strict;
 use closing::holes::Holes;
 use exchange::state::Exchange;
 use exchange::transfers::Transfers;
-use runner::outcomes::Outcomes;
+use runner::Outcomes;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use trees::queue::Audits;

@@ -57,7 +57,8 @@ use crate::shard::layer;
 use change::RingChange;
 use gramme_core::paxos::Acceptor;
 use install::switch::LayoutSwitch;
-use startup::state::Startup;
+use startup::Startup;
+use std::cell::RefCell;
 use std::rc::Rc;
 
 layer! {
@@ -65,6 +66,8 @@ layer! {
     pub struct Membership(MembershipState {
         below: Healer,
         ring_change: RingChange,
+        /// The layouts that shard 0 last sent to the shards.
+        installed: RefCell<LiveLayouts>,
         pub(crate) startup: Startup,
         pub(crate) layout_switch: LayoutSwitch,
     });
@@ -72,8 +75,9 @@ layer! {
 
 impl Membership {
     pub(crate) fn new(below: Healer, acceptor: Option<Acceptor>) -> Membership {
-        let ring_change = RingChange::new(acceptor, LiveLayouts::clone(&below.live.borrow()));
+        let ring_change = RingChange::new(acceptor);
+        let installed = RefCell::new(LiveLayouts::clone(&below.live.borrow()));
         let (startup, layout_switch) = Default::default();
-        Membership(Rc::new(MembershipState { below, ring_change, startup, layout_switch }))
+        Membership(Rc::new(MembershipState { below, ring_change, installed, startup, layout_switch }))
     }
 }

@@ -51,6 +51,7 @@ pub(crate) use layer::{Layer, layer, now_or_later};
 pub use options::{Options, Upkeep};
 pub(crate) use tasks::within;
 
+use crate::admission::Admission;
 use crate::by_partition::ByPartition;
 use crate::data_state::DataState;
 use crate::env::Env;
@@ -111,6 +112,7 @@ pub struct Inner {
     pub(crate) eviction: Eviction,
     pub(crate) capacities: RefCell<Capacities>,
     pub(crate) directory: Cell<DataState>,
+    admission: Rc<Admission>,
     tasks: tasks::Tasks,
     intake: intake::Intake,
     clock_polls: time::ClockPolls,

@@ -5,7 +5,7 @@ use crate::env::{Event, Fact};
 use crate::front::{Node, regions, relay, serve};
 use crate::heal::exchange::{self, refill};
 use crate::heal::{evict, handoff, trees};
-use crate::ring::{bucket_gossip, cluster_gossip, greetings, install, startup, steps, votes};
+use crate::ring::{bucket_gossip, cluster_gossip, install, startup, steps, votes};
 use crate::{coordinate, transact};
 use gramme_core::NodeId;
 use gramme_core::limits::FREEZE_MS;
@@ -44,7 +44,7 @@ impl Node {
             }
             Event::Fact(Fact::Observations(observations)) => self.follow(&observations),
             Event::Region(message) => regions::handle_message(self, message),
-            Event::Fact(Fact::Regions(contacts)) => greetings::set_contacts(self, contacts),
+            Event::Fact(Fact::Regions(contacts)) => self.regions.set_contacts(contacts),
             Event::Fact(Fact::Task(task)) => self.start_task(&task),
             Event::Fact(Fact::Removed) => {
                 self.cluster.rejected.set(!self.sees_majority());

@@ -24,10 +24,10 @@ use std::time::Duration;
 /// Starts the background tasks once a layout names a region, or a region asks to be linked.
 pub(super) fn start_if_needed(node: &Node) {
     let is_needed = || node.has_regions() || node.cluster.known().has_regions();
-    if node.regions.is_started() || !is_needed() {
+    if node.regions.is_started.get() || !is_needed() {
         return;
     }
-    node.regions.start();
+    node.regions.is_started.set(true);
     Healer::spawn(node, "compare with regions", compare::run_loop);
     Healer::spawn(node, "push to regions", push::run_loop);
     Healer::spawn(node, "audit regions", audit::run_loop);

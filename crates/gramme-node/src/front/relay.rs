@@ -61,7 +61,7 @@ fn deliver(node: &Node, relay: NodeId, from: NodeId, message: Message) {
 
 fn handle_echo(node: &Node, hop: NodeId, peer: NodeId, boot: u64) {
     let has_restarted = node.env.paths().to(peer).note_boot(boot);
-    if has_restarted && node.detector.borrow().is_connected(peer) {
+    if has_restarted && node.is_connected(peer) {
         node.peer_down(peer);
     }
     let (mut paths, now) = (node.env.paths(), node.env.now());
@@ -85,7 +85,7 @@ fn switch(node: &Node, peer: NodeId, relay: Option<NodeId>) {
     }
     let retained = env.paths().to(peer).switch(relay, env.now());
     retained.into_iter().for_each(|message| _ = env.send(peer, message));
-    if !node.detector.borrow().is_connected(peer) {
+    if !node.is_connected(peer) {
         node.transit.borrow_mut().forget(peer);
         node.peer_up(peer);
     }

@@ -71,8 +71,7 @@ pub(crate) fn waits_for(node: &Healer, partition: PartitionId) -> BTreeSet<NodeI
     if !node.holes.are_in(partition) {
         return BTreeSet::new();
     }
-    let mut silent: BTreeSet<NodeId> =
-        node.peers().filter(|&peer| !node.detector.borrow().is_connected(peer)).collect();
+    let mut silent: BTreeSet<NodeId> = node.peers().filter(|&peer| !node.is_connected(peer)).collect();
     silent.extend(node.holes.waits_for(partition));
     silent
 }

@@ -17,7 +17,6 @@ use crate::heal::runner::{Step, Task};
 use crate::heal::{Healer, closing, exchange};
 use crate::probe::{Probe, Work};
 use crate::replica::HintStore;
-use crate::request::Health;
 use crate::shard::former::{next_page, pages_of, remove_rows};
 use crate::shard::{Layer, fetch};
 use crate::store::LimitCheck::Requested;
@@ -78,8 +77,7 @@ fn offer_or_destroy(node: &Healer, partition: PartitionId, store: &Rc<HintStore>
     let is_wanted = |home: &NodeId| store.is_wanted_by(*home) || *home == node.id();
     let wanted: Vec<NodeId> = lacking.iter().copied().filter(is_wanted).collect();
     for home in if wanted.is_empty() { lacking } else { wanted } {
-        let is_reachable = home == node.id() || node.health(home) != Health::Down && !node.is_silent(home);
-        if is_reachable && node.hints.begin_offer(store, home, OFFERS_MAX) {
+        if node.is_reachable(home) && node.hints.begin_offer(store, home, OFFERS_MAX) {
             let store = store.clone();
             node.spawn("offer hints", async move |node| {
                 let covered = offer(&node, partition, &store, home).await;

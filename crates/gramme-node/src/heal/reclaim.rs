@@ -97,15 +97,14 @@ pub(crate) fn blocked_by(node: &Healer, partition: PartitionId, replica: &Replic
         return Vec::new();
     }
     let silent = |home: &NodeId| {
-        replica.members().get(*home).is_none_or(|known| known.bases.is_none())
-            || !node.detector.borrow().is_connected(*home)
+        replica.members().get(*home).is_none_or(|known| known.bases.is_none()) || !node.is_connected(*home)
     };
     let mut blocking: Vec<NodeId> = node.co_homes(partition).into_iter().filter(silent).collect();
     if !node.is_complete(replica) {
         blocking.push(node.id());
     }
     let holders = replica.hint_holders().into_iter().map(|(holder, _)| holder);
-    blocking.extend(holders.filter(|&holder| !node.detector.borrow().is_connected(holder)));
+    blocking.extend(holders.filter(|&holder| !node.is_connected(holder)));
     blocking.extend(closing::waits_for(node, partition));
     blocking
 }

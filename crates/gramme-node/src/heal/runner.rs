@@ -1,12 +1,13 @@
 //! Runs all recurring repair and cleanup: waits until a task is due, retries its steps with backoff, and keeps their results for
 //! `gramme repair status`. The tasks end when the store breaks.
 
-pub(super) mod outcomes;
-
+use crate::env::Mono;
 use crate::heal::Healer;
 use crate::probe::Probe;
 use crate::request::TaskStatus;
 use gramme_core::PartitionId;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 #[derive(Clone, Copy)]
@@ -30,6 +31,16 @@ pub(crate) enum Step {
 
 impl Step {
     pub(crate) const DONE: Step = Step::Round(Vec::new());
+}
+
+/// How each task has fared, by its name.
+pub(super) type Outcomes = RefCell<BTreeMap<&'static str, TaskOutcomes>>;
+
+#[derive(Default)]
+pub(super) struct TaskOutcomes {
+    succeeded_at: Option<Mono>,
+    /// The partitions for which the task has failed the last time, each with the error.
+    errors: BTreeMap<PartitionId, String>,
 }
 
 impl Task {
@@ -73,7 +84,8 @@ impl Task {
 
     /// Returns whether the step needs no other attempt.
     fn record(self, node: &Healer, step: Step) -> bool {
-        let (mut outcomes, now) = (node.outcomes.for_task(self.name), node.env.now());
+        let (mut all, now) = (node.outcomes.borrow_mut(), node.env.now());
+        let outcomes = all.entry(self.name).or_default();
         let has_succeeded = match step {
             Step::Idle => return true,
             Step::Postponed => return false,
@@ -100,7 +112,7 @@ impl Task {
 
 /// Reports the tasks that have run. Errors count only for partitions that this shard still has.
 pub(super) fn status(node: &Healer) -> Vec<TaskStatus> {
-    let (now, all) = (node.env.now(), node.outcomes.all());
+    let (now, all) = (node.env.now(), node.outcomes.borrow());
     let has = |partition: &PartitionId| {
         node.home(*partition).is_some() || node.former_homes.borrow().contains_key(partition)
     };

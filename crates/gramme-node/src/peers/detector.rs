@@ -53,6 +53,7 @@ pub(crate) struct Detector {
     judged_at: Mono,
 }
 
+#[derive(Default)]
 struct PeerState {
     zone: String,
     connected: bool,
@@ -364,21 +365,7 @@ impl Detector {
 
 impl PeerState {
     fn new(zone: &str) -> PeerState {
-        PeerState {
-            zone: zone.to_string(),
-            connected: false,
-            heard_at: Mono(0),
-            monitored_since: Some(Mono(0)),
-            asked_at: None,
-            silent_since: None,
-            probation_until: Mono(0),
-            unanswered: 0,
-            unanswered_at: Mono(0),
-            in_flight: 0,
-            reads: Latency::new(),
-            merges: Latency::new(),
-            slowness: Slowness::new(),
-        }
+        PeerState { zone: zone.to_string(), monitored_since: Some(Mono(0)), ..PeerState::default() }
     }
 
     /// For how long the peer has been quiet although it should not be. A peer that is not monitored owes nothing until it is asked.

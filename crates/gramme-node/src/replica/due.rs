@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The in-memory state of a home's reclaim queue. An entry is *deferred* if it was checked but cannot be removed yet.
+#[derive(Default)]
 pub(crate) struct ReclaimQueue {
     /// The delay between a value's expiry and its first check, in milliseconds.
     pub(super) expiry_after_ms: u64,
@@ -57,22 +58,7 @@ pub(crate) struct ReclaimQueue {
 
 impl ReclaimQueue {
     pub(super) fn new(expiry_after_ms: u64, delay_ms: u64) -> ReclaimQueue {
-        ReclaimQueue {
-            expiry_after_ms,
-            delay_ms,
-            is_complete: Cell::new(false),
-            next_s: Cell::new(0),
-            checked_s: Cell::new(0),
-            removed_through: RefCell::default(),
-            last_checked: RefCell::default(),
-            recheck: Cell::new(true),
-            recheck_at: Cell::default(),
-            waits_for: RefCell::default(),
-            waited_for: RefCell::default(),
-            tombstones: Cell::default(),
-            has_deferred: Cell::new(false),
-            checked_early: RefCell::default(),
-        }
+        ReclaimQueue { expiry_after_ms, delay_ms, recheck: Cell::new(true), ..ReclaimQueue::default() }
     }
 
     /// Whether every record that needs an entry has one.

@@ -48,7 +48,8 @@ impl Replica {
         if new.stamp > self.hlc.borrow().last() {
             self.observe(new.stamp);
         }
-        Some(self.append_over(key, row, old.as_ref(), &new, concat_bytes(&[encoded])))
+        let seen = self.note_dot(new.dot).then(|| self.seen_row(new.dot.incarnation));
+        Some(self.append_over(key, row, old.as_ref(), &new, concat_bytes(&[encoded]), seen))
     }
 
     /// Stores the pulled strings whose keys have no record here. Returns for each record whether it was stored; the others need a merge.
@@ -80,7 +81,7 @@ impl Replica {
                 self.observe(new.stamp);
             }
             changed.extend(self.note_dot(new.dot).then_some(new.dot.incarnation));
-            self.append_seen(key, row, None, &new, concat_bytes(&[record]), None);
+            self.append_over(key, row, None, &new, concat_bytes(&[record]), None);
             true
         };
         let are_stored = records.iter().map(store).collect();
@@ -128,7 +129,8 @@ impl Replica {
         let record = encode_overwrite(old.as_ref(), seen, &sibling)?;
         let new = RecordPeek::parse(&record).expect("the record has one sibling");
         self.counter.set(sibling.dot.n);
-        let batch = self.append_over(&put.key, row, old.as_ref(), &new, record.clone());
+        let seen_row = self.note_dot(new.dot).then(|| self.seen_row(new.dot.incarnation));
+        let batch = self.append_over(&put.key, row, old.as_ref(), &new, record.clone(), seen_row);
         Some(StoredWrite {
             dot: sibling.dot,
             batch,
@@ -148,21 +150,9 @@ impl Replica {
         self.check_capacity().is_ok() && !self.store.is_full() && !self.store.is_under_pressure(limit)
     }
 
-    /// Adds `encoded`, which `new` peeks at, to the current batch. Also updates the seen clock, the reclaim queue and the Merkle tree.
+    /// Adds `encoded`, which `new` peeks at, to the current batch. Also updates the reclaim queue and the Merkle tree. The dot must be in
+    /// the seen clock already, and `seen` is the row of that clock to store with the record.
     fn append_over(
-        &self,
-        key: &Key,
-        row: Bytes,
-        old: Option<&RecordPeek<'_>>,
-        new: &RecordPeek<'_>,
-        encoded: Bytes,
-    ) -> BatchId {
-        let seen = self.note_dot(new.dot).then(|| self.seen_row(new.dot.incarnation));
-        self.append_seen(key, row, old, new, encoded, seen)
-    }
-
-    /// Like [`Replica::append_over`], once the dot is in the seen clock. `seen` is the row of that clock to store with the record.
-    fn append_seen(
         &self,
         key: &Key,
         row: Bytes,

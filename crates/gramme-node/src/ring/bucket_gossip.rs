@@ -114,9 +114,7 @@ async fn store_and_send(
     if settings.uses_regions() && !Feature::Regions.is_allowed_at(node.cluster.known().level()) {
         return Err(Failure::invalid(Feature::Regions.refusal()));
     }
-    if settings.feed_s > 0
-        && !gramme_core::gossip::level::Feature::Feed.is_allowed_at(node.cluster.known().level())
-    {
+    if settings.feed_s > 0 && !Feature::Feed.is_allowed_at(node.cluster.known().level()) {
         return Err(Failure::invalid(Feature::Feed.refusal()));
     }
     if !node.buckets.borrow().has_capacity_for(name) {

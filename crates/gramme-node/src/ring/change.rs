@@ -1,7 +1,7 @@
 //! What shard 0 knows of the ring change that is under way.
 
 use crate::env::{Mono, Ring};
-use crate::live::{LiveLayouts, NewLayouts, SwitchReport};
+use crate::live::SwitchReport;
 use crate::signal::Signal;
 use gramme_core::NodeId;
 use gramme_core::paxos::{Acceptor, Decree};
@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// What shard 0 knows of the ring change that is under way.
+#[derive(Default)]
 pub(crate) struct RingChange {
     /// This member's Paxos acceptor for the next layout. `None` if its state was lost from disk, in which case the member abstains.
     pub(crate) acceptor: RefCell<Option<Acceptor>>,
@@ -19,9 +20,8 @@ pub(crate) struct RingChange {
     pub(crate) must_restart_round: Cell<bool>,
     /// The latest layout that this process has committed. It enters the chain once it is durable.
     pub(crate) published: Cell<Decree>,
-    /// The layouts that shard 0 last sent to the shards.
-    installed: RefCell<Arc<LiveLayouts>>,
-    epoch: Cell<u64>,
+    /// How often shard 0 has sent layouts to the shards.
+    pub(super) epoch: Cell<u64>,
     reports: RefCell<BTreeMap<usize, SwitchReport>>,
     /// The ring that shard 0 last passed to the runtime.
     runtime_ring: RefCell<Option<Arc<Ring>>>,
@@ -43,24 +43,8 @@ pub(crate) struct RingChange {
 }
 
 impl RingChange {
-    pub(crate) fn new(acceptor: Option<Acceptor>, live: LiveLayouts) -> RingChange {
-        RingChange {
-            acceptor: RefCell::new(acceptor),
-            is_provisional: Cell::new(false),
-            must_restart_round: Cell::new(false),
-            published: Cell::default(),
-            installed: RefCell::new(Arc::new(live)),
-            epoch: Cell::default(),
-            reports: RefCell::default(),
-            runtime_ring: RefCell::default(),
-            news: Signal::default(),
-            compared_at: Cell::default(),
-            committing: Cell::new(false),
-            decommissioned: RefCell::default(),
-            absent: RefCell::default(),
-            fenced: Cell::default(),
-            watches_strict_buckets: Cell::new(false),
-        }
+    pub(crate) fn new(acceptor: Option<Acceptor>) -> RingChange {
+        RingChange { acceptor: RefCell::new(acceptor), ..RingChange::default() }
     }
 
     /// Records a shard's progress report. Returns `false` if a later report from that shard has already arrived.
@@ -79,23 +63,6 @@ impl RingChange {
         let reports = self.reports.borrow();
         let matching = reports.values().filter(|report| report.epoch == self.epoch.get() && has(report));
         matching.count() == shards
-    }
-
-    /// The layouts that shard 0 last sent to the shards.
-    pub(crate) fn installed(&self) -> Arc<LiveLayouts> {
-        self.installed.borrow().clone()
-    }
-
-    /// Returns what shard 0 must send to every shard to make it use these layouts; `None` if shard 0 has done so
-    /// already.
-    pub(crate) fn install(&self, live: LiveLayouts) -> Option<Arc<NewLayouts>> {
-        if self.installed.borrow().is_same(&live) {
-            return None;
-        }
-        let epoch = self.epoch.get() + 1;
-        self.epoch.set(epoch);
-        *self.installed.borrow_mut() = Arc::new(live.clone());
-        Some(Arc::new(NewLayouts { epoch, live }))
     }
 
     /// Returns the ring to pass to the runtime, or `None` if it is unchanged.

@@ -169,10 +169,6 @@ fn share_contacts(node: &Membership, greeters: &Greeters) {
     let contacts: Arc<Contacts> =
         Arc::new(greeters.iter().map(|(&id, greeter)| (id, greeter.contact.clone())).collect());
     node.env.notify_shards(Fact::Regions(contacts.clone()));
-    set_contacts(node, contacts);
-}
-
-pub(crate) fn set_contacts(node: &Membership, contacts: Arc<Contacts>) {
     node.regions.set_contacts(contacts);
 }
 

@@ -109,8 +109,7 @@ fn switch_over(
     node.homes.borrow_mut().extend(fresh);
     node.layout_switch.retire(node.live.replace(live.clone()));
     if *node.strict_buckets() != *live.strict_buckets() {
-        node.layout_switch
-            .retire_strict_buckets(node.strict_buckets.replace(Rc::new(live.strict_buckets().clone())));
+        node.layout_switch.retire(node.strict_buckets.replace(Rc::new(live.strict_buckets().clone())));
         super::strict_buckets::follow_layouts(node);
     }
     let is_removed = |partition: &PartitionId| !live.is_home(*partition, me);

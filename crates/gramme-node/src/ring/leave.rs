@@ -15,7 +15,6 @@ use crate::heal::runner::{self, Task};
 use crate::peers::{PeerOutcome, Step};
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
-use crate::request::Health;
 use crate::ring::Membership;
 use crate::shard::former::{is_former_home, remove_rows, scan_former_home};
 use crate::shard::state::FormerHome;
@@ -93,7 +92,7 @@ pub(super) async fn offer(
     replica: &Replica,
     mut homes: Vec<NodeId>,
 ) -> Vec<NodeId> {
-    homes.retain(|&home| node.health(home) != Health::Down && !node.is_silent(home));
+    homes.retain(|&home| node.is_reachable(home));
     let mut confirmed = Vec::new();
     if homes.is_empty() {
         return confirmed;

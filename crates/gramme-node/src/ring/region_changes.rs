@@ -28,7 +28,7 @@ pub(super) fn change_of(
     let state = match (change, head.regions().state(region.id)) {
         (RegionChange::Add, None) | (RegionChange::Return, Some(LinkState::Parked)) => LinkState::Linked,
         (RegionChange::Park, Some(LinkState::Linked)) => LinkState::Parked,
-        (RegionChange::Remove { lost: false }, Some(_)) if !node.connected_regions().contains(&region.id) => {
+        (RegionChange::Remove { lost: false }, Some(_)) if !node.reaches_region(region.id) => {
             return Err(format!(
                 "region {name} is not connected, so it may have writes that this region lacks: bring it back first, or give them up with --lost"
             ));

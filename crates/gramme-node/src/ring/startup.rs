@@ -7,16 +7,34 @@
 //! That peer may be empty too. So a node also remembers the strict buckets outside its data directory. It refuses those that it has
 //! *forgotten* until it has their layout again, or all members turn out to have lost it.
 
-pub(super) mod state;
-
 use super::stage;
 use crate::env::Fact;
 use crate::probe::Probe;
 use crate::ring::Membership;
+use crate::signal::Signal;
 use gramme_core::NodeId;
 use gramme_core::gossip::Line;
 use gramme_core::paxos::Decree;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// What a shard has learned of the layouts since its start.
+#[derive(Default)]
+pub(crate) struct Startup {
+    /// At shard 0, a peer's listing of its gossip, while some of these entries have yet to arrive.
+    pub(crate) listing: RefCell<Option<Vec<Line>>>,
+    /// The newest layout that this node knew, once it had caught up with a peer.
+    pub(crate) newest: Cell<Option<Decree>>,
+    /// Notified when `newest` is set, and when the shard switches to new layouts.
+    pub(crate) news: Signal,
+    /// Whether requests no longer wait.
+    pub(crate) is_over: Cell<bool>,
+    /// At shard 0, while strict buckets are forgotten: the entries that each peer has listed and this node lacks.
+    pub(crate) listings: RefCell<BTreeMap<NodeId, Vec<Line>>>,
+    /// Whether no member knows the strict buckets that this node remembers, because all have lost their data.
+    pub(crate) are_strict_buckets_lost: Cell<bool>,
+}
 
 /// Resolves once this shard may serve clients.
 pub(crate) async fn wait(node: &Membership) {

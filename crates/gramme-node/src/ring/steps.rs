@@ -12,7 +12,7 @@
 //! ```
 
 use crate::env::{Fact, Mono, Peer, Ring};
-use crate::live::{LiveLayouts, SwitchReport};
+use crate::live::{LiveLayouts, NewLayouts, SwitchReport};
 use crate::probe::Probe;
 use crate::request::Health;
 use crate::ring::{Membership, cluster_gossip};
@@ -20,9 +20,9 @@ use crate::shard::load::{all_progress, progress_of};
 use gramme_core::change::{Chain, ChangeState, Progress, Step, catch_up, change_state, skip};
 use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::{Gossip, Name, NodeFact};
-use gramme_core::paxos::Decree;
 use gramme_core::{NodeId, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Handles a shard's report of its progress with new layouts.
@@ -108,12 +108,7 @@ pub(crate) fn differs(node: &Membership, peer: NodeId) {
 
 /// What this node has last reported of its progress, or the first layout if it has reported nothing.
 pub(crate) fn own_progress(node: &Membership, known: &Gossip) -> Progress {
-    progress_of(known, node.id()).unwrap_or(Progress::at(first_decree(node)))
-}
-
-/// The number of the first layout, with which every node begins.
-fn first_decree(node: &Membership) -> Decree {
-    Decree { lineage: 0, version: node.options.layout.version() }
+    progress_of(known, node.id()).unwrap_or(Progress::at(node.options.first_decree()))
 }
 
 /// Returns the progress that this node may report next; `None` if it must still wait for a shard or for another node.
@@ -133,7 +128,7 @@ fn step_taken(node: &Membership, stand: &ChangeState, mine: Progress, may_read: 
         }
         Step::Idle
             if stand.awaited.is_empty()
-                && mine.reads != first_decree(node)
+                && mine.reads != node.options.first_decree()
                 && mine.emptied != mine.reads
                 && is_all(|report| report.empty) =>
         {
@@ -145,7 +140,12 @@ fn step_taken(node: &Membership, stand: &ChangeState, mine: Progress, may_read: 
 
 /// Sends these layouts to every shard, unless shard 0 has already done so.
 fn install(node: &Membership, live: LiveLayouts) {
-    let Some(installing) = node.ring_change.install(live) else { return };
+    if node.installed.borrow().is_same(&live) {
+        return;
+    }
+    node.installed.replace(live.clone());
+    node.ring_change.epoch.update(|epoch| epoch + 1);
+    let installing = Arc::new(NewLayouts { epoch: node.ring_change.epoch.get(), live });
     node.env.probe(Probe::RingInstalled);
     node.env.notify_shards(Fact::Layouts(installing.clone()));
     node.layout_switch.enqueue(installing);
@@ -186,7 +186,7 @@ fn leaving(chain: &Chain, reported: &BTreeMap<NodeId, Progress>) -> Vec<NodeId> 
 /// Passes this node's layouts and peers to the runtime, if they have changed.
 pub(crate) fn update_runtime(node: &Membership) {
     let change = &node.ring_change;
-    let live = change.installed();
+    let live = node.installed.borrow();
     let peers = live.participants().iter().filter(|&&peer| peer != node.id());
     let facts = node.cluster.known();
     let peer = |&id: &NodeId| {

@@ -68,7 +68,7 @@ impl Shard {
 
     /// Whether all other homes have reported what they remember of a local replica since the process started, or the wait has timed out.
     pub(crate) fn is_verified(&self, replica: &Replica) -> bool {
-        let is_connected = |home| self.detector.borrow().is_connected(home);
+        let is_connected = |home| self.is_connected(home);
         replica.is_verified(|| self.co_homes(replica.partition()), is_connected)
     }
 
@@ -100,7 +100,7 @@ impl Shard {
 
     /// The controller that paces this shard's background work.
     pub fn admission(&self) -> &Rc<Admission> {
-        &self.tasks.admission
+        &self.admission
     }
 
     pub(crate) fn partition_of(&self, key: &Key) -> PartitionId {
@@ -118,8 +118,7 @@ impl Shard {
     pub(crate) fn sees_majority(&self) -> bool {
         let live = self.live();
         let others = live.reads().members().iter().map(|member| member.id).filter(|&id| id != self.id());
-        let (seen, unseen): (Vec<_>, Vec<_>) =
-            others.partition(|&id| self.detector.borrow().is_connected(id));
+        let (seen, unseen): (Vec<_>, Vec<_>) = others.partition(|&id| self.is_connected(id));
         seen.len() > unseen.len()
     }
 

@@ -13,7 +13,7 @@ use gramme_core::bucket::Buckets;
 use gramme_core::change::{BadLink, Chain, Link, Progress, change_state, skip};
 use gramme_core::codec::BadBytes;
 use gramme_core::gossip::{Entry, Gossip, Name};
-use gramme_core::paxos::{Acceptor, Decree};
+use gramme_core::paxos::Acceptor;
 use gramme_storage::EngineError;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +38,7 @@ impl StoredRing {
         };
         let lost: Vec<Name> = layouts.filter(is_lost).map(|(name, _)| name.clone()).collect();
         lost.iter().for_each(|name| known.forget(name));
-        let start = Progress::at(Decree { lineage: 0, version: options.layout.version() });
+        let start = Progress::at(options.first_decree());
         let mine = progress_of(&known, options.id).unwrap_or(start);
         if let Some(decree) = chain.contradiction()
             && options.shard == 0
@@ -50,7 +50,7 @@ impl StoredRing {
 
     /// Whether this node has adopted no layout but the first, as far as its disk shows.
     pub(crate) fn is_at_first_layout(&self, options: &Options) -> bool {
-        self.mine.adopted == Decree { lineage: 0, version: options.layout.version() }
+        self.mine.adopted == options.first_decree()
     }
 
     /// The layouts that the shard uses when it starts.
@@ -59,9 +59,8 @@ impl StoredRing {
         let stand = change_state(&self.chain, options.id, self.mine, &reported, &BTreeSet::new());
         // This node does not use a layout for writes before it has adopted it.
         let live = stand.live.into_iter().filter(|decree| *decree <= self.mine.adopted).collect();
-        let first = Decree { lineage: 0, version: options.layout.version() };
         LiveLayouts::from_chain(&self.chain, &live, self.mine.reads, self.mine.adopted, [])
-            .unwrap_or_else(|| LiveLayouts::single(first, options.layout.clone()))
+            .unwrap_or_else(|| LiveLayouts::single(options.first_decree(), options.layout.clone()))
             .fence_out(skip::fenced_out(&self.chain, options.id, self.mine.fenced, &reported))
     }
 }

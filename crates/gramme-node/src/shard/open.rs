@@ -10,8 +10,6 @@ use crate::peers::{Detector, Pulse, Reach, Routes};
 use crate::replica::{EndedByPartition, EndedIncarnations, HintStores, Replica, Shared, Trees};
 use crate::shard::load::{StoredRing, load_acceptor, load_buckets};
 use crate::shard::state::{ClusterGossip, FormerHome, Locks};
-use crate::shard::tasks::Tasks;
-use crate::shard::time::ClockPolls;
 use crate::shard::{Inner, Options, Shard};
 use crate::store::rows::{self, KIND_ACCEPTOR, KIND_REPLICA};
 use crate::store::{Store, loss};
@@ -135,9 +133,10 @@ impl Shard {
             locks,
             eviction: Default::default(),
             capacities: Default::default(),
-            tasks: Tasks::new(admission),
+            admission,
+            tasks: Default::default(),
             intake: Default::default(),
-            clock_polls: ClockPolls::new(),
+            clock_polls: Default::default(),
             sharing: Default::default(),
             fetches: Default::default(),
         };

@@ -4,6 +4,7 @@ use crate::data_state::DataState;
 use crate::timeouts::Timeouts;
 use gramme_core::gossip::NodeFact;
 use gramme_core::limits::{AUDIT_MS, EXPIRY_AFTER_MS, EXPIRY_EARLY_MS, REGION_AUDIT_MS, SCRUB_MS};
+use gramme_core::paxos::Decree;
 use gramme_core::strict::StrictBuckets;
 use gramme_core::{Layout, NodeId, PartitionId, StoreId};
 use std::sync::Arc;
@@ -40,6 +41,11 @@ pub struct Options {
 }
 
 impl Options {
+    /// The number of the first layout, with which every node begins.
+    pub(crate) fn first_decree(&self) -> Decree {
+        Decree { lineage: 0, version: self.layout.version() }
+    }
+
     pub(crate) fn own_partitions(&self) -> impl Iterator<Item = PartitionId> + use<> {
         (self.shard..self.layout.partitions()).step_by(self.shards).map(|p| PartitionId(p as u16))
     }

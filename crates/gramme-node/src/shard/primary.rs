@@ -19,7 +19,7 @@ impl Shard {
 
     /// Whether a node is connected, and has not been silent for long.
     pub(crate) fn reaches(&self, node: NodeId) -> bool {
-        node == self.id() || self.detector.borrow().is_connected(node) && !self.reach.borrow().is_silent(node)
+        node == self.id() || self.is_connected(node) && !self.reach.borrow().is_silent(node)
     }
 
     /// The settings under which Redis commands run. A door opens a database by giving its bucket the mode `lww`, and its commands can

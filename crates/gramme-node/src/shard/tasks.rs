@@ -1,6 +1,5 @@
 //! Counts and limits a shard's work in flight.
 
-use crate::admission::Admission;
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::probe::{Operation, Probe};
@@ -12,12 +11,11 @@ use gramme_wire::Reason;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
+#[derive(Default)]
 pub(super) struct Tasks {
-    pub(super) admission: Rc<Admission>,
     pub(super) in_flight: Cell<usize>,
     /// The tasks that continue after their client has its response.
     late: Cell<usize>,
@@ -25,13 +23,6 @@ pub(super) struct Tasks {
     pub(super) served: Cell<usize>,
     pub(super) draining: Cell<bool>,
     idle: Signal,
-}
-
-impl Tasks {
-    pub(super) fn new(admission: Rc<Admission>) -> Tasks {
-        let (in_flight, late, served, draining, idle) = Default::default();
-        Tasks { admission, in_flight, late, served, draining, idle }
-    }
 }
 
 impl Shard {
@@ -67,7 +58,7 @@ impl Shard {
     /// Records a completed client operation and its latency.
     pub(crate) fn coordinated(&self, operation: Operation, took: Duration, ok: bool) {
         if operation != Operation::List {
-            self.tasks.admission.record_foreground(took);
+            self.admission.record_foreground(took);
         }
         self.env.probe(Probe::Coordinated { operation, took, ok });
     }

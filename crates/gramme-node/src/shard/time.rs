@@ -24,8 +24,8 @@ pub(super) struct ClockPolls {
     /// When this shard asks the peers that it monitors for their clocks again.
     next_at: Cell<Mono>,
     count: Cell<u64>,
-    /// Whether the next poll asks all peers, even those whose turn it is not.
-    asks_all: Cell<bool>,
+    /// Whether the next poll skips the peers whose turn it is not.
+    takes_turns: Cell<bool>,
     /// How far this node's own clock was ahead of cluster time when the shard last reported it.
     ahead_ms: Cell<i64>,
     /// Notified when a peer has reported its clock.
@@ -35,13 +35,9 @@ pub(super) struct ClockPolls {
 }
 
 impl ClockPolls {
-    pub(super) fn new() -> ClockPolls {
-        ClockPolls { asks_all: Cell::new(true), ..ClockPolls::default() }
-    }
-
     pub(super) fn ask_all_at(&self, now: Mono) {
         self.next_at.set(now);
-        self.asks_all.set(true);
+        self.takes_turns.set(false);
     }
 }
 
@@ -49,8 +45,7 @@ impl Shard {
     /// Returns a stamp for an entry that this node publishes now. The stamp is later than `before`, even if that came
     /// from a clock far ahead.
     pub(crate) fn stamp_after(&self, before: Stamp) -> Stamp {
-        let now = self.hlc.borrow_mut().next(self.env.time_ms());
-        now.max(Stamp(before.0.saturating_add(1)))
+        self.next_stamp().max(Stamp(before.0.saturating_add(1)))
     }
 
     /// Recomputes cluster time, and asks the peers for their clocks: the monitored ones every second, the others in turns.
@@ -70,7 +65,7 @@ impl Shard {
     }
 
     fn poll_clocks(&self, now: Mono) {
-        let (schedule, asks_all) = (self.clock_schedule(), self.clock_polls.asks_all.take());
+        let (schedule, asks_all) = (self.clock_schedule(), !self.clock_polls.takes_turns.replace(true));
         let poll = self.clock_polls.count.replace(self.clock_polls.count.get() + 1);
         if self.sharing.is_following() && !asks_all {
             return;
@@ -159,7 +154,7 @@ impl Shard {
         }
         let is_monitored = self.detector.borrow().is_monitored(from);
         if is_monitored && self.clock_schedule().is_slow() && self.transit.borrow_mut().has_drifted(from) {
-            self.clock_polls.asks_all.set(true);
+            self.clock_polls.takes_turns.set(false);
         }
         // The replies to a poll of all peers would take quadratic time. One more agreeing clock can wait for the next heartbeat.
         let can_wait = self.env.clocks().is_sure() && !is_monitored;
@@ -263,11 +258,12 @@ impl Shard {
         self.live.borrow().participants().contains(&peer) && self.is_reachable(peer)
     }
 
-    fn is_connected(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
         self.detector.borrow().is_connected(peer)
     }
 
-    fn is_reachable(&self, peer: NodeId) -> bool {
+    /// Whether a node is neither silent nor down.
+    pub(crate) fn is_reachable(&self, peer: NodeId) -> bool {
         !self.is_silent(peer) && self.health(peer) != Health::Down
     }
 

@@ -149,13 +149,10 @@ fn announce(node: &Healer, partition: PartitionId, incarnation: Incarnation, set
 pub(crate) async fn learn_from(node: &Healer, partition: PartitionId, peer: NodeId) -> Result<(), Reason> {
     let replies =
         ask_all(node, partition, &[peer], PeerRequest::Survey { about: Vec::new(), layout_version: 0 }).await;
-    match replies.into_iter().find_map(|(from, body)| report(from, body)) {
-        Some(report) => {
-            learn_all(node, partition, &report.ends);
-            Ok(())
-        }
-        None => Err(Reason::Unavailable),
-    }
+    let report =
+        replies.into_iter().find_map(|(from, body)| report(from, body)).ok_or(Reason::Unavailable)?;
+    learn_all(node, partition, &report.ends);
+    Ok(())
 }
 
 /// Sends a request to these members, which may include this node. Returns the replies that arrive in time.

@@ -97,7 +97,7 @@ async fn gather_from_co_homes(node: &Healer, replica: &Replica) -> Result<(), Re
     let (partition, is_new) = (replica.partition(), replica.frontier().is_none());
     for home in node.co_homes(partition) {
         let pulled = exchange::pull(node, partition, home, PullSource::Home).await;
-        if !is_new || node.detector.borrow().is_connected(home) {
+        if !is_new || node.is_connected(home) {
             pulled?;
         }
     }

@@ -55,7 +55,7 @@ fn lag(node: &Healer, region: RegionId) -> Duration {
 }
 
 fn count_backlog(node: &Healer, status: &mut RegionStatus) {
-    let is_connected = node.connected_regions().contains(&status.id);
+    let is_connected = node.reaches_region(status.id);
     let links = node.regions.links();
     for (partition, replica) in node.homes() {
         if !healthy_homes_ahead(node, partition).is_empty() {

@@ -46,7 +46,7 @@ pub(super) async fn gather_values(
 ) -> Result<(), RegionId> {
     for third in thirds {
         let homes = node.remote_homes(third, replica.partition());
-        if homes.is_empty() || !node.connected_regions().contains(&third) {
+        if homes.is_empty() || !node.reaches_region(third) {
             return Err(third);
         }
         for home in homes {
@@ -80,7 +80,7 @@ pub(super) fn note_outcome(
     unverified: Option<RegionId>,
 ) {
     // A region that is connected and still could not deliver has a home that is down.
-    let is_connected = unverified.is_some_and(|third| node.connected_regions().contains(&third));
+    let is_connected = unverified.is_some_and(|third| node.reaches_region(third));
     let retry_at = node.env.now() + if is_connected { RETRY_DELAY } else { Duration::ZERO };
     if unverified.is_some() {
         node.env.probe(Probe::RegionCheckPostponed);

@@ -16,12 +16,14 @@ pub(super) struct Latency {
     pub(super) p99_us: u64,
 }
 
-impl Latency {
-    pub(super) fn new() -> Latency {
+impl Default for Latency {
+    fn default() -> Latency {
         let (young, old) = (new_histogram(), new_histogram());
         Latency { young, old, average_us: 0, replied_at: Mono(0), p95_us: 0, p99_us: 0 }
     }
+}
 
+impl Latency {
     pub(super) fn record(&mut self, took: Duration, now: Mono) {
         let us = micros(took);
         self.average_us = if self.average_us == 0 { us } else { (7 * self.average_us + us) / 8 };

@@ -38,8 +38,8 @@ impl IntervalStats {
     }
 }
 
-impl Slowness {
-    pub(super) fn new() -> Slowness {
+impl Default for Slowness {
+    fn default() -> Slowness {
         Slowness {
             times: [new_histogram(), new_histogram()],
             asked: 0,
@@ -51,7 +51,9 @@ impl Slowness {
             degraded: false,
         }
     }
+}
 
+impl Slowness {
     pub(super) fn record(&mut self, kind: usize, took: Duration) {
         self.asked += 1;
         self.times[kind].saturating_record(micros(took));
@@ -177,7 +179,7 @@ mod tests {
 
     #[test]
     fn the_opinion_turns_after_ten_seconds_and_not_before() {
-        let mut slowness = Slowness::new();
+        let mut slowness = Slowness::default();
         assert!(!(1..STREAK_TO_SWITCH).any(|_| slowness.judge(Some(true))));
         assert!(slowness.judge(Some(true)));
         assert!(slowness.degraded());
@@ -191,7 +193,7 @@ mod tests {
 
     #[test]
     fn one_of_whom_nothing_is_heard_gets_another_chance() {
-        let mut slowness = Slowness::new();
+        let mut slowness = Slowness::default();
         (0..STREAK_TO_SWITCH).for_each(|_| _ = slowness.judge(Some(true)));
         assert!(!(1..IDLE_STREAK_MAX).any(|_| slowness.judge(None)));
         assert!(slowness.judge(None));

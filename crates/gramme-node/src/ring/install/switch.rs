@@ -1,8 +1,8 @@
 //! A shard's progress in switching to new layouts.
 
-use crate::live::{LiveLayouts, NewLayouts, SwitchReport};
+use crate::live::{NewLayouts, SwitchReport};
 use crate::signal::Signal;
-use gramme_core::strict::StrictBuckets;
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
@@ -16,10 +16,8 @@ pub(crate) struct LayoutSwitch {
     /// The epoch of the layouts that the shard uses.
     pub(crate) epoch: Cell<u64>,
     /// Older layouts and lists of strict buckets, which requests that began with them may still hold.
-    older_layouts: RefCell<Vec<Weak<LiveLayouts>>>,
-    older_strict_buckets: RefCell<Vec<Weak<StrictBuckets>>>,
+    older: RefCell<Vec<Weak<dyn Any>>>,
     reported: Cell<Option<SwitchReport>>,
-    reports: Cell<u64>,
 }
 
 impl LayoutSwitch {
@@ -39,40 +37,22 @@ impl LayoutSwitch {
         }
     }
 
-    /// Notes that new requests no longer use these layouts. Older requests may still hold them.
-    pub(crate) fn retire(&self, older: Rc<LiveLayouts>) {
-        self.older_layouts.borrow_mut().push(Rc::downgrade(&older));
-    }
-
-    pub(crate) fn retire_strict_buckets(&self, older: Rc<StrictBuckets>) {
-        self.older_strict_buckets.borrow_mut().push(Rc::downgrade(&older));
+    /// Notes that new requests no longer use these layouts or strict buckets. Older requests may still hold them.
+    pub(crate) fn retire(&self, older: Rc<dyn Any>) {
+        self.older.borrow_mut().push(Rc::downgrade(&older));
     }
 
     /// Returns the shard's progress, if that has changed since its last report.
     pub(crate) fn report(&self, shard: usize, filled: bool, empty: bool) -> Option<SwitchReport> {
-        let number = self.reports.get();
-        let report = SwitchReport {
-            shard,
-            number,
-            epoch: self.epoch.get(),
-            drained: self.is_drained(),
-            filled,
-            empty,
-        };
+        self.older.borrow_mut().retain(|older| older.strong_count() > 0);
+        let drained = self.older.borrow().is_empty();
+        let number = self.reported.get().map_or(0, |report| report.number);
+        let report = SwitchReport { shard, number, epoch: self.epoch.get(), drained, filled, empty };
         if self.reported.get() == Some(report) {
             return None;
         }
         let report = SwitchReport { number: number + 1, ..report };
-        self.reports.set(report.number);
         self.reported.set(Some(report));
         Some(report)
-    }
-
-    fn is_drained(&self) -> bool {
-        fn are_dropped<T>(older: &RefCell<Vec<Weak<T>>>) -> bool {
-            older.borrow_mut().retain(|one| one.strong_count() > 0);
-            older.borrow().is_empty()
-        }
-        are_dropped(&self.older_layouts) & are_dropped(&self.older_strict_buckets)
     }
 }

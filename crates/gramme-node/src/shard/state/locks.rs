@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+#[derive(Default)]
 pub(crate) struct Locks {
     pub(crate) table: RefCell<LockTable>,
     /// The lease of each owner in `table`.
@@ -74,20 +75,8 @@ pub(crate) struct PrimaryState {
 
 impl Locks {
     pub(crate) fn new(partitions: usize) -> Rc<Locks> {
-        let (table, leases, took_over, resignations, thaws) = Default::default();
         let primaries = RefCell::new(vec![PrimaryState::default(); partitions]);
-        let (last_number, is_ticking, has_work) = Default::default();
-        Rc::new(Locks {
-            table,
-            leases,
-            primaries,
-            took_over,
-            resignations,
-            thaws,
-            last_number,
-            is_ticking,
-            has_work,
-        })
+        Rc::new(Locks { primaries, ..Locks::default() })
     }
 
     pub(crate) fn start_numbers(&self, random: u64) {

@@ -42,7 +42,8 @@ impl From<NodeId> for Source {
 
 #[derive(Default)]
 pub(crate) struct RegionLinks {
-    is_started: Cell<bool>,
+    /// Whether the background tasks run. They start when the first region appears.
+    pub(crate) is_started: Cell<bool>,
     contacts: RefCell<Arc<Contacts>>,
     /// Notified when the contacts change.
     pub(crate) news: Signal,
@@ -59,15 +60,6 @@ pub(crate) struct RegionLinks {
 type PartitionLinks = BTreeMap<(RegionId, PartitionId), PartitionLink>;
 
 impl RegionLinks {
-    /// Whether the background tasks run. They start when the first region appears.
-    pub(crate) fn is_started(&self) -> bool {
-        self.is_started.get()
-    }
-
-    pub(crate) fn start(&self) {
-        self.is_started.set(true);
-    }
-
     pub(crate) fn contacts(&self) -> Arc<Contacts> {
         self.contacts.borrow().clone()
     }
