@@ -11,7 +11,7 @@ use crate::{coordinate, strict, transact};
 use futures_util::stream::{self, StreamExt};
 use gramme_core::strict::StrictBuckets;
 use gramme_core::{Key, Outcome, PartitionId};
-use gramme_wire::transact::{Ran, Run};
+use gramme_wire::transact::{FirstAttempt, Ran, Run};
 use gramme_wire::{Failure, Put};
 use std::rc::Rc;
 
@@ -137,7 +137,9 @@ pub(super) async fn submit_put_back(node: &Node, run: Run) -> Result<Ran, Failur
     let arrival = Arrival::from_here(node.env.now());
     match route(node, Scope::Run(&run)) {
         Route::Strict(bucket) => Ok(Box::pin(strict::run(node, &bucket, run, arrival)).await?.0),
-        Route::Ordinary(_ordinary) => transact::submit_here(node, run, arrival, None).await,
+        Route::Ordinary(_ordinary) => {
+            transact::submit_here(node, FirstAttempt::NONE, run, arrival, None).await
+        }
     }
 }
 

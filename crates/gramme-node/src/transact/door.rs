@@ -47,22 +47,12 @@ pub(crate) async fn submit(
 ) -> Result<Ran, Failure> {
     match regions::deciding_region(node, &run)? {
         Some(region) => Box::pin(regions::forward(node, region, run, arrival, guard)).await,
-        None => submit_here(node, run, arrival, guard).await,
+        None => submit_here(node, FirstAttempt::NONE, run, arrival, guard).await,
     }
 }
 
-/// Submits a run to an executor in this region.
-pub(crate) fn submit_here(
-    node: &Transactor,
-    run: Run,
-    arrival: Arrival,
-    guard: Option<Guard>,
-) -> impl Future<Output = Result<Ran, Failure>> {
-    submit_after(node, FirstAttempt::NONE, run, arrival, guard)
-}
-
-/// Like [`submit_here`], for a run that may repeat a SET.
-pub(super) async fn submit_after(
+/// Submits a run to an executor in this region. `first_attempt` names the SET that it may repeat.
+pub(crate) async fn submit_here(
     node: &Transactor,
     first_attempt: FirstAttempt,
     mut run: Run,
@@ -138,15 +128,13 @@ impl Submission<'_> {
                 RunUpdate::Ran(Ok(ran)) if ran.end == End::NeedsScripts => with_scripts = true,
                 RunUpdate::Ran(Ok(ran)) => return Ok(ran),
                 RunUpdate::Ran(Err(failure)) if is_claimed => return Err(*failure),
-                RunUpdate::Ran(Err(failure)) => match Next::from_executor(failure) {
-                    Next::Resend(_) | Next::RunInRound(_) => {}
-                    Next::Fail(failure)
-                        if failure.reason == Reason::WrongNode && executor != self.node.id() =>
-                    {
-                        avoided.push(executor)
-                    }
-                    Next::Fail(failure) => return Err(*failure),
-                },
+                RunUpdate::Ran(Err(failure)) if Next::is_retry(&failure) => {}
+                RunUpdate::Ran(Err(failure))
+                    if failure.reason == Reason::WrongNode && executor != self.node.id() =>
+                {
+                    avoided.push(executor)
+                }
+                RunUpdate::Ran(Err(failure)) => return Err(*failure),
                 RunUpdate::Lost | RunUpdate::TimedOut if is_claimed => {
                     return Err(Failure::maybe_applied(Reason::Unavailable));
                 }
@@ -193,29 +181,22 @@ impl Submission<'_> {
         poll_fn(|cx| {
             self.with_state(|submitted| match submitted.update.take() {
                 // An executor may have claimed the run after it became overdue.
-                Some(RunUpdate::Overdue) | None if submitted.claim.is_some() => wait(submitted, cx),
-                Some(event) => Poll::Ready((event, submitted.claim.is_some())),
-                None => wait(submitted, cx),
+                Some(event) if submitted.claim.is_none() || !matches!(event, RunUpdate::Overdue) => {
+                    Poll::Ready((event, submitted.claim.is_some()))
+                }
+                _ => {
+                    submitted.waker = Some(cx.waker().clone());
+                    Poll::Pending
+                }
             })
         })
         .await
     }
 
     fn with_state<T>(&self, access: impl FnOnce(&mut Submitted) -> T) -> T {
-        access(
-            self.node
-                .door
-                .submitted
-                .borrow_mut()
-                .get_mut(&self.id)
-                .expect("a run stays while its client waits"),
-        )
+        let mut runs = self.node.door.submitted.borrow_mut();
+        access(runs.get_mut(&self.id).expect("a run stays while its client waits"))
     }
-}
-
-fn wait<T>(submitted: &mut Submitted, cx: &std::task::Context<'_>) -> Poll<T> {
-    submitted.waker = Some(cx.waker().clone());
-    Poll::Pending
 }
 
 impl Drop for Submission<'_> {
@@ -310,8 +291,7 @@ pub(super) fn ran(node: &Transactor, from: Address, id: u64, ticket: u64, result
         let is_left_to_door = match &result {
             Ok(ran) => is_finishing && ran.replies != accepted.ran.replies,
             Err(failure) => {
-                let is_resend = matches!(Next::from_executor(failure.clone()), Next::Resend(_));
-                failure.outcome == Outcome::MaybeApplied && (is_finishing || is_resend)
+                failure.outcome == Outcome::MaybeApplied && (is_finishing || Next::is_retry(failure))
             }
         };
         if is_left_to_door && finish::start(node, submitted) {

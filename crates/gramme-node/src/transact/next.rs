@@ -1,17 +1,16 @@
 //! What happens to a command that an attempt has not completed.
 //!
-//! On the wire, [`Reason::Locked`] stands for both kinds of retry, as 0.3.0 expects. Only this file translates between the two.
+//! On the wire, [`Reason::Locked`] stands for a retry, as 0.3.0 expects. Only this file translates between the two.
 
 use gramme_core::Outcome;
 use gramme_wire::{Failure, Reason};
 
-/// The error of an attempt. Each retry has the outcome so far, which a later failure must not understate.
+/// The error of an attempt. A retry has the outcome so far, which a later failure must not understate.
 #[derive(Clone, Debug)]
 pub(in crate::transact) enum Next {
-    /// A GET or SET cannot skip the round: the key is locked, another region runs it, or its primary is lost, deposed or unfit.
-    RunInRound(Outcome),
-    /// The door sends the run again, or finishes it if it has accepted the proposal.
-    Resend(Outcome),
+    /// A GET or SET runs in a round after all: the key is locked, another region runs it, or its primary is lost, deposed or unfit. A run
+    /// is sent again by its door, or finished if the door has accepted the proposal.
+    Retry(Outcome),
     Fail(Box<Failure>),
 }
 
@@ -20,7 +19,7 @@ impl Next {
     pub(in crate::transact) fn after_direct_set(failure: Failure) -> Next {
         let is_refused = failure.outcome == Outcome::NotApplied && failure.reason.retryable();
         match is_refused || matches!(failure.reason, Reason::Locked | Reason::ConditionFailed) {
-            true => Next::RunInRound(failure.outcome),
+            true => Next::Retry(failure.outcome),
             false => failure.into(),
         }
     }
@@ -31,22 +30,21 @@ impl Next {
         failure.reason == Reason::Locked || has_primary && matches!(failure.reason, Reason::Unproven(_))
     }
 
-    /// Classifies the failure that an executor has sent.
-    pub(in crate::transact) fn from_executor(failure: Box<Failure>) -> Next {
-        if failure.reason == Reason::Locked { Next::Resend(failure.outcome) } else { Next::Fail(failure) }
+    /// Whether the failure that an executor has sent asks for a retry.
+    pub(in crate::transact) fn is_retry(failure: &Failure) -> bool {
+        failure.reason == Reason::Locked
     }
 
     pub(in crate::transact) fn outcome(&self) -> Outcome {
         match self {
-            Next::RunInRound(outcome) | Next::Resend(outcome) => *outcome,
+            Next::Retry(outcome) => *outcome,
             Next::Fail(failure) => failure.outcome,
         }
     }
 
     pub(in crate::transact) fn with_outcome(&self, outcome: Outcome) -> Next {
         match self {
-            Next::RunInRound(_) => Next::RunInRound(outcome),
-            Next::Resend(_) => Next::Resend(outcome),
+            Next::Retry(_) => Next::Retry(outcome),
             Next::Fail(failure) => Failure { outcome, ..(**failure).clone() }.into(),
         }
     }

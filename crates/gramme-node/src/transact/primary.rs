@@ -22,7 +22,7 @@ pub(super) mod read;
 pub(super) mod refusals;
 pub(super) mod takeover;
 
-use expire::state::Expiring;
+use expire::Expiring;
 use fence::queue::Fences;
 use gramme_core::{NodeId, PartitionId};
 use std::cell::RefCell;
@@ -33,14 +33,8 @@ use std::rc::Rc;
 pub(super) struct Primary {
     fences: Rc<Fences>,
     /// The partitions for which this node has started a term that is not accepted yet.
-    candidacies: RefCell<BTreeSet<PartitionId>>,
+    pub(super) candidacies: RefCell<BTreeSet<PartitionId>>,
     /// The members that these terms leave out.
     left_out: RefCell<Vec<NodeId>>,
     expiring: Expiring,
-}
-
-impl Primary {
-    pub(super) fn is_candidate(&self) -> bool {
-        !self.candidacies.borrow().is_empty()
-    }
 }

@@ -48,7 +48,8 @@ pub(super) fn send_to_partition(
         return true;
     }
     let request = PeerRequest::Transact { shard: node.address().shard, message: Box::new(message) };
-    node.routes.send_once(to, partition, request, deadline)
+    // Its own correlation id lets the receiver detect duplicates.
+    node.env.send(to, node.routes.new_message(partition, request, deadline))
 }
 
 /// Delivers a message to a shard of this process.

@@ -46,7 +46,7 @@ async fn finish(
 ) -> Result<Receipts, Box<Failure>> {
     let (env, commit) = (&node.env, &proposal.commit);
     if votes::poll(node, proposal, Vote::Commit, made_after).await.ok_or_else(in_doubt)? == Vote::Abort {
-        return Err(Next::Resend(Outcome::NotApplied).into_wire());
+        return Err(Next::Retry(Outcome::NotApplied).into_wire());
     }
     if env.time_ms() >= commit.stamp.ms() + node.timeouts().resend_horizon().as_millis() as u64 {
         return Err(in_doubt());
@@ -57,7 +57,7 @@ async fn finish(
     match committer.finish(&proposal.unsynced_reads).await {
         Ok(receipts) => Ok(receipts),
         Err(Next::Fail(failure)) => Err(failure),
-        Err(Next::Resend(_) | Next::RunInRound(_)) => Err(in_doubt()),
+        Err(Next::Retry(_)) => Err(in_doubt()),
     }
 }
 

@@ -35,7 +35,7 @@ pub(in crate::transact) async fn forward(
         return Err(Next::after_direct_set(Failure::not_applied(Reason::Frozen)));
     }
     if deposed::notify(node, primary) {
-        return Err(Next::RunInRound(Outcome::NotApplied));
+        return Err(Next::Retry(Outcome::NotApplied));
     }
     let depositions = deposed::count(node, primary);
     // The primary must not start the write after this node has given up on it, or it would hide later writes.
@@ -53,7 +53,7 @@ pub(in crate::transact) async fn forward(
             if deposed::count(node, primary) == depositions {
                 Ok(receipt?)
             } else {
-                Err(Next::RunInRound(Outcome::MaybeApplied))
+                Err(Next::Retry(Outcome::MaybeApplied))
             }
         }
         Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Forward { result }))) => result
@@ -62,7 +62,7 @@ pub(in crate::transact) async fn forward(
         Some(Step::Outcome(_, PeerOutcome::Replied(PeerReply::Refused { failure }))) => {
             Err(Next::after_direct_set(*failure))
         }
-        Some(Step::Outcome(_, PeerOutcome::Unsent)) => Err(Next::RunInRound(Outcome::NotApplied)),
+        Some(Step::Outcome(_, PeerOutcome::Unsent)) => Err(Next::Retry(Outcome::NotApplied)),
         _ => {
             drop(gather);
             Box::pin(finish_unanswered(node, partition, put)).await
@@ -76,7 +76,7 @@ async fn finish_unanswered(node: &Transactor, partition: PartitionId, put: &Put)
     let env = &node.env;
     let get = Get { r: Some(Level::Quorum), ..Get::new(put.key.clone()) };
     let got = coordinate::get(node, partition, get, env.now() + node.timeouts().silence()).await;
-    let run_again = || Next::RunInRound(Outcome::MaybeApplied);
+    let run_again = || Next::Retry(Outcome::MaybeApplied);
     let record = got.map_err(|_| run_again())?.record;
     let is_current = |dot| record.last_written().is_some_and(|last| last.dot == dot);
     let dot =

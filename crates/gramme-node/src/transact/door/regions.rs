@@ -62,7 +62,7 @@ pub(in crate::transact) async fn forward(
         if route.writes && node.may_have_waited(arrival) {
             return Err(Failure::not_applied(Reason::Frozen));
         }
-        if !node.connected_regions().contains(&region) {
+        if !node.reaches_region(region) {
             break;
         }
         let id = node.env.random();
@@ -108,7 +108,7 @@ async fn ask(
     let request = RegionRequest::Run { id, expires_ms, run: Box::new(run), handover };
     let is_cut_off = async {
         env.sleep_until(expiry).await;
-        let is_down = || (!node.connected_regions().contains(&region)).then_some(());
+        let is_down = || (!node.reaches_region(region)).then_some(());
         node.wait_until(deadline, &node.regions.news, is_down).await;
     };
     match select(pin!(node.call_region(remote, partition, request, deadline)), pin!(is_cut_off)).await {

@@ -4,7 +4,7 @@
 //! unchanged. A SET is coordinated by the primary. At another home, it could land between a script's read and its write, and be lost.
 
 use super::forward::forward;
-use super::{submit, submit_after};
+use super::{submit, submit_here};
 use crate::coordinate::{self, Origin, PendingWrite};
 use crate::env::Mono;
 use crate::peers::Arrival;
@@ -68,7 +68,7 @@ pub(crate) async fn set(
     put.request = RequestId::for_blind_set(node.env.random());
     let in_flight = node.track_in_flight();
     let result = match node.first_reachable(partition, &[]).filter(|&primary| primary != node.id()) {
-        _ if node.commands_region(put.key.bucket()).is_some() => Err(Next::RunInRound(Outcome::NotApplied)),
+        _ if node.commands_region(put.key.bucket()).is_some() => Err(Next::Retry(Outcome::NotApplied)),
         None => match begin_as_primary(node, partition, &put, arrival, deadline).await {
             Ok(write) => write
                 .finish()
@@ -82,7 +82,7 @@ pub(crate) async fn set(
     drop(in_flight);
     let outcome = match result {
         Ok(receipt) => return Ok(Some(receipt)),
-        Err(Next::RunInRound(outcome) | Next::Resend(outcome)) => outcome,
+        Err(Next::Retry(outcome)) => outcome,
         Err(Next::Fail(failure)) => return Err(*failure),
     };
     // A first attempt that has not been replaced could return after a later SET, and win by its timestamp.
@@ -93,7 +93,7 @@ pub(crate) async fn set(
         _ => None,
     };
     let submit = async |run| match first_attempt {
-        Some(_) => submit_after(node, FirstAttempt(first_attempt), run, arrival, None).await,
+        Some(_) => submit_here(node, FirstAttempt(first_attempt), run, arrival, None).await,
         None => submit(node, run, arrival, None).await,
     };
     let result = Box::pin(set_in_run(put, submit)).await;
@@ -135,7 +135,7 @@ pub(in crate::transact) async fn begin_as_primary<'n>(
         || !node.is_fit()
         || node.reach.borrow().has_silent_peers() && lacks_quorum()
     {
-        return Err(Next::RunInRound(Outcome::NotApplied));
+        return Err(Next::Retry(Outcome::NotApplied));
     }
     coordinate::begin_as_primary(node, partition, put, Origin::Client(arrival), deadline)
         .await

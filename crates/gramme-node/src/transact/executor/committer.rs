@@ -180,7 +180,7 @@ impl Committer {
         if self.has_unconfirmed_reads
             && !(self.may_be_applied && Box::pin(are_durable(&self.node, unsynced_reads)).await)
         {
-            return Err(Next::Resend(outcome));
+            return Err(Next::Retry(outcome));
         }
         Ok(std::mem::take(&mut self.receipts))
     }

@@ -138,7 +138,7 @@ pub(in crate::transact) fn refuse(node: &Transactor, job: Job, reason: Reason) {
 
 /// Has the door resend a job that has changed nothing.
 pub(super) fn hand_back(node: &Transactor, job: Job) {
-    finish_job(node, job, Err(Next::Resend(Outcome::NotApplied)));
+    finish_job(node, job, Err(Next::Retry(Outcome::NotApplied)));
 }
 
 /// The bytes that each word of a command counts toward a round's input limit, in addition to its length.

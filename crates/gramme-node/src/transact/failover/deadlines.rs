@@ -67,7 +67,7 @@ fn search_paths(node: &Transactor) {
 fn is_idle(node: &Transactor) -> bool {
     node.door.submitted.borrow().is_empty()
         && node.mailboxes.borrow().is_empty()
-        && !node.primary.is_candidate()
+        && node.primary.candidacies.borrow().is_empty()
         && node.failover.kept.borrow().is_empty()
         && node.locks.leases.borrow().is_empty()
         && node.reach.borrow().probed().next().is_none()
@@ -189,7 +189,7 @@ fn handle_lost_peer(node: &Transactor, peer: NodeId) {
 
 /// Called when a peer's process is known to have exited.
 pub(crate) fn stopped(node: &Transactor, peer: NodeId) {
-    let is_connected = node.detector.borrow().is_connected(peer);
+    let is_connected = node.is_connected(peer);
     if !is_connected && node.reach.borrow_mut().stopped(peer, node.env.now()) {
         notify_rounds(node, || Mail::Tick);
         kept::finish(node, peer);

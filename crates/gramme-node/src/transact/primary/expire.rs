@@ -8,8 +8,6 @@
 //!
 //! The same timers remove expired fields for the `hexpired` event. While clients cache keys, every home keeps them, and reports each expiry.
 
-pub(in crate::transact) mod state;
-
 use super::takeover;
 use super::takeover::Role;
 use crate::coordinate::{self, within};
@@ -26,8 +24,19 @@ use gramme_core::{Context, Key, PartitionId, Record};
 use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::TakeoverPolicy;
 use gramme_wire::{Op, Put};
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
+
+#[derive(Default)]
+pub(super) struct Expiring {
+    /// Whether the event was enabled at the last check.
+    is_wanted: Cell<bool>,
+    /// Whether a task reads timers from the disk.
+    is_loading: Cell<bool>,
+    /// Whether a task replaces expired values.
+    is_tombstoning: Cell<bool>,
+}
 
 /// Called ten times a second.
 pub(crate) fn watch_expiry(node: &Transactor) {

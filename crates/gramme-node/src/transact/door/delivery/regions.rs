@@ -19,7 +19,7 @@ pub(in crate::transact) fn hand_over(node: &Transactor, region: RegionId, id: u6
         let (handed_over, mut polls) = (&node.door.deliveries.handed_over, 0);
         while polls < POLLS_MAX && node.is_linked(region) && handed_over.borrow().contains_key(&id) {
             node.env.sleep_until(node.env.now() + POLL).await;
-            polls = if node.connected_regions().contains(&region) { polls + 1 } else { 0 };
+            polls = if node.reaches_region(region) { polls + 1 } else { 0 };
         }
         handed_over.borrow_mut().remove(&id);
         drop(delivery);
@@ -53,7 +53,7 @@ pub(in crate::transact) async fn take_from_region(
             }
             in_flight.take();
             node.env.sleep_until(deadline).await;
-            polls = if node.connected_regions().contains(&remote.region) { polls + 1 } else { 0 };
+            polls = if node.reaches_region(remote.region) { polls + 1 } else { 0 };
         }
     });
 }

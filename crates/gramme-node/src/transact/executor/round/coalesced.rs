@@ -68,7 +68,7 @@ impl Round {
                 Err(Next::Fail(failure).with_outcome(Outcome::MaybeApplied))
             }
             Some((_, Err(failure))) => Err(Next::Fail(failure)),
-            None => Err(Next::Resend(Outcome::NotApplied)),
+            None => Err(Next::Retry(Outcome::NotApplied)),
         }
     }
 }

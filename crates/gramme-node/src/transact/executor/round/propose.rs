@@ -144,8 +144,8 @@ impl Round {
         self.attempt.contacts.clear();
         for job in std::mem::take(&mut self.jobs) {
             let next = match job.claim {
-                ClaimState::None => Next::Resend(gramme_core::Outcome::NotApplied),
-                ClaimState::Proposed => Next::Resend(gramme_core::Outcome::MaybeApplied),
+                ClaimState::None => Next::Retry(gramme_core::Outcome::NotApplied),
+                ClaimState::Proposed => Next::Retry(gramme_core::Outcome::MaybeApplied),
                 _ => Failure::maybe_applied(Reason::Unavailable).into(),
             };
             queue::finish_job(&self.node, job, Err(next));
