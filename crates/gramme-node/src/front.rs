@@ -29,11 +29,11 @@ mod strict;
 
 use crate::coordinate::{self, Coordinator};
 use crate::data_state::DataState;
-use crate::env::{Env, Mono};
+use crate::env::Env;
 use crate::heal::{
     Healer, closing, exchange, handoff, hint_holders, merge_siblings, reclaim, repair_row, trees,
 };
-use crate::peers::{Arrival, Once};
+use crate::peers::Once;
 use crate::request::{Call, ClientState, Response};
 use crate::ring::{
     Membership, cluster_gossip, install, leave, lost_votes, notifications, startup, steps, strict_buckets,
@@ -42,10 +42,9 @@ use crate::ring::{
 use crate::shard::{Layer, Options, Shard, layer};
 use crate::strict::Strict;
 use crate::transact::{self, Popped, Transactor};
-use gramme_core::PartitionId;
 use gramme_storage::EngineError;
+use gramme_wire::Failure;
 use gramme_wire::transact::{Ran, Run};
-use gramme_wire::{Failure, PeerReply, Put};
 use properties::{BULK, DATA, GROWS, LONG_POLL, Properties, Scope};
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -185,24 +184,6 @@ impl Node {
             })
             .await
         })
-    }
-
-    /// Coordinates a put that a peer has forwarded. This node finishes the put even if the peer disconnects.
-    pub(crate) fn put_for_peer(
-        &self,
-        partition: PartitionId,
-        put: Put,
-        arrival: Arrival,
-        deadline: Mono,
-        respond: impl FnOnce(PeerReply) + 'static,
-    ) {
-        self.enter();
-        self.spawn("forwarded put", async move |node| {
-            let (result, remainder) = coordinate::put_here(&node, partition, &put, arrival, deadline).await;
-            respond(PeerReply::Forward { result: result.map(Box::new).map_err(Box::new) });
-            node.leave();
-            remainder.finish().await;
-        });
     }
 
     /// Refuses new calls, and resolves once those in flight have completed and everything is durable.

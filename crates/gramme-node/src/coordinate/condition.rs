@@ -6,7 +6,7 @@
 
 use crate::coordinate::{Coordinator, get};
 use crate::env::Mono;
-use crate::request::{Get, Got, Health};
+use crate::request::{Get, Got};
 use gramme_core::bucket::Level;
 use gramme_core::{Outcome, PartitionId};
 use gramme_wire::{Expect, Failure, Put, Reason};
@@ -22,9 +22,7 @@ pub(crate) async fn check(
     let settings = node.settings(put.key.bucket());
     let live = node.live();
     let n = live.reads().n();
-    let is_reachable =
-        |&&home: &&gramme_core::NodeId| node.health(home) != Health::Down && !node.is_silent(home);
-    let homes = live.reads().homes(partition).iter().filter(is_reachable).count();
+    let homes = live.reads().homes(partition).iter().filter(|&&home| node.is_reachable(home)).count();
     let r = settings.r.resolve(n).unwrap_or(n).max(n / 2 + 1);
     let read = Get {
         key: put.key.clone(),

@@ -11,36 +11,27 @@ use gramme_core::bucket::Level;
 use gramme_core::limits::LIST_PAGE_KEYS_MAX;
 use gramme_wire::{Failure, PeerRequest};
 
-/// Reads one page of everything in a partition, from as many homes as `need` says.
+/// What a page is read for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CopyFor {
+    /// Reads from a quorum of homes.
+    Backup,
+    /// Reads from all homes, and keeps the expired values that they still have.
+    Conversion,
+}
+
+/// Reads one page of everything in a partition.
 pub(crate) async fn copy(
     node: &Coordinator,
     page: CopyPage,
-    need: Level,
+    purpose: CopyFor,
     deadline: Mono,
 ) -> Result<Copied, Failure> {
-    read_page(node, page, need, deadline, false).await
-}
-
-/// Like [`copy`] from all homes, but with the expired values that they still have.
-pub(crate) async fn copy_with_expired(
-    node: &Coordinator,
-    page: CopyPage,
-    deadline: Mono,
-) -> Result<Copied, Failure> {
-    read_page(node, page, Level::All, deadline, true).await
-}
-
-async fn read_page(
-    node: &Coordinator,
-    page: CopyPage,
-    need: Level,
-    deadline: Mono,
-    keeps_expired: bool,
-) -> Result<Copied, Failure> {
+    let need = if purpose == CopyFor::Backup { Level::Quorum } else { Level::All };
     let keys_max = page.keys_max.min(LIST_PAGE_KEYS_MAX as u32);
     let body = PeerRequest::Copy { after: page.after, keys_max };
     let mut joined = gather_page(node, page.partition, &body, need, deadline).await?;
-    if keeps_expired {
+    if purpose == CopyFor::Conversion {
         joined.past_ms = 0;
     }
     let seen = joined.seen();

@@ -22,20 +22,21 @@ pub(super) use put::{FastPut, begin_put};
 pub(crate) use write_batch::{BatchBuilder, WriteBatch};
 
 use crate::coordinate::get::HEDGE_BURST;
+use crate::coordinate::put::Writing;
 use crate::coordinate::spread::FILL_SEATS;
 use crate::coordinate::{Coordinator, OVERDUE};
 use crate::env::Mono;
-use crate::peers::{Detector, PeerOutcome, PendingReplies, RequestKind, is_peer_failure, request_kind};
+use crate::peers::{Detector, PeerOutcome, PendingReplies, RequestKind, request_kind};
 use crate::request::Health;
 use crate::shard::Layer;
+use crate::store::BatchId;
+use gramme_core::NodeId;
 use gramme_core::limits::HEDGE_AFTER_MS_MIN;
-use gramme_core::{NodeId, PartitionId};
 use gramme_storage::EngineError;
 use gramme_wire::{Acks, Message, PeerReply, PeerRequest};
 use state::{AskedPeer, FastOp, FastRequest, PEERS_MAX, Stage};
-use std::future::{Future, poll_fn};
-use std::pin::pin;
-use std::task::{Context, Poll, Waker};
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 /// A request that has left the fast path, with its unexpected and outstanding replies.
@@ -113,7 +114,7 @@ fn into_handover(taken: Option<FastRequest>) -> Option<Handover> {
 fn finish(node: &Coordinator, handover: Option<Handover>) {
     if let Some(handover) = handover.filter(|handover| matches!(handover.request.op, FastOp::Put(_))) {
         node.spawn("late answers of a put", async move |node| {
-            crate::coordinate::put::finish(&node, handover).await
+            Writing::resume(&node, handover).collect_late().await
         });
     }
 }
@@ -137,22 +138,15 @@ pub(super) fn forces_slow_path(node: &Coordinator) -> bool {
     node.options.mixes_paths && node.env.random().is_multiple_of(8)
 }
 
-/// Polls `work` once, and returns `None` if it would have to wait. Most work finishes immediately.
-fn poll_once<T>(work: impl Future<Output = T>) -> Option<T> {
-    match pin!(work).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(done) => Some(done),
-        Poll::Pending => None,
-    }
-}
-
-/// Sends a request to these peers.
-fn send_to_peers(
+/// Registers a request, and sends it to its peers. `own_batch` has this node's own copy.
+fn start(
     node: &Coordinator,
-    number: u64,
-    (partition, now, deadline): (PartitionId, Mono, Mono),
-    asked: [Option<AskedPeer>; PEERS_MAX],
+    request: FastRequest,
+    own_batch: BatchId,
     request_for: impl Fn(NodeId) -> PeerRequest,
-) {
+) -> Client<'_> {
+    let FastRequest { partition, began: now, deadline, asked, is_local_done, .. } = request;
+    let number = node.fast_path.begin(request);
     let remaining_us = u32::try_from(deadline.since(now).as_micros()).unwrap_or(u32::MAX);
     let mut unsent = Vec::new();
     for AskedPeer { peer, .. } in asked.into_iter().flatten() {
@@ -169,6 +163,11 @@ fn send_to_peers(
     if !unsent.is_empty() {
         leave(node, number, &unsent);
     }
+    if !is_local_done {
+        let here = node.clone();
+        node.store.when_durable(own_batch, move |result| on_own_durable(&here, number, result));
+    }
+    Client { node, number }
 }
 
 /// Handles a peer's reply if it belongs to a fast-path request. Otherwise hands the reply back to the caller.
@@ -193,12 +192,7 @@ pub(crate) fn on_reply(
             }
             (FastOp::Get(_), _) => (RequestKind::Read, false),
         };
-        let mut detector = node.detector.borrow_mut();
-        detector.replied(from, kind, now, now.since(request.began));
-        node.env.paths().to(from).acknowledged(request.began);
-        if is_peer_failure(&reply) {
-            detector.failed(from);
-        }
+        node.routes.note_reply(from, kind, request.began, &reply, now);
         if is_expected {
             asked.has_record = true;
             request.missing = request.missing.saturating_sub(1);

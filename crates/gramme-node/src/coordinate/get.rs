@@ -34,17 +34,8 @@ use gramme_wire::{Failure, PeerReply, PeerRequest, Reason};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-pub(crate) async fn get(
-    node: &Coordinator,
-    partition: PartitionId,
-    get: Get,
-    deadline: Mono,
-) -> Result<Got, Failure> {
-    get_with(node, partition, get, None, deadline).await
-}
-
-/// Like [`get`], but always waits for the reply of `primary`.
-pub(super) async fn get_with(
+/// With a `primary`, always waits for its reply.
+pub(super) async fn get(
     node: &Coordinator,
     partition: PartitionId,
     get: Get,

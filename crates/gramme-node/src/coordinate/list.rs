@@ -12,12 +12,12 @@ use crate::shard::{fetch, local};
 use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::cache::CacheFrontiers;
-use gramme_core::codec::{BadBytes, decode_record};
+use gramme_core::codec::decode_record;
 use gramme_core::id::BadKey;
 use gramme_core::limits::LIST_PAGE_KEYS_MAX;
 use gramme_core::reclaim::{Reply, fill};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Quorum, Record, Verdict};
-use gramme_wire::{Entry, Failure, PeerReply, PeerRequest, Reason};
+use gramme_wire::{Failure, PeerReply, PeerRequest, Reason};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Lists one page of a partition's keys.
@@ -187,27 +187,17 @@ impl MergedPages {
         };
         let frontier = if complete { frontier } else { Frontier::none() };
         let last = entries.last().map(|entry| entry.key.clone());
-        if self.add(entries, from, frontier).is_err() {
-            return quorum.fail(from);
-        }
-        if let Some(last) = last.filter(|_| more) {
-            self.horizon = Some(self.horizon.take().map_or(last.clone(), |horizon| horizon.min(last)));
-        }
+        let page =
+            entries.into_iter().map(|entry| decode_record(&entry.record).map(|record| (entry.key, record)));
+        let Ok(page) = page.collect::<Result<_, _>>() else { return quorum.fail(from) };
+        self.pages.push((page, from, frontier));
+        self.horizon = self.horizon.take().into_iter().chain(last.filter(|_| more)).min();
         if complete {
             quorum.ack(from, true);
         } else {
             self.incomplete += 1;
             quorum.fail(from);
         }
-    }
-
-    fn add(&mut self, entries: Vec<Entry>, from: NodeId, frontier: Frontier) -> Result<(), BadBytes> {
-        let mut page = BTreeMap::new();
-        for entry in entries {
-            page.insert(entry.key, decode_record(&entry.record)?);
-        }
-        self.pages.push((page, from, frontier));
-        Ok(())
     }
 
     /// Returns the hash of the writes that the homes had seen, if all replies agree on it.
@@ -242,11 +232,8 @@ impl MergedPages {
     ) -> Result<RecordPage, Failure> {
         let mut keys: BTreeSet<&Bytes> = self.pages.iter().flat_map(|(page, ..)| page.keys()).collect();
         // Pages with different keys may together have more than `keys_max` keys. Then the joined page ends earlier.
-        if keys.len() > keys_max
-            && let Some(last) = keys.iter().nth(keys_max - 1).map(|&key| key.clone())
-        {
-            self.horizon = Some(self.horizon.take().map_or(last.clone(), |horizon| horizon.min(last)));
-        }
+        let last = keys.iter().nth(keys_max - 1).filter(|_| keys.len() > keys_max).map(|&key| key.clone());
+        self.horizon = self.horizon.take().into_iter().chain(last).min();
         if let Some(horizon) = &self.horizon {
             keys.retain(|key| *key <= horizon);
         }

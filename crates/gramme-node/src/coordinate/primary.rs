@@ -38,7 +38,7 @@ impl PendingWrite<'_> {
     /// Waits until W nodes have the write.
     pub(crate) async fn finish(self) -> Result<Done, Failure> {
         let result = match self.path {
-            WritePath::Fast(put) => put.finish().await,
+            WritePath::Fast(put) => put.finish(true).await,
             WritePath::General(result) => result.await,
         };
         self.unconfirmed.check_term().and(result)

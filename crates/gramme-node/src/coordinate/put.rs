@@ -10,7 +10,6 @@
 mod writing;
 
 use crate::coordinate::explain::Explain;
-use crate::coordinate::fast_path::Handover;
 use crate::coordinate::get::get;
 use crate::coordinate::quorums::Need;
 use crate::coordinate::{Coordinator, condition, within};
@@ -91,17 +90,6 @@ impl Remainder {
     }
 }
 
-/// Continues a put that has left the fast path. The put finishes even if the client disconnects.
-pub(super) async fn resume(
-    node: &Coordinator,
-    handover: Handover,
-    is_primary: bool,
-) -> Result<Done, Failure> {
-    let began = handover.request.began;
-    let writing = Writing::resume(node, handover);
-    spawn(node, if is_primary { writing.at_primary() } else { writing }, began).await
-}
-
 /// Finishes a put in its own task, and returns a future of the result.
 pub(super) fn spawn(
     node: &Coordinator,
@@ -117,11 +105,6 @@ pub(super) fn spawn(
         writing.collect_late().await;
     });
     async { receiver.await.unwrap_or_else(|_| Err(Failure::maybe_applied(Reason::Unavailable))) }
-}
-
-/// Collects the late replies to a put that has left the fast path.
-pub(super) async fn finish(node: &Coordinator, handover: Handover) {
-    Writing::resume(node, handover).collect_late().await;
 }
 
 /// Checks a put, appends its record here and sends it to the other homes. If this fails, nothing was written.
@@ -376,7 +359,7 @@ async fn prepare(
         // Any home that has what the client has seen will do.
         false => Get { r: Some(Level::One), min: builds_on.cloned(), ..Get::new(put.key.clone()) },
     };
-    match get(node, own.replica.partition(), read, read_deadline).await {
+    match get(node, own.replica.partition(), read, None, read_deadline).await {
         Ok(got) => {
             explain.line(|| format!("read first: {} sibling(s)", got.record.siblings().len()));
             // A write of a collection removes only the elements that its coordinator has.

@@ -273,12 +273,11 @@ impl Spread {
             if matches!(failure.reason, Reason::OutOfMemory(_)) {
                 self.shortfall = failure.reason.clone();
             }
+            if home && failure.reason == Reason::Overloaded {
+                return self.seats.overloaded(from);
+            }
         }
-        if home && is_overload(&reply) {
-            self.seats.overloaded(from);
-        } else {
-            self.seats.failed(from);
-        }
+        self.seats.failed(from);
     }
 
     /// Whether a node has refused because of its layouts: it has adopted a later one, or it is a home but not in those that it uses.
@@ -307,12 +306,14 @@ impl Spread {
     /// Whether to skip hints because the record is large or in a cache, and they are not needed: the responsive homes suffice for the
     /// quorum, and there are at least two. A home that returns then fetches what it has missed from them.
     fn skips_hints(&self) -> bool {
-        let is_responsive = |id: NodeId| !self.node.is_silent(id) && self.node.health(id) != Health::Down;
-        let may_ack =
-            |&id: &NodeId| self.quorum.has_acked(id) || (self.quorum.is_pending(id) && is_responsive(id));
         (self.element_bytes > COLLECTION_HINT_BYTES_MAX || self.node.is_cache(self.key.bucket()))
-            && self.live.homes(self.partition).into_iter().filter(may_ack).count()
+            && self.live.homes(self.partition).into_iter().filter(|&id| self.may_ack(id)).count()
                 >= self.quorum.need().max(2)
+    }
+
+    /// Whether a node has the record, or is likely to take it.
+    fn may_ack(&self, id: NodeId) -> bool {
+        self.quorum.has_acked(id) || self.quorum.is_pending(id) && self.node.is_reachable(id)
     }
 
     /// Asks the next fallback to take each vacant seat.
@@ -364,10 +365,6 @@ impl Spread {
 fn describe(node: &Coordinator, partition: PartitionId, id: NodeId) -> String {
     let kind = if node.live().is_home(partition, id) { "home" } else { "fallback" };
     format!("{} ({kind})", node.name_of(id))
-}
-
-fn is_overload(reply: &PeerOutcome) -> bool {
-    matches!(reply, PeerOutcome::Replied(PeerReply::Refused { failure }) if failure.reason == Reason::Overloaded)
 }
 
 /// The pause before resending to a replica that refused because of a newer layout. It gives this node time to learn that layout.

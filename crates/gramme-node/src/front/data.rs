@@ -1,14 +1,14 @@
 //! Dispatches the calls for ordinary buckets. With linked regions, a read or write may also wait for those.
 
 use super::{Node, regions};
+use crate::coordinate::{self, CopyFor};
 use crate::env::Mono;
 use crate::heal::regions::requests;
 use crate::peers::Arrival;
 use crate::request::{Call, Request, Response};
 use crate::shard::Layer;
-use crate::{coordinate, transact};
+use crate::transact;
 use gramme_core::Key;
-use gramme_core::bucket::Level;
 use gramme_wire::Failure;
 
 impl Node {
@@ -70,7 +70,7 @@ impl Node {
             Request::Feed(call) => Response::Fed(Box::new(Box::pin(crate::feed::read(self, *call)).await?)),
             Request::Copy(page) => {
                 let copied = self.task("copy", async move |node| {
-                    coordinate::copy(node, page, Level::Quorum, deadline).await
+                    coordinate::copy(node, page, CopyFor::Backup, deadline).await
                 });
                 Response::Copied(copied.await?)
             }

@@ -2,7 +2,7 @@
 //! that it does not delay the others.
 
 use super::properties::{EXPIRES, FOR_CLIENT, FOR_PRIMARY, ONCE, Properties, READS, SHED};
-use crate::coordinate::{confirm_here, create_here, flush_here, latest, watch_here, within};
+use crate::coordinate::{confirm_here, create_here, flush_here, latest, put_here, watch_here, within};
 use crate::env::{Fact, Mono};
 use crate::front::Node;
 use crate::heal::regions::{fill, overwritten};
@@ -305,6 +305,7 @@ fn is_overloaded(node: &Node) -> bool {
     is_full
 }
 
+/// Coordinates a put that a peer has forwarded. This node finishes the put even if the peer disconnects.
 fn forward(
     node: &Node,
     partition: PartitionId,
@@ -314,10 +315,16 @@ fn forward(
     respond: impl FnOnce(PeerReply) + 'static,
 ) {
     // This node need not be a home: the forwarding node may have found no home that could coordinate.
-    match node.admit() {
-        Ok(()) => node.put_for_peer(partition, put, arrival, deadline, respond),
-        Err(reason) => respond(refused(reason)),
+    if let Err(reason) = node.admit() {
+        return respond(refused(reason));
     }
+    node.enter();
+    node.spawn("forwarded put", async move |node| {
+        let (result, remainder) = put_here(&node, partition, &put, arrival, deadline).await;
+        respond(PeerReply::Forward { result: result.map(Box::new).map_err(Box::new) });
+        node.leave();
+        remainder.finish().await;
+    });
 }
 
 fn reply(node: &Node, to: NodeId, correlation: u64, partition: PartitionId, reply: PeerReply) {

@@ -128,9 +128,7 @@ impl Routes {
 
     /// Opens a request without sending it to any peer yet.
     pub(crate) fn open(self: &Rc<Self>, partition: PartitionId, deadline: Mono) -> PendingReplies {
-        let correlation = self.next.get();
-        self.next.set(correlation + 1);
-        self.take_over(correlation, partition, deadline)
+        self.take_over(self.next.replace(self.next.get() + 1), partition, deadline)
     }
 
     /// Takes over a request that started on the fast path. Its outstanding replies carry this correlation id.
@@ -156,23 +154,10 @@ impl Routes {
         self.env.send(peer, self.message(self.one_way, partition, request, deadline))
     }
 
-    /// Like [`Routes::send`], but with a unique correlation id, so that the receiver can detect duplicates.
-    pub(crate) fn send_once(
-        &self,
-        peer: NodeId,
-        partition: PartitionId,
-        request: PeerRequest,
-        deadline: Mono,
-    ) -> bool {
-        let correlation = self.next.replace(self.next.get() + 1);
-        self.env.send(peer, self.message(correlation, partition, request, deadline))
-    }
-
     /// Sends a request and returns its correlation id, for the caller to match the reply itself. `None` if it could not be sent.
     pub(crate) fn announce(&self, peer: NodeId, request: PeerRequest, deadline: Mono) -> Option<u64> {
-        let correlation = self.next.get();
-        self.next.set(correlation + 1);
-        let message = self.message(correlation, Message::NO_PARTITION, request, deadline);
+        let message = self.new_message(Message::NO_PARTITION, request, deadline);
+        let correlation = message.correlation;
         self.env.send(peer, message).then_some(correlation)
     }
 
@@ -192,27 +177,31 @@ impl Routes {
         let Some(route) = self.open.borrow().get(&correlation).cloned() else {
             return self.detector.borrow_mut().heard(from, now);
         };
-        let asked_at = {
-            let mut waiting = route.waiting.borrow_mut();
-            let index = waiting.iter().position(|w| w.peer == from);
-            let entry = index.map(|index| (waiting[index].asked_at, waiting[index].kind));
-            if let Some(index) = index {
-                waiting.swap_remove(index);
-            }
-            entry
-        };
         // Ignores a duplicate reply.
-        let Some((asked_at, kind)) = asked_at else { return };
-        self.env.paths().to(from).acknowledged(asked_at);
-        {
-            let mut detector = self.detector.borrow_mut();
-            detector.replied(from, kind, now, now.since(asked_at));
-            if is_peer_failure(&reply) {
-                detector.failed(from);
-            }
-        }
+        let Some(index) = route.waiting.borrow().iter().position(|w| w.peer == from) else { return };
+        let Waiting { asked_at, kind, .. } = route.waiting.borrow_mut().swap_remove(index);
+        self.note_reply(from, kind, asked_at, &reply, now);
         route.outcomes.borrow_mut().push_back((from, PeerOutcome::Replied(reply)));
         route.signal.notify();
+    }
+
+    /// Records what a reply shows about its sender: its path, its latency, and any disk error or overload.
+    pub(crate) fn note_reply(
+        &self,
+        from: NodeId,
+        kind: RequestKind,
+        asked_at: Mono,
+        reply: &PeerReply,
+        now: Mono,
+    ) {
+        self.env.paths().to(from).acknowledged(asked_at);
+        let mut detector = self.detector.borrow_mut();
+        detector.replied(from, kind, now, now.since(asked_at));
+        if let PeerReply::Refused { failure } = reply
+            && matches!(failure.reason, Reason::Disk(_) | Reason::Overloaded)
+        {
+            detector.failed(from);
+        }
     }
 
     /// Notifies the requests that wait for a peer that its connection has closed.
@@ -268,24 +257,16 @@ pub(crate) struct PendingReplies {
 }
 
 impl PendingReplies {
-    /// Sends the request to one more peer. Returns `false` if it could not be sent, in which case [`PendingReplies::next`] yields
-    /// [`PeerOutcome::Unsent`] for this peer.
-    pub(crate) fn ask(&self, peer: NodeId, request: PeerRequest) -> bool {
+    /// Sends the request to one more peer. If it could not be sent, [`PendingReplies::next`] yields [`PeerOutcome::Unsent`] for this peer.
+    pub(crate) fn ask(&self, peer: NodeId, request: PeerRequest) {
         let kind = request_kind(&request);
         let message = self.routes.message(self.correlation, self.partition, request, self.deadline);
         let asked_at = Mono(message.sent_ns);
         let sent = self.routes.env.send(peer, message);
         if sent {
-            self.route.waiting.borrow_mut().push(Waiting { peer, asked_at, kind });
-            let mut detector = self.routes.detector.borrow_mut();
-            detector.asked(peer, kind, asked_at);
-            if detector.is_silent(peer) {
-                self.route.silence(peer);
-            }
-        } else {
-            self.route.outcomes.borrow_mut().push_back((peer, PeerOutcome::Unsent));
+            self.routes.detector.borrow_mut().asked(peer, kind, asked_at);
         }
-        sent
+        self.add_asked(peer, kind, asked_at, (!sent).then_some(PeerOutcome::Unsent));
     }
 
     /// Adds a peer that was already asked at `asked_at`, with its outcome if that is known.
@@ -352,19 +333,17 @@ impl PendingReplies {
 
     /// Waits for the next reply, until `until` or the deadline at the latest, or until no reply is outstanding.
     pub(crate) async fn next(&mut self, until: Mono) -> Step {
-        poll_fn(|cx| self.poll_next(cx, until)).await
-    }
-
-    /// See [`PendingReplies::next`].
-    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>, until: Mono) -> Poll<Step> {
-        if let Poll::Ready(step) = self.poll_reply(cx) {
-            return Poll::Ready(step);
-        }
-        let has_silent = self.route.watches_silence.get() && !self.route.silent.borrow().is_empty();
-        if has_silent && !self.route.silence_reported.replace(true) {
-            return Poll::Ready(Step::Timeout);
-        }
-        self.poll_time(cx, until).map(|()| Step::Timeout)
+        poll_fn(|cx| {
+            if let Poll::Ready(step) = self.poll_reply(cx) {
+                return Poll::Ready(step);
+            }
+            let has_silent = self.route.watches_silence.get() && !self.route.silent.borrow().is_empty();
+            if has_silent && !self.route.silence_reported.replace(true) {
+                return Poll::Ready(Step::Timeout);
+            }
+            self.poll_time(cx, until).map(|()| Step::Timeout)
+        })
+        .await
     }
 
     /// Ready with the next reply, or when none is outstanding. Ignores the deadline.
@@ -380,7 +359,7 @@ impl PendingReplies {
     }
 
     /// Ready once `until`, or the deadline, has come.
-    pub(crate) fn poll_time(&mut self, cx: &mut Context<'_>, until: Mono) -> Poll<()> {
+    fn poll_time(&mut self, cx: &mut Context<'_>, until: Mono) -> Poll<()> {
         let at = until.min(self.deadline);
         if self.routes.env.now() >= at {
             return Poll::Ready(());
@@ -414,9 +393,4 @@ pub(crate) fn request_kind(request: &PeerRequest) -> RequestKind {
         PeerRequest::Ping => RequestKind::Ping,
         _ => RequestKind::Long,
     }
-}
-
-/// Whether a reply reports a disk error or overload.
-pub(crate) fn is_peer_failure(reply: &PeerReply) -> bool {
-    matches!(reply, PeerReply::Refused { failure } if matches!(failure.reason, Reason::Disk(_) | Reason::Overloaded))
 }

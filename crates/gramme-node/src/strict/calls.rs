@@ -143,16 +143,9 @@ pub(crate) async fn put(
 
 /// Returns the tag of a key's record, once it differs from `tag` or at the deadline.
 pub(crate) async fn watch(node: &Strict, key: Key, tag: u64, deadline: Mono) -> Result<u64, Failure> {
-    let work_ms = WATCH_MS;
-    while node.env.now() + Duration::from_millis(2 * work_ms) < deadline {
-        match door::submit(
-            node,
-            key.bucket(),
-            Work::Watch(key.clone(), tag),
-            Options { writes: None, work_ms, deadline },
-        )
-        .await?
-        {
+    let options = Options { writes: None, work_ms: WATCH_MS, deadline };
+    while node.env.now() + Duration::from_millis(2 * WATCH_MS) < deadline {
+        match door::submit(node, key.bucket(), Work::Watch(key.clone(), tag), options).await? {
             Output::Number(current) if current == tag => {}
             Output::Number(current) => return Ok(current),
             _ => return Err(wrong_output()),

@@ -17,7 +17,7 @@ use super::queue::Task;
 use super::records::{Changes, data_row, due_row};
 use super::replica::Replica;
 use super::time::RoundTime;
-use crate::coordinate;
+use crate::coordinate::{self, CopyFor};
 use crate::probe::Probe;
 use crate::replica::overwrite_alone;
 use crate::request::{Copied, CopyPage};
@@ -118,7 +118,8 @@ impl Conversion<'_> {
     ) -> Option<Stage> {
         let (mut partition, mut after) = cursor.clone();
         // A step has only the last marker of each partition.
-        let (mut markers, mut copied) = (BTreeMap::new(), None);
+        let mut markers = BTreeMap::new();
+        let mut copied = if after.is_some() { self.copied_writes(partition).await? } else { None };
         let page = loop {
             if usize::from(partition.0) >= self.node.layout().partitions() {
                 // The copied rows have bypassed the cache, so reads find them only once they are durable.
@@ -133,17 +134,12 @@ impl Conversion<'_> {
                 self.node.env.probe(Probe::StrictOpened);
                 return Some(opened);
             }
-            let earlier = match (&after, copied.take()) {
-                (None, _) => Some(Frontier::none()),
-                (Some(_), Some(earlier)) => earlier,
-                (Some(_), None) => self.copied_writes(partition).await?,
-            };
+            let earlier = if after.is_some() { copied } else { Some(Frontier::none()) };
             let page = self
                 .at(partition, async move |node, bucket| read_page(&node, &bucket, partition, after).await)
                 .await?;
-            let writes = earlier.map(|earlier| earlier.join(&page.writes));
-            markers.extend(writes.iter().map(|writes| self.mark_copied(partition, writes)));
-            copied = Some(writes);
+            copied = earlier.map(|earlier| earlier.join(&page.writes));
+            markers.extend(copied.iter().map(|writes| self.mark_copied(partition, writes)));
             after = page.next_after.clone();
             partition.0 += u16::from(after.is_none());
             if !page.rows.is_empty() {
@@ -213,22 +209,25 @@ struct Page {
     next_after: Option<Bytes>,
 }
 
-/// Reads from all homes, so that even a write with W=1 is found.
+/// Reads from all homes, so that even a write with W=1 is found. The page ends with the bucket.
 async fn read_ordinary(
     node: &Strict,
+    bucket: &str,
     partition: PartitionId,
     after: Bytes,
     keys_max: usize,
 ) -> Option<Copied> {
     let page = CopyPage { partition, after: Some(after), keys_max: keys_max as u32 };
-    coordinate::copy_with_expired(node, page, node.env.now() + READ_TIMEOUT).await.ok()
+    let mut read =
+        coordinate::copy(node, page, CopyFor::Conversion, node.env.now() + READ_TIMEOUT).await.ok()?;
+    read.entries.retain(|(key, _)| key.bucket() == bucket);
+    read.next_after.take_if(|next| !next.starts_with(&KeyRange::new(bucket).start));
+    Some(read)
 }
 
 async fn has_records(node: &Strict, bucket: &StrictBucket, partition: PartitionId) -> Option<bool> {
-    let start = KeyRange::new(&bucket.name).start;
-    let first = read_ordinary(node, partition, start.clone(), 0).await?;
-    let position = first.entries.first().map(|(key, _)| key.joined()).or(first.next_after);
-    Some(position.is_some_and(|position| position.starts_with(&start)))
+    let first = read_ordinary(node, &bucket.name, partition, KeyRange::new(&bucket.name).start, 0).await?;
+    Some(!first.entries.is_empty() || first.next_after.is_some())
 }
 
 async fn read_page(
@@ -243,11 +242,10 @@ async fn read_page(
     }
     let (start, keys_max) =
         (KeyRange::new(&bucket.name).start, LIST_PAGE_KEYS_MAX.min(node.options.upkeep.page_records_max));
-    let read = read_ordinary(node, partition, after.unwrap_or(start.clone()), keys_max).await?;
-    let mut page =
-        Page { next_after: read.next_after.filter(|next| next.starts_with(&start)), ..Page::default() };
+    let read = read_ordinary(node, &bucket.name, partition, after.unwrap_or(start), keys_max).await?;
+    let mut page = Page { next_after: read.next_after, ..Page::default() };
     let mut bytes = 0;
-    for (key, record) in read.entries.into_iter().take_while(|(key, _)| key.bucket() == bucket.name) {
+    for (key, record) in read.entries {
         let elements =
             record.large_collections().map(|elements| elements_ms(elements.len(), elements.bytes()));
         announce_work(node, elements.max().unwrap_or(0)).await;

@@ -177,10 +177,7 @@ impl Sender<'_> {
     async fn wait_for_link(&self, region: RegionId) -> Option<()> {
         let node = self.node;
         let until = self.options.deadline.min(node.env.now() + Duration::from_millis(REGION_TRANSIT_MS));
-        node.wait_until(until, &node.regions.news, || {
-            node.connected_regions().contains(&region).then_some(())
-        })
-        .await
+        node.wait_until(until, &node.regions.news, || node.reaches_region(region).then_some(())).await
     }
 
     /// No work is sent during a conversion or an outage, so that a timeout is certain to have written nothing.

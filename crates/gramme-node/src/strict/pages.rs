@@ -3,13 +3,13 @@
 
 use super::calls::{decode, inspect, wrong_output};
 use super::door::{self, Options};
-use crate::coordinate;
+use crate::coordinate::{self, CopyFor};
 use crate::env::Mono;
 use crate::request::{Copied, CopyPage, ListPage, Listed};
 use crate::strict::Strict;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use gramme_core::bucket::{Level, Mode};
+use gramme_core::bucket::Mode;
 use gramme_core::record::tag_of;
 use gramme_core::strict::StrictBuckets;
 use gramme_core::{Dot, Incarnation, Key};
@@ -54,7 +54,7 @@ pub(crate) async fn copy(node: &Strict, mut page: CopyPage, deadline: Mono) -> R
             Some(range) if page.after.as_ref() >= Some(&range.start) => {
                 copy_strict(node, range, &page, deadline).await?
             }
-            _ => before(next, coordinate::copy(node, page.clone(), Level::Quorum, deadline).await?),
+            _ => before(next, coordinate::copy(node, page.clone(), CopyFor::Backup, deadline).await?),
         };
         if let Some((versions, ordinary)) = versions.take().zip(copied.seen) {
             seen =

@@ -118,17 +118,7 @@ impl Queue {
             return None;
         }
         let (reply, replied) = oneshot::channel();
-        jobs.push_back(Job {
-            task,
-            ticket,
-            follower,
-            placement,
-            repairs: 0,
-            kill_switch: None,
-            is_put_back: false,
-            deadline,
-            reply,
-        });
+        jobs.push_back(Job { follower, placement, ..Job::new(task, ticket, deadline, reply) });
         self.changed.notify();
         Some(replied)
     }
@@ -186,19 +176,23 @@ impl Queue {
 }
 
 impl Job {
-    /// Returns the job with which a leader withdraws a pop itself. Nobody waits for it, so it is dropped if its round fails.
-    pub(super) fn withdrawal(ticket: Ticket) -> Job {
+    fn new(task: Task, ticket: Option<Ticket>, deadline: Mono, reply: oneshot::Sender<Served>) -> Job {
         Job {
-            task: Task::Direct(WITHDRAWAL),
-            ticket: Some(ticket),
+            task,
+            ticket,
             follower: None,
             placement: Placement::Shared,
             repairs: 0,
             kill_switch: None,
             is_put_back: false,
-            deadline: Mono::default(),
-            reply: oneshot::channel().0,
+            deadline,
+            reply,
         }
+    }
+
+    /// Returns the job with which a leader withdraws a pop itself. Nobody waits for it, so it is dropped if its round fails.
+    pub(super) fn withdrawal(ticket: Ticket) -> Job {
+        Job::new(Task::Direct(WITHDRAWAL), Some(ticket), Mono::default(), oneshot::channel().0)
     }
 
     /// Whether this job may share a round that begins with `first`.

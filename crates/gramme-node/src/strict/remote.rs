@@ -44,7 +44,7 @@ pub(super) async fn describe_region(
     bucket: &StrictBucket,
     region: RegionId,
 ) -> Vec<(Remote, Option<Description>)> {
-    if !node.connected_regions().contains(&region) {
+    if !node.reaches_region(region) {
         return Vec::new();
     }
     let describe = async |home: Remote| match ask_remote(

@@ -22,7 +22,7 @@ use crate::strict::Strict;
 use futures_util::future::join_all;
 use gramme_core::bucket::Mode;
 use gramme_core::strict::StrictBucket;
-use gramme_core::{Content, NodeId, Record, RequestId, Sibling, View};
+use gramme_core::{Content, NodeId, Record, Sibling, View};
 use gramme_wire::{Expect, Failure, Put, Reason};
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ async fn restore_row(
         let expect =
             if got.record.is_empty() { Expect::Absent } else { Expect::Tag(got.etag(node.env.level())) };
         // Redis commands all have the same request id, so with the saved one this put could pass for a retry.
-        let saved = Put { expect: Some(expect), request: new_request(node), ..saved };
+        let saved = Put { expect: Some(expect), request: node.env.new_request_id(), ..saved };
         match put(node, saved, None, Arrival::from_here(node.env.now()), deadline).await {
             Err(Failure { reason: Reason::ConditionFailed, .. }) => {}
             result => return result.map(|_| RowResult::Changed),
@@ -114,10 +114,6 @@ fn value_of(resolved: &Record, now_ms: u64) -> Option<&Sibling> {
     if let View::One(value) = resolved.view(Mode::Lww, now_ms) { Some(value) } else { None }
 }
 
-fn new_request(node: &Strict) -> RequestId {
-    RequestId(u128::from(node.env.random()) << 64 | u128::from(node.env.random()))
-}
-
 /// Returns the index up to which the survivor of a recovery certainly has the writes of the open bucket. Its later entries may never
 /// have been committed.
 pub(crate) async fn surviving_index(node: &Strict, survivor: NodeId, bucket: &StrictBucket) -> Option<u64> {
@@ -145,7 +141,7 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use gramme_core::record::checksum;
-    use gramme_core::{Dot, Incarnation, Stamp};
+    use gramme_core::{Dot, Incarnation, RequestId, Stamp};
 
     /// A write of the group `group`, at `index`. `None` is a delete.
     fn written(group: u64, index: u64, value: Option<&'static str>) -> Record {

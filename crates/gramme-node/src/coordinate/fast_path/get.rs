@@ -1,6 +1,6 @@
 //! Starts gets on the fast path.
 
-use super::{Client, forces_slow_path, on_own_durable, other_homes, send_to_peers};
+use super::{Client, forces_slow_path, other_homes, start};
 use crate::coordinate::Coordinator;
 use crate::coordinate::fast_path::state::{AskedPeer, FastOp, FastRequest, Stage};
 use crate::coordinate::get::{self as general};
@@ -68,7 +68,7 @@ async fn read(
     let began = node.env.now();
     node.touch(partition, &get.key);
     let Some((client, own)) = begin_get(node, partition, &get, primary, began, deadline) else {
-        return Box::pin(general::get_with(node, partition, get, primary, deadline))
+        return Box::pin(general::get(node, partition, get, primary, deadline))
             .await
             .map(ReadResult::General);
     };
@@ -147,18 +147,13 @@ fn begin_get<'n>(
         stage: Stage::Waiting,
         op: FastOp::Get(own.clone()),
     };
-    let number = node.fast_path.begin(request);
     let have = mark_of(&own.encoded);
     let base = own.large_collections().next().map(|elements| elements.checksum());
-    send_to_peers(node, number, (partition, now, deadline), asked, |peer| match Some(peer) == primary {
+    let client = start(node, request, batch, |peer| match Some(peer) == primary {
         true => PeerRequest::ReadPrimary { key: get.key.clone(), have, base },
         false => PeerRequest::Read { key: get.key.clone(), have, base },
     });
-    if batch > 0 {
-        let here = node.clone();
-        node.store.when_durable(batch, move |result| on_own_durable(&here, number, result));
-    }
-    Some((Client { node, number }, own))
+    Some((client, own))
 }
 
 /// Breaks ties at random.

@@ -1,9 +1,9 @@
 //! Starts puts on the fast path.
 
-use super::{Client, forces_slow_path, on_own_durable, other_homes, poll_once, send_to_peers};
+use super::{Client, forces_slow_path, other_homes, start};
 use crate::coordinate::Coordinator;
 use crate::coordinate::fast_path::state::{AskedPeer, FastOp, FastRequest, PEERS_MAX, Stage, Written};
-use crate::coordinate::put::{Origin, builds_on, check};
+use crate::coordinate::put::{Origin, Writing, builds_on, check, spawn};
 use crate::env::Mono;
 use crate::live::LiveLayouts;
 use crate::peers::Arrival;
@@ -11,6 +11,7 @@ use crate::probe::Operation;
 use crate::replica::{Replica, Sent, StoredWrite};
 use crate::shard::local;
 use crate::store::BatchId;
+use futures_util::FutureExt;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::limits::IN_FLIGHT_MAX;
 use gramme_core::{Dot, Frontier, NodeId, PartitionId};
@@ -25,19 +26,15 @@ pub(crate) async fn put(
     arrival: Arrival,
     deadline: Mono,
 ) -> Option<Result<Done, Failure>> {
-    Some(begin_put(node, partition, put, Origin::Client(arrival), deadline)?.finish_as(false).await)
+    Some(begin_put(node, partition, put, Origin::Client(arrival), deadline)?.finish(false).await)
 }
 
 /// A put that has been stored locally and sent to the other homes.
 pub(crate) struct FastPut<'n>(Client<'n>);
 
 impl FastPut<'_> {
-    /// Waits until W nodes have a primary's write.
-    pub(in crate::coordinate) fn finish(self) -> impl Future<Output = Result<Done, Failure>> {
-        self.finish_as(true)
-    }
-
-    async fn finish_as(self, is_primary: bool) -> Result<Done, Failure> {
+    /// Waits until W nodes have the write. It finishes even if the client disconnects.
+    pub(in crate::coordinate) async fn finish(self, is_primary: bool) -> Result<Done, Failure> {
         let node = self.0.node;
         let done = self.0.wait(|request, acks| match &mut request.op {
             FastOp::Put(written) => Some((written.done(node.id(), acks), request.began)),
@@ -49,7 +46,11 @@ impl FastPut<'_> {
                 node.coordinated(Operation::Put, node.env.now().since(began), true);
                 Ok(done)
             }
-            Err(handover) => crate::coordinate::put::resume(node, *handover, is_primary).await,
+            Err(handover) => {
+                let began = handover.request.began;
+                let writing = Writing::resume(node, *handover);
+                spawn(node, if is_primary { writing.at_primary() } else { writing }, began).await
+            }
         }
     }
 
@@ -144,7 +145,7 @@ impl LocalPut {
         let (key, buffered, batch) = (written.key.clone(), written.buffered, written.minted.batch);
         let (layout_version, Sent { record, after, changes }) =
             (live.layout_version(), written.minted.sent.clone());
-        let number = node.fast_path.begin(FastRequest {
+        let request = FastRequest {
             partition,
             live,
             began: now,
@@ -155,8 +156,8 @@ impl LocalPut {
             client: None,
             stage: Stage::Waiting,
             op: FastOp::Put(Box::new(written)),
-        });
-        send_to_peers(node, number, (partition, now, deadline), asked, |_| PeerRequest::Merge {
+        };
+        FastPut(start(node, request, batch, |_| PeerRequest::Merge {
             key: key.clone(),
             record: record.clone(),
             hint_for: None,
@@ -165,12 +166,7 @@ impl LocalPut {
             layout_version,
             after,
             changes: changes.clone(),
-        });
-        if !buffered {
-            let here = node.clone();
-            node.store.when_durable(batch, move |result| on_own_durable(&here, number, result));
-        }
-        FastPut(Client { node, number })
+        }))
     }
 }
 
@@ -184,10 +180,10 @@ fn mint(
     deadline: Mono,
 ) -> Option<StoredWrite> {
     if let Some(context) = builds_on(put, settings.mode, true)
-        && !poll_once(replica.has_seen(&put.key, context))?
+        && !replica.has_seen(&put.key, context).now_or_never()?
     {
         return None;
     }
-    poll_once(replica.put(put, None, settings, &[], origin.decided(), || origin.in_time(node, deadline)))?
-        .ok()
+    let in_time = || origin.in_time(node, deadline);
+    replica.put(put, None, settings, &[], origin.decided(), in_time).now_or_never()?.ok()
 }

@@ -79,16 +79,6 @@ pub(crate) struct Written {
     pub(crate) buffered: bool,
 }
 
-impl FastOp {
-    /// What a put has written.
-    pub(crate) fn written(self) -> Option<Box<Written>> {
-        match self {
-            FastOp::Put(written) => Some(written),
-            FastOp::Get(_) => None,
-        }
-    }
-}
-
 impl Written {
     /// Builds the client's response. Call this only once.
     pub(crate) fn done(&mut self, coordinator: NodeId, acks: Acks) -> Done {

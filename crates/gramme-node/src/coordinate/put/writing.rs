@@ -3,7 +3,7 @@
 use crate::coordinate::Coordinator;
 use crate::coordinate::explain::Explain;
 use crate::coordinate::fast_path::Handover;
-use crate::coordinate::fast_path::state::{AskedPeer, FastRequest, PEERS_MAX, Written};
+use crate::coordinate::fast_path::state::{AskedPeer, FastOp, FastRequest, PEERS_MAX, Written};
 use crate::coordinate::quorums::{Need, Quorums};
 use crate::coordinate::spread::{FILL_SEATS, Spread};
 use crate::env::Mono;
@@ -59,13 +59,13 @@ impl Writing {
     }
 
     /// Takes over a put that the fast path has sent to the other homes.
-    pub(super) fn resume(node: &Coordinator, handover: Handover) -> Writing {
-        let Handover {
-            request: FastRequest { partition, live, began, deadline, asked, op: what, .. },
-            gather,
-        } = handover;
-        let written = *what.written().expect("a put has written something");
-        Writing::take_over(node, (partition, live), asked, written, gather, began..deadline)
+    pub(in crate::coordinate) fn resume(
+        node: &Coordinator,
+        Handover { request, gather }: Handover,
+    ) -> Writing {
+        let FastRequest { partition, live, began, deadline, asked, op, .. } = request;
+        let FastOp::Put(written) = op else { unreachable!("a put has written something") };
+        Writing::take_over(node, (partition, live), asked, *written, gather, began..deadline)
     }
 
     /// Takes over a write of a batch, and sends it again to the homes that have not acknowledged it.

@@ -4,7 +4,6 @@
 use super::Spread;
 use crate::probe::Probe;
 use crate::replica::Sent;
-use crate::request::Health;
 use gramme_core::{NodeId, Verdict};
 use gramme_wire::{PeerRequest, Reason};
 
@@ -44,10 +43,7 @@ impl Spread {
 
     /// Whether the nodes that have the record, or are likely to take it, make a quorum.
     fn has_enough_candidates(&self) -> bool {
-        let is_responsive = |id: NodeId| !self.node.is_silent(id) && self.node.health(id) != Health::Down;
-        let may_ack =
-            |&&id: &&NodeId| self.quorum.has_acked(id) || self.quorum.is_pending(id) && is_responsive(id);
         self.quorum.verdict() != Verdict::Impossible
-            && self.live.members().iter().filter(may_ack).count() >= self.quorum.need()
+            && self.live.members().iter().filter(|&&id| self.may_ack(id)).count() >= self.quorum.need()
     }
 }

@@ -73,16 +73,16 @@ pub(super) async fn newest_values(
     partition: PartitionId,
     within: Option<&Frontier>,
 ) -> Option<Frontier> {
-    let start = KeyRange::new(&bucket.name).start;
     // The first page is small, since it usually belongs to the next bucket.
-    let (mut after, mut keys_max, mut newest) = (Some(start.clone()), 1, Frontier::none());
+    let (mut after, mut keys_max, mut newest) =
+        (Some(KeyRange::new(&bucket.name).start), 1, Frontier::none());
     while let Some(position) = after {
-        let (page, now_ms) = (read_ordinary(node, partition, position, keys_max).await?, node.reading_ms());
-        let records = page.entries.iter().filter(|(key, _)| key.bucket() == bucket.name);
-        let values = records.flat_map(|(_, record)| record.values(now_ms));
+        let page = read_ordinary(node, &bucket.name, partition, position, keys_max).await?;
+        let now_ms = node.reading_ms();
+        let values = page.entries.iter().flat_map(|(_, record)| record.values(now_ms));
         let values = values.filter(|value| within.is_none_or(|within| within.covers(value.dot)));
         newest = newest.join(&Frontier::from_bases(values.map(|value| (value.dot.incarnation, value.dot.n))));
-        (after, keys_max) = (page.next_after.filter(|next| next.starts_with(&start)), LIST_PAGE_KEYS_MAX);
+        (after, keys_max) = (page.next_after, LIST_PAGE_KEYS_MAX);
     }
     Some(newest)
 }

@@ -65,20 +65,15 @@ pub(crate) async fn has_ordinary_values(node: &Strict, bucket: &str) -> Option<b
 }
 
 async fn has_values(node: &Strict, bucket: &str, partition: PartitionId) -> Option<bool> {
-    let start = KeyRange::new(bucket).start;
     // The first page is small, since it usually belongs to the next bucket.
-    let (mut after, mut keys_max) = (Some(start.clone()), 1);
+    let (mut after, mut keys_max) = (Some(KeyRange::new(bucket).start), 1);
     while let Some(position) = after {
-        let (page, now_ms) =
-            (read_ordinary(node, partition, position, keys_max).await?, RoundTime::read(node).now_ms);
-        if page
-            .entries
-            .iter()
-            .any(|(key, record)| key.bucket() == bucket && record.has_visible_value(Mode::Lww, now_ms))
-        {
+        let page = read_ordinary(node, bucket, partition, position, keys_max).await?;
+        let now_ms = RoundTime::read(node).now_ms;
+        if page.entries.iter().any(|(_, record)| record.has_visible_value(Mode::Lww, now_ms)) {
             return Some(true);
         }
-        (after, keys_max) = (page.next_after.filter(|next| next.starts_with(&start)), LIST_PAGE_KEYS_MAX);
+        (after, keys_max) = (page.next_after, LIST_PAGE_KEYS_MAX);
     }
     Some(false)
 }

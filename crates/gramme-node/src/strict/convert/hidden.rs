@@ -29,19 +29,14 @@ async fn list_page(
 ) -> Option<Listed> {
     let start = KeyRange::new(&bucket).start;
     let position = [&start[..], &after.unwrap_or_default()].concat().into();
-    let (read, now_ms) =
-        (read_ordinary(node, partition, position, keys_max.max(1) as usize).await?, node.reading_ms());
+    let read = read_ordinary(node, &bucket, partition, position, keys_max.max(1) as usize).await?;
+    let now_ms = node.reading_ms();
     let entries = read.entries.into_iter().filter(|(key, record)| {
-        key.bucket() == bucket
-            && key.key().starts_with(&prefix)
-            && record.has_visible_value(Mode::Lww, now_ms)
+        key.key().starts_with(&prefix) && record.has_visible_value(Mode::Lww, now_ms)
     });
     Some(Listed {
         entries: entries.map(|(key, record)| (key.joined().slice(start.len()..), record)).collect(),
-        next_after: read
-            .next_after
-            .filter(|next| next.starts_with(&start))
-            .map(|next| next.slice(start.len()..)),
+        next_after: read.next_after.map(|next| next.slice(start.len()..)),
         mode: Mode::Lww,
         now_ms,
         stored_keys: None,

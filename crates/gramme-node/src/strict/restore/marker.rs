@@ -4,7 +4,6 @@
 //! with the bucket's other records, also by nodes that know nothing of markers.
 
 use super::super::calls::{get, put};
-use super::new_request;
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::request::{Get, Got};
@@ -120,7 +119,7 @@ fn marker_put(node: &Strict, key: Key, got: &Got, contents: &[u8]) -> Put {
     // A tombstone counts as absent too. But a second put that would create the marker counts as a retry of the first, and changes nothing.
     let (request, expect) = match got.record.is_empty() {
         true => (CREATION, Expect::Absent),
-        false => (new_request(node), Expect::Tag(got.etag(node.env.level()))),
+        false => (node.env.new_request_id(), Expect::Tag(got.etag(node.env.level()))),
     };
     Put {
         meta: marker_meta(contents),
