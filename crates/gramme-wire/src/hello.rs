@@ -35,7 +35,7 @@ use crate::refusal::{self, Refusal};
 use bytes::{Bytes, BytesMut};
 use gramme_core::codec::{BadBytes, Reader, Writer};
 use gramme_core::context::Secret;
-use gramme_core::gossip::level::{COUNTERS, GROUPS, LIFETIMES, USERS};
+use gramme_core::gossip::level::{COUNTERS, GROUPS, LIFETIMES, QUOTAS, USERS};
 use gramme_core::secrets::Secrets;
 use gramme_core::{ClusterId, LayoutHash, NodeId, StoreId};
 use siphasher::sip128::{Hasher128, SipHasher24};
@@ -387,7 +387,7 @@ pub const REQUIRED: u64 = 1 | USERS | 1 << 3 | COUNTERS | 1 << 6 | GROUPS | 0b11
 pub const ACCEPTOR_STATES: u64 = 1 << 14;
 /// Feature bit: as the leader of a strict bucket, the node reports and kills its scripts.
 pub const SCRIPT_KILLS: u64 = 1 << 15;
-pub const FEATURES: u64 = REQUIRED | ACCEPTOR_STATES | SCRIPT_KILLS;
+pub const FEATURES: u64 = REQUIRED | ACCEPTOR_STATES | SCRIPT_KILLS | QUOTAS;
 /// The oldest peer protocol of this release.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The newest peer protocol of this release.

@@ -23,9 +23,12 @@ pub const GROUPS: u64 = 1 << 7;
 /// The feature bit of level 4: merges that respect time ([`crate::lww`]), and cache frontiers ([`crate::cache`]).
 pub const LIFETIMES: u64 = 1 << 16;
 
+/// The feature bit of level 5: quotas, and the formats for much data.
+pub const QUOTAS: u64 = 1 << 18;
+
 /// For each level from 1, the bit that a node advertises if its data directory was created by a release with that level. If all founding
 /// members advertise it, the cluster is new, and no older release can rejoin it.
-const MADE_WITH_LEVELS: [u64; 4] = [1 << 2, 1 << 5, 1 << 8, 1 << 17];
+const MADE_WITH_LEVELS: [u64; 5] = [1 << 2, 1 << 5, 1 << 8, 1 << 17, 1 << 19];
 
 /// Returns the features that a node needs in a cluster of this level.
 pub fn features_of(level: u32) -> u64 {
@@ -71,6 +74,6 @@ impl Levels {
 }
 
 /// The feature that each level adds, from level 1.
-const FEATURES_OF_LEVELS: [u64; 4] = [USERS, COUNTERS, GROUPS, LIFETIMES];
+const FEATURES_OF_LEVELS: [u64; 5] = [USERS, COUNTERS, GROUPS, LIFETIMES, QUOTAS];
 /// A feature that no node has.
 const UNKNOWN: u64 = 1 << 63;

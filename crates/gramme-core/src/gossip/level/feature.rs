@@ -81,6 +81,12 @@ features! {
         "[client-side caches](client-caches.md)";
     NoOps: 4, "count writes that change nothing",
         "WATCH that ignores writes which change nothing";
+    Quotas: 5, "have no quotas and shares",
+        "[quotas and shares](quotas.md)";
+    Compression: 5, "cannot read compressed data",
+        "[compression](storage.md#compression) on disk and in backups";
+    Journals: 5, "keep no journals of changes",
+        "[restarts, catching up, listings and compaction](storage.md#what-events-cost) that do not read all data";
 }
 
 impl Feature {
