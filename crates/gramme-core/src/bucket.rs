@@ -10,6 +10,7 @@ use crate::id::{NodeId, RegionId};
 use crate::limits::{
     BUCKETS_MAX, DATABASES, REGIONS_MAX, SIBLINGS_MAX, VALUE_BYTES_DEFAULT_MAX, VALUE_BYTES_MAX,
 };
+use crate::quota::Quota;
 use crate::record::{Content, Record};
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -235,10 +236,18 @@ pub struct BucketSettings {
     pub commands_in: Option<RegionId>,
     /// For how many seconds the change feed keeps deletes; 0 if the bucket has no feed.
     pub feed_s: u32,
+    /// The quota on the bytes of the bucket's keys and values; 0 for none.
+    pub bytes_max: u64,
+    /// The quota on the number of its keys; 0 for none.
+    pub keys_max: u64,
+    /// The bucket's weight when a shard is overloaded; from 1 to [`SHARES_MAX`].
+    pub shares: u16,
 }
 
 /// The value of [`BucketSettings::regions`] with which every linked region must confirm a write.
 pub const ALL_REGIONS: u8 = u8::MAX;
+/// The largest [`BucketSettings::shares`].
+pub const SHARES_MAX: u16 = 1000;
 
 impl BucketSettings {
     /// Returns the settings of an unconfigured bucket. The mode is `siblings`, except in the bucket `default`, where it is `lww`.
@@ -256,7 +265,20 @@ impl BucketSettings {
             regions: 0,
             commands_in: None,
             feed_s: 0,
+            bytes_max: 0,
+            keys_max: 0,
+            shares: 1,
         }
+    }
+
+    #[inline]
+    pub fn quota(&self) -> Quota {
+        Quota { keys_max: self.keys_max, bytes_max: self.bytes_max }
+    }
+
+    /// Whether the bucket has a quota, or other shares than the default.
+    pub fn uses_quotas(&self) -> bool {
+        self.quota().is_set() || self.shares != 1
     }
 
     /// Whether a setting that concerns regions differs from its default.
@@ -307,6 +329,9 @@ impl BucketSettings {
         }
         if usize::from(self.regions) >= REGIONS_MAX && self.regions != ALL_REGIONS {
             return Err(alloc::format!("regions is {}: use 0 to {}, or all", self.regions, REGIONS_MAX - 1));
+        }
+        if !(1..=SHARES_MAX).contains(&self.shares) {
+            return Err(alloc::format!("shares is {}: use 1 to {SHARES_MAX}", self.shares));
         }
         if self.commands_in.is_some() && self.mode != Mode::Lww {
             return Err(
@@ -403,6 +428,7 @@ fn write_settings(w: &mut Writer, settings: &BucketSettings) {
     let flags =
         u8::from(settings.require_context) | u8::from(settings.buffered) << 1 | (settings.evict as u8) << 2;
     let flags = if settings.feed_s > 0 { flags | HAS_FEED } else { flags };
+    let flags = if settings.uses_quotas() { flags | USES_QUOTAS } else { flags };
     w.u8(if settings.uses_regions() { flags | USES_REGIONS } else { flags });
     w.varint(settings.value_bytes_max);
     w.varint(settings.siblings_max);
@@ -412,6 +438,11 @@ fn write_settings(w: &mut Writer, settings: &BucketSettings) {
     }
     if settings.feed_s > 0 {
         w.varint(settings.feed_s.into());
+    }
+    if settings.uses_quotas() {
+        w.varint(settings.bytes_max);
+        w.varint(settings.keys_max);
+        w.varint(settings.shares.into());
     }
 }
 
@@ -438,13 +469,16 @@ pub fn read_bucket_fact(r: &mut Reader<'_>) -> Result<(String, BucketFact), BadB
         require_context: flags & 1 != 0,
         buffered: flags & 2 != 0,
         evict: *Evict::ALL
-            .get(usize::from((flags & !USES_REGIONS & !HAS_FEED) >> 2))
+            .get(usize::from((flags & !USES_REGIONS & !HAS_FEED & !USES_QUOTAS) >> 2))
             .ok_or(BadBytes::Malformed)?,
         value_bytes_max: r.varint()?,
         siblings_max: r.varint()?,
         regions: 0,
         commands_in: None,
         feed_s: 0,
+        bytes_max: 0,
+        keys_max: 0,
+        shares: 1,
     };
     if flags & USES_REGIONS != 0 {
         settings.regions = r.u8()?;
@@ -454,6 +488,11 @@ pub fn read_bucket_fact(r: &mut Reader<'_>) -> Result<(String, BucketFact), BadB
     if flags & HAS_FEED != 0 {
         settings.feed_s =
             r.varint()?.try_into().ok().filter(|&seconds| seconds > 0).ok_or(BadBytes::Malformed)?;
+    }
+    if flags & USES_QUOTAS != 0 {
+        (settings.bytes_max, settings.keys_max) = (r.varint()?, r.varint()?);
+        settings.shares = r.varint()?.try_into().map_err(|_| BadBytes::Malformed)?;
+        settings.uses_quotas().then_some(()).ok_or(BadBytes::Malformed)?;
     }
     crate::id::check_bucket(&name).map_err(|_| BadBytes::Malformed)?;
     Ok((name, BucketFact { settings, stamp, author }))
@@ -465,3 +504,5 @@ const COUNT_MAX: u8 = 252;
 const USES_REGIONS: u8 = 16;
 /// The flag that says that the retention of the feed follows.
 const HAS_FEED: u8 = 32;
+/// The flag that says that the quota and the shares follow.
+const USES_QUOTAS: u8 = 64;

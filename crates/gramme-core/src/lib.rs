@@ -45,6 +45,7 @@ pub mod notifications;
 pub mod outcome;
 pub mod paxos;
 pub mod quorum;
+pub mod quota;
 pub mod reclaim;
 pub mod record;
 pub mod region;

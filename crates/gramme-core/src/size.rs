@@ -118,6 +118,12 @@ impl BucketSizes {
         self.has_overflowed
     }
 
+    /// The size of one bucket. Zero after an overflow.
+    pub fn get(&self, bucket: &str) -> Size {
+        let found = self.buckets.binary_search_by(|(name, _)| name[..].cmp(bucket.as_bytes()));
+        found.map_or(Size::default(), |at| self.buckets[at].1)
+    }
+
     /// The buckets that have keys, sorted by name. Empty after an overflow.
     pub fn iter(&self) -> impl Iterator<Item = (&str, Size)> {
         let buckets = self.buckets.iter();

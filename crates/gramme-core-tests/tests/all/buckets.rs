@@ -27,6 +27,7 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
             prop_oneof![Just(0), any::<u8>()],
             proptest::option::of(1..u64::MAX),
             prop_oneof![Just(0), any::<u32>()],
+            prop_oneof![Just((0, 0, 1)), (any::<u64>(), any::<u64>(), 1..=1000u16)],
         ),
     )
         .prop_map(
@@ -34,7 +35,7 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
                 (name, stamp, author),
                 (r, w, mode),
                 (ttl_ms, flags, value_bytes_max, siblings_max),
-                (regions, commands_in, feed_s),
+                (regions, commands_in, feed_s, (bytes_max, keys_max, shares)),
             )| {
                 let (require_context, buffered, evict) = flags;
                 let settings = BucketSettings {
@@ -50,6 +51,9 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
                     regions,
                     commands_in: commands_in.map(gramme_core::RegionId),
                     feed_s,
+                    bytes_max,
+                    keys_max,
+                    shares,
                 };
                 (name, BucketFact { settings, stamp: Stamp(stamp), author: NodeId(author) })
             },
@@ -155,6 +159,9 @@ fn settings_outside_their_limits_are_refused_by_name() {
     }
     for siblings_max in [0, SIBLINGS_MAX as u64 + 1] {
         refused(BucketSettings { siblings_max, ..good.clone() }, "siblings_max");
+    }
+    for shares in [0, 1001] {
+        refused(BucketSettings { shares, ..good.clone() }, "shares");
     }
     refused(BucketSettings { regions: 5, ..good.clone() }, "regions");
     let commands_in = Some(gramme_core::RegionId(1));

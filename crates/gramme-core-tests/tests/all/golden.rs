@@ -160,6 +160,9 @@ fn bucket_fact() -> (&'static str, BucketFact) {
         regions: 0,
         commands_in: None,
         feed_s: 0,
+        bytes_max: 0,
+        keys_max: 0,
+        shares: 1,
     };
     let stamp = Stamp(Stamp::from_ms(1_760_000_000_000).0 + 3);
     ("carts.v2", BucketFact { settings, stamp, author: NodeId(0x9999_9999_9999_9999) })
@@ -497,6 +500,17 @@ fn the_fact_of_a_bucket_that_evicts_opens_and_is_written_alike() {
     let mut w = Writer::new();
     write_bucket_fact(&mut w, name, &fact);
     let bytes = golden("bucket_v1_evict.bin", w.as_slice());
+    assert_eq!(read_bucket_fact(&mut Reader::new(&bytes)), Ok((name.to_string(), fact)));
+    assert_eq!(w.into_vec(), bytes);
+}
+
+#[test]
+fn the_fact_of_a_bucket_with_a_quota_opens_and_is_written_alike() {
+    let (name, mut fact) = bucket_fact();
+    fact.settings = BucketSettings { bytes_max: 1 << 30, keys_max: 300, shares: 5, ..fact.settings };
+    let mut w = Writer::new();
+    write_bucket_fact(&mut w, name, &fact);
+    let bytes = golden("bucket_v1_quota.bin", w.as_slice());
     assert_eq!(read_bucket_fact(&mut Reader::new(&bytes)), Ok((name.to_string(), fact)));
     assert_eq!(w.into_vec(), bytes);
 }
