@@ -306,12 +306,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
             if self.conditions.keeps_siblings(key) && siblings::adds_sibling(change) {
                 return Transition { before: None, change, adds_sibling: true };
             }
-            let before = self.draft.change_at_checkpoint(key).map(|earlier| &earlier.sibling);
-            Transition {
-                before: before.or_else(|| self.values.locked_value(key)),
-                change,
-                adds_sibling: false,
-            }
+            Transition { before: self.value_at_checkpoint(key), change, adds_sibling: false }
         };
         let effect = LazyCell::new(|| {
             let changes = self.draft.changed_since_checkpoint();
@@ -320,6 +315,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
                 _ => Effect::Grows,
             }
         });
+        let mut checked_bucket = None;
         let puts_back = is_put_back(program.run());
         for (key, change) in self.draft.changed_since_checkpoint() {
             let settings = self.conditions.settings_for(key);
@@ -343,9 +339,26 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
             if let Some(locked) = locked.filter(|locked| locked.may_refuse(change)) {
                 let effect = if puts_back { Effect::PutsBack } else { *effect };
                 locked.admit(&transition(key, change), effect).map_err(refuse)?;
+                // A quota concerns the sum of a bucket's changes, so that data can still move between its keys.
+                let (reached, bucket) = (locked.limits.reached, key.bucket());
+                if reached.is_set() && !puts_back && checked_bucket.replace(bucket) != Some(bucket) {
+                    let growth =
+                        self.draft.changed_since_checkpoint().filter(|(key, _)| key.bucket() == bucket).map(
+                            |(key, change)| {
+                                transition(key, change).quota_growth(self.value_at_checkpoint(key))
+                            },
+                        );
+                    reached.check(bucket, growth.sum()).map_err(Reason::Quota).map_err(refuse)?;
+                }
             }
         }
         Ok(())
+    }
+
+    /// Returns the value that a locked key had before the present group of commands.
+    fn value_at_checkpoint(&self, key: &Key) -> Option<&Sibling> {
+        let earlier = self.draft.change_at_checkpoint(key).map(|earlier| &earlier.sibling);
+        earlier.or_else(|| self.values.locked_value(key))
     }
 
     /// Returns the values of a blocking command's keys before it runs.

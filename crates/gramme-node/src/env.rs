@@ -16,6 +16,7 @@ use crate::memory::Memory;
 use crate::observations::Observations;
 use crate::paths::Paths;
 use crate::probe::Probe;
+use crate::quotas::{Quotas, Totals};
 use crate::request::Contacts;
 use bytes::Bytes;
 use gramme_commands::script::{Meter, count_checks};
@@ -136,6 +137,10 @@ pub enum Fact {
     Observations(Arc<Observations>),
     /// What shard 0 knows of other regions. It sends this every second, if there are any.
     Regions(Arc<Contacts>),
+    /// What one shard has measured of the buckets with quotas. It sends this to shard 0 when it changes.
+    Usage(usize, Vec<gramme_wire::transact::BucketUsage>),
+    /// What those buckets use in the whole cluster. Only shard 0 sends it.
+    UsageTotals(Arc<Totals>),
     /// Work for one shard.
     Task(ShardTask),
 }
@@ -195,6 +200,7 @@ pub struct Env {
     clocks: Rc<RefCell<Clocks>>,
     level: Rc<Cell<u32>>,
     paths: Rc<RefCell<Paths>>,
+    quotas: Rc<RefCell<Quotas>>,
     /// The monotonic and the wall clock, during [`Env::with_one_clock_reading`].
     reading: Rc<Cell<Option<(Mono, u64)>>>,
 }
@@ -207,6 +213,7 @@ impl Env {
             clocks: Rc::default(),
             level: Rc::default(),
             paths: Rc::default(),
+            quotas: Rc::default(),
             reading: Rc::default(),
         }
     }
@@ -273,6 +280,11 @@ impl Env {
     /// The paths to this shard's peers.
     pub(crate) fn paths(&self) -> RefMut<'_, Paths> {
         self.paths.borrow_mut()
+    }
+
+    /// What the buckets with quotas use.
+    pub(crate) fn quotas(&self) -> RefMut<'_, Quotas> {
+        self.quotas.borrow_mut()
     }
 
     /// Whether a peer is connected directly, and has this feature.

@@ -7,6 +7,7 @@
 //! data       dispatches the calls for ordinary buckets
 //! events     handles incoming events, and runs the shard's heartbeat
 //! properties says for every request how to treat it
+//! quotas     measures the buckets that have quotas, and counts their refusals
 //! regions    serves requests from other regions
 //! relay      forwards messages around a broken link, and switches between paths
 //! serve      serves requests from peers
@@ -20,6 +21,7 @@ mod admit;
 mod data;
 mod events;
 mod properties;
+mod quotas;
 mod regions;
 mod relay;
 mod serve;
@@ -132,7 +134,14 @@ impl Node {
     pub fn call(&self, call: Call) -> Pending<Response> {
         let node = self.clone();
         Box::pin(async move {
-            node.dispatch_call(call).await.unwrap_or_else(|failure| Response::Failed(Box::new(failure)))
+            // `submit` counts the refusals of runs.
+            let is_run = matches!(call.request, crate::Request::Run(_));
+            node.dispatch_call(call).await.unwrap_or_else(|failure| {
+                if !is_run {
+                    node.count_quota_refusal(&failure);
+                }
+                Response::Failed(Box::new(failure))
+            })
         })
     }
 
@@ -164,12 +173,14 @@ impl Node {
         let node = self.clone();
         Box::pin(async move {
             let (_permit, arrival) = node.admit_run(&run, &client).await.map_err(Failure::not_applied)?;
-            match strict::route(&node, Scope::Run(&run)) {
+            let result = match strict::route(&node, Scope::Run(&run)) {
                 Route::Strict(bucket) => {
-                    Ok(Box::pin(crate::strict::run(&node, &bucket, run, arrival)).await?.0)
+                    Box::pin(crate::strict::run(&node, &bucket, run, arrival)).await.map(|(ran, _)| ran)
                 }
                 Route::Ordinary(_ordinary) => transact::submit(&node, run, arrival, None).await,
-            }
+            };
+            node.count_quota_refusals(&result);
+            result
         })
     }
 

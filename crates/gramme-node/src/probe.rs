@@ -186,6 +186,8 @@ pub enum Probe {
     UsedInOtherRegion,
     /// A client's write has had to wait for eviction to free memory or disk space.
     WaitedForEviction,
+    /// A quota has refused a write of one of this node's clients.
+    QuotaRefused,
     /// An audit has found two replicas of a partition equal, or has made them so.
     AuditVerified,
     /// An audit has found two replicas of a partition different, even after a recheck.

@@ -75,7 +75,7 @@ pub(crate) use convert::{has_ordinary_values, list_hidden, remove_hidden};
 pub(crate) use draft::being_converted;
 pub(crate) use feed::feed_page;
 pub(crate) use found::{prepare_founder, unconfirmed_by};
-pub(crate) use gauges::gauges;
+pub(crate) use gauges::{gauges, usage_at_leader};
 pub(crate) use pages::{copy, list};
 pub(crate) use remote::serve_region;
 pub(crate) use restore::{closed_groups, mark_recovery, mark_restored, restore, surviving_index};

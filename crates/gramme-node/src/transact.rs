@@ -32,7 +32,7 @@ pub(crate) use failover::deposed::{attach_terms, handle_deposed};
 pub(crate) use primary::evict::evict;
 pub(crate) use primary::expire::{read_majority, remove_expired_fields, watch_expiry};
 pub(crate) use primary::read::{empty_grant, grant_from_record};
-pub(crate) use primary::refusals::report_capacity;
+pub(crate) use primary::refusals::{report_capacity, report_usage};
 pub(crate) use send::announce_work;
 
 use crate::coordinate::Coordinator;
@@ -108,6 +108,7 @@ pub(crate) fn receive(node: &Transactor, from: Address, message: Transact, deadl
             });
         }
         Transact::Capacity(capacity) => refusals::record_capacity(node, from, capacity),
+        Transact::Usage(usage) => _ = node.env.quotas().of_peers.insert(from.node, (usage, node.env.now())),
         Transact::Delivery(message) => delivery::receive(node, from, message),
         Transact::Release { owner } => node.locks.release(owner),
         Transact::Abandon { owner } => node.locks.abandon(owner),

@@ -16,7 +16,7 @@ mod proposal;
 mod receipt;
 mod run;
 
-pub use capacity::{CacheRoom, Capacity, Shortage};
+pub use capacity::{BucketUsage, CacheRoom, Capacity, Shortage};
 pub use delivery::{ClaimReply, DeliveryMessage};
 pub use proposal::{Proposal, Vote, Voter};
 pub use receipt::Receipt;
@@ -74,6 +74,8 @@ pub enum Transact {
     Committed { owner: Owner, results: Vec<(Key, Result<Receipt, Box<Failure>>)> },
     /// A node reports its space: when it connects, when the report changes, and periodically.
     Capacity(Capacity),
+    /// Shard 0 reports what the buckets with quotas use at its node: when that changes, and periodically.
+    Usage(Vec<BucketUsage>),
     /// A message about the elements of a blocking pop.
     Delivery(DeliveryMessage),
     /// A home takes over as primary of some partitions, by starting new terms. It resends this message until every reachable member has

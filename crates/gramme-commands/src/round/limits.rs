@@ -7,6 +7,7 @@ use gramme_core::Sibling;
 use gramme_core::collection::groups::Group;
 use gramme_core::collection::{Elements, Kind, elements_of, entries};
 use gramme_core::limits::{COLLECTION_ROW_BYTES_MAX, ELEMENT_MEMORY_BYTES};
+use gramme_core::quota::{Growth, Quota};
 use gramme_core::record::Content;
 use gramme_wire::Reason;
 use gramme_wire::transact::{Refused, Shortage};
@@ -20,11 +21,17 @@ pub struct StoreLimits {
     /// release, which makes no exception for draining.
     pub shortage: Option<Shortage>,
     pub is_at_fallback: bool,
+    /// The limits of its quota that the key's bucket has reached.
+    pub reached: Quota,
 }
 
 impl StoreLimits {
-    pub const NONE: StoreLimits =
-        StoreLimits { collection_bytes_max: u64::MAX, shortage: Some(Shortage::None), is_at_fallback: false };
+    pub const NONE: StoreLimits = StoreLimits {
+        collection_bytes_max: u64::MAX,
+        shortage: Some(Shortage::None),
+        is_at_fallback: false,
+        reached: Quota::NONE,
+    };
 
     /// Returns how many more pending entries fit into a stream, if their group's and consumer's names take `name_bytes`.
     pub(super) fn pending_entries_max(&self, stream: &Elements, name_bytes: usize) -> usize {
@@ -71,6 +78,14 @@ impl Transition<'_> {
         bytes(&self.change.sibling) - self.before.map_or(0, bytes)
     }
 
+    /// Returns what counts against a quota. `current` is the key's value, which `before` omits if the change adds a sibling. Consuming a
+    /// stream is free, so that it can be drained.
+    pub(super) fn quota_growth(&self, current: Option<&Sibling>) -> Growth {
+        let keys = |sibling: &Sibling| i64::from(sibling.content != Content::Tombstone);
+        let bytes = if self.only_consumes() { self.growth().min(0) } else { self.growth() };
+        Growth { keys: keys(&self.change.sibling) - current.map_or(0, keys), bytes }
+    }
+
     fn edits(&self, kind: Kind) -> bool {
         self.change.edits.as_ref().is_some_and(|(edits, _)| edits.kind == kind && !edits.clears)
     }
@@ -99,7 +114,9 @@ pub(super) enum Effect {
 impl Locked {
     /// Whether any limit concerns this change.
     pub fn may_refuse(&self, change: &Change) -> bool {
-        !self.grant.as_ref().is_ok_and(|grant| grant.refusal.is_none()) || self.oversized(change).is_some()
+        !self.grant.as_ref().is_ok_and(|grant| grant.refusal.is_none())
+            || self.oversized(change).is_some()
+            || self.limits.reached.is_set()
     }
 
     /// Returns the changed collection, if it exceeds its memory cap.

@@ -32,11 +32,13 @@ pub(super) fn execute(programs: &[&Program], locks: &Locks, conditions: &Conditi
         let (mut replies, mut writers) = (Vec::with_capacity(program.steps.len()), Vec::new());
         for (position, (step, sent)) in program.steps.iter().zip(&run.commands).enumerate() {
             let (key, action) = as_string_command(step)?;
-            let grant = locks.get(key)?.grant.as_ref().ok()?;
+            let locked = locks.get(key)?;
+            let grant = locked.grant.as_ref().ok()?;
             let reply = match (action, written.get(key)) {
                 (Action::Set(value, expiry), _) => {
                     let settings = conditions.settings.get(&sent.database)?;
                     let is_refused = grant.refusal.is_some()
+                        || locked.limits.reached.is_set()
                         || settings.require_context
                         || value.len() as u64 > settings.value_bytes_max;
                     if is_refused || expiry.at(now_ms).is_some_and(|at| at <= now_ms) {

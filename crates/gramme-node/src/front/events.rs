@@ -45,6 +45,8 @@ impl Node {
             Event::Fact(Fact::Observations(observations)) => self.follow(&observations),
             Event::Region(message) => regions::handle_message(self, message),
             Event::Fact(Fact::Regions(contacts)) => self.regions.set_contacts(contacts),
+            Event::Fact(Fact::Usage(shard, usage)) => _ = self.env.quotas().of_shards.insert(shard, usage),
+            Event::Fact(Fact::UsageTotals(totals)) => self.env.quotas().totals = totals,
             Event::Fact(Fact::Task(task)) => self.start_task(&task),
             Event::Fact(Fact::Removed) => {
                 self.cluster.rejected.set(!self.sees_majority());
@@ -136,6 +138,7 @@ impl Node {
             self.keep_time();
             transact::watch_expiry(&self);
             transact::report_capacity(&self);
+            self.measure_quotas();
             evict::start_if_needed(&self);
             regions::start_if_needed(&self);
             install::report(&self);

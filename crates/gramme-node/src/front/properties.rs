@@ -134,6 +134,7 @@ impl<'r> Properties<'r> {
                 | Transact::Release { .. }
                 | Transact::Committed { .. }
                 | Transact::Capacity(_)
+                | Transact::Usage(_)
                 | Transact::Delivery(_)
                 | Transact::Recovered { .. }
                 | Transact::Busy { .. }

@@ -37,6 +37,18 @@ impl Node {
         }
     }
 
+    /// The partitions whose sizes this shard knows, and contributes to the totals of quotas.
+    pub(super) fn counted_partitions(&self) -> Vec<PartitionId> {
+        let has_sizes = |state: &mut TreeState| state.sizes().is_some_and(|sizes| !sizes.has_overflowed());
+        let counted = self.homes().into_iter().filter(|(partition, home)| {
+            self.first_usable_home(*partition) == Some(self.id())
+                && self.is_complete(home)
+                && !self.is_behind(home)
+                && self.trees.with(*partition, has_sizes) == Some(true)
+        });
+        counted.map(|(partition, _)| partition).collect()
+    }
+
     /// See [`Status::hidden_keys`](crate::request::Status::hidden_keys).
     pub(super) fn hidden_keys(&self) -> BTreeMap<String, u64> {
         let (strict, mut counts) = (self.strict_buckets(), BTreeMap::new());

@@ -57,6 +57,7 @@ impl Node {
             busy: busy(self),
             audits: repair::audits(self),
             hidden_keys: self.hidden_keys(),
+            quotas: self.env.quotas().statuses(|bucket| self.settings(bucket)),
             strict: crate::strict::gauges(self),
             regions: crate::heal::regions::status::status(self),
         }

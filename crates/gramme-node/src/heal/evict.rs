@@ -2,10 +2,12 @@
 //!
 //! ```text
 //! survey   measures what each partition's evictable keys use, and picks old ones
+//! quota    evicts from the caches that exceed their quotas
 //! scan     adds the keys that a cache already has to the LRU indexes
 //! uses     asks the other homes and regions when they last saw these keys used
 //! ```
 
+mod quota;
 mod scan;
 mod survey;
 mod uses;
@@ -28,11 +30,12 @@ use std::rc::Rc;
 use std::time::Duration;
 use survey::{Candidates, Survey};
 
-/// Starts the task that evicts, if a bucket allows eviction and the task is not running. Called ten times a second.
+/// Starts the tasks that evict, if they are needed and not running. Called ten times a second.
 pub(crate) fn start_if_needed(node: &Healer) {
     if !node.eviction.is_enabled() && follow_settings(node) {
         node.spawn("evict", async |node| run(&node).await);
     }
+    quota::start_if_needed(node);
 }
 
 /// Checks the node's usage and evicts as needed, until no bucket allows eviction any more.

@@ -136,6 +136,7 @@ impl Probe {
             Probe::EvictionAverted => "eviction_averted",
             Probe::UsedInOtherRegion => "used_in_other_region",
             Probe::WaitedForEviction => "waited_for_eviction",
+            Probe::QuotaRefused => "quota_refused",
             Probe::AuditVerified => "audit_verified",
             Probe::AuditDiffered => "audit_differed",
             Probe::AuditRepaired => "audit_repaired",

@@ -6,6 +6,7 @@
 use foldhash::fast::FixedState;
 use gramme_core::Key;
 use gramme_core::bucket::Evict;
+use gramme_core::quota;
 use indexmap::IndexMap;
 use std::collections::BTreeMap;
 use std::ops::{Add, Sub};
@@ -19,6 +20,8 @@ pub(crate) struct Lru {
     keys: IndexMap<Key, Usage, FixedState>,
     /// The sum of `keys`.
     evictable: Rows,
+    /// The same for each cache with `volatile-lru`, whose quota depends on it.
+    volatile: BTreeMap<String, Rows>,
     /// The records of any bucket that have become tombstones since the index was created, and are not reclaimed yet.
     tombstones: Rows,
     /// Those of them that are in caches.
@@ -88,8 +91,17 @@ impl Lru {
 
     pub(crate) fn new(seed: u64) -> Lru {
         let keys = IndexMap::with_hasher(FixedState::with_seed(seed));
-        let (policies, evictable, tombstones, cache_tombstones) = Default::default();
-        Lru { policies, keys, evictable, tombstones, cache_tombstones, unscanned: Vec::new(), hand: 0 }
+        let (policies, evictable, volatile, tombstones, cache_tombstones) = Default::default();
+        Lru {
+            policies,
+            keys,
+            evictable,
+            volatile,
+            tombstones,
+            cache_tombstones,
+            unscanned: Vec::new(),
+            hand: 0,
+        }
     }
 
     /// Switches to other policies. A bucket whose policy has changed must be scanned again.
@@ -103,6 +115,10 @@ impl Lru {
         self.unscanned.extend(policies.keys().filter(|bucket| !is_unchanged(bucket)).cloned());
         self.keys.retain(|key, _| is_unchanged(key.bucket()));
         self.keys.shrink_to_fit();
+        self.volatile.retain(|bucket, _| is_unchanged(bucket));
+        for (bucket, _) in policies.iter().filter(|(_, evict)| **evict == Evict::VolatileLru) {
+            self.volatile.entry(bucket.clone()).or_default();
+        }
         self.evictable = Rows::default();
         self.keys.iter().for_each(|(key, &usage)| self.evictable.apply(u64::add, Rows::single(key, usage)));
         // Those of a former cache would never be subtracted.
@@ -133,11 +149,11 @@ impl Lru {
 
     /// Adds or updates an evictable key. The time of its last use never goes back.
     pub(crate) fn insert(&mut self, key: &Key, usage: Usage) {
-        self.evictable.apply(u64::add, Rows::single(key, usage));
+        self.count(u64::add, key, usage);
         if let Some(known) = self.keys.get_mut(key) {
-            self.evictable.apply(u64::sub, Rows::single(key, *known));
+            let before = *known;
             *known = Usage { used_ms: known.used_ms.max(usage.used_ms), ..usage };
-            return;
+            return self.count(u64::sub, key, before);
         }
         // Grow in small steps: all partitions are about the same size, so doubling would allocate much memory at once.
         if self.keys.len() == self.keys.capacity() {
@@ -148,9 +164,20 @@ impl Lru {
 
     pub(crate) fn remove(&mut self, key: &Key) {
         let Some(usage) = self.keys.swap_remove(key) else { return };
-        self.evictable.apply(u64::sub, Rows::single(key, usage));
+        self.count(u64::sub, key, usage);
         if self.keys.capacity() > self.keys.len() + self.keys.len() / 4 + 4 * SPARE_KEYS_MIN {
             self.keys.shrink_to(self.keys.len() + self.keys.len() / 16);
+        }
+    }
+
+    /// Adds a key to the sums, or subtracts it.
+    fn count(&mut self, operation: impl Fn(u64, u64) -> u64, key: &Key, usage: Usage) {
+        let rows = Rows::single(key, usage);
+        self.evictable.apply(&operation, rows);
+        if !self.volatile.is_empty()
+            && let Some(sum) = self.volatile.get_mut(key.bucket())
+        {
+            sum.apply(&operation, rows);
         }
     }
 
@@ -185,6 +212,19 @@ impl Lru {
 
     pub(crate) fn evictable(&self) -> Rows {
         self.evictable
+    }
+
+    /// Returns the size of the keys with a TTL in a cache with `volatile-lru`, once the index has them all.
+    pub(crate) fn evictable_in(&self, bucket: &str) -> Option<quota::Usage> {
+        let rows = self.volatile.get(bucket).filter(|_| !self.unscanned.iter().any(|name| name == bucket))?;
+        Some(quota::Usage { keys: rows.keys, bytes: rows.bytes })
+    }
+
+    /// Returns each key once, beginning at a random one.
+    pub(crate) fn keys_from(&self, random: u64) -> impl Iterator<Item = (&Key, &Usage)> {
+        let start = random.checked_rem(self.keys.len() as u64).unwrap_or(0) as usize;
+        let (before, after) = self.keys.as_slice().split_at(start);
+        after.iter().chain(before)
     }
 
     /// Returns when a random key was last used.

@@ -109,6 +109,7 @@ impl Replica {
             && put.expect.is_none()
             && put.context.as_ref().is_none_or(|context| context.requests.is_empty())
             && decided.is_none_or(|decided| !decided.is_stored)
+            && (decided.is_some() || !self.reached_quota(put, settings).is_set())
             && (settings.mode, self.role) == (Mode::Lww, Role::Home)
             && !self.env.notifications().flags.is_on();
         let row = is_eligible.then(|| self.row(&put.key))?;

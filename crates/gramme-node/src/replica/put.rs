@@ -8,6 +8,7 @@ pub(super) mod apply;
 pub(crate) use apply::overwrite_alone;
 
 use crate::probe::Probe;
+use crate::quotas::check_quota;
 use crate::replica::announcements::{Announcement, events_of};
 use crate::replica::committed::{has_arrived, overwritten_by};
 use crate::replica::{Replica, Role, Sent, check_clock, union_of_homes};
@@ -21,6 +22,7 @@ use gramme_core::limits::{
     COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
 };
 use gramme_core::notifications::Event;
+use gramme_core::quota::Quota;
 use gramme_core::{Content, Context, Dot, Key, NodeId, Record, RequestId, Sibling, Stamp, counter, lww};
 use gramme_storage::EngineError;
 use gramme_wire::transact::ChangeId;
@@ -174,6 +176,7 @@ impl Replica {
         record.collapse_retries();
         if standing == LimitCheck::Requested {
             check_siblings(local.record(), &record, settings)?;
+            check_quota(self.reached_quota(put, settings), put, local.record(), &record)?;
         }
         let hint_for = union_of_homes(&local.hint_for, hint_for);
         let number = if matches!(put.op, Op::Add { .. }) { counter_at(&record, dot) } else { None };
@@ -268,6 +271,15 @@ impl Replica {
             number: None,
             announcement: None,
         })
+    }
+
+    /// Returns the limits of its quota that the bucket of a put has reached.
+    #[inline]
+    pub(super) fn reached_quota(&self, put: &Put, settings: &BucketSettings) -> Quota {
+        match settings.quota() {
+            Quota::NONE => Quota::NONE,
+            quota => self.env.quotas().reached(put.key.bucket(), || quota),
+        }
     }
 
     /// Whether this replica has every write of the key that `context` covers.

@@ -78,6 +78,8 @@ pub struct Status {
     pub strict: Vec<super::StrictGauges>,
     /// For each strict bucket, the keys with ordinary values under its name. Only a key's first usable home counts it.
     pub hidden_keys: std::collections::BTreeMap<String, u64>,
+    /// The buckets with quotas whose usage is known, sorted by name. All shards report the whole cluster's.
+    pub quotas: Vec<crate::QuotaStatus>,
 }
 
 /// Why a shard has had more requests than it can serve, for longer than a burst.

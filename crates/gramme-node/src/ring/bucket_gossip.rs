@@ -117,6 +117,9 @@ async fn store_and_send(
     if settings.feed_s > 0 && !Feature::Feed.is_allowed_at(node.cluster.known().level()) {
         return Err(Failure::invalid(Feature::Feed.refusal()));
     }
+    if settings.uses_quotas() && !Feature::Quotas.is_allowed_at(node.cluster.known().level()) {
+        return Err(Failure::invalid(Feature::Quotas.refusal()));
+    }
     if !node.buckets.borrow().has_capacity_for(name) {
         return Err(Failure::invalid(format!(
             "{BUCKETS_MAX} buckets already have settings, which is the maximum"

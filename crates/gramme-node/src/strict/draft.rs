@@ -54,7 +54,8 @@ impl Base<'_> {
                 replies: vec![Some(Served::Done(Ok(Output::State(state, self.index + 1))))],
             });
         }
-        let (immediate, mut records) = (draft.replies.clone(), Records::new(self.node, &self.replica.bucket));
+        let (immediate, mut records) =
+            (draft.replies.clone(), Records::new(self.node, &self.replica.bucket, self.state));
         self.read(&mut records, jobs, &mut draft.replies).await?;
         let (positions, executed) = self.execute(&mut records, jobs, &draft.replies).await;
         if !records.damaged.is_empty() && jobs.iter().any(|job| job.repairs < REPAIRS_MAX) {

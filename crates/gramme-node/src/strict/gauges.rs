@@ -6,6 +6,7 @@ use super::replica::Replica;
 use crate::request::StrictGauges;
 use crate::strict::Strict;
 use gramme_core::paxos::majority;
+use gramme_core::quota::Usage;
 use gramme_wire::strict::ReplicaId;
 use std::time::Duration;
 
@@ -18,6 +19,11 @@ pub(crate) fn gauges(node: &Strict) -> Vec<StrictGauges> {
             .unwrap_or_else(|| StrictGauges { bucket: group.bucket.name.clone(), ..StrictGauges::default() })
     });
     gauges.collect()
+}
+
+/// Returns the size of a bucket, if this shard leads it.
+pub(crate) fn usage_at_leader(node: &Strict, bucket: &str) -> Option<Usage> {
+    own_groups(node).into_iter().find(|group| group.bucket.name == bucket)?.replica()?.usage.get()
 }
 
 /// Returns `None` unless the replica leads, and a majority follows it.

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::limits::elements_ms;
 use gramme_core::paxos::majority;
+use gramme_core::quota::Usage;
 use gramme_wire::Failure;
 use gramme_wire::strict::{BucketRow, Membership, ReplicaId, Round, RowValue, Served, Vote};
 use std::collections::BTreeSet;
@@ -35,6 +36,9 @@ pub(super) async fn run_loop(node: &Strict, replica: &Replica) {
     let (mut leader, mut cleanup_at, mut handovers) =
         (None::<Leader<'_>>, Mono::default(), handover::Attempts::default());
     loop {
+        replica
+            .usage
+            .set(leader.as_ref().map(|leader| Usage { keys: leader.state.keys, bytes: leader.state.bytes }));
         if queue.is_empty() {
             node.wait_until(cleanup_at, &queue.changed, || (!queue.is_empty()).then_some(())).await;
             // The other runs of this wake-up join the round.
@@ -280,7 +284,7 @@ impl<'l> Leader<'l> {
     /// whether more is due.
     async fn clean_up(&mut self) -> (bool, bool) {
         let (disk, base) = (&self.replica.parts.disk, self.replica.parts.state_machine.applied_index());
-        let mut records = Records::new(self.node, &self.replica.bucket);
+        let mut records = Records::new(self.node, &self.replica.bucket, &self.state);
         let page = match self.state.stage.is_open() {
             true => disk.scan(page_of(disk.row(KIND_DUE, &[]), None)).await.unwrap_or_default(),
             false => Default::default(),

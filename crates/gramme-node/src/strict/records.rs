@@ -6,6 +6,7 @@ mod bulk;
 use super::restore::marker::is_marker;
 use super::time::RoundTime;
 use crate::probe::Probe;
+use crate::quotas::check_quota;
 use crate::replica::{events_of, overwrite_alone};
 use crate::store::rows::{self, KIND_DATA};
 use crate::store::{LimitCheck, StoredRecord, disk, shortage_reason};
@@ -18,12 +19,13 @@ use gramme_core::bucket::Mode;
 use gramme_core::collection::{Edits, field_ttls};
 use gramme_core::limits::DRAFT_BYTES_MAX;
 use gramme_core::notifications::Event;
+use gramme_core::quota::{Quota, Usage};
 use gramme_core::size::Size;
 use gramme_core::strict::{GroupId, StrictBucket};
 use gramme_core::{Clock, Content, Context, Dot, Key, PartitionId, Record, RequestId, Sibling};
 use gramme_storage::EngineError;
 use gramme_wire::pubsub::Subject;
-use gramme_wire::strict::Stage;
+use gramme_wire::strict::{BucketRow, Stage};
 use gramme_wire::transact::{Capacity, Grant, Read, Refused};
 use gramme_wire::{Failure, Op, Put, Reason};
 use std::collections::BTreeMap;
@@ -38,6 +40,8 @@ pub(super) struct Records<'r> {
     pub(super) locks: Locks,
     /// As of the round's beginning, when the leader has decided against a handover.
     capacity: Capacity,
+    /// The limits of its quota that the bucket had reached before the round.
+    reached: Quota,
     loaded: BTreeMap<Key, Loaded>,
     /// The rows of the records that could not be read.
     pub(super) damaged: Vec<Bytes>,
@@ -123,9 +127,10 @@ impl Changes {
 }
 
 impl<'r> Records<'r> {
-    pub(super) fn new(node: &'r Strict, bucket: &'r StrictBucket) -> Records<'r> {
+    pub(super) fn new(node: &'r Strict, bucket: &'r StrictBucket, state: &BucketRow) -> Records<'r> {
         let (locks, loaded, damaged, value_bytes, element_bytes) = Default::default();
-        let retention_ms = u64::from(node.settings(&bucket.name).feed_s) * 1000;
+        let settings = node.settings(&bucket.name);
+        let retention_ms = u64::from(settings.feed_s) * 1000;
         let time = RoundTime::read(node);
         Records {
             retention_ms,
@@ -136,6 +141,7 @@ impl<'r> Records<'r> {
             time,
             locks,
             capacity: node.store.capacity(),
+            reached: settings.quota().reached_by(Usage { keys: state.keys, bytes: state.bytes }),
             loaded,
             damaged,
             value_bytes,
@@ -186,6 +192,7 @@ impl<'r> Records<'r> {
             collection_bytes_max: capacity.collection_bytes_max,
             shortage: Some(capacity.shortage),
             is_at_fallback: false,
+            reached: self.reached,
         };
         let (partition, primary) = (self.bucket.group.partition, self.node.address());
         self.locks.insert(key.clone(), Locked { partition, primary, grant, limits });
@@ -262,6 +269,7 @@ impl<'r> Records<'r> {
         );
         self.time.check(put, before, &record)?;
         if standing == LimitCheck::Requested {
+            check_quota(self.reached, put, before, &record)?;
             node.store.check_change(before, &record).map_err(disk)?;
         }
         let events = events_of(&node.env, put, [before, &record], Mode::Lww, self.now_ms);

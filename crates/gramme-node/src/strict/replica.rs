@@ -19,6 +19,7 @@ use crate::strict::Strict;
 use bytes::Bytes;
 use futures_util::future::{Either, join, join_all, join3, join5, select};
 use gramme_core::PartitionId;
+use gramme_core::quota::Usage;
 use gramme_core::strict::StrictBucket;
 use gramme_wire::strict::{Description, ReplicaId, StrictReply, StrictRequest};
 use std::cell::Cell;
@@ -38,6 +39,8 @@ pub(super) struct Replica {
     pub(super) reread_at: Cell<Mono>,
     /// The voter to which this leader should hand over before its next round.
     pub(super) successor: Cell<Option<ReplicaId>>,
+    /// While the replica leads: the bucket's size after the last round.
+    pub(super) usage: Cell<Option<Usage>>,
 }
 
 /// What a replica shares with the tasks of the Raft library.
@@ -202,6 +205,7 @@ async fn serve(node: &Strict, group: &Group, parts: Parts) {
         queue: Queue::default(),
         reread_at,
         successor: Cell::default(),
+        usage: Cell::default(),
     });
     group.replica.replace(Some(replica.clone()));
     {

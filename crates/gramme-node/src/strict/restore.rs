@@ -68,7 +68,9 @@ async fn restore_row(
         let expect =
             if got.record.is_empty() { Expect::Absent } else { Expect::Tag(got.etag(node.env.level())) };
         // Redis commands all have the same request id, so with the saved one this put could pass for a retry.
-        let saved = Put { expect: Some(expect), request: node.env.new_request_id(), ..saved };
+        let (request, ignores_quota) =
+            (node.env.new_request_id(), node.settings(key.bucket()).quota().is_set());
+        let saved = Put { expect: Some(expect), request, ignores_quota, ..saved };
         match put(node, saved, None, Arrival::from_here(node.env.now()), deadline).await {
             Err(Failure { reason: Reason::ConditionFailed, .. }) => {}
             result => return result.map(|_| RowResult::Changed),

@@ -31,6 +31,7 @@ mod peers;
 #[cfg(planted)]
 mod planted;
 mod puts;
+mod quotas;
 mod reclaim;
 mod refusals;
 mod regions;

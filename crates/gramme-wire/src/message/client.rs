@@ -42,6 +42,8 @@ pub struct Put {
     pub explain: bool,
     /// The write's keyspace notifications. If `None`, they are derived from its operation.
     pub events: Option<Box<[Event]>>,
+    /// Whether the write restores a backup's value, which no quota may refuse.
+    pub ignores_quota: bool,
 }
 
 impl Put {
@@ -68,6 +70,7 @@ impl Put {
             expect: None,
             explain: false,
             events: None,
+            ignores_quota: false,
         }
     }
 
@@ -284,6 +287,8 @@ pub enum Reason {
     Disk(String),
     /// A node has too little memory for the request; the text says what to do.
     OutOfMemory(String),
+    /// The bucket has reached its quota; the text says which, and what to do.
+    Quota(String),
     /// The request asks for something that this cluster cannot do; the text says what.
     Invalid(String),
     /// The cluster's format level does not allow this yet.
@@ -340,6 +345,7 @@ impl Reason {
             | Reason::SiblingsTooLarge(_)
             | Reason::ContextRequired
             | Reason::ValueTooLarge { .. }
+            | Reason::Quota(_)
             | Reason::ConditionFailed
             | Reason::Damaged
             | Reason::Invalid(_)
@@ -367,6 +373,7 @@ impl Reason {
             Reason::ValueTooLarge { .. } => "value_too_large",
             Reason::Disk(_) => "disk",
             Reason::OutOfMemory(_) => "out_of_memory",
+            Reason::Quota(_) => "quota_reached",
             Reason::Invalid(_) | Reason::NeedsUpgrade(_) | Reason::WrongType | Reason::NoSum(_) => "invalid",
             Reason::WrongNode => "unsuitable",
             Reason::ConditionFailed => "precondition_failed",
@@ -422,6 +429,7 @@ impl fmt::Display for Reason {
             }
             Reason::Disk(cause)
             | Reason::OutOfMemory(cause)
+            | Reason::Quota(cause)
             | Reason::Region(cause)
             | Reason::Strict(cause) => write!(f, "{cause}"),
             Reason::Invalid(message) => write!(f, "{message}"),

@@ -72,7 +72,7 @@ pub(super) fn write_put(w: &mut FrameWriter<'_>, put: &Put) {
         w.slice(name);
         w.slice(value);
     }
-    let more_follows = put.expires_ms.is_some() || put.events.is_some();
+    let more_follows = put.expires_ms.is_some() || put.events.is_some() || put.ignores_quota;
     write_op(w, &put.op, more_follows);
     if more_follows {
         w.varint(put.expires_ms.unwrap_or(0));
@@ -80,6 +80,11 @@ pub(super) fn write_put(w: &mut FrameWriter<'_>, put: &Put) {
     if let Some(events) = &put.events {
         w.varint(events.len() as u64 + 1);
         events.iter().for_each(|&event| w.u8(event as u8));
+    } else if put.ignores_quota {
+        w.varint(0);
+    }
+    if put.ignores_quota {
+        w.u8(IGNORES_QUOTA);
     }
 }
 
@@ -209,6 +214,7 @@ pub(super) fn read_put(r: &mut Source<'_>) -> Result<Put, WireError> {
     let count = if r.r.remaining() > 0 { r.r.varint()?.checked_sub(1) } else { None };
     let events = count.map(|count| r.r.raw(usize::try_from(count).unwrap_or(usize::MAX))).transpose()?;
     let events = events.map(|numbers| numbers.iter().copied().filter_map(Event::from_number).collect());
+    let ignores_quota = r.r.skip_if(IGNORES_QUOTA);
     let (retry, explain) = (has(PUT_RETRY), has(PUT_EXPLAIN));
     Ok(Put {
         key,
@@ -226,6 +232,7 @@ pub(super) fn read_put(r: &mut Source<'_>) -> Result<Put, WireError> {
         expect,
         explain,
         events,
+        ignores_quota,
     })
 }
 
@@ -319,6 +326,7 @@ pub(super) fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
         Reason::Locked => tagged(20, &[]),
         Reason::Region(cause) => tagged(21, cause.as_bytes()),
         Reason::Strict(cause) => tagged(22, cause.as_bytes()),
+        Reason::Quota(cause) => tagged(23, cause.as_bytes()),
     }
 }
 
@@ -352,6 +360,7 @@ pub(super) fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
         20 => Reason::Locked,
         21 => Reason::Region(text(&mut detail)?),
         22 => Reason::Strict(text(&mut detail)?),
+        23 => Reason::Quota(text(&mut detail)?),
         _ => Reason::Unavailable,
     })
 }
@@ -412,6 +421,8 @@ const PUT_RETRY: u8 = 16;
 const PUT_EXPLAIN: u8 = 32;
 const PUT_BUFFERED: u8 = 64;
 const PUT_EXPECT: u8 = 128;
+/// The byte that ends a put with [`Put::ignores_quota`].
+const IGNORES_QUOTA: u8 = 1;
 const ADDS_NOTHING: u8 = 0;
 const ADDS: u8 = 1;
 const ADDS_NAMED: u8 = 2;

@@ -7,12 +7,13 @@ use super::source::Source;
 use crate::frame::WireError;
 use crate::outgoing::FrameWriter;
 use crate::transact::{
-    CacheRoom, Capacity, Change, ChangeId, Claim, ClaimReply, Command, Commit, DeliveryMessage, DoorCopy,
-    End, FirstAttempt, Grant, Granted, Latest, Lock, Proposal, Ran, Read, Recover, Refused, Run, Shortage,
-    Taken, TakeoverPolicy, Transact, Vote, Voter, Wanted, Watched,
+    BucketUsage, CacheRoom, Capacity, Change, ChangeId, Claim, ClaimReply, Command, Commit, DeliveryMessage,
+    DoorCopy, End, FirstAttempt, Grant, Granted, Latest, Lock, Proposal, Ran, Read, Recover, Refused, Run,
+    Shortage, Taken, TakeoverPolicy, Transact, Vote, Voter, Wanted, Watched,
 };
 use gramme_core::limits::DATABASES;
 use gramme_core::locks::{Address, Owner};
+use gramme_core::quota::Usage;
 use gramme_core::terms::Term;
 
 structs! {
@@ -21,6 +22,8 @@ structs! {
     Term { number, node, layout }
     Run { commands, is_multi, watched, r, w, seed, buffer_bytes_max, replied_bytes, is_blocking, explain, level }
     Capacity { collection_bytes_max, shortage, caches }
+    Usage { keys, bytes }
+    BucketUsage { bucket, partitions, used, evictable }
     Watched { key, has_value, tag }
     Taken { key, kind, elements }
     Claim { id, ticket, taken }
@@ -60,6 +63,7 @@ enums! {
         23 => Voted { poll, vote, memory_ms },
         25 => Capacity(capacity),
         26 => Delivery(message),
+        27 => Usage(buckets),
     }
     End { 0 => Complete, 1 => Aborted, 2 => Paused, 3 => NeedsScripts, 4 => NeedsQuery(position, query), }
     Vote { 0 => Commit, 1 => Abort, }

@@ -208,7 +208,7 @@ fn failed_text(failure: &Failure) -> String {
 fn failure_code(failure: &Failure) -> &'static str {
     let can_retry = failure.outcome == Outcome::NotApplied && failure.reason.retryable();
     match failure.reason {
-        Reason::OutOfMemory(_) => "OOM",
+        Reason::OutOfMemory(_) | Reason::Quota(_) => "OOM",
         _ if can_retry => "TRYAGAIN",
         _ => "ERR",
     }

@@ -1,5 +1,18 @@
 //! What a node tells its peers about its space, so that they can refuse a change before they commit it (`docs/storage.md#refused-writes`).
 
+use gramme_core::quota::Usage;
+
+/// What a bucket with a quota uses in the partitions that one node counts (`docs/quotas.md`).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BucketUsage {
+    pub bucket: String,
+    /// How many partitions these are. The leader of a strict bucket counts all.
+    pub partitions: u64,
+    pub used: Usage,
+    /// The part of `used` that eviction can free.
+    pub evictable: Usage,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {
     /// The most memory that one collection may take at this node.

@@ -16,6 +16,7 @@ mod messages;
 mod operations;
 mod pubsub;
 mod queues;
+mod quotas;
 mod regions;
 mod resp;
 mod rounds;

@@ -105,7 +105,10 @@ async fn audit(node: &Healer, region: RegionId, partition: PartitionId) -> Resul
 /// A region that lacks only tombstones has reclaimed them, perhaps after a later delete. A push would bring them back.
 fn has_value_among(record: &Bytes, siblings: &[(Key, Dot)]) -> bool {
     let Ok(record) = decode_record(record) else { return false };
-    siblings.iter().filter_map(|(_, dot)| record.sibling(*dot)).any(|sibling| sibling.content != Content::Tombstone)
+    siblings
+        .iter()
+        .filter_map(|(_, dot)| record.sibling(*dot))
+        .any(|sibling| sibling.content != Content::Tombstone)
 }
 
 enum Trees {

@@ -10,6 +10,8 @@ pub(crate) struct Eviction {
     pub(crate) policies: RefCell<Policies>,
     /// Whether a task is adding older keys to the indexes.
     pub(crate) is_scanning: Cell<bool>,
+    /// Whether a task is evicting from caches that exceed their quotas.
+    pub(crate) is_meeting_quotas: Cell<bool>,
     /// Whether the node had more data than it should at the last check.
     pub(crate) is_short: Cell<bool>,
     /// Until when the node counts as short of space, because it or another home has just evicted.

@@ -157,7 +157,7 @@ fn finisher<'a>(
         if let Some(refusals) = &refusals {
             grant.refusal = refusals.for_key(*partition, &wanted.key, &grant).map(Box::new);
         }
-        omit_unread_value(&mut grant);
+        omit_unread_value(node, &wanted.key, &mut grant);
         if lock.owner.executor.node != node.id() && wanted.read == Read::Value {
             grant.changes = share_elements(node, *partition, wanted, &grant);
         }
@@ -375,16 +375,19 @@ pub(crate) fn grant_from_record(
     now_ms: u64,
 ) -> Grant {
     let mut grant = without_metadata(grant_with_metadata(node, key, record, read, now_ms));
-    omit_unread_value(&mut grant);
+    omit_unread_value(node, key, &mut grant);
     grant
 }
 
-/// Empties a string that the commands do not read. If the key must not grow, the executor still needs its length.
-fn omit_unread_value(grant: &mut Grant) {
+/// Empties a string that the commands do not read. If the key must not grow, the executor still needs its length. That includes any
+/// bucket with a quota, since the executor may learn before this node that it is reached.
+fn omit_unread_value(node: &Transactor, key: &Key, grant: &mut Grant) {
     let Some(value) = grant.value.as_mut().filter(|_| grant.read != Read::Value) else { return };
     let Content::Value(bytes) = &mut value.content else { return };
     let length = std::mem::take(bytes).len() as u32;
-    if matches!(grant.refusal.as_deref(), Some((Refused::Growth, _))) {
+    if matches!(grant.refusal.as_deref(), Some((Refused::Growth, _)))
+        || node.env.quotas().totals.contains_key(key.bucket())
+    {
         value.meta.push((Bytes::from_static(OMITTED_LENGTH), Bytes::copy_from_slice(&length.to_le_bytes())));
         value.meta.sort();
     }

@@ -1,7 +1,7 @@
 //! Finds out before a commit what storing its changes would refuse (`docs/storage.md#refused-writes`).
 //!
 //! Nodes report their capacity to each other. A primary names in each grant what it or the write quorum would refuse, and the executor
-//! adds the homes' caps on collections.
+//! adds the homes' caps on collections, and the bucket's quota.
 //!
 //! Invariant: a grant is a promise. No limit that is checked here is checked again when the change is stored.
 
@@ -18,7 +18,7 @@ use gramme_core::limits::{CLOCK_INTERVALS_MAX, SIBLING_BYTES_VALUES_MAX};
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, PartitionId, Record};
 use gramme_wire::Reason;
-use gramme_wire::transact::{CacheRoom, Capacity, Grant, Lock, Refused, Shortage, Transact};
+use gramme_wire::transact::{BucketUsage, CacheRoom, Capacity, Grant, Lock, Refused, Shortage, Transact};
 
 /// The state of a primary that decides the refusals of all keys in one `Lock`.
 pub(super) struct Refusals<'n> {
@@ -140,6 +140,7 @@ pub(in crate::transact) fn store_limits(
         collection_bytes_max: homes.fold(primary_cap, |cap, home| cap.min(home.collection_bytes_max)),
         shortage: of_primary.map(|capacity| if_confirmed(capacity.shortage.max(of_quorum), refusal)),
         is_at_fallback: !live.is_home(partition, primary),
+        reached: node.env.quotas().reached(key.bucket(), || node.settings(key.bucket()).quota()),
     }
 }
 
@@ -181,6 +182,13 @@ pub(crate) fn report_capacity(node: &Transactor) {
     drop(capacities);
     for peer in recipients {
         send(node, Address { node: peer, shard: 0 }, Transact::Capacity(own));
+    }
+}
+
+/// Tells all peers what the buckets with quotas use at this node.
+pub(crate) fn report_usage(node: &Transactor, usage: &[BucketUsage]) {
+    for peer in node.peers() {
+        send(node, Address { node: peer, shard: 0 }, Transact::Usage(usage.to_vec()));
     }
 }
 

@@ -312,6 +312,7 @@ fn put() -> impl Strategy<Value = Put> {
                 buffered: explain.then_some(retry),
                 expect: retry.then_some(if explain { Expect::Absent } else { Expect::Tag(u64::from(pw)) }),
                 explain,
+                ignores_quota: false,
                 events: Event::from_number(pw).map(|event| vec![event; usize::from(retry)].into()),
             },
         )
@@ -345,6 +346,7 @@ fn failure() -> impl Strategy<Value = Failure> {
         (any::<u64>(), any::<u64>()).prop_map(|(bytes, max)| Reason::ValueTooLarge { bytes, max }),
         ".{0,30}".prop_map(Reason::Disk),
         ".{0,30}".prop_map(Reason::OutOfMemory),
+        ".{0,30}".prop_map(Reason::Quota),
         ".{0,30}".prop_map(Reason::Invalid),
         Just(Reason::WrongType),
         Just(Reason::WrongNode),

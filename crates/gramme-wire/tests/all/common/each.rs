@@ -56,6 +56,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         expect: Some(Expect::Tag(0x7a6)),
         explain: true,
         events: None,
+        ignores_quota: false,
     };
     let bare_put = Put {
         op: Op::Delete { collection: None },
