@@ -152,7 +152,7 @@ func (a *answer) failure() *Error {
 	if a.doubt && p.outcome == NotApplied {
 		failure.Outcome = MaybeApplied
 	}
-	if a.status >= 500 {
+	if a.status >= 500 && p.kind != "quota_reached" {
 		failure.Kind = Unavailable
 	}
 	if a.status == http.StatusUnauthorized {

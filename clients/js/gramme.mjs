@@ -721,7 +721,7 @@ class Problem {
   error(answer) {
     const outcome = answer.doubt && this.outcome === 'not_applied' ? 'maybe_applied' : this.outcome;
     const advice = answer.status === 401 ? '. A program gives it as token, or in GRAMME_TOKEN' : '';
-    const kind = answer.status >= 500 ? 'unavailable' : 'refused';
+    const kind = answer.status >= 500 && this.type !== 'quota_reached' ? 'unavailable' : 'refused';
     const error = new GrammeError(this.text + advice, { kind, outcome, status: answer.status });
     hidden.get(error).problem = this.type;
     return error;

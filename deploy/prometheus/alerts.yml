@@ -97,6 +97,16 @@ groups:
             The node rejects writes that need more memory, but still serves reads and deletes. Delete keys or restart it
             with more memory, and it accepts all writes again. `gramme status` shows where the limit comes from.
 
+      - alert: GrammeQuotaReached
+        expr: max by (job, bucket) (max_over_time(gramme_quota_reached[2m])) == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The bucket {{ $labels.bucket }} has reached its quota"
+          description: >-
+            It refuses writes that add data, but still serves reads and deletes. Other buckets are not affected. Delete
+            data, or raise bytes_max or keys_max with `gramme bucket set`. `gramme status` shows which is reached.
+
       - alert: GrammeHintsRefused
         expr: sum by (job, instance) (increase(gramme_events_total{event="hints_full"}[10m])) > 0
         labels: { severity: page }

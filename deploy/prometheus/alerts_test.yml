@@ -26,6 +26,8 @@ tests:
       - { series: 'gramme_certificate_lifetime_seconds{job="g", instance="n1", of="clients"}', values: "86400x120" }
       - { series: 'gramme_region_up{job="g", instance="n1", region="eu"}', values: "1x120" }
       - { series: 'gramme_region_lag_seconds{job="g", instance="n1", region="eu"}', values: "0.2x120" }
+      # A bucket touches its quota for a moment.
+      - { series: 'gramme_quota_reached{job="g", instance="n1", bucket="carts"}', values: "0x117 1 0x1" }
       # A consumer takes a while for its first copy.
       - { series: 'gramme_feed_lag_seconds{job="g", instance="n1", bucket="carts"}', values: "0x100 60+60x19" }
       # The leadership moves, with a moment in which nobody leads.
@@ -43,6 +45,7 @@ tests:
       - { eval_time: 2h, alertname: GrammeDiskFills }
       - { eval_time: 2h, alertname: GrammeMemoryLow }
       - { eval_time: 2h, alertname: GrammeMemoryFull }
+      - { eval_time: 2h, alertname: GrammeQuotaReached }
       - { eval_time: 2h, alertname: GrammeHintsRefused }
       - { eval_time: 2h, alertname: GrammeRowsDamaged }
       - { eval_time: 2h, alertname: GrammeCertificateEnds }
@@ -91,6 +94,8 @@ tests:
       - { series: 'gramme_region_lag_seconds{job="g", instance="n1", region="ap"}', values: "0+60x120" }
       - { series: 'gramme_region_up{job="g", instance="n1", region="eu"}', values: "1x120" }
       - { series: 'gramme_region_lag_seconds{job="g", instance="n1", region="eu"}', values: "45x120" }
+      - { series: 'gramme_quota_reached{job="g", instance="n1", bucket="carts"}', values: "1x120" }
+      - { series: 'gramme_quota_reached{job="g", instance="n2", bucket="carts"}', values: "1x120" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 2h
@@ -102,6 +107,7 @@ tests:
           - { labels: '{alertname="GrammeDiskFills"}', value: 1 }
           - { labels: '{alertname="GrammeMemoryLow"}', value: 1 }
           - { labels: '{alertname="GrammeMemoryFull"}', value: 1 }
+          - { labels: '{alertname="GrammeQuotaReached"}', value: 1 }
           - { labels: '{alertname="GrammeHintsRefused"}', value: 1 }
           - { labels: '{alertname="GrammeRowsDamaged"}', value: 1 }
           - { labels: '{alertname="GrammeCertificateEnds"}', value: 2 }

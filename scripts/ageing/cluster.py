@@ -28,9 +28,10 @@ LASTING = [ORDINARY, LOCKS, CONVERTED]
 PREFIXES = ["urgent:", "other:"]
 PARTITIONS = 16
 SETTINGS = {
-    ORDINARY: ["feed=3600"],
-    LOCKS: ["mode=lww", "feed=3600", "value_bytes_max=500000"],
-    CACHE: ["mode=lww", "evict=lru", "ttl=86400"],
+    ORDINARY: ["feed=3600", "bytes_max=10000000000", "shares=2"],
+    LOCKS: ["mode=lww", "feed=3600", "value_bytes_max=500000", "keys_max=10000000"],
+    # The clients write 160 keys, so the cache keeps evicting.
+    CACHE: ["mode=lww", "evict=lru", "ttl=86400", "keys_max=60"],
     CONVERTED: ["mode=lww", "feed=3600"],
     CARTS: ["siblings_max=90"],
 }

@@ -1063,7 +1063,8 @@ class _Problem(NamedTuple):
     def error(self, answer: _Answer) -> Error:
         outcome = "maybe_applied" if answer.doubt and self.outcome == "not_applied" else self.outcome
         advice = ". A program gives it as token=, or in GRAMME_TOKEN" if answer.status == 401 else ""
-        error = Error(self.text + advice, "unavailable" if answer.status >= 500 else "refused", outcome, answer.status)
+        is_unavailable = answer.status >= 500 and self.type != "quota_reached"
+        error = Error(self.text + advice, "unavailable" if is_unavailable else "refused", outcome, answer.status)
         error._problem = self.type
         return error
 

@@ -119,6 +119,15 @@ pub struct BucketChange {
     /// The seconds for which the change feed keeps deletes; 0 switches the feed off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub feed: Option<u64>,
+    /// The quota on the bytes of the keys and values; 0 removes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes_max: Option<u64>,
+    /// The quota on the number of keys; 0 removes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys_max: Option<u64>,
+    /// The bucket's weight when a node is overloaded, from 1 to 1000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shares: Option<u64>,
     /// `strict` or `eventual`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<String>,

@@ -65,6 +65,15 @@ pub struct Bucket {
     /// The seconds for which the change feed keeps deletes. Omitted if the bucket has no feed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub feed: Option<u64>,
+    /// The quota on the bytes of its keys and values. Omitted if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes_max: Option<u64>,
+    /// The quota on the number of its keys. Omitted if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys_max: Option<u64>,
+    /// The bucket's weight when a node is overloaded. Omitted for 1, the default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shares: Option<u64>,
     /// `strict`. Omitted for `eventual`, the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<String>,

@@ -48,6 +48,26 @@ pub struct Status {
     pub regions_ever_linked: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub feeds: Vec<Feed>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub quotas: Vec<Quota>,
+}
+
+/// A bucket with a quota, and what it uses in the whole cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Quota {
+    pub bucket: String,
+    pub keys: u64,
+    /// 0 if there is no such limit.
+    pub keys_max: u64,
+    pub bytes: u64,
+    /// 0 if there is no such limit.
+    pub bytes_max: u64,
+    /// Whether the bucket refuses new keys, because of `keys_max`.
+    pub refuses_keys: bool,
+    /// Whether the bucket refuses more data, because of `bytes_max`.
+    pub refuses_bytes: bool,
 }
 
 /// A change feed that has had a consumer at this node since it started.

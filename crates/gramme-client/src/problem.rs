@@ -55,7 +55,8 @@ pub(crate) fn refusal(response: &NodeResponse) -> Error {
     let problem = Problem::from_response(response);
     // The first attempt may have applied the write, although the second was refused.
     let outcome = if response.retried { problem.outcome.max(Outcome::MaybeApplied) } else { problem.outcome };
-    let kind = if response.status.is_server_error() { Kind::Unavailable } else { Kind::Refused };
+    let is_unavailable = response.status.is_server_error() && problem.kind != "quota_reached";
+    let kind = if is_unavailable { Kind::Unavailable } else { Kind::Refused };
     Error { problem: problem.kind, ..Error::new(kind, problem.detail, outcome, Some(response.status)) }
 }
 

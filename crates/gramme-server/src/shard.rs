@@ -301,6 +301,9 @@ async fn measure(
         metrics.audits_missing.set(from_usize(status.audits.missing));
         metrics.audits_different.set(from_usize(status.audits.different));
         service.metrics.strict.update(index, &status.strict);
+        if index == 0 {
+            service.metrics.quotas.update(&status.quotas);
+        }
         metrics.damaged.set(from_usize(status.damaged));
         metrics.tombstones(from_u64(status.tombstones));
         metrics.connected.set(from_usize(links.connected()));

@@ -199,7 +199,8 @@ fn omitted(setting: &str) -> Json {
     match setting {
         "consistency" => json!("eventual"),
         "evict" => json!("none"),
-        "feed" | "regions" => json!(0),
+        "feed" | "regions" | "bytes_max" | "keys_max" => json!(0),
+        "shares" => json!(1),
         _ => Json::Null,
     }
 }

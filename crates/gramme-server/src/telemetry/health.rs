@@ -13,6 +13,7 @@ mod memory;
 mod outages;
 mod overload;
 mod problems;
+mod quotas;
 mod regions;
 mod revoked;
 mod secret;
@@ -152,6 +153,7 @@ pub(crate) fn overview(
     let mut overview =
         Overview { verdict, problems, nodes, outages, failures, change, regions, strict, local };
     votes::add(&mut overview);
+    quotas::add(&mut overview);
     Overview { problems: overview.list_problems(), ..overview }
 }
 

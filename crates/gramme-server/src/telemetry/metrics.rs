@@ -10,6 +10,7 @@ mod buckets;
 mod families;
 mod labels;
 mod node;
+mod quotas;
 mod regions;
 mod strict;
 mod text;
@@ -56,6 +57,7 @@ pub(crate) struct Metrics {
     pub(crate) node: Arc<NodeMetrics>,
     pub(crate) buckets: Arc<BucketMetrics>,
     pub(crate) strict: Arc<strict::StrictMetrics>,
+    pub(crate) quotas: Arc<quotas::QuotaMetrics>,
     pub(crate) feeds: Arc<Feeds>,
     pub(crate) latency_history: LatencyHistory,
     pub(crate) recent: Window,
@@ -75,6 +77,8 @@ impl Metrics {
         root.register_collector(Box::new(buckets.clone()));
         let strict = Arc::<strict::StrictMetrics>::default();
         root.register_collector(Box::new(strict.clone()));
+        let quotas = Arc::<quotas::QuotaMetrics>::default();
+        root.register_collector(Box::new(quotas.clone()));
         let feeds = Arc::<Feeds>::default();
         root.register_collector(Box::new(feeds.clone()));
         let registry = root.sub_registry_with_prefix("gramme");
@@ -105,6 +109,7 @@ impl Metrics {
             node,
             buckets,
             strict,
+            quotas,
             feeds,
             latency_history: LatencyHistory::default(),
             recent: Window::default(),
@@ -226,6 +231,7 @@ impl ShardMetrics {
     fn init_alert_counters(&self) {
         self.event("hints_full");
         self.event("strict_diverged");
+        self.event("quota_refused");
         for door in [Door::Http, Door::Resp] {
             for op in [Op::Get, Op::Put, Op::Delete, Op::List] {
                 for result in [RequestResult::NotApplied, RequestResult::MaybeApplied] {

@@ -33,7 +33,7 @@ fn every_metric_of_the_board_and_the_alerts_exists() {
     let cluster = Cluster::prepare(&ClusterConfig { engine: "fjall", flags, ..ONE }, write_certificate).run();
     cluster.put(0, "/v1/kv/b/k", b"x").is(204);
     cluster.put(0, "/v1/buckets/bank", br#"{"consistency": "strict"}"#).is(200);
-    cluster.put(0, "/v1/buckets/b", br#"{"feed": 60}"#).is(200);
+    cluster.put(0, "/v1/buckets/b", br#"{"feed": 60, "keys_max": 100}"#).is(200);
     until(|| cluster.request(0, "POST", "/v1/feed/b", &[], b"").status == 200).unwrap();
     let mut used: BTreeSet<&str> = metrics_in(DASHBOARD).union(&metrics_in(ALERTS)).copied().collect();
     // Only a cluster with regions has these, so the end-to-end test of regions checks them.

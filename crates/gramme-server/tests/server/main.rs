@@ -28,6 +28,7 @@ mod pressure;
 mod proxies;
 mod pubsub;
 mod queues;
+mod quotas;
 mod readiness;
 mod redis_clients;
 mod resp;

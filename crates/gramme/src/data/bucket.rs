@@ -14,7 +14,7 @@ use serde_json::{Map, Value as Json, json};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme bucket ls\n  gramme bucket get carts\n  gramme bucket set carts r=one w=quorum\n  gramme bucket set sessions mode=lww ttl=3600\n  gramme bucket set redis-db-1 consistency=strict\n  gramme bucket rm carts"
+    after_help = "Examples:\n  gramme bucket ls\n  gramme bucket get carts\n  gramme bucket set carts r=one w=quorum\n  gramme bucket set sessions mode=lww ttl=3600\n  gramme bucket set redis-db-1 consistency=strict\n  gramme bucket set carts bytes_max=1000000000\n  gramme bucket rm carts"
 )]
 pub(crate) struct Bucket {
     #[command(subcommand)]
@@ -78,7 +78,7 @@ struct Get {
 struct Set {
     /// The bucket
     bucket: String,
-    /// Settings as NAME=VALUE: r, w, mode, consistency, ttl, require_context, buffered and the limits; see docs/http-operators.md
+    /// Settings as NAME=VALUE: r, w, mode, consistency, ttl, buffered, bytes_max, keys_max, shares and others; see docs/http-operators.md
     #[arg(required = true, value_name = "NAME=VALUE")]
     settings: Vec<String>,
     /// Print as JSON

@@ -174,7 +174,7 @@ impl From<Failure> for Problem {
             Reason::Invalid(_) | Reason::NeedsUpgrade(_) | Reason::WrongType | Reason::NoSum(_) => {
                 StatusCode::BAD_REQUEST
             }
-            Reason::OutOfMemory(_) => StatusCode::INSUFFICIENT_STORAGE,
+            Reason::OutOfMemory(_) | Reason::Quota(_) => StatusCode::INSUFFICIENT_STORAGE,
             Reason::Damaged => StatusCode::INTERNAL_SERVER_ERROR,
             Reason::Locked
             | Reason::Region(_)

@@ -12,7 +12,7 @@ use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use gramme_api::settings::{Bucket, BucketNames, Buckets, Quorum, RemovedKeys};
-use gramme_core::bucket::{BucketSettings, Evict, Level, Mode};
+use gramme_core::bucket::{BucketSettings, Evict, Level, Mode, SHARES_MAX};
 use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Layout, RegionId};
@@ -110,6 +110,9 @@ pub(crate) async fn put(
     if settings.feed_s > 0 {
         service.allows(Feature::Feed).await;
     }
+    if settings.uses_quotas() {
+        service.allows(Feature::Quotas).await;
+    }
     let settings =
         request_settings(&service, AdminRequest::SetBucket(bucket.clone(), settings).into()).await?;
     Ok(Json(describe_with_consistency(&service, &bucket, &settings)))
@@ -180,6 +183,13 @@ fn set(
         }
         "value_bytes_max" => settings.value_bytes_max = integer("bytes")?,
         "siblings_max" => settings.siblings_max = integer("siblings")?,
+        "bytes_max" => settings.bytes_max = integer("bytes, or 0 for no quota")?,
+        "keys_max" => settings.keys_max = integer("keys, or 0 for no quota")?,
+        "shares" => {
+            let shares = value.as_u64().and_then(|shares| shares.try_into().ok());
+            settings.shares = shares
+                .ok_or_else(|| Problem::bad_request(format!("shares is {value}: use 1 to {SHARES_MAX}")))?;
+        }
         "regions" => settings.regions = regions::parse_count(value)?,
         "commands_in" => {
             settings.commands_in = regions::parse_commands_in(layout, own_region, bucket, value)?
@@ -239,12 +249,15 @@ fn describe(layout: &Layout, own_region: RegionId, bucket: &str, settings: &Buck
         regions: regions::describe_count(settings.regions),
         commands_in: settings.commands_in.map(|region| regions::name_of(layout, own_region, region)),
         feed: (settings.feed_s > 0).then_some(settings.feed_s.into()),
+        bytes_max: (settings.bytes_max > 0).then_some(settings.bytes_max),
+        keys_max: (settings.keys_max > 0).then_some(settings.keys_max),
+        shares: (settings.shares != 1).then_some(settings.shares.into()),
         consistency: None,
     }
 }
 
 pub(crate) const PREFIX: &str = "/v1/buckets/";
-const OPTIONS: [&str; 13] = [
+const OPTIONS: [&str; 16] = [
     "r",
     "w",
     "mode",
@@ -257,6 +270,9 @@ const OPTIONS: [&str; 13] = [
     "regions",
     "commands_in",
     "feed",
+    "bytes_max",
+    "keys_max",
+    "shares",
     "consistency",
 ];
 
@@ -284,6 +300,9 @@ mod tests {
             regions: Some(Quorum::Count(1)),
             commands_in: Some("us".to_owned()),
             feed: Some(60),
+            bytes_max: Some(1 << 30),
+            keys_max: Some(1000),
+            shares: Some(2),
             consistency: Some("strict".to_owned())
         });
         assert!(body.as_object().unwrap().keys().eq(OPTIONS));
@@ -295,7 +314,7 @@ mod tests {
         let layout = ClusterFile::decode(file).unwrap().layout;
         let region = layout.region_id();
         let valid = [
-            r#"{"r": "one", "w": 2, "mode": "lww", "ttl": 3600, "buffered": true, "evict": "lru"}"#,
+            r#"{"r": "one", "w": 2, "mode": "lww", "ttl": 3600, "buffered": true, "evict": "lru", "keys_max": 9, "shares": 2}"#,
             r#"{"bucket": "b", "require_context": false, "value_bytes_max": 1024, "siblings_max": 8, "regions": "all"}"#,
         ];
         let words: [&[u8]; 7] = [b"null", b"\"", b"-1", b"0", b"18446744073709551615", b"1e400", b"\"all\""];

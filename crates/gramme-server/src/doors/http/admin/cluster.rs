@@ -98,6 +98,7 @@ pub(super) async fn local_status(service: &Service) -> api::Status {
         region_id: (!ring.newest.regions().is_empty()).then(|| service.region_id().to_string()),
         regions: regions::status(service, &shards),
         feeds: service.metrics.feeds.status(),
+        quotas: shards.iter().take(1).flat_map(|shard| &shard.quotas).map(quota).collect(),
         regions_ever_linked: ring.newest.regions().all().iter().map(|region| region.id.to_string()).collect(),
         secret: Some(service.cluster.keyring.status()),
         machine: service.host.status().await,
@@ -190,6 +191,18 @@ fn store_status(service: &Service, shards: &[Status]) -> api::Store {
         reclaim_blocked_by: blocking.into_iter().collect(),
         holes: sum(shards, |shard| shard.holes as u64),
         hidden_keys,
+    }
+}
+
+fn quota(status: &gramme_node::QuotaStatus) -> api::Quota {
+    api::Quota {
+        bucket: status.bucket.clone(),
+        keys: status.used.keys,
+        keys_max: status.quota.keys_max,
+        bytes: status.used.bytes,
+        bytes_max: status.quota.bytes_max,
+        refuses_keys: status.reached.keys_max > 0,
+        refuses_bytes: status.reached.bytes_max > 0,
     }
 }
 

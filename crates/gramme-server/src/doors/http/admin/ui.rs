@@ -98,6 +98,7 @@ const FILES: &[(&str, &str)] = &[
     ("editor.js", include_str!("ui/editor.js")),
     ("entry.js", include_str!("ui/entry.js")),
     ("feeds.js", include_str!("ui/feeds.js")),
+    ("quotas.js", include_str!("ui/quotas.js")),
     ("follow.js", include_str!("ui/follow.js")),
     ("json.js", include_str!("ui/json.js")),
     ("login.js", include_str!("ui/login.js")),

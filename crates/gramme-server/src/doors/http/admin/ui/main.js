@@ -13,6 +13,7 @@ import { showNodes } from './nodes.js';
 import { showFigures, showIdentity, showProblems, showVerdict } from './panels.js';
 import { showRegions } from './regions.js';
 import { showFeeds } from './feeds.js';
+import { showQuotas } from './quotas.js';
 import { showStrictBuckets } from './strict.js';
 import * as user from './user.js';
 import { byId, write } from './write.js';
@@ -49,6 +50,7 @@ async function show() {
   showRegions(overview);
   showStrictBuckets(overview);
   showFeeds(overview);
+  showQuotas(overview);
   showFigures(overview);
   showNodes(byId('nodes'), overview);
   showChange(overview);
