@@ -22,6 +22,7 @@
 
 /// Rewrites the store of a stopped node for another engine.
 pub mod convert {
+    pub use gramme_node::outline;
     pub use gramme_storage::convert::{Converted, convert};
     pub use gramme_storage::directory::Kind;
 }

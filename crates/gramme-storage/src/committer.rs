@@ -208,12 +208,14 @@ impl Committer {
         self.work_available.notify_one();
     }
 
-    /// Commits batches until the committer is closed. Each database runs this on one dedicated thread.
-    pub(crate) fn run(&self, log: &mut impl Log) {
+    /// Commits batches until the committer is closed. Each database runs this on one dedicated thread. `pack` may rewrite a
+    /// batch's values.
+    pub(crate) fn run(&self, log: &mut impl Log, mut pack: impl FnMut(&mut Batch)) {
         // If the log panics, waiting callers get `Poisoned` instead of waiting forever.
         let _poison_on_panic = PoisonOnPanic(self);
         let mut last_maintenance: Option<Instant> = None;
-        while let Some(group) = self.next_group() {
+        while let Some(mut group) = self.next_group() {
+            group.iter_mut().for_each(|waiting| pack(&mut waiting.batch));
             let result = self.commit_group(log, group);
             self.check_space(log);
             if result.is_ok() && last_maintenance.is_none_or(|at| at.elapsed() >= MAINTENANCE_INTERVAL) {

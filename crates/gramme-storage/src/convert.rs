@@ -6,9 +6,11 @@
 //! A damaged row stays damaged: its value becomes `LOST`, which no node can decode. If the row were omitted, its node would treat it as
 //! deleted.
 
-use crate::directory::{Kind, OpenError, io_error, sync_directories, sync_directory, write_format};
+use crate::directory::{
+    Kind, OpenError, io_error, is_upgraded, sync_directories, sync_directory, write_format,
+};
 use crate::disk_engine::DiskEngine;
-use crate::engine::{Batch, Engine, EngineError, Scan};
+use crate::engine::{Batch, Engine, EngineError, Outliner, Scan};
 use crate::fjall::FjallOptions;
 use crate::fjall::journal::remove_clean_mark;
 use crate::log::LogOptions;
@@ -78,6 +80,7 @@ const PAGES_IN_FLIGHT: usize = 8;
 pub async fn convert(
     path: &Path,
     to: Kind,
+    outliner: Outliner,
     mut progress: impl FnMut(u64),
 ) -> Result<Converted, ConvertError> {
     let from = Kind::detect(path).ok_or(ConvertError::Missing)?;
@@ -90,6 +93,10 @@ pub async fn convert(
     remove(&new)?;
     remove(&database)?;
     let target = open(&new, to)?;
+    let is_upgraded = is_upgraded(path, from);
+    if is_upgraded {
+        target.upgrade(outliner);
+    }
     let copied = copy(&old, &target, &mut progress).await?;
     target.close();
     fs::rename(new.join(to.database()), &database).map_err(|e| io_error(&database, &e))?;
@@ -99,7 +106,7 @@ pub async fn convert(
     }
     sync_directories(&database)?;
     sync_directory(path)?;
-    write_format(path, to).map_err(|e| io_error(path, &e))?;
+    write_format(path, to, is_upgraded).map_err(|e| io_error(path, &e))?;
     sync_directory(path)?;
     old.close();
     if from == Kind::Fjall {
@@ -130,7 +137,7 @@ async fn copy(
         loop {
             let scan = Scan { prefix: prefix.clone(), after, rows_max: PAGE_ROWS, bytes_max: PAGE_BYTES };
             let page = from.scan(scan).await?;
-            if page.damaged && page.damaged_keys.is_empty() {
+            if page.damaged && from.kind() == Kind::Fjall {
                 return Err(EngineError::Corrupt(format!(
                     "rows of partition {partition}, whose keys are unknown"
                 )));

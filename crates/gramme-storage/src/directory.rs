@@ -5,13 +5,13 @@
 //!
 //! ```text
 //! DIRECTORY/lock     empty; locked for as long as the store is open
-//! DIRECTORY/FORMAT   24 bytes, written once, before the database:
+//! DIRECTORY/FORMAT   24 bytes, written before the database, and again by an upgrade:
 //!                    0  8  magic "GRAMSTOR"
 //!                    8  4  format version, big-endian
 //!                   12  4  zero
 //!                   16  8  XXH3-64 of bytes 0 to 15, big-endian
 //! DIRECTORY/SUSPECT  empty; there if merging tables failed: the next open reads everything before it goes on
-//! DIRECTORY/fjall/   the database of version 1; of version 2 it is DIRECTORY/log/
+//! DIRECTORY/fjall/   the database of versions 1 and 3; of 2 and 4 it is DIRECTORY/log/
 //! ```
 //! These 24 bytes mean the same in every version, so that an older release can tell which version a newer store has.
 
@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The newest version of a store's directory that this program knows.
-pub const FORMAT_VERSION: u32 = 2;
+pub const FORMAT_VERSION: u32 = 4;
 
 /// The engine that wrote a directory, as given by the version in its FORMAT file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,13 +43,14 @@ impl Kind {
     /// Returns the engine of the store in this directory, or `None` if there is no store that this program knows.
     pub fn detect(path: &Path) -> Option<Kind> {
         let version = parse_format(&fs::read(path.join("FORMAT")).ok()?).ok()?;
-        [Kind::Fjall, Kind::Log].into_iter().find(|kind| kind.version() == version)
+        [Kind::Fjall, Kind::Log].into_iter().find(|kind| kind.versions().contains(&version))
     }
 
-    fn version(self) -> u32 {
+    /// The versions before and after [`crate::Engine::upgrade`].
+    fn versions(self) -> [u32; 2] {
         match self {
-            Kind::Fjall => 1,
-            Kind::Log => 2,
+            Kind::Fjall => [1, 3],
+            Kind::Log => [2, 4],
         }
     }
 
@@ -134,8 +135,8 @@ fn create_private(path: &Path) -> std::io::Result<()> {
 /// A store's directory, locked against other processes until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Directory {
-    path: PathBuf,
-    kind: Kind,
+    pub(crate) path: PathBuf,
+    pub(crate) kind: Kind,
     _lock: File,
 }
 
@@ -171,7 +172,7 @@ impl Directory {
         let path = self.path.join("FORMAT");
         match fs::read(&path) {
             Ok(bytes) => match parse_format(&bytes) {
-                Ok(found) if found == self.kind.version() => Ok(()),
+                Ok(found) if self.kind.versions().contains(&found) => Ok(()),
                 Ok(found) if found > FORMAT_VERSION => {
                     Err(OpenError::Newer { path: self.path.clone(), found })
                 }
@@ -183,7 +184,7 @@ impl Directory {
                 if self.database_path().exists() {
                     return Err(OpenError::Garbled { path, cause: "is missing" });
                 }
-                write_format(&self.path, self.kind).map_err(|e| io_error(&path, &e))?;
+                write_format(&self.path, self.kind, false).map_err(|e| io_error(&path, &e))?;
                 sync_directory(&self.path)
             }
             Err(e) => Err(io_error(&path, &e)),
@@ -212,11 +213,20 @@ impl Directory {
     }
 }
 
+pub(crate) fn is_upgraded(path: &Path, kind: Kind) -> bool {
+    fs::read(path.join("FORMAT")).is_ok_and(|bytes| bytes == format_bytes(kind.versions()[1]))
+}
+
+/// Makes older releases refuse a store, by its version. Returns whether that is durable.
+pub(crate) fn mark_upgraded(path: &Path, kind: Kind) -> bool {
+    (is_upgraded(path, kind) || write_format(path, kind, true).is_ok()) && sync_directory(path).is_ok()
+}
+
 /// Writes the FORMAT file for this engine. It renames a temporary file, so that a crash leaves either the old file or the new one.
-pub(crate) fn write_format(path: &Path, kind: Kind) -> io::Result<()> {
+pub(crate) fn write_format(path: &Path, kind: Kind, is_upgraded: bool) -> io::Result<()> {
     let partial = path.join("FORMAT.tmp");
     let mut file = File::create(&partial)?;
-    file.write_all(&format_bytes(kind.version()))?;
+    file.write_all(&format_bytes(kind.versions()[usize::from(is_upgraded)]))?;
     file.sync_all()?;
     fs::rename(&partial, path.join("FORMAT"))
 }

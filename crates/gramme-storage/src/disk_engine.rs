@@ -2,14 +2,16 @@
 //! So no call waits for the disk on the caller's thread.
 
 use crate::committer::{Bounds, Committer, Fault, Log};
-use crate::directory::{Directory, Kind, OpenError, io_error};
-use crate::engine::{Batch, Engine, EngineError, Page, Scan, Stats, Values};
+use crate::directory::{Directory, Kind, OpenError, io_error, mark_upgraded};
+use crate::engine::{Batch, Engine, EngineError, Outliner, Page, Scan, Stats, Values};
 use crate::log::LogFiles;
+use crate::packed::{Detail, Packer};
 use crate::read_pool::{ReadPool, Tables};
 use bytes::Bytes;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 /// A handle to one store on disk, from [`DiskEngine::open_log`] or `open_fjall`. Clones share the store and may be used on any thread. When
 /// the last handle is dropped, the store is closed as by [`DiskEngine::close`].
@@ -24,6 +26,8 @@ struct Store {
     /// With the log engine, whose index answers some calls at once.
     log: Option<LogFiles>,
     journal_check: JournalCheck,
+    /// Set by [`Engine::upgrade`].
+    outliner: Arc<OnceLock<Outliner>>,
     /// `None` once the store is closed.
     running: Mutex<Option<Running>>,
 }
@@ -66,29 +70,30 @@ pub struct JournalCheck {
 const BOUNDS: Bounds =
     Bounds { waiting_bytes_max: 64 << 20, waiting_batches_max: 16 << 10, group_bytes_max: 8 << 20 };
 const WAITING_READS_MAX: usize = 4 << 10;
+const UPGRADE_RETRY: Duration = Duration::from_secs(10);
+/// The default limit on the reads that run at once.
+pub const READ_THREADS: usize = 32;
 
 impl DiskEngine {
     pub(crate) fn start(
         opened: Opened<
             impl Log + Send + 'static,
-            impl Tables + Send + Sync + 'static,
+            impl Tables + 'static,
             impl FnOnce() -> Result<(), Fault> + Send + 'static,
         >,
         read_threads: usize,
     ) -> Result<DiskEngine, OpenError> {
         let Opened { directory, mut writer, tables, log, journal_check, compaction, closing } = opened;
         let (committer, reads) =
-            (Arc::new(Committer::new(BOUNDS)), Arc::new(ReadPool::new(WAITING_READS_MAX)));
+            (Arc::new(Committer::new(BOUNDS)), ReadPool::new(tables, WAITING_READS_MAX, read_threads));
         committer.check_space(&mut writer);
+        let outliner = Arc::new(OnceLock::new());
+        let pack = pack_once_upgraded(&directory, outliner.clone(), log.clone());
         let running = Mutex::new(Some(Running { threads: Vec::new(), closing, directory }));
-        let store = Store { committer: committer.clone(), reads, log, journal_check, running };
+        let store = Store { committer: committer.clone(), reads, log, journal_check, outliner, running };
         let failed = committer.clone();
-        store.spawn("gramme-commit", move || committer.run(&mut writer))?;
+        store.spawn("gramme-commit", move || committer.run(&mut writer, pack))?;
         store.spawn(compaction.0, move || (compaction.1)().unwrap_or_else(|fault| failed.poison(&fault)))?;
-        for _ in 0..read_threads.max(1) {
-            let (reads, tables) = (store.reads.clone(), tables.clone());
-            store.spawn("gramme-read", move || reads.run(&*tables))?;
-        }
         Ok(DiskEngine { store: Arc::new(store) })
     }
 
@@ -140,7 +145,7 @@ impl Engine for DiskEngine {
     }
 
     async fn get_many(&self, keys: &[Bytes], bytes_max: usize) -> Result<Values, EngineError> {
-        self.store.reads.get_many(keys, bytes_max).await
+        self.store.reads.get_many(keys, bytes_max)?.await.unwrap_or(Err(EngineError::Closed))
     }
 
     /// Answers only for absent keys, which the log's index knows. Values are left to [`Engine::get`], whose callers cache them.
@@ -153,8 +158,20 @@ impl Engine for DiskEngine {
     }
 
     fn scan(&self, scan: Scan) -> impl Future<Output = Result<Page, EngineError>> {
-        let request = self.store.reads.scan(scan);
+        let request = self.store.reads.scan(scan, Detail::Values);
         async move { request?.await.unwrap_or(Err(EngineError::Closed)) }
+    }
+
+    async fn scan_outlines(&self, scan: Scan) -> Result<Page, EngineError> {
+        self.store.reads.scan(scan, Detail::Outlines)?.await.unwrap_or(Err(EngineError::Closed))
+    }
+
+    fn upgrade(&self, outliner: Outliner) {
+        self.store.outliner.get_or_init(|| outliner);
+    }
+
+    fn has_read_backlog(&self) -> Option<bool> {
+        Some(self.store.reads.has_backlog())
     }
 
     fn key_at(&self, prefix: &[u8], position: usize) -> Option<Bytes> {
@@ -171,6 +188,26 @@ impl Engine for DiskEngine {
 
     fn stats(&self) -> Stats {
         self.store.committer.counts.stats()
+    }
+}
+
+/// Returns what the committer does to each batch. The new formats begin only once the FORMAT file names them, which a full disk may delay.
+fn pack_once_upgraded(
+    directory: &Directory,
+    outliner: Arc<OnceLock<Outliner>>,
+    log: Option<LogFiles>,
+) -> impl FnMut(&mut Batch) + Send + use<> {
+    let (path, kind) = (directory.path.clone(), directory.kind);
+    let (mut packer, mut tried_at) = (None::<Packer>, None::<Instant>);
+    move |batch| {
+        if let (None, Some(&outliner)) = (&packer, outliner.get())
+            && tried_at.is_none_or(|at| at.elapsed() >= UPGRADE_RETRY)
+        {
+            tried_at = Some(Instant::now());
+            packer = mark_upgraded(&path, kind).then(|| Packer::new(outliner));
+            log.iter().filter(|_| packer.is_some()).for_each(LogFiles::allow_gaps);
+        }
+        packer.iter_mut().for_each(|packer| packer.pack_all(batch));
     }
 }
 

@@ -6,7 +6,7 @@
 //! other.)
 //!
 //! An engine does not know what a key, a version or a replica is. It only knows that the first two bytes of every
-//! key, big-endian, name a partition.
+//! key, big-endian, name a partition. The partition `ff fe` is reserved, and so are the values that look [packed](Engine::upgrade).
 
 use bytes::Bytes;
 use std::fmt;
@@ -109,6 +109,9 @@ pub struct Page {
 
 /// The values of several keys, with `None` for a key that has none.
 pub type Values = Vec<Option<Bytes>>;
+
+/// Returns the *outline* of a row: a short form of its large value, which is all that some scans need. `None` if the row has none.
+pub type Outliner = fn(key: &[u8], value: &Bytes) -> Option<Vec<u8>>;
 
 /// Implements [`Engine::get_many`] with a function that reads one key.
 pub fn get_each(
@@ -235,6 +238,25 @@ pub trait Engine: Clone + 'static {
     /// Returns one page of rows in key order; see [`Scan`].
     fn scan(&self, scan: Scan) -> impl Future<Output = Result<Page, EngineError>>;
 
+    /// Like [`Engine::scan`], but returns the outline of each row that has one, without reading its value.
+    fn scan_outlines(&self, scan: Scan) -> impl Future<Output = Result<Page, EngineError>> {
+        self.scan(scan)
+    }
+
+    /// Lets the engine write what release 0.3.0 cannot read: values that are packed with their outline and compressed, and a log with gaps.
+    /// It lasts until the store is closed. Never blocks.
+    fn upgrade(&self, _outliner: Outliner) {}
+
+    /// Whether the rows are only in memory, so that a scan is cheap and a restart finds nothing.
+    fn is_volatile(&self) -> bool {
+        false
+    }
+
+    /// Whether reads wait because the disk serves no more at once. `None` if the engine cannot tell.
+    fn has_read_backlog(&self) -> Option<bool> {
+        None
+    }
+
     /// Returns the key at this position among those with a prefix, if the engine can tell without reading rows.
     fn key_at(&self, _prefix: &[u8], _position: usize) -> Option<Bytes> {
         None
@@ -276,6 +298,18 @@ pub trait AnyEngine {
     /// See [`Engine::scan`].
     fn scan(&self, scan: Scan) -> Pending<'_, Page>;
 
+    /// See [`Engine::scan_outlines`].
+    fn scan_outlines(&self, scan: Scan) -> Pending<'_, Page>;
+
+    /// See [`Engine::upgrade`].
+    fn upgrade(&self, outliner: Outliner);
+
+    /// See [`Engine::is_volatile`].
+    fn is_volatile(&self) -> bool;
+
+    /// See [`Engine::has_read_backlog`].
+    fn has_read_backlog(&self) -> Option<bool>;
+
     /// See [`Engine::key_at`].
     fn key_at(&self, prefix: &[u8], position: usize) -> Option<Bytes>;
 
@@ -312,6 +346,22 @@ impl<E: Engine> AnyEngine for E {
 
     fn scan(&self, scan: Scan) -> Pending<'_, Page> {
         Box::pin(Engine::scan(self, scan))
+    }
+
+    fn scan_outlines(&self, scan: Scan) -> Pending<'_, Page> {
+        Box::pin(Engine::scan_outlines(self, scan))
+    }
+
+    fn upgrade(&self, outliner: Outliner) {
+        Engine::upgrade(self, outliner);
+    }
+
+    fn is_volatile(&self) -> bool {
+        Engine::is_volatile(self)
+    }
+
+    fn has_read_backlog(&self) -> Option<bool> {
+        Engine::has_read_backlog(self)
     }
 
     fn key_at(&self, prefix: &[u8], position: usize) -> Option<Bytes> {

@@ -7,6 +7,7 @@
 //! full. While only the reserve is left, callers should make only writes that free space ([`crate::Engine::is_low_on_space`]). After a failed sync
 //! the engine refuses every write.
 
+mod bodies;
 mod compaction;
 mod damage;
 pub(crate) mod journal;
@@ -44,7 +45,7 @@ pub struct FjallOptions {
     pub memtable_bytes: u64,
     /// The maximum number of table files kept open between reads. Must be at least 10.
     pub open_tables_max: usize,
-    /// The number of read threads. Each does one disk read at a time.
+    /// The most reads that run at once.
     pub read_threads: usize,
     /// The free disk space reserved for work that frees space. At least three quarters of it are available to removals and, temporarily, to
     /// compactions.
@@ -59,7 +60,7 @@ impl FjallOptions {
             cache_bytes: 16 << 20,
             memtable_bytes: 8 << 20,
             open_tables_max: 900,
-            read_threads: 2,
+            read_threads: crate::READ_THREADS,
             reserve_bytes: 256 << 20,
         }
     }

@@ -24,13 +24,15 @@ pub mod fjall;
 #[cfg(feature = "log")]
 pub mod log;
 #[cfg(feature = "log")]
+mod packed;
+#[cfg(feature = "log")]
 mod read_pool;
 
 #[cfg(feature = "log")]
 pub use committer::delay_syncs;
 #[cfg(feature = "log")]
-pub use disk_engine::{DiskEngine, JournalCheck};
+pub use disk_engine::{DiskEngine, JournalCheck, READ_THREADS};
 pub use engine::{
-    AnyEngine, Batch, Change, Engine, EngineError, LOSS_ROW, NODE_ROWS, Page, Pending, Scan, Stats, Values,
-    get_each,
+    AnyEngine, Batch, Change, Engine, EngineError, LOSS_ROW, NODE_ROWS, Outliner, Page, Pending, Scan, Stats,
+    Values, get_each,
 };

@@ -12,13 +12,14 @@
 //! | `compact`, `moves` | compaction, which frees the space of overwritten rows, and its queue to the writer |
 //! | `read` | reads rows and pages |
 //! | `find`, `recover` | find the log's files and rebuild the index at startup |
+//! | `manifest` | explains the gaps between segments |
 //! | `hint` | hint files: keys without values, for a fast start |
 //! | `group_reader` | iterates over a segment's commit groups |
 //! | `salvage`, `sectors`, `loss` | recover from damaged groups and sectors, and report lost rows |
 //! | `disk`, `brittle` | the file system interface, and an in-memory disk for simulators |
 //!
-//! Invariant: a key's last record in the log is its current state. So a record is moved only if the index still points to it, and a segment
-//! is removed only after all older ones.
+//! Invariant: a key's last record in the log is its current state. So a record is moved only if the index still points to it, and a removal
+//! record stays in the log as long as any older segment does.
 
 #[cfg(any(test, feature = "brittle"))]
 mod brittle;
@@ -32,6 +33,7 @@ mod group_reader;
 mod hint;
 mod index;
 mod loss;
+mod manifest;
 mod moves;
 mod read;
 mod recover;
@@ -56,6 +58,8 @@ use recover::Refusal;
 use segments::{Segments, Sizes};
 use std::ops::Bound;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -64,7 +68,7 @@ use std::time::Duration;
 pub struct LogOptions {
     /// The store's directory; created if it does not exist. Nothing else may live in it.
     pub path: PathBuf,
-    /// The number of threads for reads that miss the page cache.
+    /// The most reads that run at once.
     pub read_threads: usize,
     /// The free disk space reserved for work that frees space.
     pub reserve_bytes: u64,
@@ -76,7 +80,12 @@ pub struct LogOptions {
 impl LogOptions {
     /// Returns the defaults, for a store in this directory.
     pub fn new(path: impl Into<PathBuf>) -> LogOptions {
-        LogOptions { path: path.into(), read_threads: 2, reserve_bytes: 256 << 20, dead_bytes_min: 128 << 20 }
+        LogOptions {
+            path: path.into(),
+            read_threads: crate::READ_THREADS,
+            reserve_bytes: 256 << 20,
+            dead_bytes_min: 128 << 20,
+        }
     }
 }
 
@@ -86,6 +95,10 @@ struct Shared<D: Disk> {
     segments: Segments<D>,
     moves: Moves,
     reserve_bytes: u64,
+    /// Whether compaction may take other segments than the oldest.
+    may_leave_gaps: AtomicBool,
+    /// The number of the group after the last one that the index may point to. That one need not be durable yet.
+    appended: AtomicU64,
     /// Damage found at startup that destroyed rows along with their keys.
     losses: OnceLock<Losses>,
     /// Whether the store is closed, which stops the compaction thread.
@@ -95,6 +108,8 @@ struct Shared<D: Disk> {
 
 /// How often the compaction thread polls for work.
 const COMPACTION_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often it checks whether the writer has synced.
+const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The number of polls after which the last segment's hint file is rewritten. If a key is damaged before it is in a hint file, the next
 /// start may lose the row.
 const POLLS_PER_LAST_HINT: u32 = 60;
@@ -125,12 +140,14 @@ impl<D: Disk> Shared<D> {
                 if !self.queue_live_records(&segment).map_err(fault)? {
                     return Ok(());
                 }
-                let mut is_spare = false;
-                while !is_spare {
+                loop {
                     if !self.moves.wait_for_all() {
                         return Ok(());
                     }
-                    is_spare = self.retire(&segment).map_err(fault)?;
+                    if self.retire(&segment).map_err(fault)? {
+                        break;
+                    }
+                    std::thread::sleep(SYNC_POLL_INTERVAL);
                 }
                 continue;
             }
@@ -148,6 +165,7 @@ impl<D: Disk> Shared<D> {
 }
 
 /// The shared state of a log on a real disk.
+#[derive(Clone)]
 pub(crate) struct LogFiles(Arc<Shared<disk::Directory>>);
 
 impl DiskEngine {
@@ -179,6 +197,10 @@ impl LogFiles {
     /// Reads a row from the page cache, or returns `None` if that would wait for the disk.
     pub(crate) fn get_cached(&self, key: &[u8]) -> Option<Result<Option<Bytes>, EngineError>> {
         self.0.look_up(key, true)
+    }
+
+    pub(crate) fn allow_gaps(&self) {
+        self.0.may_leave_gaps.store(true, Relaxed);
     }
 
     pub(crate) fn lacks(&self, key: &[u8]) -> bool {

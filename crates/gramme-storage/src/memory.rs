@@ -185,6 +185,10 @@ impl Engine for MemoryEngine {
         key.starts_with(prefix).then(|| Bytes::copy_from_slice(key))
     }
 
+    fn is_volatile(&self) -> bool {
+        true
+    }
+
     fn is_low_on_space(&self) -> bool {
         self.store.stored_bytes.load(Relaxed) >= self.store.stored_bytes_max
     }

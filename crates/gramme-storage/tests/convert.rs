@@ -52,7 +52,7 @@ fn a_store_opens_beside_a_directory_that_it_must_not_read() {
 async fn a_store_keeps_every_row_when_its_engine_changes() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path();
-    assert!(matches!(convert(path, Kind::Log, |_| ()).await, Err(ConvertError::Missing)));
+    assert!(matches!(convert(path, Kind::Log, |_, _| None, |_| ()).await, Err(ConvertError::Missing)));
     make_unreadable(path);
     let written = {
         let engine = open(path, Kind::Fjall);
@@ -76,10 +76,10 @@ async fn a_store_keeps_every_row_when_its_engine_changes() {
     std::fs::write(path.join("log/00000001.log"), b"half").unwrap();
     for kind in [Kind::Log, Kind::Fjall, Kind::Log] {
         let mut last = 0;
-        let converted = convert(path, kind, |rows| last = rows).await.unwrap();
+        let converted = convert(path, kind, |_, _| None, |rows| last = rows).await.unwrap();
         assert_eq!(converted, Converted { rows: 9999, damaged: 0 });
         assert_eq!((last, Kind::detect(path)), (9999, Some(kind)));
-        assert!(matches!(convert(path, kind, |_| ()).await, Err(ConvertError::Same(_))));
+        assert!(matches!(convert(path, kind, |_, _| None, |_| ()).await, Err(ConvertError::Same(_))));
         assert!(rows(&*open(path, kind)).await == written, "{kind}");
     }
     assert!(!path.join("fjall").exists() && !path.join("new").exists());
@@ -106,7 +106,7 @@ async fn a_damaged_row_is_still_damaged_in_the_other_engine_and_all_others_are_r
     bytes[value] ^= 1;
     bytes[key_before] ^= 1;
     std::fs::write(&file, bytes).unwrap();
-    let converted = convert(path, Kind::Fjall, |_| ()).await.unwrap();
+    let converted = convert(path, Kind::Fjall, |_, _| None, |_| ()).await.unwrap();
     assert_eq!(converted, Converted { rows: 50, damaged: 1 });
     let engine = open(path, Kind::Fjall);
     for row in 0..50u8 {

@@ -65,6 +65,8 @@ pub struct Settings {
     pub cache_mb: Option<u32>,
     /// The minimum free disk space, in MiB. Below it, the node refuses writes but still serves reads.
     pub reserve_mb: u32,
+    /// The most disk reads that run at once.
+    pub read_threads: u32,
     /// The most disk space that hints for other nodes may take, in MiB.
     pub hints_mb: u32,
     /// The warning to log if an obsolete setting from an earlier release was given.

@@ -8,7 +8,7 @@ use gramme_storage::directory::Kind;
 use gramme_storage::fjall::{FjallOptions, OpenError};
 use gramme_storage::log::LogOptions;
 use gramme_storage::memory::MemoryEngine;
-use gramme_storage::{Batch, DiskEngine, Engine, EngineError, Page, Scan, Stats, Values};
+use gramme_storage::{Batch, DiskEngine, Engine, EngineError, Outliner, Page, Scan, Stats, Values};
 use std::future::Future;
 
 /// A handle to this process's store. Clones share the store, on any thread.
@@ -37,10 +37,14 @@ impl Store {
         if kind != wanted {
             tracing::warn!(%directory, "the store in this directory was written by the {kind} engine, which stays in use; storage.engine applies only to new directories");
         }
-        let reserve_bytes = u64::from(settings.reserve_mb) << 20;
+        let (reserve_bytes, read_threads) =
+            (u64::from(settings.reserve_mb) << 20, settings.read_threads as usize);
         if kind == Kind::Log {
-            let engine =
-                DiskEngine::open_log(LogOptions { reserve_bytes, ..LogOptions::new(&settings.data_dir) })?;
+            let engine = DiskEngine::open_log(LogOptions {
+                reserve_bytes,
+                read_threads,
+                ..LogOptions::new(&settings.data_dir)
+            })?;
             let losses = engine.losses();
             if !losses.is_empty() {
                 tracing::error!(%directory, places = losses.join("; "), "disk corruption has destroyed records whose keys are unknown: this node is refilling from the other homes, and until that is done its \"not found\" replies do not count toward read quorums");
@@ -50,7 +54,7 @@ impl Store {
         }
         let mut options = FjallOptions::new(&settings.data_dir);
         options.cache_bytes = cache_bytes as u64 / 2;
-        options.reserve_bytes = reserve_bytes;
+        (options.reserve_bytes, options.read_threads) = (reserve_bytes, read_threads);
         options.open_tables_max = files::for_tables(files_max).min(options.open_tables_max);
         let engine = DiskEngine::open_fjall(options)?;
         tracing::info!(%directory, journal = ?engine.journal_check(), "the store is open");
@@ -139,6 +143,30 @@ impl Engine for Store {
         match self {
             Store::Disk(engine) => Either::Left(engine.scan(scan)),
             Store::Memory(engine) => Either::Right(engine.scan(scan)),
+        }
+    }
+
+    async fn scan_outlines(&self, scan: Scan) -> Result<Page, EngineError> {
+        match self {
+            Store::Disk(engine) => engine.scan_outlines(scan).await,
+            Store::Memory(engine) => engine.scan(scan).await,
+        }
+    }
+
+    fn upgrade(&self, outliner: Outliner) {
+        if let Store::Disk(engine) = self {
+            engine.upgrade(outliner);
+        }
+    }
+
+    fn is_volatile(&self) -> bool {
+        matches!(self, Store::Memory(_))
+    }
+
+    fn has_read_backlog(&self) -> Option<bool> {
+        match self {
+            Store::Disk(engine) => engine.has_read_backlog(),
+            Store::Memory(_) => None,
         }
     }
 

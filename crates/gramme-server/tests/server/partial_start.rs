@@ -99,6 +99,7 @@ fn a_script_that_counts_waits_for_the_formats_as_incr_does() {
 
     let sockets = bind_again(&late).unwrap();
     cluster.add((late, sockets));
-    until(|| cluster.get(0, "/v1/cluster/upgrade").json()["level"] == 4).unwrap();
+    until(|| cluster.get(0, "/v1/cluster/upgrade").json()["level"] == gramme_core::gossip::level::LEVEL)
+        .unwrap();
     assert_eq!(eval(), ":1");
 }

@@ -82,7 +82,7 @@ fn all_that_waits_shares_one_sync_in_the_order_of_the_calls() {
     let (committer, mut log) = (committer(), FakeLog::default());
     let done: Vec<_> = ["a", "b", "c"].map(|name| committer.commit(set(1, name, 0)).unwrap()).into();
     committer.close();
-    committer.run(&mut log);
+    committer.run(&mut log, |_| ());
     assert_eq!(log.appended, [["a", "b", "c"]]);
     assert_eq!(log.synced, 1);
     assert_eq!(committer.counts.batches.load(Relaxed), 3);
@@ -100,7 +100,7 @@ fn a_group_ends_at_its_bytes_and_a_larger_batch_still_goes() {
         committer.commit(set(1, name, bytes)).unwrap();
     }
     committer.close();
-    committer.run(&mut log);
+    committer.run(&mut log, |_| ());
     assert_eq!(log.appended, [vec!["a"], vec!["b"], vec!["c"], vec!["d"]]);
     assert_eq!(log.synced, 4);
 }
@@ -111,7 +111,7 @@ fn past_its_bounds_the_queue_turns_a_batch_away_whole() {
     let huge = committer.commit(set(1, "huge", 5000)).unwrap();
     assert_eq!(committer.commit(set(1, "more", 0)).unwrap_err(), EngineError::Busy);
     committer.close();
-    committer.run(&mut log);
+    committer.run(&mut log, |_| ());
     assert_eq!(result_of(huge), Ok(()));
     assert_eq!(log.appended, [["huge"]]);
 
@@ -137,7 +137,7 @@ fn after_a_failed_sync_nothing_is_written_again() {
     let first = committer.commit(set(1, "a", 200)).unwrap();
     let second = committer.commit(set(1, "b", 200)).unwrap();
     let third = committer.commit(set(1, "c", 200)).unwrap();
-    committer.run(&mut log);
+    committer.run(&mut log, |_| ());
     let poisoned = Err(EngineError::Poisoned("sync: no".to_owned()));
     assert_eq!(result_of(first), Ok(()));
     assert_eq!(result_of(second), poisoned);
@@ -152,7 +152,7 @@ fn after_a_failed_append_nothing_is_written_again() {
     let (committer, mut log) = (committer(), FakeLog { fail_append_at: Some(0), ..FakeLog::default() });
     let failed = committer.commit(set(9, "a", 200)).unwrap();
     let waiting = committer.commit(set(1, "b", 200)).unwrap();
-    committer.run(&mut log);
+    committer.run(&mut log, |_| ());
     assert_eq!(result_of(failed), Err(EngineError::Poisoned("append: no".to_owned())));
     assert_eq!(result_of(waiting), Err(EngineError::Poisoned("append: no".to_owned())));
     assert!(log.appended.is_empty());
@@ -163,7 +163,7 @@ fn a_panic_of_the_log_fails_all_that_waits() {
     let (committer, mut log) = (committer(), FakeLog { panics: true, ..FakeLog::default() });
     let caught = committer.commit(set(1, "a", 200)).unwrap();
     let waiting = committer.commit(set(1, "b", 200)).unwrap();
-    let panic = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| committer.run(&mut log)));
+    let panic = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| committer.run(&mut log, |_| ())));
     assert!(panic.is_err());
     assert!(caught.blocking_recv().is_err(), "dropped unanswered, so its future asks for the end");
     assert!(matches!(result_of(waiting), Err(EngineError::Poisoned(_))));
@@ -177,7 +177,7 @@ fn a_full_disk_refuses_a_large_batch_and_takes_a_small_one_that_came_later() {
     let large = committer.commit(set(1, "large", 130)).unwrap();
     let small = committer.commit(set(1, "small", 0)).unwrap();
     committer.close();
-    committer.run(&mut log);
+    committer.run(&mut log, |_| ());
     assert_eq!((result_of(large), result_of(small)), (Err(EngineError::Full), Ok(())));
     assert_eq!(log.appended, [["small"]]);
     assert!(committer.is_low_on_space());
@@ -190,7 +190,7 @@ fn a_write_that_finds_no_room_ends_nothing() {
     let first = committer.commit(set(1, "a", 300)).unwrap();
     let second = committer.commit(set(1, "a", 300)).unwrap();
     committer.close();
-    committer.run(&mut log);
+    committer.run(&mut log, |_| ());
     assert_eq!((result_of(first), result_of(second)), (Err(EngineError::Full), Ok(())));
     assert_eq!((log.appended.len(), log.synced), (1, 1));
 }
@@ -201,7 +201,7 @@ fn a_closed_committer_finishes_what_waits_and_takes_nothing_more() {
     let waiting = committer.commit(set(1, "a", 0)).unwrap();
     committer.close();
     assert_eq!(committer.commit(set(1, "b", 0)).unwrap_err(), EngineError::Closed);
-    committer.run(&mut log);
+    committer.run(&mut log, |_| ());
     assert_eq!(result_of(waiting), Ok(()));
 }
 
@@ -209,7 +209,7 @@ fn a_closed_committer_finishes_what_waits_and_takes_nothing_more() {
 fn a_failure_in_the_background_ends_a_store_that_nobody_writes_to() {
     let (committer, mut log) = (committer(), FakeLog { fails_in_the_background: true, ..FakeLog::default() });
     let barrier = committer.commit(Batch::new()).unwrap();
-    committer.run(&mut log);
+    committer.run(&mut log, |_| ());
     assert_eq!(result_of(barrier), Ok(()));
     assert_eq!(committer.stop_reason(), EngineError::Poisoned("background: no".to_owned()));
     assert!(log.appended.is_empty());

@@ -5,8 +5,8 @@
 //! are waiting ([`DATABASE_L0_THRESHOLD`]). This module runs the compactions instead, one at a time, with fjall's own strategy. A
 //! compaction that runs out of space is aborted, and retried once more space is free.
 //!
-//! While the disk is low on space, this module also flushes the memtable early and compacts more than usual, because a deleted row's value
-//! takes up space until a compaction merges it with its tombstone.
+//! A deleted row's value takes up space until a compaction merges it with its tombstone. So after many deletes, and while the disk is low on
+//! space, this module also flushes the memtable early and compacts more than usual.
 //!
 //! Invariant: a compaction stops before free space falls below `floor_bytes` of [`Space`].
 
@@ -34,6 +34,10 @@ pub(crate) struct Compaction {
     waits_for_space: AtomicBool,
     /// How many rows were written since the store was opened.
     pub(crate) written: AtomicU64,
+    /// The tombstones in the memtable.
+    pub(crate) unflushed_removals: AtomicU64,
+    /// The size of the [bodies](super::bodies) that were removed since all tombstones were last merged.
+    pub(crate) removed_body_bytes: AtomicU64,
     is_closed: AtomicBool,
 }
 
@@ -45,6 +49,8 @@ impl Compaction {
             wakeup: Condvar::new(),
             waits_for_space: AtomicBool::new(false),
             written: AtomicU64::new(0),
+            unflushed_removals: AtomicU64::new(0),
+            removed_body_bytes: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),
         }
     }
@@ -92,6 +98,13 @@ pub(crate) struct Compactor {
     /// The range of table numbers in which an aborted compaction has left unused files.
     leftovers: Option<Range<u64>>,
     recovery: SpaceRecovery,
+    purge: Purge,
+}
+
+/// The state of the compactions that follow many deletes.
+enum Purge {
+    PausedUntil(Instant),
+    Flushing,
 }
 
 /// The state of the attempts to free space on a nearly full disk.
@@ -113,7 +126,14 @@ struct Deferred {
 impl Compactor {
     pub(crate) fn new(compaction: Arc<Compaction>, rows: Rows) -> Compactor {
         let recovery = SpaceRecovery::Paused(Instant::now(), u64::MAX);
-        Compactor { compaction, rows, deferred: None, leftovers: None, recovery }
+        Compactor {
+            compaction,
+            rows,
+            deferred: None,
+            leftovers: None,
+            recovery,
+            purge: Purge::PausedUntil(Instant::now()),
+        }
     }
 
     /// Runs until the store is closed or a compaction fails permanently.
@@ -125,6 +145,8 @@ impl Compactor {
             }
             if self.compaction.space.is_low() {
                 self.free_up_space()?;
+            } else {
+                self.purge_deleted()?;
             }
             self.rows.remove_obsolete_tables();
         }
@@ -150,7 +172,10 @@ impl Compactor {
     }
 
     /// Repeats `step` until it changes nothing, or is aborted.
-    fn compact_with(&mut self, step: fn(&Rows) -> Result<(), LsmError>) -> Result<Option<Deferred>, Fault> {
+    fn compact_with(
+        &mut self,
+        mut step: impl FnMut(&Rows) -> Result<(), LsmError>,
+    ) -> Result<Option<Deferred>, Fault> {
         loop {
             let free_bytes = self.compaction.space.free_bytes();
             let (list, first_table) = (self.rows.table_list(), self.rows.next_table());
@@ -172,14 +197,56 @@ impl Compactor {
         }
     }
 
+    fn begin_flush(&self) -> Result<(), Fault> {
+        self.rows
+            .keyspace
+            .rotate_memtable()
+            .map(drop)
+            .map_err(|e| Fault(format!("rows could not be flushed: {e:?}")))
+    }
+
+    /// Once a quarter of the tables seems deleted, flushes the memtable, and then merges all tombstones down to the last level.
+    fn purge_deleted(&mut self) -> Result<(), Fault> {
+        let (began, before) = (Instant::now(), self.rows.keyspace.disk_space());
+        match self.purge {
+            Purge::PausedUntil(until) if began < until => {}
+            Purge::PausedUntil(_) => {
+                let deleted = self.rows.deleted_bytes(self.compaction.unflushed_removals.load(Relaxed));
+                let deleted = deleted.max(self.compaction.removed_body_bytes.load(Relaxed)).min(before);
+                if deleted >= (before / 4).max(DELETED_BYTES_MIN)
+                    && before - deleted <= self.compaction.space.available_bytes()
+                {
+                    self.compaction.removed_body_bytes.store(0, Relaxed);
+                    self.begin_flush()?;
+                    self.purge = Purge::Flushing;
+                }
+            }
+            Purge::Flushing if self.rows.keyspace.tree.sealed_memtable_count() > 0 => {}
+            Purge::Flushing => {
+                for level in 0..self.rows.last_level() {
+                    let mut once = Some(level);
+                    if self
+                        .compact_with(|rows| once.take().map_or(Ok(()), |level| rows.pull_down(level)))?
+                        .is_some()
+                    {
+                        break;
+                    }
+                }
+                let has_paid = self.rows.keyspace.disk_space() <= before / 8 * 7;
+                let factor = if has_paid { PAUSE_FACTOR } else { WASTED_PAUSE_FACTOR };
+                self.purge = Purge::PausedUntil(Instant::now() + factor * began.elapsed());
+            }
+        }
+        Ok(())
+    }
+
     /// Takes one step towards freeing space: flushes the memtable, or compacts as much as the free space allows.
     fn free_up_space(&mut self) -> Result<(), Fault> {
         let written = self.compaction.written.load(Relaxed);
         match self.recovery {
             SpaceRecovery::Paused(until, rows) if Instant::now() < until && written < rows => {}
             SpaceRecovery::Paused(..) => {
-                let begun = self.rows.keyspace.rotate_memtable();
-                begun.map_err(|e| Fault(format!("rows could not be flushed: {e:?}")))?;
+                self.begin_flush()?;
                 self.recovery = SpaceRecovery::Flushing(written);
             }
             SpaceRecovery::Flushing(_) if self.rows.keyspace.tree.sealed_memtable_count() > 0 => {}
@@ -272,6 +339,10 @@ const RETRY_FREE_BYTES: u64 = 16 << 20;
 const FREED_BYTES_MIN: u64 = 1 << 20;
 /// After a successful attempt, the thread pauses for this multiple of the time it took, to leave most of the disk's time to clients.
 const PAUSE_FACTOR: u32 = 4;
+/// If deletes have hidden less than it seemed, the next purge waits for this multiple of the time that this one took.
+const WASTED_PAUSE_FACTOR: u32 = 50;
+/// Fewer deleted bytes are not worth a purge.
+const DELETED_BYTES_MIN: u64 = 8 << 20;
 /// The pause after an unsuccessful attempt. It ends early once `ROWS_MIN` rows have been written. A lower threshold would not work,
 /// because even an idle node writes a few rows.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);

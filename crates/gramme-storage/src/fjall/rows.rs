@@ -2,10 +2,11 @@
 
 use crate::directory::OpenError;
 use crate::engine::{EngineError, Page, Scan, first_key_after};
-use crate::fjall::FjallOptions;
 use crate::fjall::compaction::{Compaction, DATABASE_L0_THRESHOLD, Guard};
 use crate::fjall::damage::first_readable;
 use crate::fjall::stored_options::set_l0_threshold;
+use crate::fjall::{FjallOptions, bodies};
+use crate::packed::{Detail, Head, unpack};
 use crate::read_pool::Tables;
 use ::fjall::compaction::Leveled;
 use ::fjall::{Database, Keyspace, KeyspaceCreateOptions, LsmError, Readable};
@@ -63,24 +64,30 @@ pub(crate) fn open_rows(
 
 impl Tables for Rows {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let value = self.keyspace.get(key).map_err(|e| read_error(&e))?;
-        Ok(value.map(Bytes::from))
+        let Some(stored) = self.keyspace.get(key).map_err(|e| read_error(&e))? else { return Ok(None) };
+        if Head::parse(key, &stored).is_none_or(|head| head.len < stored.len()) {
+            return unpack(key, stored.into()).map(Some);
+        }
+        // The body is in another row, and both must come from the same moment.
+        let snapshot = self.database.snapshot();
+        let stored = snapshot.get(&self.keyspace, key).map_err(|e| read_error(&e))?;
+        stored.map(|stored| self.unpack(&snapshot, key, stored.into(), Detail::Values)).transpose()
     }
 
     /// Reads from a snapshot, so that a page never shows half a batch.
-    fn scan(&self, scan: &Scan) -> Result<Page, EngineError> {
+    fn scan(&self, scan: &Scan, detail: Detail) -> Result<Page, EngineError> {
         let from = match &scan.after {
             Some(after) if *after >= scan.prefix => Bound::Excluded(after.to_vec()),
             _ => Bound::Included(scan.prefix.to_vec()),
         };
         let to = first_key_after(&scan.prefix).map_or(Bound::Unbounded, Bound::Excluded);
         let mut page = Page::default();
-        if is_empty_range(&from, &to) {
+        if is_empty_range(&from, &to) || scan.prefix.starts_with(&bodies::PARTITION) {
             return Ok(page);
         }
         let mut from = from;
         for _ in 0..DAMAGES_PER_PAGE_MAX {
-            let filled = catch_unwind(AssertUnwindSafe(|| self.fill(&mut page, scan, &from, &to)));
+            let filled = catch_unwind(AssertUnwindSafe(|| self.fill(&mut page, (scan, detail), &from, &to)));
             match filled.unwrap_or_else(|_| Err(EngineError::Corrupt("the database panicked".to_owned()))) {
                 Ok(()) => return Ok(page),
                 Err(EngineError::Corrupt(_)) => page.damaged = true,
@@ -103,20 +110,30 @@ impl Rows {
     fn fill(
         &self,
         page: &mut Page,
-        scan: &Scan,
+        (scan, detail): (&Scan, Detail),
         from: &Bound<Vec<u8>>,
         to: &Bound<Vec<u8>>,
     ) -> Result<(), EngineError> {
         let mut page_bytes: usize = page.rows.iter().map(|(key, value)| key.len() + value.len()).sum();
-        for row in self.database.snapshot().range(&self.keyspace, (from.clone(), to.clone())) {
+        let snapshot = self.database.snapshot();
+        for row in snapshot.range(&self.keyspace, (from.clone(), to.clone())) {
             let is_full = page.rows.len() >= scan.rows_max || page_bytes >= scan.bytes_max;
             if is_full && !page.rows.is_empty() {
                 page.more = true;
                 break;
             }
             let (key, value) = row.into_inner().map_err(|e| read_error(&e))?;
-            page_bytes += key.len() + value.len();
-            page.rows.push((key.into(), value.into()));
+            match self.unpack(&snapshot, &key, value.into(), detail) {
+                Ok(value) => {
+                    page_bytes += key.len() + value.len();
+                    page.rows.push((key.into(), value));
+                }
+                Err(EngineError::Corrupt(_)) => {
+                    page.damaged = true;
+                    page.damaged_keys.push(key.into());
+                }
+                Err(other) => return Err(other),
+            }
         }
         Ok(())
     }
@@ -155,7 +172,7 @@ fn is_empty_range(from: &Bound<Vec<u8>>, to: &Bound<Vec<u8>>) -> bool {
     }
 }
 
-fn read_error(error: &::fjall::Error) -> EngineError {
+pub(super) fn read_error(error: &::fjall::Error) -> EngineError {
     match error {
         ::fjall::Error::Io(e) | ::fjall::Error::Storage(LsmError::Io(e)) if !is_truncation(e) => {
             EngineError::Io(e.to_string())

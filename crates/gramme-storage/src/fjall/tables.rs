@@ -4,8 +4,8 @@
 
 use crate::fjall::compaction::{L0_THRESHOLD, TABLE_BYTES};
 use crate::fjall::rows::Rows;
-use ::fjall::compaction::Leveled;
 use ::fjall::{AbstractTree, LsmError};
+use lsm_tree::compaction::{CompactionStrategy, Leveled, PullDown};
 use std::collections::HashSet;
 use std::fs;
 use std::io::ErrorKind;
@@ -46,8 +46,32 @@ impl Rows {
         catch_unwind(AssertUnwindSafe(compact)).unwrap_or(Err(LsmError::Unrecoverable))
     }
 
-    fn compact_by(&self, levels: Leveled) -> Result<(), LsmError> {
-        let compact = || self.keyspace.tree.compact(Arc::new(levels), self.gc_watermark());
+    /// Merges all tables of a level into the next level that has any. In the last level, tombstones and the rows below them vanish.
+    pub(crate) fn pull_down(&self, level: u8) -> Result<(), LsmError> {
+        let version = self.keyspace.tree.current_version();
+        let has_tables = |level: u8| version.level(level.into()).is_some_and(|level| !level.is_empty());
+        let last = self.last_level();
+        let below = (level + 1..last).find(|&below| has_tables(below)).unwrap_or(last);
+        if has_tables(level) { self.compact_by(PullDown(level, below)) } else { Ok(()) }
+    }
+
+    pub(crate) fn last_level(&self) -> u8 {
+        self.keyspace.tree.current_version().level_count() as u8 - 1
+    }
+
+    /// Estimates the bytes that tombstones hide in the tables, as if all rows had the same size.
+    pub(crate) fn deleted_bytes(&self, unflushed_removals: u64) -> u64 {
+        let version = self.keyspace.tree.current_version();
+        let above_last = version.iter_levels().take(self.last_level().into());
+        let tables = above_last.flat_map(|level| level.iter()).flat_map(|run| run.iter());
+        let tombstones = unflushed_removals + tables.map(|table| table.tombstone_count()).sum::<u64>();
+        let rows = version.iter_tables().map(|table| table.metadata.item_count - table.tombstone_count());
+        let rows = rows.sum::<u64>().max(1);
+        self.keyspace.disk_space() / rows * tombstones.min(rows)
+    }
+
+    fn compact_by(&self, strategy: impl CompactionStrategy + 'static) -> Result<(), LsmError> {
+        let compact = || self.keyspace.tree.compact(Arc::new(strategy), self.gc_watermark());
         catch_unwind(AssertUnwindSafe(compact)).unwrap_or(Err(LsmError::Unrecoverable))
     }
 

@@ -6,6 +6,7 @@ use crate::fjall::FjallOptions;
 use crate::fjall::compaction::{Compaction, L0_TABLES_MAX};
 use crate::fjall::rows::Rows;
 use ::fjall::{AbstractTree, LsmError, OwnedWriteBatch, PersistMode, Slice};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -17,11 +18,14 @@ pub(crate) struct Writer {
     memtable_bytes: u64,
     /// The size of the memtable after the last append.
     written_bytes: u64,
+    /// Until a body is stored apart, no change needs to look for one.
+    may_have_bodies: bool,
 }
 
 impl Writer {
     pub(crate) fn new(rows: Rows, compaction: Arc<Compaction>, options: &FjallOptions) -> Writer {
-        Writer { rows, compaction, memtable_bytes: options.memtable_bytes, written_bytes: 0 }
+        let may_have_bodies = catch_unwind(AssertUnwindSafe(|| rows.may_have_bodies())).unwrap_or(true);
+        Writer { rows, compaction, memtable_bytes: options.memtable_bytes, written_bytes: 0, may_have_bodies }
     }
 
     /// Rotates the memtable if it is too large. fjall leaves rotation to its one worker thread, and sends that thread another request after
@@ -31,6 +35,7 @@ impl Writer {
         let before =
             std::mem::replace(&mut self.written_bytes, self.rows.keyspace.tree.active_memtable().size());
         if self.written_bytes < before {
+            self.compaction.unflushed_removals.store(0, Relaxed);
             self.compaction.notify();
         }
         if before > self.memtable_bytes && self.written_bytes > before {
@@ -63,11 +68,23 @@ impl Log for Writer {
         self.compaction.written.fetch_add(changes.len() as u64, Relaxed);
         let mut rows = OwnedWriteBatch::with_capacity(self.rows.database.clone(), changes.len());
         for change in changes {
+            if self.rows.insert_apart(&mut rows, change) {
+                self.may_have_bodies = true;
+                continue;
+            }
+            if self.may_have_bodies {
+                self.compaction
+                    .removed_body_bytes
+                    .fetch_add(self.rows.remove_body(&mut rows, change.key()), Relaxed);
+            }
             match change {
                 Change::Set(key, value) => {
                     rows.insert(&self.rows.keyspace, Slice::from(key.clone()), Slice::from(value.clone()));
                 }
-                Change::Remove(key) => rows.remove(&self.rows.keyspace, Slice::from(key.clone())),
+                Change::Remove(key) => {
+                    self.compaction.unflushed_removals.fetch_add(1, Relaxed);
+                    rows.remove(&self.rows.keyspace, Slice::from(key.clone()));
+                }
             }
         }
         // After a write that ran out of space, the database accepts no more: half a group may be in its journal.

@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub struct BrittleLog {
     pub(super) disk: Brittle,
-    shared: Arc<Shared<Brittle>>,
+    pub(super) shared: Arc<Shared<Brittle>>,
     writer: Writer<Brittle>,
     /// The segment that is being compacted.
     compacting: Option<Arc<Segment<BrittleFile>>>,
@@ -41,6 +41,7 @@ impl BrittleLog {
     fn open(disk: Brittle) -> BrittleLog {
         match open(disk.clone(), 0, SIZES) {
             Ok((shared, writer)) => {
+                shared.may_leave_gaps.store(true, Relaxed);
                 let last_group = (shared.segments.newest().unwrap_or(0), 0);
                 BrittleLog { disk, shared, writer, compacting: None, last_group }
             }

@@ -25,7 +25,6 @@ pub(super) trait Disk: Send + Sync + 'static {
         name: &str,
         fill: impl FnOnce(Append<'_>) -> io::Result<bool>,
     ) -> io::Result<bool>;
-    #[cfg(test)]
     fn save(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         self.save_streamed(name, |append| append(bytes).map(|()| true)).map(drop)
     }

@@ -6,9 +6,11 @@ use super::disk::{Disk, DiskFile, NEW};
 use super::format::{HEADER_BYTES, Header};
 use super::group_reader::GroupReader;
 use super::hint;
+use super::manifest::Listed;
 use super::recover::Refusal;
 use super::sectors::is_unreadable;
 use super::segments::{Segment, Spare, write_header};
+use std::collections::BTreeMap;
 
 pub(super) struct Files<F> {
     /// Oldest first.
@@ -30,7 +32,7 @@ pub(super) struct SegmentFile<F> {
 }
 
 /// Finds all files of a log, and removes temporary files and other leftovers of a crash.
-pub(super) fn find<D: Disk>(disk: &D) -> Result<Files<D::File>, Refusal> {
+pub(super) fn find<D: Disk>(disk: &D, listed: &BTreeMap<u64, Listed>) -> Result<Files<D::File>, Refusal> {
     let mut files = Files { segments: Vec::new(), spares: Vec::new(), unknown: Vec::new(), next_name: 1 };
     let mut headless = Vec::new();
     let names = disk.names()?;
@@ -69,6 +71,19 @@ pub(super) fn find<D: Disk>(disk: &D) -> Result<Files<D::File>, Refusal> {
     }
     for file in headless {
         match hint::read_any(disk, &file.name, file.len) {
+            // The neighbours of a segment do not tell its number if there may be a gap between them.
+            Some((salt, _)) if listed.contains_key(&salt) => {
+                let header @ Header { number, first_group, .. } = listed[&salt].header;
+                // If the header cannot be written, the next start finds it in the manifest again.
+                _ = write_header(&file.file, file.len, header);
+                files.segments.push(SegmentFile {
+                    number,
+                    first_group: Some(first_group),
+                    end: 0,
+                    salt,
+                    file,
+                });
+            }
             Some((salt, hints)) => {
                 files.segments.push(SegmentFile {
                     number: 0,

@@ -6,7 +6,7 @@
 use super::Shared;
 use super::disk::Disk;
 use super::format::write_record;
-use super::moves::Move;
+use super::moves::{Move, MoveKind};
 use super::recover::Refusal;
 use super::writer::Writer;
 use crate::committer::{Log, NotAppended};
@@ -73,7 +73,7 @@ impl<D: Disk> Shared<D> {
         let mut record = Vec::new();
         write_record(&mut record, &Change::Set(Bytes::copy_from_slice(&LOSS_ROW), value));
         // If the store is closed the report is dropped, but the next start finds the damage again.
-        self.moves.add(Move { key: LOSS_ROW[..].into(), from: None, record });
+        self.moves.add(Move { key: LOSS_ROW[..].into(), kind: MoveKind::New, record });
         false
     }
 

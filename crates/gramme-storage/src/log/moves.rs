@@ -1,15 +1,24 @@
-//! The queue of live records that compaction moves from the oldest segment to the end of the log. The writer appends them along with the
+//! The queue of live records that compaction moves from a segment to the end of the log. The writer appends them along with the
 //! clients' writes.
 
 use super::index::Place;
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-/// A live record (the latest of its key) that is waiting to be moved.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MoveKind {
+    /// The latest record of its key, unless the index no longer points to this place.
+    Live(Place),
+    /// A removal record, unless the key has been written again.
+    Removal,
+    /// The report of a loss.
+    New,
+}
+
+/// A record that is waiting to be moved.
 pub(super) struct Move {
     pub(super) key: Box<[u8]>,
-    /// The record's current location; `None` if the record is new.
-    pub(super) from: Option<Place>,
+    pub(super) kind: MoveKind,
     /// The whole record, as it was stored. A damaged value stays damaged.
     pub(super) record: Vec<u8>,
 }

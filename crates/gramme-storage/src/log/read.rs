@@ -2,10 +2,11 @@
 
 use super::Shared;
 use super::disk::{Disk, DiskFile};
-use super::format::{Record, row_bytes, value_in};
+use super::format::{RECORD_BYTES, Record, row_bytes, value_in};
 use super::index::Place;
 use super::sectors::read_around;
 use crate::engine::{EngineError, LOSS_ROW, Page, Scan, first_key_after};
+use crate::packed::{Detail, HEAD_BYTES_MAX, Head, OUTLINED_FROM, unpack};
 use crate::read_pool::Tables;
 use bytes::Bytes;
 use std::ops::Bound;
@@ -40,16 +41,43 @@ impl<D: Disk> Shared<D> {
             let Some(place) = self.index.get(key) else { return Some(Ok(None)) };
             if let Some((_, record)) = last.as_ref().filter(|(before, _)| *before == place) {
                 let value = value_in(record, key).map(|value| record.slice(value));
-                return Some(value.map_or_else(|| Err(self.damaged(place)), |value| Ok(Some(value))));
+                return Some(
+                    value.ok_or_else(|| self.damaged(place)).and_then(|value| unpack(key, value).map(Some)),
+                );
             }
             match self.read(key, place, cached_only) {
-                Ok(RecordRead::Value(value)) => return Some(Ok(Some(value))),
+                Ok(RecordRead::Value(value)) => return Some(unpack(key, value).map(Some)),
                 Ok(RecordRead::NotCached) => return None,
                 Ok(RecordRead::Mismatch(record)) => last = Some((place, record)),
                 Err(e) => return Some(Err(EngineError::Io(e.to_string()))),
             }
         }
         last.map(|(place, _)| Err(self.damaged(place)))
+    }
+
+    fn read_for_scan(&self, key: &[u8], place: Place, detail: Detail) -> Result<Option<Bytes>, EngineError> {
+        if let Some(outline) = (detail == Detail::Outlines).then(|| self.read_outline(key, place)).flatten() {
+            return Ok(Some(outline));
+        }
+        match self.read(key, place, false).map_err(|e| EngineError::Io(e.to_string()))? {
+            RecordRead::Value(stored) => {
+                let head = Head::parse(key, &stored).filter(|_| detail == Detail::Outlines);
+                head.and_then(|head| head.outline(&stored)).map_or_else(|| unpack(key, stored), Ok).map(Some)
+            }
+            _ => Tables::get(self, key),
+        }
+    }
+
+    /// Reads only the start of a long record. Returns `None` if that has no intact outline.
+    fn read_outline(&self, key: &[u8], place: Place) -> Option<Bytes> {
+        let before_value = RECORD_BYTES + key.len();
+        let segment = self
+            .segments
+            .get(place.segment)
+            .filter(|_| place.len as usize > before_value + 2 * HEAD_BYTES_MAX)?;
+        let mut start = [0; HEAD_BYTES_MAX];
+        segment.file.read_at(&mut start, u64::from(place.at) + before_value as u64).ok()?;
+        Head::parse(key, &start)?.outline(&start)
     }
 
     fn damaged(&self, place: Place) -> EngineError {
@@ -84,7 +112,7 @@ impl<D: Disk> Tables for Shared<D> {
     }
 
     /// Takes all locations from the index under one lock, so that a page never shows half a batch.
-    fn scan(&self, scan: &Scan) -> Result<Page, EngineError> {
+    fn scan(&self, scan: &Scan, detail: Detail) -> Result<Page, EngineError> {
         let from = match &scan.after {
             Some(after) if *after >= scan.prefix => Bound::Excluded(&after[..]),
             _ => Bound::Included(&scan.prefix[..]),
@@ -105,23 +133,31 @@ impl<D: Disk> Tables for Shared<D> {
                 page.more = true;
                 break;
             }
-            bytes += row_bytes(place.len as usize);
+            bytes += row_bytes(place.len as usize).min(if detail == Detail::Outlines {
+                OUTLINED_FROM
+            } else {
+                usize::MAX
+            });
             found.push((Bytes::copy_from_slice(key), place));
         }
         let last = found.last().map(|(key, _)| key.clone());
+        // Compressed values take more bytes than the index says.
+        let mut bytes = 0;
         for (key, place) in found {
+            if !page.rows.is_empty() && bytes >= scan.bytes_max {
+                page.more = true;
+                break;
+            }
             if row_bytes(place.len as usize) == key.len() {
                 // A row with an empty value, such as an entry of a list, needs no read.
                 page.rows.push((key, Bytes::new()));
                 continue;
             }
-            let value = match self.read(&key, place, false) {
-                Ok(RecordRead::Value(value)) => Ok(Some(value)),
-                Ok(_) => Tables::get(self, &key),
-                Err(e) => Err(EngineError::Io(e.to_string())),
-            };
-            match value {
-                Ok(Some(value)) => page.rows.push((key, value)),
+            match self.read_for_scan(&key, place, detail) {
+                Ok(Some(value)) => {
+                    bytes += key.len() + value.len();
+                    page.rows.push((key, value));
+                }
                 Ok(None) => {}
                 Err(EngineError::Corrupt(_)) => {
                     page.damaged = true;
@@ -132,7 +168,7 @@ impl<D: Disk> Tables for Shared<D> {
         }
         // All rows of this page were removed or damaged, but more follow. An empty page would end the scan, so read the next one.
         if let (true, true, Some(last)) = (page.more, page.rows.is_empty(), last) {
-            let rest = Tables::scan(self, &Scan { after: Some(last), ..scan.clone() })?;
+            let rest = Tables::scan(self, &Scan { after: Some(last), ..scan.clone() }, detail)?;
             page.damaged_keys.extend(rest.damaged_keys);
             return Ok(Page {
                 damaged: rest.damaged || page.damaged,

@@ -3,7 +3,7 @@
 use super::compact::SPARES;
 use super::disk::{Disk, DiskFile};
 use super::find::{Files, find, may_follow};
-use super::format::{GROUP_BYTES, Header};
+use super::format::{GROUP_BYTES, Header, RECORD_BYTES};
 use super::group_reader::GroupReader;
 use super::index::{Index, Place};
 use super::loss::Losses;
@@ -11,11 +11,12 @@ use super::moves::Moves;
 use super::sectors::{read_around, write_around};
 use super::segments::{End, SPARE, Segment, Segments, Sizes, write_header};
 use super::writer::Writer;
-use super::{Shared, hint};
+use super::{Shared, hint, manifest};
 use crate::directory::is_out_of_space;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Condvar, Mutex, OnceLock};
 
 /// Why a log could not be opened.
@@ -38,12 +39,15 @@ pub(super) fn open<D: Disk>(
     reserve_bytes: u64,
     sizes: Sizes,
 ) -> Result<(Arc<Shared<D>>, Writer<D>), Refusal> {
-    let Files { segments: found, mut spares, unknown, next_name } = find(&disk)?;
+    let listed = manifest::read(&disk);
+    let Files { segments: found, mut spares, unknown, next_name } = find(&disk, &listed)?;
     let shared = Arc::new(Shared {
         index: Index::new(),
         segments: Segments::new(disk, next_name, sizes),
         moves: Moves::default(),
         reserve_bytes,
+        may_leave_gaps: AtomicBool::new(false),
+        appended: AtomicU64::new(0),
         losses: OnceLock::new(),
         is_closed: Mutex::new(false),
         wakeup: Condvar::new(),
@@ -68,9 +72,14 @@ pub(super) fn open<D: Disk>(
     let nexts: Vec<_> = found.iter().skip(1).map(|next| Some((next.number, next.first_group))).collect();
     for (found, next) in found.into_iter().zip(nexts.into_iter().chain([None])) {
         let name = &found.file.name;
-        if next.is_some_and(|(next, _)| next != found.number + 1) {
-            return Err(Refusal::Damaged(format!("the segment after {name} is missing")));
-        }
+        let until = match (next, listed.get(&found.salt)) {
+            (None, _) => None,
+            (Some((next, first_group)), _) if next == found.number + 1 => first_group,
+            (Some((next, _)), Some(listed)) if (found.number + 1..=listed.next_segment).contains(&next) => {
+                Some(listed.next_group)
+            }
+            _ => return Err(Refusal::Damaged(format!("the segment after {name} is missing"))),
+        };
         let number = u32::try_from(found.number)
             .map_err(|_| Refusal::Damaged(format!("{name} has no such number")))?;
         let before = last.as_ref().map_or(0, |before| before.synced().next);
@@ -82,8 +91,7 @@ pub(super) fn open<D: Disk>(
             segment.file.sync()?;
         }
         shared.segments.add(segment.clone());
-        last_group =
-            index_segment(&shared, &segment, next.and_then(|(_, first_group)| first_group), &mut losses)?;
+        last_group = index_segment(&shared, &segment, until, &mut losses)?;
         last = Some(segment);
     }
     // A new log starts at a random group number, so that no client can write a value that looks like a later group.
@@ -126,7 +134,7 @@ pub(super) fn rewrite_tail<F: DiskFile>(segment: &Segment<F>, last_group: Range<
 }
 
 /// Indexes a segment from its hint file, and from the groups that the hint file does not cover. Returns the byte range of the last group
-/// that it read. `until` is the number of the next segment's first group.
+/// that it read. `until` is the number of the group after its last.
 fn index_segment<D: Disk>(
     shared: &Shared<D>,
     segment: &Segment<D::File>,
@@ -136,7 +144,7 @@ fn index_segment<D: Disk>(
     let note = |key: &[u8], at: u32, len: Option<u32>| {
         let place = len.map(|len| Place { segment: segment.number, at, len });
         let former = shared.index.lock(key).set(key, place);
-        segment.live.fetch_add(u64::from(len.unwrap_or(0)), Relaxed);
+        segment.count(len.map_or(RECORD_BYTES + key.len(), |len| len as usize), len.is_some());
         former.into_iter().for_each(|former| shared.segments.forget(former));
     };
     let mut from = segment.begin();

@@ -23,6 +23,12 @@ pub(super) struct Segment<F> {
     pub(super) len: u64,
     /// Bytes of live records: those that are the latest of their keys.
     pub(super) live: AtomicU64,
+    /// Bytes of removal records.
+    pub(super) removals: AtomicU64,
+    /// Whether compaction must leave the segment until it is the oldest, because it may have lost removal records, or no manifest could be saved.
+    pub(super) is_pinned: AtomicBool,
+    /// Once compaction has found it empty: the number of the group up to which the log must be durable before it is retired.
+    pub(super) emptied_by: Mutex<Option<u64>>,
     /// Bytes written so far.
     pub(super) used: AtomicU64,
     /// The end of the groups that are durable.
@@ -50,10 +56,18 @@ impl<F> Segment<F> {
             file: file.file,
             len: file.len,
             live: AtomicU64::new(0),
+            removals: AtomicU64::new(0),
+            is_pinned: AtomicBool::new(false),
+            emptied_by: Mutex::new(None),
             used: AtomicU64::new(begin.at),
             synced: Mutex::new(begin),
             hinted: AtomicU64::new(begin.next),
         }
+    }
+
+    /// Counts a new record.
+    pub(super) fn count(&self, len: usize, is_set: bool) {
+        if is_set { &self.live } else { &self.removals }.fetch_add(len as u64, Relaxed);
     }
 
     pub(super) fn header(&self) -> Header {
@@ -132,6 +146,21 @@ impl<D: Disk> Segments<D> {
 
     pub(super) fn oldest(&self) -> Option<Arc<Segment<D::File>>> {
         self.segments.read().unwrap_or_else(PoisonError::into_inner).values().next().cloned()
+    }
+
+    /// Returns all segments, oldest first.
+    pub(super) fn all(&self) -> Vec<Arc<Segment<D::File>>> {
+        self.segments.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+    }
+
+    pub(super) fn is_oldest(&self, segment: &Segment<D::File>) -> bool {
+        self.oldest().is_some_and(|oldest| oldest.number == segment.number)
+    }
+
+    /// Returns the number of the first group that is not durable yet.
+    pub(super) fn first_unsynced(&self) -> u64 {
+        let segments = self.segments.read().unwrap_or_else(PoisonError::into_inner);
+        segments.values().next_back().map_or(0, |newest| newest.synced().next)
     }
 
     /// Returns the number of the active segment.
@@ -231,8 +260,9 @@ impl<D: Disk> Segments<D> {
     /// The next segment may hold removal records for this segment's rows. Compaction may drop those only once no crash can bring this
     /// segment back, so this function syncs.
     pub(super) fn retire(&self, segment: &Arc<Segment<D::File>>, spares_max: usize) -> io::Result<()> {
-        // The hint file may not exist, and one that stays behind is harmless.
+        // The hint file may not exist. One that came back would make a spare file with a damaged header look like this segment.
         let _ = self.disk.remove(&hint::name_of(&segment.name));
+        self.disk.sync_names()?;
         let marked = write_header(&segment.file, segment.len, SPARE).and_then(|()| segment.file.sync());
         let must_remove = marked.as_ref().is_err_and(is_out_of_space);
         if must_remove {

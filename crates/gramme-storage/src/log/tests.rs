@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 mod ageing;
 mod full;
+mod gaps;
 mod hints;
 mod salvage;
 
@@ -25,9 +26,15 @@ fn open_on(disk: &Brittle) -> (Arc<Shared<Brittle>>, Writer<Brittle>) {
 }
 
 fn random_batch(random: &mut fastrand::Rng) -> Batch {
+    skewed_batch(random, 0)
+}
+
+/// So many of ten changes go to a few hot rows, which makes compaction leave gaps.
+fn skewed_batch(random: &mut fastrand::Rng, hot_tenths: u8) -> Batch {
     let mut batch = Batch::new();
     for _ in 0..random.usize(1..4) {
-        let key = vec![0, random.u8(0..3), random.u8(0..20)];
+        let keys = if random.u8(0..10) < hot_tenths { 2 } else { 20 };
+        let key = vec![0, random.u8(0..3), random.u8(0..keys)];
         if random.u8(0..4) == 0 {
             batch.remove(key);
         } else {
@@ -54,12 +61,16 @@ fn random_run(seed: u64) -> u32 {
     for life in 0..6 {
         let mut visible = durable.clone();
         for _ in 0..random.usize(0..120) {
-            let batches: Vec<Batch> = (0..random.usize(0..3)).map(|_| random_batch(&mut random)).collect();
+            let batches: Vec<Batch> =
+                (0..random.usize(0..3)).map(|_| skewed_batch(&mut random, seed as u8 % 2 * 9)).collect();
             if random.u8(0..3) == 0 {
                 compacted += u32::from(log.compact());
             }
             log.append(&batches.iter().collect::<Vec<_>>());
             batches.iter().for_each(|batch| apply(&mut visible, batch));
+            if random.u8(0..3) == 0 {
+                compacted += u32::from(log.compact());
+            }
             if random.u8(0..20) == 0 {
                 break; // The power fails before the sync.
             }

@@ -5,7 +5,7 @@ use super::compact::SPARES;
 use super::disk::{Disk, DiskFile};
 use super::format::{GROUP_BYTES, Header, begin_group, end_group, size_of, write_record};
 use super::index::{Locked, Place};
-use super::moves::Move;
+use super::moves::{Move, MoveKind};
 use super::recover::rewrite_tail;
 use super::segments::{End, FIRST_GROUP_AT, Segment, write_header};
 use crate::committer::{Fault, Log, NotAppended};
@@ -14,7 +14,7 @@ use crate::engine::{Batch, Change};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 /// Appends to the end of a log.
 pub(super) struct Writer<D: Disk> {
@@ -73,7 +73,11 @@ impl<D: Disk> Writer<D> {
         let mut moves = self.take_moves(written)?;
         let taken = moves.len();
         // Skip records that have been overwritten in the meantime.
-        moves.retain(|record| record.from.is_none() || self.shared.index.get(&record.key) == record.from);
+        moves.retain(|record| match record.kind {
+            MoveKind::Live(place) => self.shared.index.get(&record.key) == Some(place),
+            MoveKind::Removal => self.shared.index.get(&record.key).is_none(),
+            MoveKind::New => true,
+        });
         let moved: usize = moves.iter().map(|record| record.record.len()).sum();
         let len = (GROUP_BYTES + written + moved) as u64;
         if written + taken == 0 {
@@ -94,6 +98,7 @@ impl<D: Disk> Writer<D> {
             return Err(e);
         }
         self.is_synced = false;
+        self.shared.appended.store(self.group + 1, SeqCst);
         self.update_index(&moves, changes());
         self.at += len;
         self.group += 1;
@@ -120,7 +125,9 @@ impl<D: Disk> Writer<D> {
 
     /// Points the index at the records of the group that was just written.
     fn update_index<'a>(&self, moves: &[Move], changes: impl Iterator<Item = &'a Change>) {
-        let moved = moves.iter().map(|record| (&record.key[..], record.record.len(), true));
+        let moved = moves
+            .iter()
+            .map(|record| (&record.key[..], record.record.len(), record.kind != MoveKind::Removal));
         let changed =
             changes.map(|change| (&change.key()[..], size_of(change), matches!(change, Change::Set(..))));
         let mut at = self.at as u32 + GROUP_BYTES as u32;
@@ -134,9 +141,7 @@ impl<D: Disk> Writer<D> {
             };
             let former = keys.set(key, is_set.then_some(place));
             locked = Some(keys);
-            if is_set {
-                self.segment.live.fetch_add(len as u64, Relaxed);
-            }
+            self.segment.count(len, is_set);
             former.into_iter().for_each(|former| self.shared.segments.forget(former));
         }
     }
@@ -173,9 +178,9 @@ impl<D: Disk> Writer<D> {
         shared.ensure_spare(len) && (leaves_space() || segments.has_spare(len + self.bytes_to_move()))
     }
 
-    /// How many bytes compaction must append before it can free the oldest segment.
+    /// How many bytes compaction must append before it can free the next segment.
     fn bytes_to_move(&self) -> u64 {
-        let live = self.shared.next_to_compact().map_or(0, |segment| segment.live.load(Relaxed));
+        let live = self.shared.next_to_compact().map_or(0, |segment| self.shared.kept_bytes(&segment));
         // Allow a little extra for group heads.
         live + live / 1024 + GROUP_BYTES as u64
     }

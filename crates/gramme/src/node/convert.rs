@@ -41,7 +41,8 @@ impl Convert {
             Engine::Fjall => Kind::Fjall,
         };
         let mut progress = Progress::begin(None, self.json);
-        let result = runtime()?.block_on(convert(&self.dir, to, |rows| progress.at(rows, 0)));
+        let result = runtime()?
+            .block_on(convert(&self.dir, to, gramme_server::convert::outline, |rows| progress.at(rows, 0)));
         let elapsed = progress.end();
         let dir = self.dir.display();
         let Converted { rows, damaged } =

@@ -64,6 +64,7 @@ pub const KEYS: &[Key] = &[
     }),
     key("storage.cache_mb", Kind::Number, |d, v| number(&mut d.cache_mb, v, 1, CACHE_MB_MAX)),
     key("storage.reserve_mb", Kind::Number, |d, v| number(&mut d.reserve_mb, v, 1, RESERVE_MB_MAX)),
+    key("storage.read_threads", Kind::Number, |d, v| number(&mut d.read_threads, v, 1, 1024)),
     key("storage.hints_mb", Kind::Number, |d, v| number(&mut d.hints_mb, v, 1, HINTS_MB_MAX)),
     key("storage.reclaim", Kind::Flag, |d, v| {
         d.obsolete_warning = Some(RECLAIM_WITHOUT_EFFECT);
@@ -154,6 +155,7 @@ pub(super) struct Draft {
     memory_mb: Option<u32>,
     cache_mb: Option<u32>,
     reserve_mb: Option<u32>,
+    read_threads: Option<u32>,
     hints_mb: Option<u32>,
     script_ms: Option<u32>,
     redis_role: Option<RedisRole>,
@@ -202,6 +204,7 @@ impl Draft {
             memory_mb: None,
             cache_mb: None,
             reserve_mb: None,
+            read_threads: None,
             hints_mb: None,
             script_ms: None,
             redis_role: None,
@@ -313,6 +316,7 @@ impl Draft {
             nodes_on_machine: 1,
             cache_mb: self.cache_mb,
             reserve_mb: self.reserve_mb.unwrap_or(RESERVE_MB),
+            read_threads: self.read_threads.unwrap_or(gramme_storage::READ_THREADS as u32),
             hints_mb: self.hints_mb.unwrap_or(HINTS_MB),
             script_ms: self.script_ms.unwrap_or(SCRIPT_MS as u32),
             redis_role: self.redis_role.unwrap_or(RedisRole::Both),
