@@ -4,7 +4,7 @@ use super::properties::{BULK, DATA, Properties, QUEUED, Scope, TIMED};
 use crate::env::Mono;
 use crate::front::Node;
 use crate::peers::Arrival;
-use crate::request::{Call, ClientState};
+use crate::request::{Call, ClientState, Request};
 use crate::ring::startup;
 use crate::shard::{Applicant, Permit};
 use gramme_wire::Reason;
@@ -35,7 +35,11 @@ impl Node {
             bucket: properties.scope.find_bucket(|_| true),
             timeout: has_deadline.then_some(timeout),
             is_bulk: properties.has(BULK),
-            is_run: false,
+            run: None,
+            value_bytes: match &call.request {
+                Request::Put(put) | Request::SetString(put) => put.op.value_len(),
+                _ => 0,
+            },
         };
         let (permit, arrival) = self.enter_intake(applicant).await?;
         let deadline =
@@ -51,7 +55,15 @@ impl Node {
         self.wait_for_startup().await;
         refuse_forgotten(self, Scope::Run(run))?;
         let bucket = run.commands.first().map(|command| command.bucket());
-        self.enter_intake(Applicant { client, bucket, timeout: None, is_bulk: false, is_run: true }).await
+        self.enter_intake(Applicant {
+            client,
+            bucket,
+            timeout: None,
+            is_bulk: false,
+            run: Some(run),
+            value_bytes: 0,
+        })
+        .await
     }
 
     async fn wait_for_startup(&self) {

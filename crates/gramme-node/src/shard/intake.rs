@@ -21,8 +21,9 @@ use futures_util::future::{Either, select};
 use gramme_core::NodeId;
 use gramme_core::limits::{IN_FLIGHT_MAX, INTAKE_WAITING_MAX};
 use gramme_wire::Reason;
+use gramme_wire::transact::Run;
 use overload::Overload;
-use queue::{Place, Queue};
+use queue::{Charge, Place, Queue};
 use slots::{Conditions, Slot, Slots};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -55,8 +56,20 @@ pub(crate) struct Applicant<'a> {
     pub(crate) timeout: Option<Duration>,
     /// Whether it handles a whole page of keys. Its latency then says nothing about the load.
     pub(crate) is_bulk: bool,
-    /// Whether it is a run. That may wait at its executor for seconds, so an overload can begin before it is committed.
-    pub(crate) is_run: bool,
+    /// A run may wait at its executor for seconds, so an overload can begin before it is committed.
+    pub(crate) run: Option<&'a Run>,
+    /// The size of the value, if it is a single write.
+    pub(crate) value_bytes: usize,
+}
+
+impl Applicant<'_> {
+    /// Estimates the work, in simple requests.
+    fn cost(&self) -> u64 {
+        let (commands, (words, bytes)) =
+            self.run.map_or((1, (0, self.value_bytes)), |run| (run.commands.len(), run.size()));
+        let pages = if self.is_bulk { PAGE_COST } else { 0 };
+        (commands + pages + words / WORDS_PER_COST + bytes / BYTES_PER_COST) as u64
+    }
 }
 
 /// Allows a request to run, until it is dropped.
@@ -85,6 +98,7 @@ impl Drop for Permit {
                 intake.client_timeouts.borrow().risk(now, Duration::ZERO).filter(|risk| risk.is_common);
             let conditions = Conditions {
                 has_queue: intake.is_queueing.get(),
+                is_contended: intake.overload.borrow().is_contended(now),
                 has_read_backlog: node.store.has_read_backlog(),
                 sync_latency: node.store.sync_latency(),
                 client_timeout: risk.map(|risk| *risk.waits.start()),
@@ -136,7 +150,9 @@ impl Shard {
         // Slow requests can outlast their clients although none has to queue.
         permit.has_started_under_load =
             self.drops_departed_at(permit.started_at()) || intake.slots.borrow().is_congested();
-        if let Some(departure) = departure.filter(|_| applicant.is_run || permit.has_started_under_load) {
+        if let Some(departure) =
+            departure.filter(|_| applicant.run.is_some() || permit.has_started_under_load)
+        {
             intake.watched.borrow_mut().insert(arrival.ticket, departure.clone());
             permit.watched = Some(place);
         }
@@ -145,12 +161,14 @@ impl Shard {
 
     async fn wait_in_queue(&self, applicant: &Applicant<'_>, place: Place) -> Result<Permit, Reason> {
         let (env, intake, (arrived, _)) = (&self.env, &self.intake, place);
-        if intake.queue.borrow().len() >= INTAKE_WAITING_MAX {
+        let bucket = applicant.bucket.unwrap_or_default();
+        if !intake.queue.borrow().has_room(bucket, INTAKE_WAITING_MAX) {
             return Err(self.shed());
         }
-        applicant.bucket.iter().for_each(|bucket| intake.overload.borrow_mut().count_queued(bucket));
+        applicant.bucket.iter().for_each(|bucket| intake.overload.borrow_mut().count_queued(bucket, arrived));
+        let charge = Charge { bucket, shares: self.settings(bucket).shares, cost: applicant.cost() };
         let ((sender, turn), queued) = (oneshot::channel(), Queued(intake, place));
-        intake.queue.borrow_mut().insert(place, sender);
+        intake.queue.borrow_mut().insert(place, charge, sender);
         if !intake.is_queueing.replace(true) {
             env.spawn("intake", self.clone().start_waiting_requests());
         }
@@ -330,3 +348,7 @@ const DELAY_MAX: Duration = Duration::from_millis(100);
 const TURN_MAX: Duration = Duration::from_millis(10);
 /// How many requests start between two looks at the sockets.
 const STARTS_PER_TURN: usize = 64;
+/// What costs about as much as a simple request; and how many of those a page of keys costs.
+const WORDS_PER_COST: usize = 32;
+const BYTES_PER_COST: usize = 16 << 10;
+const PAGE_COST: usize = 32;

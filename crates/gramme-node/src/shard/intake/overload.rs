@@ -11,6 +11,9 @@ pub(super) struct Overload {
     /// The requests that have queued lately, by bucket.
     queued: BTreeMap<String, u64>,
     queued_total: u64,
+    /// The bucket of the last request that has queued, and when one last followed that of another bucket.
+    last_bucket: String,
+    contended_at: Option<Mono>,
     /// Each resend adds [`RESEND_COST`], and each request that starts subtracts 1.
     resend_debt: usize,
 }
@@ -31,7 +34,11 @@ impl Overload {
         self.is_active(now) && self.episode.is_some_and(|(began, last)| last.since(began) >= BURST_MAX)
     }
 
-    pub(super) fn count_queued(&mut self, bucket: &str) {
+    pub(super) fn count_queued(&mut self, bucket: &str, now: Mono) {
+        if self.last_bucket != bucket {
+            self.contended_at = (self.queued_total > 0).then_some(now);
+            bucket.clone_into(&mut self.last_bucket);
+        }
         match self.queued.get_mut(bucket) {
             Some(count) => *count += 1,
             None => _ = self.queued.insert(bucket.to_owned(), 1),
@@ -41,6 +48,11 @@ impl Overload {
             self.queued.values_mut().for_each(|count| *count /= 2);
             self.queued.retain(|_, count| *count > 0);
         }
+    }
+
+    /// Whether several buckets have lately had to queue.
+    pub(super) fn is_contended(&self, now: Mono) -> bool {
+        self.contended_at.is_some_and(|at| now.since(at) < CONTENTION_LASTS)
     }
 
     pub(super) fn busiest_bucket(&self) -> Option<String> {
@@ -61,6 +73,7 @@ impl Overload {
 
 /// How long an overload counts after its queue is gone. The requests of clients that have left may still be in the sockets.
 const AFTERMATH: Duration = Duration::from_secs(1);
+const CONTENTION_LASTS: Duration = Duration::from_secs(10);
 const BURST_MAX: Duration = Duration::from_secs(2);
 const HALVED_AFTER: u64 = 1024;
 /// One request in this many may be sent again.
@@ -84,8 +97,8 @@ mod tests {
     #[test]
     fn the_busiest_bucket_is_that_of_the_recent_requests() {
         let mut overload = Overload::default();
-        (0..100_000).for_each(|_| overload.count_queued("yesterday"));
-        (0..3000).for_each(|_| overload.count_queued("today"));
+        (0..100_000).for_each(|_| overload.count_queued("yesterday", Mono(0)));
+        (0..3000).for_each(|_| overload.count_queued("today", Mono(0)));
         assert_eq!(overload.busiest_bucket().as_deref(), Some("today"));
     }
 }

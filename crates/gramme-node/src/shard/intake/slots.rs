@@ -45,6 +45,8 @@ pub(super) struct Slot {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Conditions {
     pub(super) has_queue: bool,
+    /// Whether several buckets share the shard. Requests that have started are not served fairly, so fewer may then run.
+    pub(super) is_contended: bool,
     pub(super) has_read_backlog: bool,
     /// A slow sync delays a thousand writes no more than one, so it is no sign of load.
     pub(super) sync_latency: Duration,
@@ -117,7 +119,13 @@ impl Slots {
         let target = self.target_latency(conditions);
         let fitting = (throughput * target.as_micros() / 1_000_000) as usize;
         let is_too_slow = conditions.client_timeout.is_some_and(|timeout| self.latency > timeout / 3);
-        let floor = if conditions.has_read_backlog || is_too_slow { LIMIT_MIN } else { FLOOR };
+        let floor = if conditions.has_read_backlog || is_too_slow {
+            LIMIT_MIN
+        } else if conditions.is_contended {
+            CONTENDED_FLOOR
+        } else {
+            FLOOR
+        };
         self.limit = Some(if self.latency <= target {
             let wanted = if conditions.has_queue { fitting } else { LIMIT_AT_REST };
             wanted.clamp(limit, 2 * limit).min(LIMIT_MAX)
@@ -134,7 +142,8 @@ impl Slots {
     }
 
     fn target_latency(&self, conditions: Conditions) -> Duration {
-        let target = self.base_latency.max(2 * self.base_sync) * 5 / 4 + QUEUEING;
+        let queueing = if conditions.is_contended { CONTENDED_QUEUEING } else { QUEUEING };
+        let target = self.base_latency.max(2 * self.base_sync) * 5 / 4 + queueing;
         conditions.client_timeout.map_or(target, |timeout| target.min(QUEUEING.max(timeout / 4)))
     }
 }
@@ -148,6 +157,9 @@ const FLOOR: usize = 96;
 const LIMIT_MIN: usize = 4;
 /// How long requests in progress may wait for each other. With more, peers look slow.
 const QUEUEING: Duration = Duration::from_millis(50);
+/// The same two while buckets share the shard.
+const CONTENDED_FLOOR: usize = 32;
+const CONTENDED_QUEUEING: Duration = Duration::from_millis(5);
 const WINDOW_MIN: Duration = Duration::from_millis(25);
 const WINDOW_REQUESTS_MIN: u32 = 4;
 /// A request keeps its slot for one to two periods.
