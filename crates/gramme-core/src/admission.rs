@@ -28,6 +28,8 @@ pub struct Measurements {
     pub background_bytes_per_s: u64,
     /// The same in the newest part of the window.
     pub newest_background_bytes_per_s: u64,
+    /// How many writes the shard has missed, and has yet to fetch.
+    pub backlog: u64,
 }
 
 /// What a step did to the budget.
@@ -83,6 +85,17 @@ impl BudgetController {
 
     /// Adjusts the budget to new measurements.
     pub fn step(&mut self, measured: &Measurements) -> Adjustment {
+        let adjustment = self.follow_latency(measured);
+        // Until the shard has caught up, its keys have a copy too few. That matters more than latency, but not more than an overload.
+        if measured.queues_percent < CROWDED_PERCENT {
+            self.budget = self
+                .budget
+                .max(measured.backlog.saturating_mul(BYTES_PER_MISSED_WRITE).min(CATCH_UP_BYTES_MAX));
+        }
+        adjustment
+    }
+
+    fn follow_latency(&mut self, measured: &Measurements) -> Adjustment {
         // At the minimum budget, background work hardly disturbs clients. If requests are slow even then, the cause is elsewhere. The
         // baseline then rises, so that background work is not stuck at the minimum.
         let is_quiet = measured.background_bytes_per_s <= BACKGROUND_BYTES_MIN;
@@ -135,6 +148,10 @@ const LIMIT_US_UNKNOWN: u64 = 50_000;
 /// The lowest latency limit, however fast the node usually is. Clients do not notice shorter delays.
 const LIMIT_US_MIN: u64 = 5_000;
 const STEP_BYTES: u64 = 2 << 20;
+/// The least budget for each write of a backlog, which fetches the last ones within seconds.
+const BYTES_PER_MISSED_WRITE: u64 = 512;
+/// The most to which a backlog raises the budget: about a quarter of a shard's time.
+const CATCH_UP_BYTES_MAX: u64 = 24 << 20;
 const CROWDED_PERCENT: u64 = 25;
 const BASELINE_SMOOTHING: u64 = 8;
 
@@ -241,5 +258,17 @@ mod tests {
         assert_eq!(controller.budget(), BACKGROUND_BYTES_START);
         assert_eq!(controller.step(&unused), Adjustment::Unused);
         assert_eq!(controller.budget(), BACKGROUND_BYTES_START);
+    }
+
+    /// A node once needed nine minutes for 700,000 writes, since its clients kept the budget at the minimum.
+    #[test]
+    fn a_backlog_keeps_the_budget_up_unless_the_shard_is_overloaded() {
+        let budget = |backlog, queues_percent| {
+            let mut controller = BudgetController::default();
+            (0..10).for_each(|_| _ = controller.step(&Measurements { backlog, queues_percent, ..slow() }));
+            controller.budget()
+        };
+        assert_eq!([budget(1_000_000, 0), budget(10_000, 0)], [CATCH_UP_BYTES_MAX, 5_120_000]);
+        assert_eq!([budget(100, 0), budget(1_000_000, CROWDED_PERCENT)], [BACKGROUND_BYTES_MIN; 2]);
     }
 }

@@ -114,14 +114,27 @@ impl Tree {
 
     /// Replaces a key's item `before` by `after`, since the key's record has changed.
     pub fn change(&mut self, key: &[u8], before: Item, after: Item) {
-        if before == after {
-            return;
+        if before != after {
+            self.change_leaf(
+                leaf_of(key, DEPTH_MAX) as u16,
+                before ^ after,
+                i64::from(before == 0) - i64::from(after == 0),
+            );
         }
+    }
+
+    /// XORs `difference` into a leaf, which is numbered as in a tree of [`DEPTH_MAX`], and adds to the number of keys.
+    pub fn change_leaf(&mut self, leaf: u16, difference: Item, keys: i64) {
         if self.leaves.is_empty() {
             self.leaves = vec![0; leaves_at(self.depth)];
         }
-        self.leaves[leaf_of(key, self.depth) as usize] ^= before ^ after;
-        self.keys = self.keys.saturating_add_signed(i64::from(before == 0) - i64::from(after == 0));
+        self.leaves[usize::from(leaf) >> (4 * (DEPTH_MAX - self.depth))] ^= difference;
+        self.keys = self.keys.saturating_add_signed(keys);
+    }
+
+    /// Returns the memory that the leaves take.
+    pub fn bytes(&self) -> usize {
+        size_of_val(&self.leaves[..])
     }
 
     /// Returns a tree of the same keys that is no deeper than `depth`.

@@ -128,6 +128,11 @@ impl Admission {
         self.state.borrow().foreground.newest_rate()
     }
 
+    /// Records how many missed writes the shard has yet to fetch.
+    pub(crate) fn set_backlog(&self, writes: u64) {
+        self.state.borrow_mut().last.backlog = writes;
+    }
+
     /// Records how long a batch took to become durable.
     pub(crate) fn record_sync(&self, latency: Duration) {
         self.state.borrow_mut().syncs.record(latency);
@@ -222,6 +227,7 @@ impl State {
             sync_window_us: self.syncs.p99_us(),
             sync_newest_us: self.syncs.newest_p99_us(),
             queues_percent,
+            backlog: self.last.backlog,
             background_bytes_per_s: self.drawn.iter().sum::<u64>() / seconds.max(1),
             newest_background_bytes_per_s: self.drawn.front().map_or(0, |bytes| bytes / PART.as_secs()),
         };

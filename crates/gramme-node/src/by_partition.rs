@@ -37,13 +37,6 @@ impl<T> ByPartition<T> {
             .filter_map(|(value, number)| Some((PartitionId(number), value.as_ref()?)))
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (PartitionId, &mut T)> {
-        self.0
-            .iter_mut()
-            .zip(0..=u16::MAX)
-            .filter_map(|(value, number)| Some((PartitionId(number), value.as_mut()?)))
-    }
-
     pub(crate) fn values(&self) -> impl Iterator<Item = &T> {
         self.0.iter().flatten()
     }

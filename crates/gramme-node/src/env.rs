@@ -320,6 +320,9 @@ impl Env {
 
     pub(crate) fn raise_level(&self, level: u32) {
         self.level.set(self.level().max(level));
+        if gramme_core::gossip::level::Feature::Compression.is_allowed_at(level) {
+            self.engine().upgrade(crate::outline);
+        }
     }
 }
 

@@ -106,6 +106,7 @@ impl Node {
         healer.spawn("name what is damaged", repair_row::locate::run_loop);
         if self.options.exchange {
             healer.spawn("exchange", exchange::run_loop);
+            healer.spawn("missed keys", exchange::missed::run_loop);
         }
         healer.spawn("reclaim", reclaim::run_loop);
         healer.spawn("merge siblings", merge_siblings::run_loop);

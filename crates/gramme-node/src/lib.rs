@@ -62,6 +62,6 @@ pub use probe::{Operation, Probe};
 pub use quotas::{QuotaStatus, Total, Totals};
 pub use request::{Call, Request, Response};
 pub use shard::{LIMIT_AT_REST, Options, Upkeep};
-pub use store::rows;
+pub use store::{outline, rows};
 pub use timeouts::Timeouts;
 pub use transact::{Delivery, Popped};

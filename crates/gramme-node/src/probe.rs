@@ -150,6 +150,8 @@ pub enum Probe {
     },
     /// This shard has served a pull session from its index of recent writes, without scanning the partition.
     PullServedByKeys,
+    /// Those keys came from the list of what an absent node has missed.
+    MissedKeysRead,
     /// This shard has served a pull session by reading the whole partition.
     PullServedByScan,
     /// This shard has served a full pull session without its values, because the receiver had the same Merkle root.

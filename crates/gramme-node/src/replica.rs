@@ -18,7 +18,7 @@
 //! due            the reclaim queue (`timers`: the values that expire soon)
 //! evictable      keeps the LRU index of the keys of caches up to date (`lru`: that index)
 //! ended          the final write sets of dead incarnations
-//! trees          the Merkle trees and bucket sizes of a shard's partitions (`tree_state`: one of them)
+//! trees          the Merkle trees and bucket sizes of a shard's partitions (`tree_state`: one of them; `tree_journal`)
 //! hints          the hint stores of a shard (`hint_store`: one of them)
 //! load           opens a home's replica at startup
 //! ```
@@ -58,6 +58,7 @@ mod seen;
 mod sent;
 mod snapshots;
 mod timers;
+mod tree_journal;
 mod tree_state;
 mod trees;
 
@@ -75,7 +76,7 @@ pub(crate) use reclaim::EntryOutcome;
 pub(crate) use rehearse::rehearses_from;
 pub(crate) use sent::Sent;
 pub(crate) use snapshots::SnapshotGuard;
-pub(crate) use tree_state::{AuditState, Footprint, TreeState};
+pub(crate) use tree_state::{AuditState, CheckpointDue, Footprint, TreeState};
 pub(crate) use trees::Trees;
 
 use crate::data_state::{DataState, HomeCopy, Verification};
@@ -85,7 +86,7 @@ use crate::probe::Probe;
 use crate::replica::hint_store::HintUsage;
 use crate::store::large::changed_elements;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT, KIND_HINT_STORE};
-use crate::store::{BatchId, Store, StoredRecord, disk};
+use crate::store::{BatchId, Detail, Store, StoredRecord, disk, open_outline};
 use bytes::Bytes;
 use due::ReclaimQueue;
 use gramme_core::codec::decode_record;
@@ -337,10 +338,11 @@ impl Replica {
             let key = Key::from_joined(rows::rest(row)).expect("a row is made of its key");
             moved = self.moved_entry(&key, || [before.record(), after].map(|record| self.due.due_s(record)));
             self.index_change(&key, before.record(), after, encoded);
-            let old = Footprint::from_record(&key, before.record(), &before.encoded);
+            let mut old = Footprint::from_record(&key, before.record(), &before.encoded);
+            old.size.bytes += u64::from(before.omitted_bytes);
             others.extend(trees.changed(
-                self.partition,
-                &key,
+                &self.store,
+                (self.partition, &key),
                 old,
                 Footprint::from_record(&key, after, encoded),
             ));
@@ -379,17 +381,22 @@ impl Replica {
 
     /// Reads a page of records in key order. Waits until its rows are durable, so that no reader sees a state that a crash could undo.
     /// Skips unreadable rows, and then clears [`RecordPage::is_intact`].
-    pub(crate) async fn scan(&self, mut scan: Scan) -> Result<RecordPage, EngineError> {
+    pub(crate) async fn scan(&self, scan: Scan) -> Result<RecordPage, EngineError> {
+        self.scan_for(Detail::Values, scan).await
+    }
+
+    /// Like [`Replica::scan`]. In a scan for outlines, records may lack their values.
+    pub(crate) async fn scan_for(&self, detail: Detail, mut scan: Scan) -> Result<RecordPage, EngineError> {
         let mut result = RecordPage { rows: Vec::new(), more: true, is_intact: true };
         // Continues with the next page if this one has nothing to return: the caller needs a last key to continue from.
         while result.rows.is_empty() && result.more {
-            let page = self.store.scan(scan.clone()).await?;
+            let page = self.store.scan_for(detail, scan.clone()).await?;
             result.more = page.more;
             result.is_intact &= !page.damaged;
             scan.after = page.rows.last().map(|(row, _)| row.clone());
             for (row, value) in page.rows {
                 let durable = self.store.once_durable(&row).await?;
-                let bytes = durable.map_or(value, |stored| stored.encoded.clone());
+                let bytes = durable.map_or_else(|| open_outline(value).0, |stored| stored.encoded.clone());
                 // Empty bytes: the record was removed, though the engine still lists it.
                 if bytes.is_empty() {
                     continue;

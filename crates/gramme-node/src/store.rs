@@ -24,8 +24,10 @@ mod conflicts;
 mod damage;
 mod disk_pulse;
 mod due_entries;
+mod journal;
 pub(crate) mod large;
 pub(crate) mod loss;
+mod outline;
 mod pages;
 mod recent;
 pub mod rows;
@@ -38,6 +40,8 @@ pub(crate) use conflicts::Conflicts;
 use disk_pulse::DiskPulse;
 pub(crate) use due_entries::DueEntry;
 use large::{BulkRows, Large};
+pub use outline::outline;
+pub(crate) use outline::{Detail, open_outline};
 pub(crate) use pages::{Pages, page_cost};
 pub(crate) use recent::Recent;
 pub(crate) use stored_record::{RowLock, StoredRecord, element_bytes, is_hint};
@@ -109,6 +113,7 @@ struct State {
     sealed: VecDeque<Batch>,
     /// The element rows that belong to some sealed batches.
     bulk: BTreeMap<BatchId, BulkRows>,
+    journal: journal::Journal,
     unsynced_bytes: usize,
     overlay: ByRow<Unsynced>,
     /// The latest batch that a caller waits for.
@@ -209,6 +214,7 @@ impl Store {
     /// Whether more reads wait for the engine than it serves at once.
     pub(crate) fn has_read_backlog(&self) -> bool {
         Rc::strong_count(&self.reading) - 1 > READS_AT_ONCE
+            && self.env.engine().has_read_backlog() != Some(false)
     }
 
     pub(crate) fn is_stalled(&self) -> bool {
@@ -313,6 +319,7 @@ impl Store {
         stored: Rc<StoredRecord>,
         others: impl IntoIterator<Item = (Bytes, Option<Bytes>)>,
     ) -> Result<BatchId, EngineError> {
+        self.state.borrow_mut().journal.attach_entries();
         let batch = self.change_raw(others.into_iter().chain([(row.clone(), value)]))?;
         self.watched.borrow_mut().changed(&row);
         let mut state = self.state.borrow_mut();

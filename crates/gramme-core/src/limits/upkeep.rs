@@ -90,6 +90,8 @@ pub const PULLS_RUNNING_MAX: usize = 4;
 /// Entries in a shard's index of recent writes, from dot to key. If a pulling peer lacks only writes in this index, the shard reads just
 /// those keys instead of scanning the whole partition.
 pub const RECENT_DOTS_MAX: usize = 32 << 10;
+/// The most writes of one partition whose keys a home lists for an absent node.
+pub const MISSED_WRITES_MAX: usize = 64 << 10;
 /// If a pulling peer lacks more writes than this, the shard scans the whole partition, even if its index of recent writes has all their
 /// keys.
 pub const PULL_KEYS_MAX: usize = 4096;
@@ -120,6 +122,8 @@ pub const TREE_PAGE_BYTES: usize = 1 << 20;
 pub const TREE_SHARD_BYTES_MAX: usize = 64 << 20;
 /// The interval at which a shard checkpoints the Merkle trees of partitions that have not changed since the previous pass.
 pub const TREE_CHECKPOINT_MS: u64 = 60 * 1000;
+/// A shard checkpoints its busy trees once their journal is as large as they are, and has at least this size.
+pub const TREE_JOURNAL_BYTES_MIN: u64 = 2 << 20;
 /// The time in which a node rereads all its home partitions once, unless settings say otherwise: a week.
 pub const SCRUB_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 /// The minimum delay between a value's expiry and its removal. If a home must replace the value with a tombstone instead, it usually does

@@ -9,6 +9,7 @@
 //! pages     how the receiver merges a page
 //! purge     what the receiver does besides, if the sender has removed tombstones of caches that it has not seen
 //! send      the sender's side of a pull session
+//! missed    lists the keys that an absent node misses, so that the sender need not scan for them
 //! refill    after data loss, a home pulls everything from every other home until its replica is complete again
 //! ```
 //!
@@ -18,6 +19,7 @@
 //! Seen clocks cannot reveal a record that a disk has silently lost. Merkle trees find those ([`crate::heal::trees`]).
 
 mod compare;
+pub(crate) mod missed;
 mod pages;
 mod purge;
 mod receive;
@@ -66,6 +68,7 @@ pub(crate) async fn run_loop(node: Healer) {
         refill::continue_all(&node);
         refill::end_without_others(&node);
         save_reports(&node);
+        node.admission().set_backlog(backlog(&node));
         Step::DONE
     };
     Task::new("exchange").every(&node, EXCHANGE_MS, step).await;
@@ -114,6 +117,18 @@ pub(crate) fn behind(node: &Healer) -> Vec<Lag> {
         (unseen > 0).then(|| Lag { partition, peer, unseen, known_for: now.since(behind.since), is_backlog })
     };
     behind.iter().filter_map(lag).collect()
+}
+
+/// Counts the writes that complete replicas have missed, and are catching up on.
+fn backlog(node: &Healer) -> u64 {
+    let (lags, now) = (behind(node), node.env.now());
+    // A catch-up with another region keeps its own pace.
+    let partitions = lags
+        .chunk_by(|one, next| one.partition == next.partition)
+        .filter(|_| !node.regions.pulls.is_catching_up(now));
+    let most =
+        partitions.filter_map(|lags| lags.iter().filter(|lag| lag.is_backlog).map(|lag| lag.unseen).max());
+    most.fold(0, u64::saturating_add)
 }
 
 /// Counts the writes that this shard is [`behind`] by. One that several peers have counts once.

@@ -55,6 +55,7 @@ impl Probe {
             Probe::PullEnded { whole: true } => "pull_whole",
             Probe::PullEnded { whole: false } => "pull_broken",
             Probe::PullServedByKeys => "pull_served_by_keys",
+            Probe::MissedKeysRead => "missed_keys_read",
             Probe::PullServedByRoot => "pull_served_by_root",
             Probe::PullServedByScan => "pull_served_by_scan",
             Probe::Mistrusted => "mistrusted",

@@ -5,7 +5,7 @@
 
 use crate::probe::Probe;
 use crate::replica::Replica;
-use crate::store::{StoredRecord, disk, rows};
+use crate::store::{Detail, StoredRecord, disk, open_outline, rows};
 use bytes::Bytes;
 use gramme_core::cache::{self, CacheFrontier, Outline, Stale};
 use gramme_core::codec::decode_record;
@@ -46,22 +46,29 @@ impl Replica {
         self.store.wait_all().await.map_err(disk)?;
         let scan =
             Scan { prefix, after: after.map(|key| self.row(key)), rows_max, bytes_max: LIST_PAGE_BYTES_MAX };
-        let page = self.store.scan(scan).await.map_err(disk)?;
+        let page = self.store.scan_for(Detail::Outlines, scan).await.map_err(disk)?;
         if page.damaged {
             return Err(Reason::Damaged);
         }
         let mut last = page.rows.last().filter(|_| page.more).map(|(row, _)| row.clone());
         let (changed, mut current, mut to_reread) = (changed.finish(), Vec::new(), Vec::new());
-        for (row, encoded) in page.rows {
+        for (row, value) in page.rows {
+            let (encoded, omitted_bytes) = open_outline(value);
             let record =
                 decode_record(&encoded).map_err(|error| disk(self.store.damaged(&row, error.to_string())))?;
             if !record.siblings().iter().any(|sibling| below.covers(sibling.dot)) {
                 continue;
             }
-            match changed.contains(&row) || self.store.is_locked(&row) || record.summaries().next().is_some()
+            // An outline suffices only to remove a record as a whole.
+            let needs_values =
+                omitted_bytes > 0 && (flush.is_converted || !below.covers_clock(&record.clock));
+            match changed.contains(&row)
+                || self.store.is_locked(&row)
+                || record.summaries().next().is_some()
+                || needs_values
             {
                 true => to_reread.push(row),
-                false => current.push((row, StoredRecord::decoded(record, encoded, Vec::new()))),
+                false => current.push((row, StoredRecord::outlined(record, encoded, omitted_bytes))),
             }
         }
         let mut keys = self.remove_flushed(flush, current.iter().map(|(row, stored)| (row, stored)))?;

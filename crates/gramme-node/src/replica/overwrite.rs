@@ -167,7 +167,12 @@ impl Replica {
         self.index_overwrite(key, old, new);
         let checkpoint = self.trees.get().and_then(|trees| {
             let footprint = |record: &RecordPeek<'_>| Footprint::from_peek(key, record);
-            trees.changed(self.partition, key, old.map(footprint).unwrap_or_default(), footprint(new))
+            trees.changed(
+                &self.store,
+                (self.partition, key),
+                old.map(footprint).unwrap_or_default(),
+                footprint(new),
+            )
         });
         let others = seen.into_iter().chain(due).chain(checkpoint).map(|(row, value)| (row, Some(value)));
         let due_s = |record: &RecordPeek<'_>| self.due.due_s_of_peek(record);

@@ -23,8 +23,14 @@ pub(crate) struct TreeState {
     scan: Option<Scanning>,
     /// Whether the stored checkpoint equals `tree` and `sizes`.
     checkpointed: bool,
-    /// Whether a checkpoint is stored, equal or not. The next change must clear it.
-    has_checkpoint: bool,
+    /// Whether a checkpoint is stored, equal or not. A change must clear it, or be added to the journal.
+    pub(super) has_checkpoint: bool,
+    /// Whether the row that links the checkpoint to a journal may be stored.
+    pub(super) has_link: bool,
+    /// The first row of the journal that the checkpoint needs, if it needs any.
+    pub(super) journaled_from: Option<u64>,
+    /// Whether a scan has replaced the tree or the sizes since the checkpoint.
+    is_rebuilt: bool,
     dirty: bool,
     /// Whether the tree is older than this process or the last refill, so that it may count rows that the disk has lost.
     may_count_lost_rows: bool,
@@ -49,11 +55,21 @@ pub(crate) struct AuditState {
     pub(crate) differs_since: Option<Mono>,
 }
 
+/// Which of the trees that differ from their checkpoint get a new one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CheckpointDue {
+    /// Those that have none, or one that may be wrong.
+    Missing,
+    /// Those that have not changed since this was last asked.
+    Idle,
+    All,
+}
+
 /// What one record adds to its partition's tree and to its bucket's size. The default is that of no record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Footprint {
-    item: Item,
-    size: Size,
+    pub(super) item: Item,
+    pub(super) size: Size,
 }
 
 impl Footprint {
@@ -99,6 +115,17 @@ impl TreeState {
         }
     }
 
+    /// Starts from a checkpoint to which the journal has been applied from this row on.
+    pub(super) fn from_journal(sizes: Option<BucketSizes>, tree: Tree, first_row: u64) -> TreeState {
+        let state = TreeState::from_checkpoint(sizes, tree);
+        TreeState { checkpointed: false, has_link: true, journaled_from: Some(first_row), ..state }
+    }
+
+    /// Starts without a tree, beside a checkpoint whose journal is lost.
+    pub(super) fn with_broken_link() -> TreeState {
+        TreeState { has_checkpoint: true, has_link: true, ..TreeState::default() }
+    }
+
     /// The sizes of the partition's buckets, if they have been counted.
     pub(crate) fn sizes(&self) -> Option<&BucketSizes> {
         self.sizes.as_ref()
@@ -120,8 +147,8 @@ impl TreeState {
             self.keys_scanned() > 0 || self.tree.as_ref().is_some_and(|tree| tree.keys() > 0);
     }
 
-    /// Updates the trees and sizes for a key that has changed. Returns whether a stored checkpoint must be cleared.
-    pub(crate) fn changed(&mut self, key: &Key, before: Footprint, after: Footprint) -> bool {
+    /// Updates the trees and sizes for a key that has changed.
+    pub(crate) fn changed(&mut self, key: &Key, before: Footprint, after: Footprint) {
         if let Some(tree) = &mut self.tree {
             tree.change(key.as_bytes(), before.item, after.item);
             self.dirty = true;
@@ -137,13 +164,12 @@ impl TreeState {
             }
         }
         self.checkpointed = false;
-        std::mem::take(&mut self.has_checkpoint)
     }
 
     /// Drops a tree that may be wrong. The next scan builds it again.
     pub(crate) fn forget(&mut self) {
         (self.tree, self.sizes, self.scan) = (None, None, None);
-        (self.checkpointed, self.has_checkpoint) = (false, false);
+        (self.checkpointed, self.has_checkpoint, self.journaled_from) = (false, false, None);
     }
 
     /// Drops sizes that may be wrong, and requests a scan that counts them again.
@@ -151,12 +177,18 @@ impl TreeState {
         (self.sizes, self.scan, self.scan_wanted) = (None, None, true);
     }
 
-    /// Returns the tree and the sizes if they should be checkpointed: they differ from the stored checkpoint, and have not changed since
-    /// the last call. `even_busy` waives the second condition.
-    pub(crate) fn take_checkpoint(&mut self, even_busy: bool) -> Option<(&Tree, Option<&BucketSizes>)> {
-        let is_busy = std::mem::take(&mut self.dirty) && !even_busy;
-        let tree = self.tree.as_ref().filter(|_| !self.checkpointed && !is_busy)?;
-        (self.checkpointed, self.has_checkpoint) = (true, true);
+    /// Returns the tree and the sizes if they should be checkpointed, and then counts them as stored.
+    pub(crate) fn take_checkpoint(&mut self, due: CheckpointDue) -> Option<(&Tree, Option<&BucketSizes>)> {
+        let is_due = match due {
+            CheckpointDue::Missing => {
+                !self.has_checkpoint || self.is_rebuilt || self.has_link && self.journaled_from.is_none()
+            }
+            CheckpointDue::Idle => !std::mem::take(&mut self.dirty),
+            CheckpointDue::All => true,
+        };
+        let tree = self.tree.as_ref().filter(|_| !self.checkpointed && is_due)?;
+        (self.checkpointed, self.has_checkpoint, self.is_rebuilt, self.journaled_from) =
+            (true, true, false, None);
         Some((tree, self.sizes.as_ref()))
     }
 
@@ -208,13 +240,12 @@ impl TreeState {
             old.folded(depth) != built.folded(depth)
         });
         if differed || self.tree.as_ref().is_none_or(|old| old.depth() != built.depth()) {
-            self.checkpointed = false;
-            self.tree = Some(built);
+            (self.tree, self.checkpointed, self.is_rebuilt) = (Some(built), false, true);
         }
         let mut sizes_differed = false;
         if is_intact && self.sizes.as_ref() != Some(&scan.sizes) {
             sizes_differed = self.sizes.as_ref().is_some_and(|old| !old.has_overflowed());
-            (self.sizes, self.checkpointed) = (Some(scan.sizes), false);
+            (self.sizes, self.checkpointed, self.is_rebuilt) = (Some(scan.sizes), false, true);
         }
         self.mismatches += u64::from(differed || sizes_differed);
         differed
@@ -235,14 +266,15 @@ impl TreeState {
 mod tests {
     use super::*;
 
-    /// Otherwise a crash would bring back a tree that lacks the write.
+    /// Otherwise a crash would bring back a tree that lacks the next write.
     #[test]
-    fn a_write_clears_the_checkpoint_of_a_tree_that_a_scan_has_replaced() {
+    fn the_checkpoint_of_a_tree_that_a_scan_has_replaced_is_not_forgotten() {
         let mut state = TreeState::from_checkpoint(Some(BucketSizes::default()), Tree::new(3));
         state.begin_scan();
         state.add_page(&[], None);
         state.end_scan(2, Mono(0), true);
         let written = Footprint { item: 7, size: Size { keys: 1, deleted_last: 0, bytes: 2 } };
-        assert!(state.changed(&Key::new("b", b"k").expect("a valid key"), Footprint::default(), written));
+        state.changed(&Key::new("b", b"k").expect("a valid key"), Footprint::default(), written);
+        assert!(state.has_checkpoint && state.take_checkpoint(CheckpointDue::All).is_some());
     }
 }

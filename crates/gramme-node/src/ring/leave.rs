@@ -119,9 +119,16 @@ async fn wipe(node: &Membership, partition: PartitionId, replica: &Replica) -> R
     let row = |kind| rows::row(partition.0, kind, &[]);
     let seen: Vec<Bytes> =
         replica.seen().rows().map(|(incarnation, _)| replica.seen_row_key(incarnation)).collect();
-    let claims =
-        [KIND_MEMBERS, KIND_HINT_HOLDERS, KIND_FRONTIER, KIND_CACHE_FRONTIERS, KIND_TREE, KIND_SIZES]
-            .map(row);
+    let claims = [
+        KIND_MEMBERS,
+        KIND_HINT_HOLDERS,
+        KIND_FRONTIER,
+        KIND_CACHE_FRONTIERS,
+        KIND_TREE,
+        rows::KIND_TREE_LINK,
+        KIND_SIZES,
+    ]
+    .map(row);
     store.change_raw(claims.into_iter().chain(seen).map(|row| (row, None)))?;
     store.wait_all().await?;
     for kind in [KIND_SEEN, KIND_DUE, KIND_DATA, KIND_ELEMENT] {

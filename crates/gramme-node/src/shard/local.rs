@@ -6,7 +6,7 @@ use crate::replica::{Merged, Replica};
 use crate::shard::{Shard, fetch, now_or_later};
 use crate::store::large::has_summary;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
-use crate::store::{BatchId, LimitCheck, StoredRecord, disk};
+use crate::store::{BatchId, Detail, LimitCheck, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::codec::{Mark, Writer, decode_record, encode_record, mark_of};
 use gramme_core::collection::Changes;
@@ -319,7 +319,12 @@ pub(crate) async fn rows_here(
     let seen = matches!(request, PeerRequest::Copy { .. }).then(|| replica.seen_digest());
     let rows_max = (keys_max as usize).clamp(1, LIST_PAGE_KEYS_MAX);
     let scan = Scan { prefix, after, rows_max, bytes_max: LIST_PAGE_BYTES_MAX };
-    let read_once = async || replica.scan(scan.clone()).await.map_err(|cause| replica.refusal(cause));
+    let read_once = async || {
+        replica
+            .scan_for(Detail::values_if(values), scan.clone())
+            .await
+            .map_err(|cause| replica.refusal(cause))
+    };
     let current = || match request {
         PeerRequest::List { bucket, .. } => (node.vouched_frontier_in(&replica, bucket), Default::default()),
         _ => (node.vouched_frontier(&replica), replica.cache_frontiers().clone()),

@@ -52,7 +52,8 @@ impl Shard {
             reclaim_delay_ms: options.timeouts.reclaim_delay().as_millis() as u64,
         };
         let hints = HintStores::new(shared.clone(), options.hint_bytes_max);
-        let trees = Rc::new(Trees::default());
+        store.recent().dots_max = options.upkeep.recent_dots_max;
+        let trees = Rc::new(Trees::load(&env, &store, (options.shard, options.shards)).await?);
         for partition in options.own_partitions() {
             hints.load(partition).await?;
             let (is_home, is_here) = (live.is_home(partition, options.id), has_rows(&env, partition).await?);
@@ -78,6 +79,7 @@ impl Shard {
             }
             homes.insert(partition, Rc::new(home));
         }
+        trees.end_loading();
         let buckets = load_buckets(&env).await?;
         let StoredRing { known, chain, .. } = stored_ring;
         let loss = if options.shard == 0 { loss::unhandled(&env, NODE_ROWS).await? } else { None };

@@ -3,7 +3,9 @@
 use crate::data_state::DataState;
 use crate::timeouts::Timeouts;
 use gramme_core::gossip::NodeFact;
-use gramme_core::limits::{AUDIT_MS, EXPIRY_AFTER_MS, EXPIRY_EARLY_MS, REGION_AUDIT_MS, SCRUB_MS};
+use gramme_core::limits::{
+    AUDIT_MS, EXPIRY_AFTER_MS, EXPIRY_EARLY_MS, RECENT_DOTS_MAX, REGION_AUDIT_MS, SCRUB_MS,
+};
 use gramme_core::paxos::Decree;
 use gramme_core::strict::StrictBuckets;
 use gramme_core::{Layout, NodeId, PartitionId, StoreId};
@@ -69,6 +71,10 @@ pub struct Upkeep {
     pub region_bytes_per_s: u64,
     /// A further limit on the records in a page of a pull or a flush. With it, the simulator's small partitions have many pages.
     pub page_records_max: usize,
+    /// See [`RECENT_DOTS_MAX`].
+    pub recent_dots_max: usize,
+    /// If set, the journal of Merkle trees is truncated at this size, however large the trees are.
+    pub tree_journal_bytes_max: Option<u64>,
     /// How many bytes of its log a strict bucket keeps. A replica that lags by more needs a copy of all rows.
     pub strict_log_bytes: u64,
     /// The leader of a strict bucket ends a session that has been idle for this long. A door replaces its own much sooner.
@@ -87,6 +93,8 @@ impl Default for Upkeep {
             region_audit_ms: REGION_AUDIT_MS,
             region_bytes_per_s: 0,
             page_records_max: usize::MAX,
+            recent_dots_max: RECENT_DOTS_MAX,
+            tree_journal_bytes_max: None,
             strict_log_bytes: 64 << 20,
             strict_session_ms: 600_000,
             strict_rebalance_ms: 15_000,

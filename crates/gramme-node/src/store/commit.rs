@@ -164,12 +164,16 @@ impl State {
         self.filling += 1;
         self.pending_bytes = 0;
         let pending = std::mem::take(&mut self.pending);
-        let mut batch = Batch { changes: Vec::with_capacity(pending.len()) };
+        let mut batch = Batch { changes: Vec::with_capacity(pending.len() + 1) };
         for (row, value) in pending {
             match value {
                 Some(value) => batch.set(row, value),
                 None => batch.remove(row),
             }
+        }
+        if let Some((row, entries)) = self.journal.take_row() {
+            self.unsynced_bytes += row.len() + entries.len();
+            batch.set(row, entries);
         }
         batch
     }

@@ -1,6 +1,6 @@
 //! Tracks damage in the store: unreadable rows that wait to be repaired, and partitions with damaged pages, whose missing keys are unknown.
 
-use super::Store;
+use super::{Detail, Store};
 use crate::probe::Probe;
 use bytes::Bytes;
 use gramme_core::PartitionId;
@@ -26,8 +26,16 @@ impl Store {
     /// Reads a page of rows from the engine. Some of them may not be durable yet. If a page of home data is damaged,
     /// the store remembers the partition, and the rows if the engine names them.
     pub(crate) async fn scan(&self, scan: Scan) -> Result<Page, EngineError> {
+        self.scan_for(Detail::Values, scan).await
+    }
+
+    /// Like [`Store::scan`]. The values of a scan for outlines must go through [`super::open_outline`].
+    pub(crate) async fn scan_for(&self, detail: Detail, scan: Scan) -> Result<Page, EngineError> {
         let home_data = crate::store::rows::partition_of_home_data(&scan.prefix);
-        let page = self.env.engine().scan(scan).await;
+        let page = match detail {
+            Detail::Values => self.env.engine().scan(scan).await,
+            Detail::Outlines => self.env.engine().scan_outlines(scan).await,
+        };
         let is_damaged = match &page {
             Ok(page) => page.damaged,
             Err(cause) => matches!(cause, EngineError::Corrupt(_)),

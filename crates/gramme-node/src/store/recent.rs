@@ -4,7 +4,7 @@
 //! Every write appends to the log, and few sessions read it. So it has no index: a session searches it from the newest entry backward.
 //!
 //! Invariant: every dot in the log maps to its own row. The oldest dots are evicted, and if the receiver lacks one of those, the sender
-//! scans the whole partition.
+//! reads its list of missed keys, or else scans the whole partition.
 
 use bytes::Bytes;
 use gramme_core::limits::RECENT_DOTS_MAX;
@@ -20,6 +20,7 @@ pub(crate) struct Recent {
     /// The total length of the rows that are too long to be stored inline, and its limit.
     long_bytes: usize,
     long_bytes_max: usize,
+    pub(crate) dots_max: usize,
     /// How many entries have been evicted.
     evicted: u64,
     /// The task that waits for the next entry.
@@ -29,14 +30,22 @@ pub(crate) struct Recent {
 impl Recent {
     pub(crate) fn new(long_bytes_max: usize) -> Recent {
         let (dots, rows) = Default::default();
-        Recent { dots, rows, long_bytes: 0, long_bytes_max, evicted: 0, reader: None }
+        Recent {
+            dots,
+            rows,
+            long_bytes: 0,
+            long_bytes_max,
+            dots_max: RECENT_DOTS_MAX,
+            evicted: 0,
+            reader: None,
+        }
     }
 
     /// Records the row of a dot that this node has assigned or merged.
     pub(crate) fn note(&mut self, dot: Dot, row: &[u8]) {
         let long_bytes = |row: &[u8]| if row.len() >= size_of::<SmallBytes>() { row.len() } else { 0 };
         self.long_bytes += long_bytes(row);
-        while (self.dots.len() == RECENT_DOTS_MAX || self.long_bytes > self.long_bytes_max)
+        while (self.dots.len() >= self.dots_max || self.long_bytes > self.long_bytes_max)
             && let Some(oldest) = self.rows.pop_front()
         {
             self.dots.pop_front();
@@ -62,6 +71,16 @@ impl Recent {
     /// The position of the next entry. Positions only grow.
     pub(crate) fn end(&self) -> u64 {
         self.evicted + self.dots.len() as u64
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.dots.len() as u64
+    }
+
+    /// Estimates how many entries fit, if their rows are as long as today's.
+    pub(crate) fn capacity(&self) -> u64 {
+        let fitting = self.dots.len().saturating_mul(self.long_bytes_max).checked_div(self.long_bytes);
+        fitting.unwrap_or(usize::MAX).min(self.dots_max) as u64
     }
 
     /// Returns the entries from an earlier [`Recent::end`] on, as far as they have not been evicted.

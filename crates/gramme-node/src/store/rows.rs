@@ -3,6 +3,10 @@
 //! Every row key is `partition u16 big-endian, kind u8, rest`. A partition's rows are contiguous in key order, so the partition can be
 //! scanned, moved and dropped as a unit (the paper, 6.2 strategy 3).
 
+mod journals;
+
+pub(crate) use journals::*;
+
 use crate::data_state::{DataState, HomeCopy};
 use bytes::Bytes;
 use gramme_core::cache::{CacheFrontiers, read_cache_frontiers, write_cache_frontiers};
@@ -43,7 +47,7 @@ pub const KIND_MEMBERS: u8 = 0x17;
 /// The time of a hint store's first hint: `rest` empty.
 pub const KIND_HINTS_SINCE: u8 = 0x1a;
 
-/// The checkpoint of a home's Merkle tree, emptied as soon as the tree changes: `rest` empty.
+/// The checkpoint of a home's Merkle tree, emptied as soon as the tree changes unless there is a journal: `rest` empty.
 pub const KIND_TREE: u8 = 0x1b;
 /// An entry in the due list (the reclaim queue), which orders by time the records that a home may eventually reclaim: `rest` = when to
 /// check the record, in Unix seconds as u32 big-endian, then its key. The row with an empty `rest` is the bookmark: it names the last
@@ -74,6 +78,12 @@ pub const KIND_CACHE_FRONTIERS: u8 = 0x25;
 pub const KIND_HINT_HOLDERS: u8 = 0x26;
 /// The horizons of a home's change feeds, if there are any: `rest` empty.
 pub const KIND_HORIZONS: u8 = 0x29;
+/// Says that the checkpoint in [`KIND_TREE`] needs the entries of a journal: `rest` empty.
+pub const KIND_TREE_LINK: u8 = 0x2a;
+/// The journal of a shard's Merkle trees; node-wide. `rest` = the shard as u16, and except in its anchor a number as u64, both big-endian.
+pub const KIND_TREE_JOURNAL: u8 = 0x2b;
+/// Keys that another node may have missed; node-wide. `rest` = the partition as u16, and a number as u32, both big-endian.
+pub const KIND_MISSED: u8 = 0x2c;
 
 // The partition of a strict bucket has the kinds below, and also `KIND_DATA`, `KIND_ELEMENT`, `KIND_DUE` and `KIND_LOSS_NOTED`.
 

@@ -19,6 +19,8 @@ pub(crate) struct StoredRecord {
     pub(super) is_large: bool,
     /// In a hint store, the homes that the record is for.
     pub(crate) hint_for: Vec<NodeId>,
+    /// The bytes of the values, if this is only an [outline](super::outline). Such a record may be removed, but never stored or sent.
+    pub(crate) omitted_bytes: u32,
 }
 
 impl StoredRecord {
@@ -32,12 +34,25 @@ impl StoredRecord {
 
     /// Wraps an encoded record. The caller must have checked that it decodes.
     pub(crate) fn from_valid_bytes(encoded: Bytes) -> StoredRecord {
-        StoredRecord { decoded: OnceCell::new(), encoded, is_large: false, hint_for: Vec::new() }
+        StoredRecord {
+            decoded: OnceCell::new(),
+            encoded,
+            is_large: false,
+            hint_for: Vec::new(),
+            omitted_bytes: 0,
+        }
     }
 
     /// Wraps a record that was just decoded from `encoded`.
     pub(crate) fn decoded(record: Record, encoded: Bytes, hint_for: Vec<NodeId>) -> StoredRecord {
-        StoredRecord { decoded: record.into(), encoded, is_large: false, hint_for }
+        StoredRecord { decoded: record.into(), encoded, is_large: false, hint_for, omitted_bytes: 0 }
+    }
+
+    pub(crate) fn outlined(record: Record, encoded: Bytes, omitted_bytes: u64) -> StoredRecord {
+        StoredRecord {
+            omitted_bytes: omitted_bytes as u32,
+            ..StoredRecord::decoded(record, encoded, Vec::new())
+        }
     }
 
     /// Wraps a large collection. `encoded` holds the summary of its elements.

@@ -54,9 +54,9 @@ pub(super) async fn list(records: &mut Records<'_>, disk: &Disk, listing: &Listi
     let scan = page_of(row(&listing.prefix), listing.after.as_ref().map(row));
     // The engine shows only durable rows.
     disk.sync().await;
-    let Ok(read) =
-        disk.scan(Scan { rows_max: (listing.keys_max as usize).clamp(1, LIST_PAGE_KEYS_MAX), ..scan }).await
-    else {
+    let scan = Scan { rows_max: (listing.keys_max as usize).clamp(1, LIST_PAGE_KEYS_MAX), ..scan };
+    let read = if listing.has_values { disk.scan(scan).await } else { disk.scan_outlines(scan).await };
+    let Ok(read) = read else {
         let reason = Reason::Disk(
             "the leader of this strict bucket has found damaged rows, and is repairing them: try again"
                 .to_owned(),

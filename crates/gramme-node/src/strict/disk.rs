@@ -116,6 +116,14 @@ impl Disk {
         if page.damaged { Err(self.damaged(kind)) } else { Ok(page) }
     }
 
+    /// Like [`Disk::scan`], but records may lack their values.
+    pub(super) async fn scan_outlines(&self, scan: Scan) -> Result<Page, Damaged> {
+        let page = self.retry(async || self.env.engine().scan_outlines(scan.clone()).await).await;
+        let mut page = page.filter(|page| !page.damaged).ok_or_else(|| self.damaged(scan.prefix[2]))?;
+        page.rows.iter_mut().for_each(|(_, value)| *value = crate::store::open_outline(value.clone()).0);
+        Ok(page)
+    }
+
     /// Like [`Disk::scan`], but leaves any damage to the caller.
     pub(super) async fn scan_readable(&self, scan: Scan) -> Page {
         let page = self.retry(async || self.env.engine().scan(scan.clone()).await).await;

@@ -336,6 +336,7 @@ impl Dump {
                 KIND_MEMBERS,
                 KIND_HINT_HOLDERS,
                 KIND_TREE,
+                rows::KIND_TREE_LINK,
                 KIND_FRONTIER,
                 KIND_CACHE_FRONTIERS,
             ]

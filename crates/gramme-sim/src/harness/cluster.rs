@@ -220,6 +220,15 @@ impl Cluster {
                         .or(strict.map(|strict| strict.page_rows_max))
                         .or(self.0.options.feed.as_ref().map(|feed| feed.page_records_max))
                         .unwrap_or(usize::MAX),
+                    // Regions and feeds read the log of recent writes too, and have scenarios of their own for its end.
+                    recent_dots_max: match self.0.options.has_short_journals
+                        && self.0.options.feed.is_none()
+                        && self.0.options.regions.is_none()
+                    {
+                        true => 16,
+                        false => gramme_core::limits::RECENT_DOTS_MAX,
+                    },
+                    tree_journal_bytes_max: self.0.options.has_short_journals.then_some(2000),
                     strict_log_bytes: strict
                         .map_or(gramme_node::Upkeep::default().strict_log_bytes, |strict| strict.log_bytes),
                     strict_session_ms: strict

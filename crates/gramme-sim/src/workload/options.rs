@@ -46,6 +46,9 @@ pub struct RunOptions {
     /// The hosts that have only the feature bits of the previous release, until they restart.
     #[serde(default)]
     pub older_hosts: Vec<usize>,
+    /// Whether the log of recent writes and the journal of Merkle trees fill up within a run.
+    #[serde(default)]
+    pub has_short_journals: bool,
     /// How long a client waits for the response to one attempt, in milliseconds.
     pub attempt_ms: u64,
     /// The mean pause between two steps of a client, in milliseconds.
@@ -345,6 +348,7 @@ impl RunOptions {
             feed: None,
             newest_formats: Rng::stream(seed, "formats", 0).chance(NEWEST_FORMATS_PERMILLE),
             usual_paths: false,
+            has_short_journals: Rng::stream(seed, "short journals", 0).chance(500),
             older_level: Rng::stream(seed, "older level", 0).below(LEVEL.into()) as u32,
             regions: None,
         };

@@ -5,7 +5,8 @@ use crate::world::World;
 use crate::world::executor::Owner;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
-use gramme_storage::{Batch, Engine, EngineError, Page, Scan, Stats, Values, get_each};
+use gramme_storage::{Batch, Engine, EngineError, Outliner, Page, Scan, Stats, Values, get_each};
+use std::cell::Cell;
 use std::future::Future;
 use std::rc::Rc;
 use tokio::sync::oneshot;
@@ -16,12 +17,13 @@ pub struct SimEngine {
     world: Rc<World>,
     host: usize,
     boot: u32,
+    outliner: Rc<Cell<Option<Outliner>>>,
 }
 
 impl SimEngine {
     /// Returns the engine for a host that has just started.
     pub fn new(world: Rc<World>, host: usize, boot: u32) -> SimEngine {
-        SimEngine { world, host, boot }
+        SimEngine { world, host, boot, outliner: Rc::default() }
     }
 
     fn is_closed(&self) -> bool {
@@ -87,6 +89,23 @@ impl Engine for SimEngine {
 
     async fn scan(&self, scan: Scan) -> Result<Page, EngineError> {
         self.read(|disk| disk.scan(&scan)).await
+    }
+
+    /// Simulated values are short, so half of the rows have an outline whatever their size.
+    async fn scan_outlines(&self, scan: Scan) -> Result<Page, EngineError> {
+        let mut page = self.scan(scan).await?;
+        for (key, value) in
+            page.rows.iter_mut().filter(|(_, value)| value.last().is_some_and(|byte| byte % 2 == 0))
+        {
+            if let Some(outline) = self.outliner.get().and_then(|outliner| outliner(key, value)) {
+                *value = outline.into();
+            }
+        }
+        Ok(page)
+    }
+
+    fn upgrade(&self, outliner: Outliner) {
+        self.outliner.set(Some(outliner));
     }
 
     fn is_low_on_space(&self) -> bool {

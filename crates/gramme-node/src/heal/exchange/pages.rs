@@ -8,7 +8,7 @@ use crate::replica::{PurgeGuard, Replica};
 use crate::shard::fetch;
 use crate::shard::state::Source;
 use crate::store::LimitCheck::Requested;
-use crate::store::{Pages, disk, element_bytes, rows};
+use crate::store::{Detail, Pages, disk, element_bytes, rows};
 use gramme_core::codec::decode_record;
 use gramme_core::limits::{PULL_PAGE_BYTES_MAX, PULL_PAGE_MS, PULL_PAGE_RECORDS_MAX, RECORD_COST_BYTES};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record, Seen};
@@ -245,7 +245,9 @@ impl<'a> PullReceiver<'a> {
     ) -> Result<(), Reason> {
         let prefix = rows::row(self.partition.0, rows::KIND_DATA, &[]);
         let mut pages = Pages::new(prefix.clone(), 256, 1 << 20).after(from.map(|key| self.replica.row(key)));
-        while let Some(page) = pages.next(|scan| self.node.store.scan(scan)).await.map_err(disk)? {
+        while let Some(page) =
+            pages.next(|scan| self.node.store.scan_for(Detail::Outlines, scan)).await.map_err(disk)?
+        {
             if page.damaged {
                 // Rows are missing from the page, so this session cannot purge their old values. Evict them from the cache as well: a read
                 // then finds the damage, and the row is repaired from the other homes.

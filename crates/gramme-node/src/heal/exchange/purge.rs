@@ -2,7 +2,7 @@
 //! sender's records of these caches in its range of keys, and the home removes its values that the sender has forgotten.
 
 use super::PullReceiver;
-use crate::store::{Pages, disk, rows};
+use crate::store::{Detail, Pages, disk, rows};
 use gramme_core::cache::Outline;
 use gramme_core::{Frontier, Key, Record};
 use gramme_wire::{PullPage, Reason};
@@ -37,7 +37,7 @@ impl PullReceiver<'_> {
         let prefix = rows::row(self.replica.partition().0, rows::KIND_DATA, &[]);
         let mut pages =
             Pages::new(prefix, PAGE_ROWS, PAGE_BYTES).after(after.map(|key| self.replica.row(key)));
-        while let Some(own) = pages.next(|scan| store.scan(scan)).await.map_err(disk)? {
+        while let Some(own) = pages.next(|scan| store.scan_for(Detail::Outlines, scan)).await.map_err(disk)? {
             if own.damaged {
                 return Err(Reason::Damaged);
             }

@@ -8,24 +8,26 @@
 
 use crate::data_state::DataState;
 use crate::heal::Healer;
+use crate::heal::exchange::missed;
 use crate::heal::exchange::state::Session;
 use crate::heal::regions::pace;
 use crate::probe::Probe;
 use crate::replica::HintGuard;
-use crate::store::disk;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
+use crate::store::{Detail, disk, open_outline};
 use bytes::Bytes;
 use gramme_core::cache::Outline;
 use gramme_core::codec::decode_record;
 use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{
-    PULL_KEYS_MAX, PULL_LARGE_PAGE_RECORDS_MAX, PULL_LEASE_MS, PULL_PAGE_BYTES_MAX, PULL_SCAN_BYTES_MAX,
+    PULL_LARGE_PAGE_RECORDS_MAX, PULL_LEASE_MS, PULL_PAGE_BYTES_MAX, PULL_SCAN_BYTES_MAX, RECENT_DOTS_MAX,
     RECLAIM_AGAIN_MS, transfer_ms,
 };
-use gramme_core::{Frontier, Key, NodeId, PartitionId, Record, RegionId, Seen};
+use gramme_core::{Clock, Frontier, Key, NodeId, PartitionId, Record, RegionId, Seen};
 use gramme_storage::{EngineError, Scan};
 use gramme_wire::{Generation, PeerReply, PeerRequest, PullPage, PullSource, Pulled, Purge, Reason};
 use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -106,7 +108,7 @@ pub(crate) async fn begin(
         caches,
         generation,
     };
-    session.rows = lacking_rows(node, &session, &sender_seen);
+    session.rows = lacking_rows(node, &session, &sender_seen).await;
     node.env.probe(match session.rows {
         _ if has_same_root => Probe::PullServedByRoot,
         Some(_) => Probe::PullServedByKeys,
@@ -146,13 +148,13 @@ pub(crate) async fn begin_for_region(
         caches,
         generation,
     };
-    session.rows = lacking_rows(node, &session, &sender_seen);
+    session.rows = lacking_rows(node, &session, &sender_seen).await;
     page(node, number, Rc::new(session), None, Some(sender_seen)).await
 }
 
-/// Returns the rows that the receiver lacks, if the log of recent writes has them all. A full pull and a purge need a scan, and so do
-/// the tombstones for a receiver with the same root.
-fn lacking_rows(node: &Healer, session: &Session, sender_seen: &Seen) -> Option<BTreeSet<Bytes>> {
+/// Returns the rows that the receiver lacks, if the log of recent writes and the list of missed keys have them all. A full pull and a purge
+/// need a scan, and so do the tombstones for a receiver with the same root.
+async fn lacking_rows(node: &Healer, session: &Session, sender_seen: &Seen) -> Option<BTreeSet<Bytes>> {
     let may_have_tombstones = || {
         let (due, soon_ms) = (session.replica.due(), node.env.time_ms() + RECLAIM_AGAIN_MS);
         !due.is_complete() || due.has_due((soon_ms / 1000) as u32)
@@ -160,7 +162,13 @@ fn lacking_rows(node: &Healer, session: &Session, sender_seen: &Seen) -> Option<
     let needs_scan = !session.caches.is_empty() || session.has_same_root && may_have_tombstones();
     let seen = session.seen.as_ref().filter(|_| !needs_scan)?;
     let prefix = rows::row(session.partition.0, session.kind, &[]);
-    node.store.recent().rows_of(seen.lacking(sender_seen), &prefix, PULL_KEYS_MAX)
+    let recent = node.store.recent().rows_of(seen.lacking(sender_seen), &prefix, RECENT_DOTS_MAX);
+    if recent.is_some() || session.kind != KIND_DATA {
+        return recent;
+    }
+    let listed =
+        missed::rows_of(node, session.partition, &Clock::from_intervals(seen.lacking(sender_seen))).await;
+    listed.inspect(|_| node.env.probe(Probe::MissedKeysRead))
 }
 
 /// Returns an empty session, for a former home that has deleted its data. That is safe, because it deleted the data only after every home,
@@ -255,7 +263,13 @@ async fn page_from_rows(
     let mut page = PageBuilder::default();
     let records_max = records_max(node, session);
     let after = after.map(|key| rows::key_row(session.partition, session.kind, key));
-    let mut remaining = rows.iter().filter(|row| after.as_ref().is_none_or(|after| *row > after)).peekable();
+    let mut remaining =
+        rows.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)).peekable();
+    if session.kind == KIND_DATA && rows.len() >= PRELOADED_FROM {
+        let keys =
+            remaining.clone().take(records_max).filter_map(|row| Key::from_joined(rows::rest(row)).ok());
+        node.store.preload(Vec::from_iter(keys).iter().map(|key| (session.partition, key))).await;
+    }
     while let Some(row) = remaining.next() {
         let Ok(key) = Key::from_joined(rows::rest(row)) else { continue };
         pace::yield_for_row(node, page.pulled.len()).await;
@@ -292,7 +306,7 @@ async fn page_from_scan(
         // A session that wants every row would read the rest again for its next page.
         bytes_max: if session.seen.is_none() { PULL_PAGE_BYTES_MAX } else { PULL_SCAN_BYTES_MAX },
     };
-    let scanned = node.store.scan(scan).await?;
+    let scanned = node.store.scan_for(Detail::values_if(session.seen.is_none()), scan).await?;
     let last = scanned.rows.len();
     let mut last_key = None;
     page.unreadable += u32::from(scanned.damaged);
@@ -310,6 +324,7 @@ async fn page_from_scan(
         };
         last_key = Some(key.clone());
         pace::yield_for_row(node, index).await;
+        let (value, omitted_bytes) = open_outline(value);
         // The engine may have returned a state that is not yet durable. If so, this waits until it is.
         let current = match node.store.once_durable(&row).await? {
             Some(stored) => Some((stored.record().clone(), stored.encoded.clone())),
@@ -318,13 +333,13 @@ async fn page_from_scan(
         match current {
             Some((record, encoded)) if !encoded.is_empty() && session.wants(&record) => {
                 // The receiver will fetch the elements of a large collection, so they must be readable.
-                let loaded = match record.summaries().next() {
-                    Some(_) => node
+                let loaded = match omitted_bytes > 0 || record.summaries().next().is_some() {
+                    true => node
                         .store
                         .durable(&row)
                         .await
                         .map(|stored| (stored.encoded.clone(), stored.element_bytes())),
-                    None => Ok((encoded, 0)),
+                    false => Ok((encoded, 0)),
                 };
                 match loaded {
                     // The record was removed in the meantime.
@@ -361,4 +376,6 @@ fn decode(kind: u8, value: Bytes) -> Option<(Record, Bytes)> {
     decode_record(&value).ok().map(|record| (record, value))
 }
 
+/// Fewer rows are probably recent, and in the cache.
+const PRELOADED_FROM: usize = 16;
 const LEASE: Duration = Duration::from_millis(PULL_LEASE_MS);

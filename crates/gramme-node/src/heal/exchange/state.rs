@@ -30,6 +30,7 @@ pub(crate) struct Exchange {
     pub(crate) out_of_memory_at: RefCell<BTreeMap<PartitionId, Mono>>,
     /// The sessions that this shard serves, by number, and when each expires unless its receiver requests another page.
     serving: RefCell<BTreeMap<u64, (Rc<Session>, Mono)>>,
+    pub(super) missed: RefCell<BTreeMap<PartitionId, super::missed::List>>,
     saved_at: Cell<Mono>,
     /// Peers that last reported no complete copy of a partition that they share with this node.
     incomplete: RefCell<BTreeSet<NodeId>>,
