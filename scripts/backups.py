@@ -2,7 +2,7 @@
 """Checks that a chain of incremental backups is small and restores exactly, in a directory and in S3.
 
 Between backups, 3 % of the keys change and 1 % are deleted. The command and the S3 server are killed in the middle of a backup, and the
-chain is pruned. From 100,000 keys on, a backup's size includes its manifest. Further checks cover encryption, multipart uploads, HTTPS,
+chain is pruned. From 250,000 keys on, a backup's size includes its manifest. Further checks cover encryption, multipart uploads, HTTPS,
 concurrent commands, and the command lines of the systemd service and the CronJob.
 
 The server is SeaweedFS, whose `weed` must be on PATH; conda-forge has it as the package seaweedfs. Its certificate needs `openssl`.
@@ -30,7 +30,7 @@ from local import ROOT, Local
 
 KEY, SECRET = "backups", "not-a-real-secret"
 LARGE_VALUE_BYTES = 9 << 20
-KEYS_TO_COUNT_MANIFEST = 100_000
+KEYS_TO_COUNT_MANIFEST = 250_000
 IDENTITY = str(ROOT / "crates/gramme/tests/golden/backup-3.key")
 
 
@@ -267,7 +267,8 @@ def check_multipart(cluster: Local) -> None:
     for flags in [[], ["--identity", IDENTITY]]:
         created = json.loads(cluster.order("backup", "create", "s3://shop/large", "--json", *flags))
         cluster.order("backup", "verify", "s3://shop/large", *flags)
-        require(created["written"] > 2 * LARGE_VALUE_BYTES, f"{'an encrypted' if flags else 'a'} multipart upload reads back intact")
+        is_large = created["written_compressed"] > 2 * LARGE_VALUE_BYTES
+        require(is_large, f"{'an encrypted' if flags else 'a'} multipart upload reads back intact")
 
 
 def check_encryption(cluster: Local, server: Server) -> None:
@@ -278,7 +279,7 @@ def check_encryption(cluster: Local, server: Server) -> None:
         names.append(json.loads(cluster.order("backup", "create", place, "--identity", IDENTITY, "--json"))["backup"])
     cluster.order("backup", "prune", place, "--keep", "1")
     left = list(server.sizes(f"encrypted/{names[0]}"))
-    require([name.partition(".")[2] for name in left] == ["rows.age"] * 2, f"{place}: a prune leaves only shared files: {left}")
+    require([name.partition(".")[2] for name in left] == ["rows.gz.age"] * 2, f"{place}: a prune leaves only shared files: {left}")
     verified = json.loads(cluster.order("backup", "verify", place, "--identity", IDENTITY, "--json"))
     require(verified["records"] == 3, f"{place}: an encrypted increment is intact after the prune")
 

@@ -49,7 +49,12 @@ impl Create {
     }
 
     async fn create(self, client: Client, keys: Keys) -> Result<(), Failure> {
-        let status = super::status(&client).await?;
+        let mut status = super::status(&client).await?;
+        // A new cluster is briefly at level 0, at which the backup would not be compressed.
+        if status.node.level == 0 {
+            users::wait_for_formats(&client).await;
+            status = super::status(&client).await?;
+        }
         let backup_dir = BackupDir::create(&self.dir)?;
         let (cluster, region) = (status.cluster, status.region_id);
         let partitions = u16::try_from(status.layout.partitions).ok().filter(|count| *count > 0);
@@ -66,22 +71,25 @@ impl Create {
         }
         // Read before any row: a group that is still there at a restore has then had all rows of its bucket.
         let Buckets::<Json> { groups, .. } = parse(&client.buckets().await?)?;
-        let target = Arc::new(Target::begin(backup_dir, &time, id, partitions, self.full, keys)?);
+        let target =
+            Arc::new(Target::begin(backup_dir, &time, id, partitions, self.full, keys, status.node.level)?);
         let mut progress = Progress::begin(Some(u64::from(partitions)), self.json);
         let copied = copy_all(&client, &target, &mut progress).await;
         let time = progress.end();
         let completed = async {
             let saved = copied?;
             let written = saved.iter().map(|saved| saved.written).sum();
+            let compressed =
+                target.compresses.then(|| saved.iter().filter_map(|saved| saved.compressed_bytes).sum());
             let parts: Vec<_> = saved.into_iter().map(|saved| saved.part).collect();
             let users = Some(users::save(&client, &target.backup).await?);
             let Buckets::<Json> { buckets, .. } = parse(&client.buckets().await?)?;
             let manifest = Manifest { region, buckets, groups, users, ..target.manifest(parts) };
-            target.backup.complete(&manifest).map(|()| (manifest, written))
+            target.backup.complete(&manifest).map(|()| (manifest, written, compressed))
         };
-        let (manifest, written) =
+        let (manifest, written, compressed) =
             completed.await.inspect_err(|_| target.backup.backup_dir.storage.abandon(&target.backup.name))?;
-        self.print_result(&manifest, &target.backup.keys, written, time.as_secs_f64())
+        self.print_result(&manifest, &target.backup.keys, written, compressed, time.as_secs_f64())
     }
 
     /// Compares the keys with those of the cluster's newest backup, so that a forgotten flag does not expose the data.
@@ -111,6 +119,7 @@ impl Create {
         manifest: &Manifest,
         keys: &Keys,
         written: u64,
+        compressed: Option<u64>,
         seconds: f64,
     ) -> Result<(), Failure> {
         if self.json {
@@ -120,6 +129,7 @@ impl Create {
                 "users": manifest.users.as_ref().map(|users| users.users),
                 "bytes": manifest.bytes(),
                 "written": written,
+                "written_compressed": compressed,
                 "partitions": manifest.partitions,
                 "reused": manifest.reused(),
                 "recipients": keys.recipients(),
@@ -141,9 +151,13 @@ impl Create {
         };
         let new =
             if written < manifest.bytes() { format!(" ({} new)", grouped(written)) } else { String::new() };
+        let compressed = match compressed.filter(|bytes| *bytes < written) {
+            Some(bytes) => format!(", compressed to {}", grouped(bytes)),
+            None => String::new(),
+        };
         let encrypted = if keys.encrypts() { ", encrypted" } else { "" };
         print_text(&format!(
-            "backup {}: {}{users} in {} bytes{new}{encrypted}, in {seconds:.1} s{reused}",
+            "backup {}: {}{users} in {} bytes{new}{compressed}{encrypted}, in {seconds:.1} s{reused}",
             manifest.name,
             counted(manifest.records(), "record", "records"),
             grouped(manifest.bytes()),

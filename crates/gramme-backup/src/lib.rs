@@ -5,6 +5,7 @@
 //! Records are complete, with siblings, clocks and tombstones, so a restore merges them and never replaces newer data. A backup also has
 //! the bucket settings, and the users with the hashes of their tokens.
 //!
+//! If the cluster's format level allows it, the files of records are compressed with gzip.
 //! An encrypted backup has the same files in the age format, and a public manifest that is enough to list and prune it.
 //!
 //! Invariant: a backup with a manifest and without the suffix `.partial` is complete. A local one needs no file of another backup.
@@ -12,6 +13,7 @@
 
 mod create;
 mod dir;
+mod gzip;
 mod keys;
 mod list;
 mod local;

@@ -1,6 +1,6 @@
 //! The manifest of a backup, which `docs/format/backup.md` describes.
 
-use super::storage::{ENCRYPTED, Listing, MANIFEST};
+use super::storage::{COMPRESSED, ENCRYPTED, Listing, MANIFEST};
 use gramme_core::backup::file_checksum;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -65,8 +65,12 @@ pub(super) struct Part {
     pub(super) file: Option<String>,
     /// The number of records, including tombstones.
     pub(super) records: u64,
+    /// The size of the file before compression.
     pub(super) bytes: u64,
-    /// The xxh3-64 hash of the file, in hexadecimal.
+    /// The size of the file, if it is compressed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) compressed_bytes: Option<u64>,
+    /// The xxh3-64 hash of the file before compression, in hexadecimal.
     pub(super) checksum: String,
     /// A hash of the homes' seen clocks before the first page was read, or `None` if they disagreed. The next backup uses it to detect an
     /// unchanged partition.
@@ -93,9 +97,12 @@ pub(super) struct ChangeFile {
     pub(super) file: String,
     #[serde(flatten)]
     pub(super) summary: Summary,
+    /// The size of the file, if it is compressed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) compressed_bytes: Option<u64>,
 }
 
-/// The number of rows, the size and the checksum of a file.
+/// The number of rows, the size and the checksum of a file before compression.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Summary {
     pub(super) records: u64,
@@ -114,7 +121,18 @@ impl Part {
         self.changes.as_ref().map_or_else(|| self.base(), |changes| changes.result.clone())
     }
 
-    /// The size of `file` and of all changes.
+    /// Returns the name and size of `file` and of all changes.
+    fn files(&self) -> impl Iterator<Item = (&str, u64)> {
+        let base = self.file.as_deref().map(|file| (file, self.compressed_bytes.unwrap_or(self.bytes)));
+        let changes = self.change_files().iter();
+        base.into_iter().chain(
+            changes.map(|change| {
+                (change.file.as_str(), change.compressed_bytes.unwrap_or(change.summary.bytes))
+            }),
+        )
+    }
+
+    /// The size of `file` and of all changes, before compression.
     pub(super) fn files_bytes(&self) -> u64 {
         self.change_files().iter().fold(self.bytes, |all, change| all.saturating_add(change.summary.bytes))
     }
@@ -133,6 +151,9 @@ fn checksum_of(recipients: &BTreeSet<String>, files: &Listing) -> String {
 
 /// Returns the oldest format that can describe these parts. Earlier releases would ignore changes, so they must refuse such a backup.
 pub(super) fn format_of(parts: &[Part]) -> u32 {
+    if parts.iter().flat_map(Part::files).any(|(file, _)| file.ends_with(COMPRESSED)) {
+        return FORMAT_COMPRESSED;
+    }
     if parts.iter().any(|part| part.changes.is_some()) { FORMAT_WITH_CHANGES } else { FORMAT }
 }
 
@@ -140,7 +161,7 @@ impl Manifest {
     /// Parses and validates a manifest.
     pub(super) fn read(bytes: &[u8]) -> Result<Manifest, String> {
         let manifest: Manifest = serde_json::from_slice(bytes).map_err(|e| format!("is damaged: {e}"))?;
-        if ![FORMAT, FORMAT_WITH_CHANGES, FORMAT_ENCRYPTED].contains(&manifest.format) {
+        if ![FORMAT, FORMAT_WITH_CHANGES, FORMAT_ENCRYPTED, FORMAT_COMPRESSED].contains(&manifest.format) {
             return Err(format!(
                 "has format {}, which this release does not know: use the release that wrote it",
                 manifest.format
@@ -214,15 +235,10 @@ impl Manifest {
 
     /// Returns every file that the backup needs, with its size if the manifest has it.
     pub(super) fn files(&self) -> impl Iterator<Item = (&str, Option<u64>)> {
-        let parts = self.parts.iter().filter_map(|part| Some((part.file.as_deref()?, Some(part.bytes))));
-        let changes = self.parts.iter().flat_map(Part::change_files);
-        let changes = changes.map(|change| (change.file.as_str(), Some(change.summary.bytes)));
+        let parts = self.parts.iter().flat_map(Part::files).map(|(file, bytes)| (file, Some(bytes)));
         let encrypted = self.encryption.iter().flat_map(|encryption| &encryption.files);
         let encrypted = encrypted.map(|(file, bytes)| (file.as_str(), Some(*bytes)));
-        parts
-            .chain(changes)
-            .chain(self.users.iter().map(|users| (users.file.as_str(), None)))
-            .chain(encrypted)
+        parts.chain(self.users.iter().map(|users| (users.file.as_str(), None))).chain(encrypted)
     }
 
     pub(super) fn records(&self) -> u64 {
@@ -259,6 +275,7 @@ impl Manifest {
 pub(super) const FORMAT: u32 = 1;
 const FORMAT_WITH_CHANGES: u32 = 2;
 const FORMAT_ENCRYPTED: u32 = 3;
+pub(super) const FORMAT_COMPRESSED: u32 = 4;
 
 #[cfg(test)]
 pub(super) mod tests {
@@ -270,6 +287,7 @@ pub(super) mod tests {
             partition,
             records: u64::from(file.is_some()),
             bytes: 0,
+            compressed_bytes: None,
             checksum: "00".to_string(),
             seen: None,
             reused: false,

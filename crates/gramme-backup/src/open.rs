@@ -1,12 +1,12 @@
-//! Opens a backup for reading, and decrypts its manifest and files if it is encrypted.
+//! Opens a backup for reading, and decrypts and decompresses its files as needed.
 //!
 //! Invariant: a missing or wrong key is reported when the backup is opened, so a file that cannot be decrypted later is damaged.
 
 use super::dir::BackupDir;
+use super::gzip::{BadMember, Decoder};
 use super::keys::Identity;
 use super::manifest::Manifest;
-use super::storage::{ENCRYPTED, MANIFEST, Storage};
-use age::stream::StreamReader;
+use super::storage::{COMPRESSED, ENCRYPTED, MANIFEST, Storage};
 use bytes::Bytes;
 use gramme_cli::failure::Failure;
 use std::fmt::Display;
@@ -106,11 +106,19 @@ impl OpenBackup {
         file: &'b str,
         chunk_bytes: usize,
     ) -> Result<FileReader<'b>, Unusable> {
+        let mut input = self.decrypted(file, chunk_bytes)?;
+        if file.ends_with(COMPRESSED) {
+            input = Box::new(Decoder::new(input));
+        }
+        Ok(FileReader { backup: self, file, input, at: 0 })
+    }
+
+    fn decrypted(&self, file: &str, chunk_bytes: usize) -> Result<Box<dyn Read + Send + '_>, Unusable> {
         let (storage, name) = (&*self.backup_dir.storage, self.stored_name(file));
         let chunk_bytes = chunk_bytes.max(HEADER_BYTES_MAX);
         let mut chunks = Chunks { storage, name, chunk_bytes, unread: Bytes::new(), next_offset: Some(0) };
         let Some(identity) = &self.identity else {
-            return Ok(FileReader { backup: self, file, input: Input::Plain(chunks), at: 0 });
+            return Ok(Box::new(chunks));
         };
         chunks.fetch().map_err(|e| self.unusable(file, e, 0))?;
         // The library would buffer a header of any length.
@@ -118,40 +126,34 @@ impl OpenBackup {
         let decryptor = has_header.then(|| age::Decryptor::new(chunks).ok()).flatten();
         let stream = decryptor.and_then(|decryptor| decryptor.decrypt(identity.keys()).ok());
         let stream = stream.ok_or_else(|| self.damaged(file, "its age header cannot be decrypted"))?;
-        Ok(FileReader { backup: self, file, input: Input::Encrypted(Box::new(stream)), at: 0 })
+        Ok(Box::new(stream))
     }
 
     fn unusable(&self, file: &str, error: io::Error, at: u64) -> Unusable {
         match error.downcast() {
             Ok(FetchError::Missing) => self.damaged(file, "it does not exist"),
             Ok(FetchError::Failed(failure)) => Unusable::Unreadable(failure),
-            Err(_) => self.damaged(file, format_args!("it cannot be decrypted beyond byte {at}")),
+            Err(error) => match error.downcast::<BadMember>() {
+                Ok(bad) => self.damaged(file, bad),
+                Err(_) => self.damaged(file, format_args!("it cannot be decrypted beyond byte {at}")),
+            },
         }
     }
 }
 
-/// Reads the unencrypted contents of a file from start to end.
+/// Reads the unencrypted and uncompressed contents of a file from start to end.
 pub(super) struct FileReader<'b> {
     backup: &'b OpenBackup,
     file: &'b str,
-    input: Input<'b>,
+    input: Box<dyn Read + Send + 'b>,
     at: u64,
-}
-
-enum Input<'s> {
-    Plain(Chunks<'s>),
-    Encrypted(Box<StreamReader<Chunks<'s>>>),
 }
 
 impl FileReader<'_> {
     /// Appends up to `len` bytes to the buffer, and fewer only at the end of the file.
     pub(super) fn read(&mut self, buffer: &mut Vec<u8>, len: usize) -> Result<(), Unusable> {
-        let input: &mut dyn Read = match &mut self.input {
-            Input::Plain(chunks) => chunks,
-            Input::Encrypted(stream) => stream,
-        };
         let before = buffer.len();
-        let result = input.take(len as u64).read_to_end(buffer);
+        let result = Read::take(&mut self.input, len as u64).read_to_end(buffer);
         self.at += (buffer.len() - before) as u64;
         result.map(drop).map_err(|e| self.backup.unusable(self.file, e, self.at))
     }
@@ -196,7 +198,7 @@ impl Read for Chunks<'_> {
     }
 }
 
-/// Passes through the decryption, and is then told apart from that one's own errors.
+/// Passes through decryption and decompression, and is then told apart from their own errors.
 #[derive(Debug)]
 enum FetchError {
     Missing,
@@ -223,6 +225,7 @@ const SMALL_FILE_BYTES_MAX: usize = 1 << 30;
 mod tests {
     use super::*;
     use crate::dir::tests::in_dir;
+    use crate::gzip::tests::{encode, noise};
     use crate::keys::Keys;
     use crate::keys::tests::new_identity;
     use crate::manifest::tests::manifest;
@@ -279,6 +282,22 @@ mod tests {
         std::fs::remove_file(&path).unwrap();
         std::os::unix::fs::symlink(&path, &path).unwrap();
         assert!(matches!(reader.read(&mut Vec::new(), 20_000), Err(Unusable::Unreadable(_))));
+    }
+
+    #[test]
+    fn a_compressed_file_tells_damage_from_a_storage_that_fails() {
+        let (dir, contents) = (tempfile::tempdir().unwrap(), noise(20_000));
+        let backup = OpenBackup::open(in_dir(dir.path()), manifest(NAME), None).unwrap();
+        let (file, intact) = ("p0000.rows.gz", encode(&contents));
+        let path = dir.path().join(file);
+        std::fs::write(&path, &intact[..10_000]).unwrap();
+        let Err(Unusable::Damaged(problem)) = backup.read(file) else { panic!("not damaged") };
+        assert!(problem.ends_with("p0000.rows.gz: the gzip member at byte 0 is cut short"), "{problem}");
+        std::fs::write(&path, intact).unwrap();
+        assert_eq!(backup.read(file).unwrap(), contents);
+        std::fs::remove_file(&path).unwrap();
+        std::os::unix::fs::symlink(&path, &path).unwrap();
+        assert!(matches!(backup.read(file), Err(Unusable::Unreadable(_))));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::location::Location;
 use super::manifest::Manifest;
 use super::no_backup_in;
 use super::notice::{self, Notices};
-use super::storage::{ENCRYPTED, MANIFEST, STARTED};
+use super::storage::{COMPRESSED, ENCRYPTED, MANIFEST, STARTED};
 use clap::Args;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::{counted, print_json, print_text};
@@ -158,6 +158,7 @@ fn read_manifest(backup_dir: &BackupDir, name: &str) -> Result<Option<Manifest>,
 /// Whether `gramme backup create` writes files with this name.
 fn is_backup_file(file: &str) -> bool {
     let file = file.strip_suffix(ENCRYPTED).unwrap_or(file);
+    let file = file.strip_suffix(COMPRESSED).unwrap_or(file);
     let is_partition = file.starts_with('p')
         && (file.ends_with(".rows") || file.ends_with(".changes"))
         && !file.contains('/');
@@ -210,6 +211,14 @@ mod tests {
         ];
         assert_eq!(left, expected);
         assert!(!dir.path().join(NAMES[1]).exists());
+    }
+
+    #[test]
+    fn compressed_files_are_pruned_too() {
+        for file in ["p0000.rows.gz", "p0000.1.changes.gz", "p0000.rows.gz.age"] {
+            assert!(is_backup_file(file), "{file}");
+        }
+        assert!(!is_backup_file("photos.tar.gz"));
     }
 
     #[test]

@@ -138,6 +138,13 @@ impl FileRows<'_> {
         let bytes = self.take(row_len(&self.unread).unwrap_or(LENGTHS_BYTES_MAX))?;
         let Some(row) = Rows::new(bytes.clone()).next() else { return self.check_summary().map(|()| None) };
         let (key, encoded) = row.map_err(|bad| self.damaged(format_args!("byte {at}: {}", bad.error)))?;
+        // A restore keeps a partition in memory if the manifest says that it is small.
+        if self.at > self.expected.bytes {
+            return Err(self.damaged(format_args!(
+                "it has more than the {} bytes that the manifest says",
+                self.expected.bytes
+            )));
+        }
         self.tally.add_encoded(&bytes);
         if !(self.has_changes && encoded.is_empty()) {
             let record = decode_record(&encoded)

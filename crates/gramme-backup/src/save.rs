@@ -2,13 +2,14 @@
 
 use super::dir::BackupDir;
 use super::keys::Keys;
-use super::manifest::{ChangeFile, Changes, Manifest, Part, format_of};
+use super::manifest::{ChangeFile, Changes, FORMAT_COMPRESSED, Manifest, Part, format_of};
 use super::notice::Notices;
 use super::open::OpenBackup;
 use super::read::{PartitionRows, Row};
 use super::write::{FileWriter, NewBackup, Tally};
 use gramme_cli::failure::Failure;
 use gramme_core::backup::{Head, encode_head};
+use gramme_core::gossip::level::Feature;
 use gramme_core::{ClusterId, PartitionId};
 
 /// The backup that is being written.
@@ -16,18 +17,28 @@ pub(super) struct Target {
     pub(super) backup: NewBackup,
     pub(super) cluster: ClusterId,
     pub(super) partitions: u16,
+    /// Whether new files are compressed. If not, the backup has no compressed file at all, so that earlier releases can restore it.
+    pub(super) compresses: bool,
     /// The newest backup of this cluster, if it has the same recipients, can be opened, and no prune is deleting its files.
     previous: Option<OpenBackup>,
 }
 
 pub(super) struct Saved {
     pub(super) part: Part,
-    /// The size of the new file, if there is one.
+    /// The size of the new file before compression, if there is one.
     pub(super) written: u64,
+    /// Its size, if it is compressed.
+    pub(super) compressed_bytes: Option<u64>,
+}
+
+impl Saved {
+    fn without_new_file(part: Part) -> Saved {
+        Saved { part, written: 0, compressed_bytes: None }
+    }
 }
 
 impl Target {
-    /// Begins a backup at this time. Unless it is `full`, it builds on the cluster's newest one.
+    /// Begins a backup at this time. Unless it is `full`, it builds on the cluster's newest one. `level` is the cluster's format level.
     pub(super) fn begin(
         backup_dir: BackupDir,
         time: &str,
@@ -35,7 +46,9 @@ impl Target {
         partitions: u16,
         full: bool,
         keys: Keys,
+        level: u32,
     ) -> Result<Target, Failure> {
+        let compresses = Feature::Compression.is_allowed_at(level);
         let notices = Notices::read(&backup_dir)?;
         let backup = NewBackup::begin(backup_dir.clone(), time, keys)?;
         let is_own =
@@ -45,8 +58,9 @@ impl Target {
             .filter(|previous| previous.recipients() == backup.keys.recipients())
             .filter(|previous| !previous.files().any(|(file, _)| notices.contain(file)))
             .inspect(|previous| backup.build_on(previous))
-            .and_then(|previous| OpenBackup::open(backup_dir, previous, backup.keys.identity.clone()).ok());
-        Ok(Target { backup, cluster, partitions, previous })
+            .and_then(|previous| OpenBackup::open(backup_dir, previous, backup.keys.identity.clone()).ok())
+            .filter(|previous| compresses || previous.manifest.format != FORMAT_COMPRESSED);
+        Ok(Target { backup, cluster, partitions, compresses, previous })
     }
 
     /// Returns the manifest of these parts, without a region, buckets or users.
@@ -71,7 +85,7 @@ impl Target {
             self.earlier(partition).filter(|(_, part)| part.seen.as_deref() == Some(seen))?;
         PartitionRows::check(previous, earlier).ok()?;
         let part = self.share(earlier)?;
-        Some(Saved { part: Part { reused: true, ..part }, written: 0 })
+        Some(Saved::without_new_file(Part { reused: true, ..part }))
     }
 
     /// Stores a partition. `read` returns its rows from the cluster, and is called again if they cannot be stored as changes.
@@ -91,13 +105,12 @@ impl Target {
         read().try_for_each(|row| row.and_then(|(key, record)| file.add(&key, &record)))?;
         let (empty, summary) = (Part { partition, seen, ..Part::default() }, file.tally.summary());
         if summary.records == 0 {
-            return Ok(Saved { part: empty, written: 0 });
+            return Ok(Saved::without_new_file(empty));
         }
         let (records, bytes, checksum) = (summary.records, summary.bytes, summary.checksum);
-        Ok(Saved {
-            part: Part { file: Some(file.finish()?), records, bytes, checksum, ..empty },
-            written: bytes,
-        })
+        let (file, compressed_bytes) = file.finish()?;
+        let part = Part { file: Some(file), records, bytes, compressed_bytes, checksum, ..empty };
+        Ok(Saved { part, written: bytes, compressed_bytes })
     }
 
     /// Stores what differs between two states of a partition. Returns `None` if the old one is damaged, or a full file would be better.
@@ -139,13 +152,14 @@ impl Target {
         let Some(mut part) = is_worthwhile.then(|| self.share(earlier)).flatten() else { return Ok(None) };
         part.reused = reused;
         if reused {
-            return Ok(Some(Saved { part, written: 0 }));
+            return Ok(Some(Saved::without_new_file(part)));
         }
         let written = summary.bytes;
         let mut files = part.change_files().to_vec();
-        files.push(ChangeFile { file: changes.finish()?, summary });
+        let (file, compressed_bytes) = changes.finish()?;
+        files.push(ChangeFile { file, summary, compressed_bytes });
         part.changes = Some(Changes { files, result });
-        Ok(Some(Saved { part, written }))
+        Ok(Some(Saved { part, written, compressed_bytes }))
     }
 
     fn head(&self, partition: u16) -> Head {
@@ -157,7 +171,12 @@ impl Target {
     }
 
     fn new_file(&self, partition: u16, suffix: &str) -> FileWriter<'_> {
-        FileWriter::new(&self.backup, format!("p{partition:04}.{suffix}"), &self.head(partition))
+        FileWriter::new(
+            &self.backup,
+            &format!("p{partition:04}.{suffix}"),
+            &self.head(partition),
+            self.compresses,
+        )
     }
 
     /// Returns the previous backup and its part for a partition, unless that is empty.
@@ -186,106 +205,4 @@ fn can_extend(earlier: &Part, change_bytes: u64, full_bytes: u64) -> bool {
 const CHANGE_FILES_MAX: usize = 30;
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::dir::tests::in_dir;
-    use crate::keys::tests::new_identity;
-    use crate::manifest::Summary;
-    use bytes::Bytes;
-    use gramme_core::codec::encode_record;
-    use gramme_core::record::checksum;
-    use gramme_core::{Content, Context, Dot, Incarnation, Key, NodeId, Record, RequestId, Sibling, Stamp};
-    use proptest::prelude::*;
-    use std::collections::BTreeMap;
-
-    fn rows(values: &BTreeMap<u8, u8>, value_bytes: usize) -> Vec<Row> {
-        let row = |(&key, &value): (&u8, &u8)| {
-            let content = Content::Value(Bytes::from(vec![value; value_bytes]));
-            let sibling = Sibling {
-                dot: Dot::new(Incarnation(1), 1),
-                checksum: checksum(&content),
-                content,
-                stamp: Stamp::from_ms(1),
-                request: RequestId(1),
-                author: NodeId(1),
-                ttl_ms: 0,
-                content_type: Bytes::new(),
-                meta: Vec::new(),
-            };
-            (Key::new("b", &[key]).unwrap(), encode_record(&Record::new().put(&Context::blind(), sibling)))
-        };
-        values.iter().map(row).collect()
-    }
-
-    /// Backs up a state, and checks that it reads back the same.
-    fn back_up_state(backup_dir: &BackupDir, rows: Vec<Row>, keys: &Keys) -> Part {
-        let target =
-            Target::begin(backup_dir.clone(), "20260101T000000Z", ClusterId(7), 1, false, keys.clone())
-                .unwrap();
-        let part = target.save(0, || rows.iter().cloned().map(Ok), None).unwrap().part;
-        target.backup.complete(&target.manifest(vec![part.clone()])).unwrap();
-        let newest = backup_dir.newest().unwrap().unwrap();
-        let backup = OpenBackup::open(backup_dir.clone(), newest, keys.identity.clone()).unwrap();
-        let read = PartitionRows::open(&backup, &backup.manifest.parts[0]).unwrap();
-        assert!(read.map(Result::unwrap).eq(rows));
-        part
-    }
-
-    fn back_up(states: &[BTreeMap<u8, u8>], value_bytes: usize) -> Part {
-        let dir = tempfile::tempdir().unwrap();
-        let parts = states
-            .iter()
-            .map(|state| back_up_state(&in_dir(dir.path()), rows(state, value_bytes), &Keys::default()));
-        parts.collect::<Vec<_>>().pop().unwrap()
-    }
-
-    #[test]
-    fn a_backup_builds_only_on_one_with_the_same_recipients() {
-        let dir = tempfile::tempdir().unwrap();
-        let (plain, old) = (Keys::default(), Keys::new(Some(new_identity()), &[]).unwrap());
-        let offline = Keys::new(Some(new_identity()), &[]).unwrap().recipients().pop_first().unwrap();
-        let both = Keys::new(old.identity.clone(), &[&offline]).unwrap();
-        let mut state: BTreeMap<u8, u8> = (0..20).map(|key| (key, 1)).collect();
-        let steps =
-            [(&plain, 0), (&old, 0), (&old, 1), (&old, 2), (&both, 0), (&both, 1), (&old, 0), (&plain, 0)];
-        for (step, (keys, change_files)) in (0..).zip(steps) {
-            state.insert(step, 2);
-            let part = back_up_state(&in_dir(dir.path()), rows(&state, 10), keys);
-            assert_eq!(part.change_files().len(), change_files, "step {step}");
-        }
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(24))]
-        #[test]
-        fn every_backup_of_a_chain_reads_back_as_its_state(edits in prop::collection::vec(prop::collection::vec((0..12u8, 0..3u8), 0..4), 1..5)) {
-            let mut state: BTreeMap<u8, u8> = (2..10).map(|key| (key, 1)).collect();
-            let apply = |edits: Vec<(u8, u8)>| {
-                state.extend(edits);
-                state.retain(|_, value| *value > 0);
-                state.clone()
-            };
-            back_up(&edits.into_iter().map(apply).collect::<Vec<_>>(), 10);
-        }
-    }
-
-    #[test]
-    fn files_of_several_pieces_are_written_and_read_in_full_and_as_changes() {
-        let old: BTreeMap<u8, u8> = (0..8).map(|key| (key, 1)).collect();
-        let new = (1..9).map(|key| (key, if key < 6 { 1 } else { 2 })).collect();
-        let part = back_up(&[old, new], 5 << 20);
-        assert_eq!(part.change_files().iter().map(|change| change.summary.records).collect::<Vec<_>>(), [4]);
-    }
-
-    #[test]
-    fn a_chain_ends_when_it_gets_too_long_or_too_large() {
-        let chain = |length, bytes| {
-            let summary = Summary { records: 1, bytes, checksum: String::new() };
-            let files = vec![ChangeFile { file: String::new(), summary: summary.clone() }; length];
-            Part { bytes: 1000, changes: Some(Changes { files, result: summary }), ..Part::default() }
-        };
-        assert!(can_extend(&chain(29, 1), 1, 1000) && !can_extend(&chain(30, 1), 1, 1000));
-        assert!(can_extend(&chain(9, 100), 100, 1000) && !can_extend(&chain(10, 100), 100, 1000));
-        assert!(!can_extend(&chain(0, 0), 100, 400), "most keys are gone");
-    }
-}
+mod tests;

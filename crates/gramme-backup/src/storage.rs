@@ -66,6 +66,8 @@ pub(super) fn range_of(file: &Bytes, offset: u64, len: usize) -> Bytes {
 /// S3 accepts up to 10,000 parts of at least 5 MiB, so a partition can have 78 GiB.
 pub(super) const PIECE_BYTES: usize = 8 << 20;
 pub(super) const MANIFEST: &str = "manifest.json";
+/// The suffix of a compressed file. It is part of the name in the manifest, and comes before [`ENCRYPTED`].
+pub(super) const COMPRESSED: &str = ".gz";
 /// The suffix of an encrypted file.
 pub(super) const ENCRYPTED: &str = ".age";
 /// The suffix of a local directory whose backup is unfinished.

@@ -156,7 +156,7 @@ fn administrators_first(mut users: Vec<Json>) -> Vec<Json> {
 
 /// Waits until a newly started cluster supports users, which requires its nodes to have learned each other's release. A timeout is not an
 /// error here: the cluster will report the problem when the users are sent to it.
-async fn wait_for_formats(client: &Client) {
+pub(super) async fn wait_for_formats(client: &Client) {
     for _ in 0..POLLS_MAX {
         match client.upgrade_status().await {
             Ok(json) if api::parse::<Upgrade>(&json).is_ok_and(|status| status.level == 0) => {

@@ -1,9 +1,10 @@
-//! Writes the files of a new backup, encrypted if it has recipients, with at most one piece of each in memory.
+//! Writes the files of a new backup, compressed and then encrypted if it is to be, with at most one piece of each in memory.
 
 use super::dir::BackupDir;
+use super::gzip::Encoder;
 use super::keys::Keys;
 use super::manifest::{Manifest, Summary};
-use super::storage::{ENCRYPTED, Listing, MANIFEST, PIECE_BYTES, Upload};
+use super::storage::{COMPRESSED, ENCRYPTED, Listing, MANIFEST, PIECE_BYTES, Upload};
 use age::stream::StreamWriter;
 use bytes::Bytes;
 use gramme_cli::failure::Failure;
@@ -198,31 +199,41 @@ pub(super) struct FileWriter<'b> {
     name: String,
     head: Bytes,
     output: Option<Output<'b>>,
+    /// `None` if the file is not compressed.
+    encoder: Option<Encoder>,
     pub(super) tally: Tally,
 }
 
 impl<'b> FileWriter<'b> {
-    pub(super) fn new(backup: &'b NewBackup, name: String, head: &Head) -> FileWriter<'b> {
-        let head = encode_head(head);
-        FileWriter { backup, name, tally: Tally::new(&head), head, output: None }
+    pub(super) fn new(backup: &'b NewBackup, name: &str, head: &Head, compresses: bool) -> FileWriter<'b> {
+        let name = format!("{name}{}", if compresses { COMPRESSED } else { "" });
+        let (head, encoder) = (encode_head(head), compresses.then(Encoder::default));
+        FileWriter { backup, name, tally: Tally::new(&head), head, output: None, encoder }
     }
 
     pub(super) fn add(&mut self, key: &Key, record: &[u8]) -> Result<(), Failure> {
+        let mut write = |output: &mut Output<'_>, bytes: &[u8]| match &mut self.encoder {
+            Some(encoder) => encoder.write(bytes, |member| output.write(member)),
+            None => output.write(bytes),
+        };
         let output = match &mut self.output {
             Some(output) => output,
             none => {
                 let output = none.insert(self.backup.create(&self.name)?);
-                output.write(&self.head)?;
+                write(output, &self.head)?;
                 output
             }
         };
         let row = encode_row(key, record);
         self.tally.add_encoded(&row);
-        output.write(&row)
+        write(output, &row)
     }
 
-    /// Returns the file's full name.
-    pub(super) fn finish(self) -> Result<String, Failure> {
-        self.output.map_or_else(|| self.backup.write(&self.name, &self.head), Output::finish)
+    /// Returns the file's full name, and its size if it is compressed.
+    pub(super) fn finish(self) -> Result<(String, Option<u64>), Failure> {
+        let mut output = self.output.expect("only a file with rows is finished");
+        let compressed_bytes =
+            self.encoder.map(|encoder| encoder.finish(|member| output.write(member))).transpose()?;
+        Ok((output.finish()?, compressed_bytes))
     }
 }

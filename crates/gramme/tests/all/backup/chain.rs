@@ -40,7 +40,7 @@ fn later_backups_are_small_and_restore_exactly_after_a_prune() {
 
     // A new backup does not build on damaged changes.
     let own = files(&dir, pruned["kept"][0].as_str().unwrap());
-    let damaged = own.iter().find(|file| file.extension().unwrap() == "changes").unwrap();
+    let damaged = own.iter().find(|file| file.to_str().unwrap().ends_with(".changes.gz")).unwrap();
     std::fs::write(damaged, "damaged").unwrap();
     let refused = output_text(&cluster.run(0, &["backup", "verify", backups], b""));
     assert!(refused.contains(damaged.to_str().unwrap()), "{refused}");
