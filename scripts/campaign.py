@@ -26,7 +26,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 SIM = str(ROOT / "target/planted/release/gramme-sim")
 PREVIOUS = "0.3.0"
 # The programs that a part needs. Without them, it is skipped by name.
-NEEDS = {"ageing": ["ip", "unshare"], "move-back": ["redis-server"], "statefulset": ["ip", "root"], "package": ["dpkg-deb"], "machines": ["dpkg-deb", "debootstrap", "systemd-nspawn", "ip", "root"]}
+NEEDS = {"ageing": ["ip", "unshare"], "large-data": ["root"], "move-back": ["redis-server"], "statefulset": ["ip", "root"], "package": ["dpkg-deb"], "machines": ["dpkg-deb", "debootstrap", "systemd-nspawn", "ip", "root"]}
 STRICT_CHAOS = "--workload strict --round-secs 3 --stop-secs 2 --copy-age-secs 1"
 REGION_CHAOS = "--faults ocean,kill,ocean,wipe,ocean,cut,ocean,old-copy --round-secs 4 --copy-age-secs 3 --cold-keys 30"
 
@@ -86,6 +86,7 @@ def parts(first, scale):
         "ageing": [[".ci/install"], build, ["env", "GRAMME_SERVER__TIMEOUT_FACTOR=3", "GRAMME_TIMEOUT_FACTOR=3", "scripts/ageing-cluster.py", "--seed", str(first), "--sequences", runs(20), "--jobs", "3"]],
         "caches": [build, ["scripts/caches.py"]],
         "soak": [build, ["scripts/soak.py", "--minutes", str(max(10, 30 * scale))]],
+        "large-data": [build, ["scripts/large-data.py", "--gb", f"{max(0.2, 5 * scale):g}"]],
         "region-seeds": [[SIM, "scenario", "regions", "--first", str(first), "--seeds", runs(1000)]],
         "regions": [build, ["scripts/region-faults.py", "--rounds", runs(30)]]
         + [["target/release/gramme", "chaos", "--rounds", runs(200), *REGION_CHAOS.split()]],
