@@ -2,7 +2,7 @@
 """Checks that a chain of incremental backups is small and restores exactly, in a directory and in S3.
 
 Between backups, 3 % of the keys change and 1 % are deleted. The command and the S3 server are killed in the middle of a backup, and the
-chain is pruned. From 250,000 keys on, a backup's size includes its manifest. Further checks cover encryption, multipart uploads, HTTPS,
+chain is pruned. From 100,000 keys on, a backup's size includes its manifest. Further checks cover encryption, multipart uploads, HTTPS,
 concurrent commands, and the command lines of the systemd service and the CronJob.
 
 The server is SeaweedFS, whose `weed` must be on PATH; conda-forge has it as the package seaweedfs. Its certificate needs `openssl`.
@@ -30,7 +30,7 @@ from local import ROOT, Local
 
 KEY, SECRET = "backups", "not-a-real-secret"
 LARGE_VALUE_BYTES = 9 << 20
-KEYS_TO_COUNT_MANIFEST = 250_000
+KEYS_TO_COUNT_MANIFEST = 100_000
 IDENTITY = str(ROOT / "crates/gramme/tests/golden/backup-3.key")
 
 
