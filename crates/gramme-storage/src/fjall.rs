@@ -85,12 +85,14 @@ impl DiskEngine {
         sync_directory(&path)?;
 
         let writer = Writer::new(rows.clone(), compaction.clone(), &options);
+        let compacts = !compaction.is_read_only.load(std::sync::atomic::Ordering::Relaxed);
         let compactor = Compactor::new(compaction.clone(), rows.clone());
         // If the `CLEAN` file cannot be written, the next start just checks the journals as it would after a crash.
         let finish = Box::new(move |is_clean: bool| _ = is_clean.then(|| write_clean_mark(&path, &database)));
         let closing = Closing { stop: Box::new(move || compaction.close()), finish };
         // A damaged table may be the cause of a fault, so the next start verifies all rows before it trusts the store.
-        let compact = move || compactor.run().inspect_err(|_| mark_suspect(&options.path));
+        let compact =
+            move || compactor.run().inspect_err(|_| _ = compacts.then(|| mark_suspect(&options.path)));
         let (tables, compaction) = (Arc::new(rows), (COMPACTION_THREAD, compact));
         let opened = Opened { directory, writer, tables, log: None, journal_check, compaction, closing };
         DiskEngine::start(opened, options.read_threads)

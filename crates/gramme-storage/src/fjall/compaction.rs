@@ -38,6 +38,8 @@ pub(crate) struct Compaction {
     pub(crate) unflushed_removals: AtomicU64,
     /// The size of the [bodies](super::bodies) that were removed since all tombstones were last merged.
     pub(crate) removed_body_bytes: AtomicU64,
+    /// Whether the database was opened without its flushing thread, for lack of space.
+    pub(crate) is_read_only: AtomicBool,
     is_closed: AtomicBool,
 }
 
@@ -51,6 +53,7 @@ impl Compaction {
             written: AtomicU64::new(0),
             unflushed_removals: AtomicU64::new(0),
             removed_body_bytes: AtomicU64::new(0),
+            is_read_only: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
         }
     }
@@ -139,6 +142,15 @@ impl Compactor {
     /// Runs until the store is closed or a compaction fails permanently.
     pub(crate) fn run(mut self) -> Result<(), Fault> {
         while self.compaction.wait() {
+            if self.compaction.is_read_only.load(Relaxed) {
+                if self.rows.can_flush(&self.compaction.space) {
+                    return Err(Fault(
+                        "it was opened on a full disk, and needs a restart to use the space that is free now"
+                            .to_owned(),
+                    ));
+                }
+                continue;
+            }
             self.leftovers = self.leftovers.take().filter(|tables| !self.rows.remove_leftovers(tables));
             if self.may_compact() {
                 self.compact()?;
@@ -245,6 +257,7 @@ impl Compactor {
         let written = self.compaction.written.load(Relaxed);
         match self.recovery {
             SpaceRecovery::Paused(until, rows) if Instant::now() < until && written < rows => {}
+            SpaceRecovery::Paused(..) if !self.rows.can_flush(&self.compaction.space) => {}
             SpaceRecovery::Paused(..) => {
                 self.begin_flush()?;
                 self.recovery = SpaceRecovery::Flushing(written);

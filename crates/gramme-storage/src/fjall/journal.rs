@@ -167,7 +167,7 @@ fn clean_bytes(number: u64, length: u64) -> [u8; CLEAN_BYTES] {
 }
 
 /// Returns the journals, by ascending number.
-fn journals_of(database: &Path) -> Result<Vec<(u64, PathBuf)>, OpenError> {
+pub(super) fn journals_of(database: &Path) -> Result<Vec<(u64, PathBuf)>, OpenError> {
     let mut journals = Vec::new();
     let entries = match fs::read_dir(database) {
         Ok(entries) => entries,

@@ -4,18 +4,21 @@ use crate::directory::OpenError;
 use crate::engine::{EngineError, Page, Scan, first_key_after};
 use crate::fjall::compaction::{Compaction, DATABASE_L0_THRESHOLD, Guard};
 use crate::fjall::damage::first_readable;
+use crate::fjall::journal::journals_of;
+use crate::fjall::space::Space;
 use crate::fjall::stored_options::set_l0_threshold;
 use crate::fjall::{FjallOptions, bodies};
 use crate::packed::{Detail, Head, unpack};
 use crate::read_pool::Tables;
 use ::fjall::compaction::Leveled;
-use ::fjall::{Database, Keyspace, KeyspaceCreateOptions, LsmError, Readable};
+use ::fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, LsmError, Readable};
 use bytes::Bytes;
 use std::io;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The keyspace and its database.
 #[derive(Clone)]
@@ -24,8 +27,25 @@ pub(crate) struct Rows {
     pub(crate) keyspace: Keyspace,
 }
 
-/// Opens the database, or creates it.
+/// Opens the database, or creates it. If it has an older journal, fjall flushes that at once, and shuts down if the disk is too full. So
+/// such a database is opened without its flushing thread, for reads only.
 pub(crate) fn open_rows(
+    options: &FjallOptions,
+    database_path: &Path,
+    compaction: &Arc<Compaction>,
+) -> Result<Rows, OpenError> {
+    if compaction.space.is_low() && journals_of(database_path)?.len() > 1 {
+        let rows = open_with_workers(0, options, database_path, compaction)?;
+        if rows.keyspace.tree.sealed_memtable_count() > 0 && !rows.can_flush(&compaction.space) {
+            compaction.is_read_only.store(true, Relaxed);
+            return Ok(rows);
+        }
+    }
+    open_with_workers(1, options, database_path, compaction)
+}
+
+fn open_with_workers(
+    workers: usize,
     options: &FjallOptions,
     database_path: &Path,
     compaction: &Arc<Compaction>,
@@ -37,7 +57,7 @@ pub(crate) fn open_rows(
             .manual_journal_persist(true)
             .cache_size(options.cache_bytes)
             .max_cached_files(Some(options.open_tables_max))
-            .worker_threads(1)
+            .worker_threads_unchecked(workers)
             .max_journaling_size(JOURNAL_BYTES)
             .with_compaction_filter_factories(Arc::new(move |_| Some(guard.clone())))
             .open()?;
@@ -106,6 +126,11 @@ impl Tables for Rows {
 }
 
 impl Rows {
+    /// Whether the disk has space for all memtables. After a start, one may hold a whole journal.
+    pub(crate) fn can_flush(&self, space: &Space) -> bool {
+        space.free_bytes().is_none_or(|free| free > self.database.write_buffer_size() + FLUSH_SLACK_BYTES)
+    }
+
     /// Adds rows to a page until it is full or there are no more.
     fn fill(
         &self,
@@ -189,5 +214,7 @@ fn is_truncation(error: &io::Error) -> bool {
 /// The total journal size at which the database flushes tables, so that it can remove old journals. This is fjall's minimum, so that a
 /// start replays as little as possible.
 const JOURNAL_BYTES: u64 = 64 << 20;
+/// What a flush writes besides its rows.
+const FLUSH_SLACK_BYTES: u64 = 1 << 20;
 /// How many damaged blocks a scan skips for one page. If there are more, the scan fails.
 const DAMAGES_PER_PAGE_MAX: usize = 64;

@@ -47,7 +47,14 @@ impl Writer {
 
 impl Log for Writer {
     fn available_bytes(&mut self, bytes: usize) -> usize {
-        if self.compaction.waits_for_space() && self.rows.keyspace.l0_table_count() >= L0_TABLES_MAX {
+        let is_backlogged =
+            self.compaction.waits_for_space() && self.rows.keyspace.l0_table_count() >= L0_TABLES_MAX;
+        // Any write has an oversized memtable flushed.
+        let is_oversized = self.rows.keyspace.tree.active_memtable().size() > self.memtable_bytes;
+        if is_backlogged
+            || self.compaction.is_read_only.load(Relaxed)
+            || is_oversized && !self.rows.can_flush(&self.compaction.space)
+        {
             return 0;
         }
         usize::try_from(self.compaction.space.available_bytes())
