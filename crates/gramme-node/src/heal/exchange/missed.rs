@@ -54,7 +54,8 @@ async fn update(node: &Healer, progress: &mut Progress) -> Result<(), EngineErro
     let is_away = |peer| !node.reaches(peer) || node.is_silent(peer);
     let is_anyone_away =
         node.peers().any(is_away) || node.connected_regions().len() < node.current_regions().len();
-    let (end, capacity) = (node.store.recent().end(), node.store.recent().capacity());
+    let end = node.store.recent().end();
+    let capacity = node.store.recent().capacity();
     progress.missed_until = if is_anyone_away { u64::MAX } else { progress.missed_until.min(end) };
     // The newest writes stay out, so that a short absence costs nothing.
     if progress.listed_until < progress.missed_until && end - progress.listed_until > capacity / 2 {
