@@ -1,7 +1,7 @@
-/* A disk with little bandwidth, for overload.py, which loads this into the nodes with LD_PRELOAD.
+/* A disk with little bandwidth, for overload.py and events.py, which load this into the nodes with LD_PRELOAD.
  *
  * A sync takes as long as the bytes that the process has written since the last one need at GRAMME_DISK_BYTES_PER_S. Zeros are free,
- * since the engine `log` fills new files with them in advance.
+ * since the engine `log` fills new files with them in advance. Each read takes GRAMME_DISK_READ_US more.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -18,6 +18,12 @@ ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t at) {
     while (end > 0 && ((const char *)bytes)[end - 1] == 0) end--;
     unsynced += end;
     return REAL(pwrite64)(fd, bytes, count, at);
+}
+
+ssize_t pread64(int fd, void *bytes, size_t count, off64_t at) {
+    const char *delay = getenv("GRAMME_DISK_READ_US");
+    if (delay != NULL) usleep(strtoul(delay, NULL, 10));
+    return REAL(pread64)(fd, bytes, count, at);
 }
 
 int fdatasync(int fd) {
