@@ -43,4 +43,5 @@ mod users;
 
 pub use config::{cluster_file, identity, partitions, settings};
 pub use gramme_storage::delay_syncs;
+pub use os::panics::exit_on_shard_panic;
 pub use telemetry::{load, logs};

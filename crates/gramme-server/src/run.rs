@@ -337,7 +337,9 @@ impl Server {
         for index in 0..self.shards.count() {
             let (opened, is_open) = oneshot::channel();
             let plan = plan.clone();
-            self.spawn(format!("gramme-shard-{index}"), move || shard::main(index, plan, opened))?;
+            self.spawn(format!("{}{index}", crate::os::panics::SHARD_THREAD), move || {
+                shard::main(index, plan, opened)
+            })?;
             waiting.push(is_open);
         }
         for is_open in waiting {

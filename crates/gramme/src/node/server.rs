@@ -83,6 +83,7 @@ impl Server {
             stop_with_parent()?;
         }
         gramme_server::logs::start(&settings).map_err(Failure::usage)?;
+        gramme_server::exit_on_shard_panic();
         gramme_server::run::run(settings, Some(Arc::new(Allocator)), |_| {}).map_err(|e| match e {
             RunError::StoreFailed(..) => {
                 Failure::with_exit_code(gramme_server::run::STORE_FAILED_EXIT as u8, e.to_string())
