@@ -64,6 +64,11 @@ def own_keys(cluster: Local, node: int) -> int:
     return sum(bucket["keys"] for bucket in get_json(f"{cluster.nodes[node]}/v1/cluster/sizes")["buckets"])
 
 
+def stored_bytes(cluster: Local) -> int:
+    time.sleep(1.2)  # A node updates it once a second.
+    return int(get_json(f"{cluster.nodes[0]}/v1/cluster/status")["store"]["stored_bytes"])
+
+
 def write(port: int, prefix: bytes, values: Iterable[bytes], pipeline: int = 500) -> None:
     redis, numbered = Redis(port), enumerate(values)
     while chunk := list(islice(numbered, pipeline)):
@@ -83,17 +88,15 @@ def result(running: "subprocess.Popen[str]") -> Any:
 
 
 def crash(_: argparse.Namespace) -> Figures:
-    """Kills a node after 2,000 writes beside 200 MB, and counts what it reads until it has counted its keys."""
+    """Kills a node after 2,000 writes beside 3.2 GB, and counts what it reads until it has counted its keys."""
     with start(1) as cluster:
-        write(cluster.redis[0], b"cold", (os.urandom(4000) for _ in range(50_000)))
-        # By then the hint files cover the log.
-        time.sleep(62)
+        write(cluster.redis[0], b"cold", (os.urandom(32_000) for _ in range(100_000)))
         write(cluster.redis[0], b"hot", (b"x" * 100 for _ in range(2000)), pipeline=1)
         cluster.order("dev", "kill", "0")
         cluster.order("dev", "start", "0")
         time.sleep(3)
-        share = read_bytes(pids(cluster)[0]) / 200e6
-        return {"share of the data read": round(share, 3), "good": share <= 0.05 and own_keys(cluster, 0) == 52_000}
+        share = read_bytes(pids(cluster)[0]) / 3.2e9
+        return {"share of the data read": round(share, 3), "good": share <= 0.05 and own_keys(cluster, 0) == 102_000}
 
 
 def catch_up(_: argparse.Namespace) -> Figures:
@@ -103,8 +106,9 @@ def catch_up(_: argparse.Namespace) -> Figures:
         peak = result(bench(cluster, "--seconds 3 --keys 1000"))["done_per_second"]
         keys = own_keys(cluster, 2) + 1_000_000
         cluster.order("dev", "kill", "2")
+        stored = stored_bytes(cluster)
         write(cluster.redis[0], b"missed", (os.urandom(100) for _ in range(1_000_000)))
-        peers = pids(cluster)[:2]
+        peers, missed = pids(cluster)[:2], stored_bytes(cluster) - stored
         before = sum(map(read_bytes, peers))
         cluster.order("dev", "start", "2")
         began, clients = time.monotonic(), bench(cluster, f"--seconds 600 --keys 1000 --no-fill --rate {int(peak / 10)}")
@@ -112,8 +116,8 @@ def catch_up(_: argparse.Namespace) -> Figures:
             time.sleep(1)
         seconds, read = time.monotonic() - began, sum(map(read_bytes, peers)) - before
         clients.kill()
-        factor = read / 114e6
-        return {"seconds": round(seconds), "read, in times of the keys and values": round(factor, 1), "good": seconds <= 120 and factor <= 3}
+        factor = read / missed
+        return {"seconds": round(seconds), "read, in times of the missed rows": round(factor, 1), "good": seconds <= 120 and factor <= 3}
 
 
 def reads(_: argparse.Namespace) -> Figures:
@@ -128,7 +132,8 @@ def reads(_: argparse.Namespace) -> Figures:
             clients, redis, cursor = bench(cluster, f"{gets} 8"), Redis(cluster.redis[0]), b"0"
             while clients.poll() is None:
                 cursor, _keys = redis.ask("SCAN", cursor, "COUNT", 1000)
-            slowdown = result(clients)["reads"]["p99_us"] / alone["reads"]["p99_us"]
+            beside = result(clients)
+            slowdown = beside["reads"]["p99_us"] / alone["reads"]["p99_us"]
             is_good = peak["done_per_second"] >= 15_000 and slowdown <= 2
             return {"reads per second": round(peak["done_per_second"]), "p99 beside a SCAN, in times of before": round(slowdown, 1), "good": is_good}
 
@@ -172,8 +177,8 @@ def compression(options: argparse.Namespace) -> Figures:
         nodes = pids(cluster)
 
         def counters() -> tuple[float, int]:
-            time.sleep(1.2)
-            return sum(map(cpu_seconds, nodes)), get_json(f"{cluster.nodes[0]}/v1/cluster/status")["store"]["stored_bytes"]
+            stored_now = stored_bytes(cluster)
+            return sum(map(cpu_seconds, nodes)), stored_now
 
         before = counters()
         for turn in range(5):

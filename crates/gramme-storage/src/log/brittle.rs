@@ -2,7 +2,7 @@
 //! threads: the caller decides when the log is synced and when compaction takes a step.
 
 use super::Shared;
-use super::compact::SPARES;
+use super::compact::SPARES_MAX;
 use super::disk::{Append, Disk, DiskFile};
 use super::format::RECORD_BYTES;
 use super::index::Place;
@@ -100,7 +100,7 @@ impl BrittleLog {
             }
             Some(_) => {}
         }
-        assert!(self.shared.segments.spares().len() <= SPARES, "spare files that nobody needs");
+        assert!(self.shared.segments.spares().len() <= SPARES_MAX, "spare files that nobody needs");
         self.shared.write_hints(false);
         is_done
     }

@@ -25,6 +25,8 @@ use std::sync::{Arc, PoisonError};
 
 /// How many spare files to keep: one for the writer, and one that only compaction may use.
 pub(super) const SPARES: usize = 2;
+/// Compaction leaves one more, so that a steady stream of overwrites fills no new file with zeros.
+pub(super) const SPARES_MAX: usize = SPARES + 1;
 /// A log with no more segments than this is compacted only if the disk is nearly full.
 const SEGMENTS_MIN: usize = 4;
 
@@ -150,7 +152,7 @@ impl<D: Disk> Shared<D> {
         }
         *emptied_by = None;
         if self.segments.is_oldest(segment) || self.record_gap(segment) {
-            self.segments.retire(segment, SPARES)?;
+            self.segments.retire(segment, SPARES_MAX)?;
         }
         Ok(true)
     }
