@@ -189,7 +189,12 @@ pub fn write(
     let stored = edited.filter(|_| !merged.is_string).and_then(|_| merged.elements());
     let has_fields_left = stored.as_ref().is_none_or(|stored| !stored.have_all_expired(now_ms));
     let current = stored.filter(|_| has_fields_left);
+    // A record remembers fewer request ids than attempts. Repeating one would bring back the elements that were removed since.
+    let is_repeated = edited.filter(|_| retention.attempt.is_some()).is_some_and(|edits| {
+        RemovedTotals::from_siblings(record.siblings()).has_attempt(sibling.request, &edits.list)
+    });
     let list = match change {
+        Change::Edit { .. } if is_repeated => Default::default(),
         Change::Edit { edits, .. } => {
             field_ttls::with_expired_removed(&edits.list, current.as_deref(), now_ms)
         }
@@ -215,6 +220,7 @@ pub fn write(
         // A stream may give the attempts different ids.
         if let (Change::Edit { edits, .. }, Some(attempt)) = (change, retention.attempt)
             && edits.kind != Kind::Stream
+            && !is_repeated
         {
             totals.mark_attempt(sibling.request, &edits.list, attempt == Attempt::Retry, horizon.dot);
         }

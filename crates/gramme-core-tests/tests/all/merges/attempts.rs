@@ -32,6 +32,16 @@ fn a_reused_request_id_removes_nothing() {
     assert!(has(&sites, "pen") && has(&sites, "ink"));
 }
 
+#[test]
+fn a_late_attempt_does_not_undo_the_removal_that_its_coordinator_has_seen() {
+    let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
+    add(&mut sites[0], 10, "pen", 7, Attempt::First);
+    sites[0].delete(20);
+    add(&mut sites[0], 30, "ink", 8, Attempt::First);
+    add(&mut sites[0], 40, "pen", 7, Attempt::Retry);
+    assert!(!has(&sites, "pen") && has(&sites, "ink"));
+}
+
 proptest! {
     #![proptest_config(cases(256))]
 

@@ -89,7 +89,7 @@ impl RemovedTotals {
             || has(Mark::DeletedOthers, 0) && !has(Mark::Expired, 0)
     }
 
-    /// Marks a write that adds elements as an attempt at its request. A client may reuse a request id, so the edits count too.
+    /// Marks a write that adds elements as an attempt at its request.
     pub(in crate::collection) fn mark_attempt(
         &mut self,
         request: RequestId,
@@ -97,16 +97,15 @@ impl RemovedTotals {
         is_retry: bool,
         by: Dot,
     ) {
-        let mut id = None;
-        for Edit { name, to } in edits {
-            if let EditOp::Value(value) = to {
-                let seed = id.unwrap_or_else(|| xxh3_64(&request.0.to_le_bytes()));
-                id = Some(xxh3_64_with_seed(value, xxh3_64_with_seed(name, seed)));
-            }
-        }
         let (mark, max) = if is_retry { (Mark::Retry, RETRIES_MAX) } else { (Mark::Attempt, ATTEMPTS_MAX) };
-        id.into_iter().for_each(|id| self.push(mark, id, by));
+        attempt_id(request, edits).into_iter().for_each(|id| self.push(mark, id, by));
         self.limit(mark, max);
+    }
+
+    /// Whether another attempt has made these additions already.
+    pub(in crate::collection) fn has_attempt(&self, request: RequestId, edits: &[Edit]) -> bool {
+        attempt_id(request, edits)
+            .is_some_and(|id| self.0.iter().any(|mark| mark.is_attempt() && mark.run == id))
     }
 
     /// Returns the pairs of writes that are attempts at the same request, in both orders.
@@ -116,6 +115,18 @@ impl RemovedTotals {
         let twins = pairs.filter(|(one, other)| one.run == other.run && one.removed_by != other.removed_by);
         Twins(twins.map(|(one, other)| (one.removed_by, other.removed_by)).collect())
     }
+}
+
+/// Returns `None` if the edits add nothing. A client may reuse a request id, so the edits count too.
+fn attempt_id(request: RequestId, edits: &[Edit]) -> Option<u64> {
+    let mut id = None;
+    for Edit { name, to } in edits {
+        if let EditOp::Value(value) = to {
+            let seed = id.unwrap_or_else(|| xxh3_64(&request.0.to_le_bytes()));
+            id = Some(xxh3_64_with_seed(value, xxh3_64_with_seed(name, seed)));
+        }
+    }
+    id
 }
 
 #[derive(Default)]
