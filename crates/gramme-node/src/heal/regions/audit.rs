@@ -2,7 +2,7 @@
 //! another region pulled from it: that region then counts the write as seen, but has no copy.
 //!
 //! A partition's first healthy home compares Merkle trees with a home there. For the leaves that differ, it lists its siblings below the
-//! other region's frontier, as for a [verification](super::verify), and pushes the records of the values that the region lacks.
+//! other region's frontier, as for a [verification](super::verify), and pushes the records of those that the region lacks.
 //! Each region audits its own values, so both directions are covered. The home then merges that
 //! region's record too: a read repair may have dropped the sibling there as a retry's duplicate, which leaves no dot for a pull to find.
 //!
@@ -16,11 +16,10 @@ use crate::heal::runner::{Step, Task};
 use crate::probe::Probe;
 use crate::shard::state::Remote;
 use crate::store::disk;
-use bytes::Bytes;
-use gramme_core::codec::{Reader, decode_record};
+use gramme_core::codec::Reader;
 use gramme_core::limits::REGION_REQUEST_MS;
 use gramme_core::merkle::{Tree, read_tree};
-use gramme_core::{Clock, Content, Dot, Frontier, Key, PartitionId, RegionId};
+use gramme_core::{Clock, Frontier, Key, PartitionId, RegionId};
 use gramme_wire::{Appended, PeerReply, Pulled, Reason, RegionReply, RegionRequest};
 use std::time::Duration;
 
@@ -85,13 +84,11 @@ async fn audit(node: &Healer, region: RegionId, partition: PartitionId) -> Resul
             node.store.wait_all().await.map_err(disk)?;
             let record = push::durable_record(node, &replica.row(&key)).await.map_err(disk)?;
             if !record.is_empty() && node.is_complete(&replica) {
-                if has_value_among(&record, siblings) {
-                    node.env.probe(Probe::RegionRepairSent);
-                    let records = vec![Pulled { key: key.clone(), record }];
-                    let (overwritten, deltas) = Default::default();
-                    let repair = RegionRequest::Push { records, sender_frontier, overwritten, deltas };
-                    node.ask_region(&remote, partition, repair).await?;
-                }
+                node.env.probe(Probe::RegionRepairSent);
+                let records = vec![Pulled { key: key.clone(), record }];
+                let (overwritten, deltas) = Default::default();
+                let repair = RegionRequest::Push { records, sender_frontier, overwritten, deltas };
+                node.ask_region(&remote, partition, repair).await?;
                 let deadline = node.env.now() + Duration::from_millis(REGION_REQUEST_MS);
                 // A key that cannot be read must not hold up the audit of the others.
                 let _ =
@@ -100,15 +97,6 @@ async fn audit(node: &Healer, region: RegionId, partition: PartitionId) -> Resul
         }
     }
     Ok(())
-}
-
-/// A region that lacks only tombstones has reclaimed them, perhaps after a later delete. A push would bring them back.
-fn has_value_among(record: &Bytes, siblings: &[(Key, Dot)]) -> bool {
-    let Ok(record) = decode_record(record) else { return false };
-    siblings
-        .iter()
-        .filter_map(|(_, dot)| record.sibling(*dot))
-        .any(|sibling| sibling.content != Content::Tombstone)
 }
 
 enum Trees {
