@@ -2,7 +2,7 @@
 """Checks that a chain of incremental backups is small and restores exactly, in a directory and in S3.
 
 Between backups, 3 % of the keys change and 1 % are deleted. The command and the S3 server are killed in the middle of a backup, and the
-chain is pruned. From 100,000 keys on, a backup's size includes its manifest. Further checks cover encryption, multipart uploads, HTTPS,
+chain is pruned. From 100,000 keys on, a backup's uncompressed size includes its manifest. Further checks cover encryption, multipart uploads, HTTPS,
 concurrent commands, and the command lines of the systemd service and the CronJob.
 
 The server is SeaweedFS, whose `weed` must be on PATH; conda-forge has it as the package seaweedfs. Its certificate needs `openssl`.
@@ -197,7 +197,7 @@ def check_chain(cluster: Local, server: Server, count: int, is_quick: bool) -> N
             names[place] = created["backup"]
             added = added_bytes(server, place, created["backup"])
             # With few keys, the manifest outweighs the changes.
-            size = added if count >= KEYS_TO_COUNT_MANIFEST else created["written"]
+            size = created["written"] + (added - created["written_compressed"] if count >= KEYS_TO_COUNT_MANIFEST else 0)
             share = size / full.setdefault(place, size)
             figures = f"{created['written']} bytes of records, {added} in all, in {created['seconds']:.1f} s"
             require(not number or share <= 0.08, f"{place}: backup {number + 1} takes {share:.1%}: {figures}")
