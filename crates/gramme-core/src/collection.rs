@@ -240,7 +240,7 @@ pub fn write(
             if let Some(expiry) = expiry {
                 (merged.expiry, merged.history.ttl_version) = (expiry, merged.history.ttl_version + 1);
             }
-            Some(match retention.rehearsal {
+            Some(match retention.rehearsal.filter(|_| !is_repeated) {
                 Some(rehearsal) => {
                     rehearsal.elements.clone().unwrap_or_else(|| Arc::new(Elements::new(kind)))
                 }
