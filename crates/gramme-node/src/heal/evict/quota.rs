@@ -32,12 +32,16 @@ pub(super) fn start_if_needed(node: &Healer) {
     });
 }
 
-/// Returns how much this shard must evict from each cache.
+/// Returns how much this shard must evict from each cache. It keeps its partitions' part of the quota whatever the totals say: a late
+/// report of a peer could otherwise make it empty the cache.
 fn excess_shares(node: &Healer) -> Vec<(String, Usage)> {
-    let quotas = node.env.quotas();
+    let (quotas, partitions) = (node.env.quotas(), node.live().partitions() as u128);
     let shares = quotas.measured.iter().filter_map(|own| {
         let quota = node.settings(&own.bucket).quota();
         let share = quotas.totals.get(&own.bucket)?.excess_share(quota, own.evictable);
+        let part = |max: u64| (u128::from(max) * u128::from(own.partitions) / partitions) as u64;
+        let surplus = own.used.minus(Usage { keys: part(quota.keys_max), bytes: part(quota.bytes_max) });
+        let share = Usage { keys: share.keys.min(surplus.keys), bytes: share.bytes.min(surplus.bytes) };
         (!share.is_zero()).then(|| (own.bucket.clone(), share))
     });
     shares.collect()
