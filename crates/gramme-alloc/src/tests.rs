@@ -1,4 +1,11 @@
 use super::*;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The count belongs to the whole process, so the tests that read it take turns. The others allocate only a few megabytes.
+fn lock_count() -> MutexGuard<'static, ()> {
+    static COUNT: Mutex<()> = Mutex::new(());
+    COUNT.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 fn is_aligned(block: *mut u8, align: usize) -> bool {
     !block.is_null() && block.addr().is_multiple_of(align)
@@ -52,24 +59,16 @@ fn the_block_that_was_freed_last_is_handed_out_first() {
 
 /// A thread must free its cached blocks when it exits, or they would leak.
 #[test]
-#[cfg(target_os = "linux")]
 fn a_thread_that_ends_frees_what_it_kept() {
-    let resident = || -> usize {
-        let pages = std::fs::read_to_string("/proc/self/statm").expect("the memory of this process");
-        pages.split(' ').nth(1).and_then(|pages| pages.parse().ok()).expect("a number of pages")
-    };
-    let grow = |threads: usize| {
-        for _ in 0..threads {
-            // 2 MB in blocks of every size that the thread cache holds.
-            let boxes: Vec<Vec<u8>> = (0..4000).map(|n| vec![1; 1 + n * 37 % 1024]).collect();
-            std::thread::spawn(move || drop(boxes)).join().expect("it ends");
-        }
-    };
-    grow(20);
-    let before = resident();
-    grow(300);
-    let grown = resident().saturating_sub(before);
-    assert!(grown < 25_000, "{grown} pages more after 300 threads that each freed 2 MB");
+    let _count = lock_count();
+    let before = allocated_bytes();
+    for _ in 0..300 {
+        // 2 MB in blocks of every size that the thread cache holds.
+        let boxes: Vec<Vec<u8>> = (0..4000).map(|n| vec![1; 1 + n * 37 % 1024]).collect();
+        std::thread::spawn(move || drop(boxes)).join().expect("it ends");
+    }
+    let grown = allocated_bytes().saturating_sub(before);
+    assert!(grown < 50 << 20, "{grown} bytes more after 300 threads that each freed 2 MB");
 }
 
 #[test]
@@ -83,9 +82,10 @@ fn a_block_counts_as_much_as_mimalloc_takes_for_it() {
     }
 }
 
-/// The count is rounded to GiB because concurrent tests allocate a few megabytes. The blocks here are never written, so they take no RAM.
+/// The count is rounded to GiB because concurrent tests allocate a few megabytes. Only the start of each block is written.
 #[test]
 fn the_count_follows_blocks_that_are_allocated_grown_and_freed() {
+    let _count = lock_count();
     let gib = || (allocated_bytes() + (1 << 29)) >> 30;
     let mut blocks: Vec<Vec<u8>> = (0..64).map(|_| Vec::with_capacity(16)).collect();
     assert_eq!(gib(), 0);
