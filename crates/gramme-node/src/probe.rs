@@ -129,6 +129,11 @@ pub enum Probe {
         /// The dot of the removal.
         dot: Dot,
     },
+    /// An audit has removed a tombstone that another region no longer has.
+    RegionTombstoneDropped {
+        /// The dot of the removal.
+        dot: Dot,
+    },
     /// A home has counted writes as seen that another region had overwritten before their push.
     RegionOverwrittenSeen,
     /// A pull has not counted another region's forgotten writes as seen, because a third region could not be verified.

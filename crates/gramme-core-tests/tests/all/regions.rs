@@ -1,14 +1,14 @@
 //! Tests of the regions in layouts and plans, and of the rules for what a home may forget.
 
 use crate::change::staged;
-use crate::common::{Replica, dot, tombstone, values};
+use crate::common::{Replica, dot, sibling, tombstone, values};
 use crate::rings::member;
 use gramme_core::layout::plan::plan;
 use gramme_core::layout::staged::Change;
 use gramme_core::paxos::Decree;
-use gramme_core::region::rules::{Report, doubtful, may_prune, without_deleted};
+use gramme_core::region::rules::{Report, are_obsolete_tombstones, doubtful, may_prune, without_deleted};
 use gramme_core::region::{BadRegion, Description, LinkState, Region, Regions};
-use gramme_core::{Context, Frontier, Incarnation, Layout, PartitionId, RegionId};
+use gramme_core::{Context, Frontier, Incarnation, Layout, PartitionId, Record, RegionId};
 
 pub(crate) fn region(id: u64, name: &str, state: LinkState) -> Region {
     Region { id: RegionId(id), name: name.to_owned(), state, addresses: vec![format!("{name}-1:7402")] }
@@ -85,6 +85,16 @@ fn a_value_that_another_region_has_deleted_is_removed_and_stays_removed() {
     assert!(doubtful(&without_both, &up_to(2)).is_empty() && remove(&[dot(1, 3)]).is_none());
     assert_eq!(doubtful(&without_both, &Frontier::from_bases([(Incarnation(2), 1)])), [dot(2, 1)]);
     assert!(without_deleted(&without_both, &[dot(2, 1)], tombstone(dot(2, 2), 10)).is_none());
+}
+
+#[test]
+fn only_a_tombstone_that_is_older_than_all_values_is_obsolete() {
+    let (older, value, newer) = (dot(1, 1), dot(2, 5), dot(3, 9));
+    let tombstones = Record::with_only(tombstone(older, 1)).join(&Record::with_only(tombstone(newer, 3)));
+    let record = tombstones.join(&Record::with_only(sibling(value, 2, "v")));
+    let verdicts = [&[older][..], &[newer], &[older, newer], &[older, value]];
+    assert_eq!(verdicts.map(|dots| are_obsolete_tombstones(&record, dots)), [true, false, false, false]);
+    assert!(!are_obsolete_tombstones(&tombstones, &[older]), "a record of tombstones is reclaimed");
 }
 
 #[test]

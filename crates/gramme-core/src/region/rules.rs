@@ -14,6 +14,7 @@
 use crate::codec::Writer;
 use crate::frontier::{Frontier, write_frontier};
 use crate::id::{Dot, RegionId};
+use crate::lifetime;
 use crate::limits::CLOCK_INTERVALS_MAX;
 use crate::reclaim::{furthest, stable};
 use crate::record::{Content, Record, Sibling};
@@ -101,4 +102,15 @@ pub fn without_deleted(record: &Record, deleted: &[Dot], tombstone: Sibling) -> 
         kept.push(Sibling { stamp, ..tombstone });
     }
     Some(record.join(&Record::from_parts(clock, kept, Vec::new()).expect("the clock covers the siblings")))
+}
+
+/// Whether these siblings are tombstones that hide nothing, because all values of the record were created later. If another region lacks
+/// them, it has reclaimed them or their successors. So an audit removes them here, instead of sending them back.
+pub fn are_obsolete_tombstones(record: &Record, dots: &[Dot]) -> bool {
+    let values = record.siblings().iter().filter(|sibling| sibling.content != Content::Tombstone);
+    let Some(created_ms) = values.map(lifetime::created_ms).min() else { return false };
+    let is_obsolete =
+        |sibling: &Sibling| sibling.content == Content::Tombstone && lifetime::ended_ms(sibling) < created_ms;
+    // The tombstone of a CRDT subtracts the old content from concurrent changes.
+    !record.is_crdt() && dots.iter().all(|&dot| record.sibling(dot).is_some_and(is_obsolete))
 }

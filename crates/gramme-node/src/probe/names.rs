@@ -47,6 +47,7 @@ impl Probe {
             Probe::RegionCheckPostponed => "region_check_postponed",
             Probe::RegionAuditEqual => "region_audit_equal",
             Probe::TaskFailed => "task_failed",
+            Probe::RegionTombstoneDropped { .. } => "region_tombstone_dropped",
             Probe::RegionRepairSent => "region_repair_sent",
             Probe::RegionRead => "region_read",
             Probe::RegionRan => "region_ran",

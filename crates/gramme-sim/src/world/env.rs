@@ -185,7 +185,7 @@ impl Runtime for SimEnv {
         if probe == Probe::StoreBroken && self.is_alive() {
             self.world.hosts.borrow_mut()[self.host].broken = true;
         }
-        if let Probe::RegionDeleteApplied { dot } = probe {
+        if let Probe::RegionDeleteApplied { dot } | Probe::RegionTombstoneDropped { dot } = probe {
             self.world.region_deletes.borrow_mut().push(dot);
         }
         if probe == Probe::StrictOpened {

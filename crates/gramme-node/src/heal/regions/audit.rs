@@ -5,6 +5,7 @@
 //! other region's frontier, as for a [verification](super::verify), and pushes the records of those that the region lacks.
 //! Each region audits its own values, so both directions are covered. The home then merges that
 //! region's record too: a read repair may have dropped the sibling there as a retry's duplicate, which leaves no dot for a pull to find.
+//! If the region lacks only tombstones that hide nothing, the home removes those instead.
 //!
 //! Invariant: a repair carries what this home had seen before it read the record. The receiver accepts it only if that reaches its own
 //! frontier, so this home cannot have missed a delete that the receiver has forgotten.
@@ -14,12 +15,14 @@ use super::{complete_home, healthy_homes_ahead, push, requests};
 use crate::heal::Healer;
 use crate::heal::runner::{Step, Task};
 use crate::probe::Probe;
+use crate::replica::Replica;
 use crate::shard::state::Remote;
 use crate::store::disk;
-use gramme_core::codec::Reader;
+use gramme_core::codec::{Reader, decode_record};
 use gramme_core::limits::REGION_REQUEST_MS;
 use gramme_core::merkle::{Tree, read_tree};
-use gramme_core::{Clock, Frontier, Key, PartitionId, RegionId};
+use gramme_core::region::rules::are_obsolete_tombstones;
+use gramme_core::{Clock, Dot, Frontier, Key, PartitionId, RegionId};
 use gramme_wire::{Appended, PeerReply, Pulled, Reason, RegionReply, RegionRequest};
 use std::time::Duration;
 
@@ -80,22 +83,39 @@ async fn audit(node: &Healer, region: RegionId, partition: PartitionId) -> Resul
         siblings.retain(|(key, _)| may_differ(key));
         let lacking = lacking_at(node, &remote, partition, siblings, &frontier).await?;
         for siblings in lacking.chunk_by(|one, next| one.0 == next.0) {
-            let (key, sender_frontier) = (siblings[0].0.clone(), replica.bases_of(&replica.seen()));
-            node.store.wait_all().await.map_err(disk)?;
-            let record = push::durable_record(node, &replica.row(&key)).await.map_err(disk)?;
-            if !record.is_empty() && node.is_complete(&replica) {
-                node.env.probe(Probe::RegionRepairSent);
-                let records = vec![Pulled { key: key.clone(), record }];
-                let (overwritten, deltas) = Default::default();
-                let repair = RegionRequest::Push { records, sender_frontier, overwritten, deltas };
-                node.ask_region(&remote, partition, repair).await?;
-                let deadline = node.env.now() + Duration::from_millis(REGION_REQUEST_MS);
-                // A key that cannot be read must not hold up the audit of the others.
-                let _ =
-                    requests::read_from(node, region, (partition, &key), Clock::default(), deadline).await;
-            }
+            let dots = Vec::from_iter(siblings.iter().map(|(_, dot)| *dot));
+            repair(node, &replica, &remote, &siblings[0].0, &dots).await?;
         }
     }
+    Ok(())
+}
+
+/// Repairs a key of which the other region lacks these siblings.
+async fn repair(
+    node: &Healer,
+    replica: &Replica,
+    remote: &Remote,
+    key: &Key,
+    lacking: &[Dot],
+) -> Result<(), Reason> {
+    let (partition, sender_frontier) = (replica.partition(), replica.bases_of(&replica.seen()));
+    node.store.wait_all().await.map_err(disk)?;
+    let record = push::durable_record(node, &replica.row(key)).await.map_err(disk)?;
+    if record.is_empty() || !node.is_complete(replica) {
+        return Ok(());
+    }
+    if decode_record(&record).is_ok_and(|record| are_obsolete_tombstones(&record, lacking)) {
+        let removal = replica.remove_deleted(key, lacking, node.env.new_request_id()).await?;
+        removal.into_iter().for_each(|dot| node.env.probe(Probe::RegionTombstoneDropped { dot }));
+        return Ok(());
+    }
+    node.env.probe(Probe::RegionRepairSent);
+    let (records, (overwritten, deltas)) = (vec![Pulled { key: key.clone(), record }], Default::default());
+    let request = RegionRequest::Push { records, sender_frontier, overwritten, deltas };
+    node.ask_region(remote, partition, request).await?;
+    let deadline = node.env.now() + Duration::from_millis(REGION_REQUEST_MS);
+    // A key that cannot be read must not hold up the audit of the others.
+    let _ = requests::read_from(node, remote.region, (partition, key), Clock::default(), deadline).await;
     Ok(())
 }
 
