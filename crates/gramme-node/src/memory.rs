@@ -132,7 +132,7 @@ impl MemoryLimits {
 /// How many collections of the maximum size fit into the memory limit.
 pub(crate) const COLLECTIONS_PER_LIMIT: u64 = 6;
 const HIGH_PERCENT: u64 = 75;
-const FULL_PERCENT: u64 = 90;
+pub(crate) const FULL_PERCENT: u64 = 90;
 const CRITICAL_PERCENT: u64 = 96;
 const HYSTERESIS_PERCENT: u64 = 2;
 

@@ -2,14 +2,14 @@
 //!
 //! Scripts, buffers and the caches of records come and go, and an eviction takes memory before it frees any. Caches that followed the usage
 //! would grow into every dip, and lose those keys at the next peak. So they stop growing when the usage reaches the target, and shrink only
-//! when it is well above.
+//! when it is well above. Between the two they grow back slowly, so that a single peak has no lasting effect.
 
 use super::{
     CacheUsage, MEMORY_TARGET_PERCENT, OTHERS_WAIT_PERCENT, STEP_MAX_DIVISOR, excess_memory, is_fragmented,
     is_half_full, step,
 };
 use crate::env::Mono;
-use crate::memory::Memory;
+use crate::memory::{FULL_PERCENT, Memory};
 use std::time::Duration;
 
 /// The memory that the evictable keys of all shards may take.
@@ -18,6 +18,8 @@ pub(crate) struct Level {
     bytes: u64,
     /// The caches may grow again from then on.
     until: Mono,
+    /// When the usage was last close to what makes the caches shrink.
+    peaked_at: Mono,
     checked_at: Mono,
 }
 
@@ -31,23 +33,41 @@ impl Level {
             (self.bytes, self.until) = (size_bytes, now + HOLD);
             return memory.limits.percent(MEMORY_TARGET_PERCENT) / STEP_MAX_DIVISOR;
         }
+        // Tombstones count only once writes wait for them. Evicting adds to them, so the level would fall for as long as they stay.
+        let lasting_percent =
+            memory.used_bytes.saturating_sub(all.tombstone_bytes) / memory.limits.percent(1).max(1);
+        let excess_percent = lasting_percent
+            .saturating_sub(TOLERATED_PERCENT)
+            .max((used_percent + 1).saturating_sub(FULL_PERCENT));
+        if used_percent >= TOLERATED_PERCENT - 1 {
+            self.peaked_at = now;
+        }
         if above_target > 0 {
             if now >= self.until {
                 self.bytes = size_bytes;
             }
             self.until = now + HOLD;
-            self.lower(size_bytes, used_percent.saturating_sub(TOLERATED_PERCENT), elapsed_ms);
+            self.lower(size_bytes, excess_percent, elapsed_ms);
         } else if !is_half_full(memory) {
             self.until = now;
+        } else if now.since(self.peaked_at) >= HOLD {
+            self.raise(size_bytes, elapsed_ms);
         }
         if all.is_catching_up {
             // The keys that appear are not new. Holding the level would evict as many from all homes.
             self.bytes = self.bytes.max(size_bytes);
-            return if used_percent > TOLERATED_PERCENT { above_target } else { 0 };
+            return if excess_percent > 0 { above_target } else { 0 };
         }
         // Nor is a leap in size growth: a short scan can begin and end between two checks.
         self.bytes = self.bytes.max(size_bytes - size_bytes / 16);
         if now < self.until { step(size_bytes, self.bytes) } else { 0 }
+    }
+
+    /// Raises the level by 0.1 % a second, but not far beyond what the caches have.
+    fn raise(&mut self, size_bytes: u64, elapsed_ms: u64) {
+        if self.bytes < size_bytes + size_bytes / 32 {
+            self.bytes += (self.bytes * elapsed_ms).div_ceil(1_000_000);
+        }
     }
 
     fn lower(&mut self, size_bytes: u64, percent_per_s: u64, elapsed_ms: u64) {
@@ -106,9 +126,27 @@ mod tests {
     }
 
     #[test]
+    fn a_cache_grows_back_after_a_peak_although_other_memory_keeps_touching_the_target() {
+        let other = |second| if second == 30 { 34_000 } else { 18_000 + second % 4 * 2_000 };
+        let sizes = sizes(300, other);
+        assert!(sizes[31] < sizes[29] - 2_000 && sizes[299] >= sizes[29], "{sizes:?}");
+    }
+
+    /// Tombstones wait for a home that returns, and used to cost the cache an eighth of its keys.
+    #[test]
+    fn tombstones_lower_the_level_only_if_writes_wait_for_them() {
+        let excess_after_a_second = |tombstone_bytes| {
+            let (mut level, all) = (Level::default(), CacheUsage { tombstone_bytes, ..usage(8, 60_000) });
+            let now = |seconds| Mono(0) + Duration::from_secs(seconds);
+            [0, 1].map(|seconds| level.excess(&all, &memory(82_000 + tombstone_bytes), now(seconds)))[1]
+        };
+        assert_eq!([7_000, 8_000].map(|bytes| excess_after_a_second(bytes) > 0), [false, true]);
+    }
+
+    #[test]
     fn a_cache_makes_room_for_other_data_and_takes_it_back() {
         let sizes = sizes(200, |second| if (30..100).contains(&second) { 50_000 } else { 20_000 });
-        assert_eq!([29, 30, 99, 125, 199].map(|second| sizes[second] / 1000), [59, 43, 35, 35, 59]);
+        assert_eq!([29, 30, 99, 125, 199].map(|second| sizes[second] / 1000), [59, 43, 35, 35, 60]);
     }
 
     #[test]
