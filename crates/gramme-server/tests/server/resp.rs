@@ -210,6 +210,32 @@ fn a_small_database_takes_one_scan_and_a_large_one_is_counted_exactly() {
     assert_eq!(scan(&cluster, 1, "").0.len(), 12_001);
 }
 
+/// After the rest of a partition, a call used to read eight more, and to return keys from the first of them only.
+#[test]
+fn a_scan_reads_each_large_partition_once() {
+    let cluster = Cluster::start(&ClusterConfig { partitions: 8, shards: &[1], ..ONE });
+    let mut redis = Redis::connect(cluster.resp(0));
+    for batch in 0..12 {
+        let pairs: String = (0..1000).map(|n| format!(" {batch}:{n} x")).collect();
+        assert_eq!(redis.call(&format!("MSET{pairs}")), "+OK");
+    }
+    let pages_read = || -> f64 {
+        let metrics = cluster.get(0, "/metrics").text();
+        let is_count = |line: &&str| {
+            line.starts_with("gramme_coordinated_duration_seconds_count") && line.contains("list")
+        };
+        metrics
+            .lines()
+            .filter(is_count)
+            .map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap())
+            .sum()
+    };
+    let before = pages_read();
+    assert_eq!(scan(&cluster, 1, " COUNT 1000").0.len(), 12_000);
+    let pages = pages_read() - before;
+    assert!((24.0..=32.0).contains(&pages), "{pages} pages of 512 keys");
+}
+
 #[test]
 fn clients_of_one_node_that_append_to_one_key_lose_nothing() {
     let cluster = Cluster::start(&ONE);

@@ -27,10 +27,13 @@ pub(crate) async fn scan(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Rep
             Ok(parsed) => parsed,
             Err(error) => return error,
         };
-    let (partitions, first) = (shard.service.partitions(), position.partition);
+    // The rest of a partition may come from memory, and then says nothing about the size of the next ones.
+    let (partitions, first) =
+        (shard.service.partitions(), position.partition + usize::from(position.hash > 0));
     let (mut found, mut listed) = (Vec::new(), 0);
     while position.partition < partitions {
-        let end = partitions.min(position.partition + partitions_ahead(listed, position.partition - first));
+        let end = partitions
+            .min(position.partition + partitions_ahead(listed, position.partition.saturating_sub(first)));
         let later = (position.partition + 1..end).map(|partition| Position { partition, hash: 0 });
         let starts = std::iter::once(position).chain(later);
         for part in join_all(starts.map(|start| read_part(shard, scope, &options, start))).await {
