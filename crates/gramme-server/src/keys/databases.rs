@@ -80,6 +80,12 @@ pub(crate) async fn is_open(service: &Service, number: usize) -> Result<bool, Bo
     Ok(service.bucket_settings(BUCKETS[number]).await?.mode == Mode::Lww)
 }
 
+/// Returns whether a bucket is that of a database, and has neither keys nor settings.
+pub(crate) async fn is_unused(service: &Service, bucket: &str) -> Result<bool, Box<Failure>> {
+    let Some(number) = BUCKETS.iter().position(|name| *name == bucket) else { return Ok(false) };
+    Ok(!is_open(service, number).await? && !buckets::is_used(service, bucket).await?)
+}
+
 pub(crate) fn default_settings(bucket: &str) -> BucketSettings {
     let settings = BucketSettings::default_for(bucket);
     if BUCKETS.contains(&bucket) { BucketSettings { mode: Mode::Lww, ..settings } } else { settings }

@@ -102,3 +102,13 @@ fn a_strict_bucket_refuses_exactly_the_first_key_beyond_its_quota() {
     cluster.put(0, "/v1/kv/default/new", b"v").is(507);
     transcript(&mut bob, &[("APPEND k0 s", ":6"), ("DEL k1", ":1"), ("SET new v", "+OK")]);
 }
+
+#[test]
+fn a_quota_does_not_keep_a_database_from_being_selected() {
+    let cluster = Cluster::start(&THREE);
+    cluster.put(0, "/v1/kv/redis-db-2/k", b"a").is(204);
+    let modes = ["redis-db-1", "redis-db-2", "carts"]
+        .map(|bucket| set_bucket(&cluster, bucket, json!({"evict": "lru", "keys_max": 200}))["mode"].clone());
+    assert_eq!(modes, ["lww", "siblings", "siblings"], "only the unused database changes its mode");
+    transcript(&mut Redis::connect(cluster.resp(1)), &[("SELECT 1", "+OK"), ("SET k v", "+OK")]);
+}

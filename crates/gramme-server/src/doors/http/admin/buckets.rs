@@ -5,7 +5,7 @@ pub(crate) mod strict;
 
 use crate::doors::http::problem::{Problem, level, level_problem, unknown};
 use crate::doors::http::{failed, input};
-use crate::keys::{Cursor, buckets};
+use crate::keys::{Cursor, buckets, databases};
 use crate::service::Service;
 use axum::Json;
 use axum::extract::{Path, Request, State};
@@ -112,6 +112,10 @@ pub(crate) async fn put(
     }
     if settings.uses_quotas() {
         service.allows(Feature::Quotas).await;
+        // SELECT leaves the mode of a bucket with settings as it is, and could never open this database.
+        if !wanted.contains_key("mode") && databases::is_unused(&service, &bucket).await? {
+            settings.mode = Mode::Lww;
+        }
     }
     let settings =
         request_settings(&service, AdminRequest::SetBucket(bucket.clone(), settings).into()).await?;
