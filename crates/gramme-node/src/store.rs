@@ -469,8 +469,7 @@ impl Store {
             // Caches the row only if no batch became durable while the engine was reading: otherwise the value may be out
             // of date.
             if state.durable == started_at && !state.overlay.contains_key(row) {
-                let cost = stored.cost_bytes(row);
-                state.cache.insert(row, stored.clone(), cost);
+                state.cache.insert(row, stored.clone());
             }
             return Ok(stored);
         }

@@ -1,6 +1,6 @@
-//! A bounded record cache with two generations. A record that is used moves to the young generation. When that exceeds half of the size
-//! limit, the old generation is dropped and the young one takes its place. Eviction is deterministic. Dropped records are freed a few at a
-//! time, because freeing a hundred thousand at once would stall every request for milliseconds.
+//! A bounded record cache. It evicts one record at a time with the CLOCK algorithm, deterministically.
+//!
+//! A plain string is kept only in its encoded form, which takes a third of the memory. Most requests never decode it.
 
 use crate::store::StoredRecord;
 use bytes::Bytes;
@@ -8,31 +8,49 @@ use foldhash::fast::FixedState;
 use gramme_core::SmallBytes;
 use gramme_storage::engine::touch;
 use hashbrown::HashMap;
-use hashbrown::hash_map::IntoIter;
+use indexmap::IndexMap;
+use std::hash::BuildHasher;
 use std::rc::Rc;
 
 /// A hash map from row keys. Its hash function is seeded, so that clients cannot choose keys that collide.
 pub(crate) type ByRow<T> = HashMap<Bytes, T, FixedState>;
 
-/// Records with their costs. Short row keys are stored inline, which saves each lookup a cache miss.
-type Generation = HashMap<SmallBytes, (Rc<StoredRecord>, usize), FixedState>;
+/// Short row keys are stored inline, which saves each lookup a cache miss.
+type Segment = IndexMap<SmallBytes, Entry, FixedState>;
 
 /// A bounded cache of records by row.
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
-    young: Generation,
-    young_bytes: usize,
-    old: Generation,
-    /// Dropped records whose memory is not yet free.
-    dropped: IntoIter<SmallBytes, (Rc<StoredRecord>, usize)>,
+    /// One large map would stall every request while it grows. There are none if the cache is disabled.
+    segments: Vec<Segment>,
+    /// Chooses a row's segment.
+    hasher: FixedState,
+    /// The segment and the position at which the next search for a victim begins.
+    hand: (usize, usize),
+    bytes: usize,
     bytes_max: usize,
+}
+
+#[derive(Debug)]
+struct Entry {
+    record: CachedRecord,
+    cost: u32,
+    /// Whether the record was read since the hand last passed it.
+    is_referenced: bool,
+}
+
+#[derive(Debug)]
+enum CachedRecord {
+    Encoded(Bytes),
+    Whole(Rc<StoredRecord>),
 }
 
 impl Cache {
     /// Creates an empty cache that holds about `bytes_max` bytes at most. With 0 it keeps nothing.
     pub(crate) fn new(bytes_max: usize, seed: u64) -> Cache {
-        let empty = || Generation::with_hasher(FixedState::with_seed(seed));
-        Cache { young: empty(), young_bytes: 0, old: empty(), dropped: empty().into_iter(), bytes_max }
+        let segment = |_| Segment::with_hasher(FixedState::with_seed(seed));
+        let segments = (0..bytes_max.div_ceil(SEGMENT_BYTES)).map(segment).collect();
+        Cache { segments, hasher: FixedState::with_seed(!seed), bytes_max, ..Cache::default() }
     }
 
     /// Whether the cache may hold anything.
@@ -40,217 +58,115 @@ impl Cache {
         self.bytes_max > 0
     }
 
-    /// How much the cache will grow before it drops a generation. Until it has filled one, it is expected to reach only `expected_bytes`.
+    /// How much the cache will still grow, if it reaches no more than `expected_bytes`.
     pub(crate) fn unfilled_bytes(&self, expected_bytes: usize) -> usize {
-        let bytes = if self.old.is_empty() { self.bytes_max.min(expected_bytes) } else { self.bytes_max / 2 };
-        bytes.saturating_sub(self.young_bytes)
+        self.bytes_max.min(expected_bytes).saturating_sub(self.bytes)
     }
 
-    /// Returns the record of a row, if the cache has it, and moves it to the young generation.
+    fn segment_of(&self, row: &[u8]) -> Option<usize> {
+        self.is_enabled().then(|| self.hasher.hash_one(row) as usize % self.segments.len())
+    }
+
     pub(crate) fn get(&mut self, row: &[u8]) -> Option<Rc<StoredRecord>> {
-        if let Some((stored, _)) = self.young.get(row) {
-            return Some(stored.clone());
-        }
-        let (stored, cost) = self.old.remove(row)?;
-        self.insert(row, stored.clone(), cost);
-        Some(stored)
+        let segment = self.segment_of(row)?;
+        let entry = self.segments[segment].get_mut(row)?;
+        entry.is_referenced = true;
+        Some(match &entry.record {
+            CachedRecord::Encoded(encoded) => Rc::new(StoredRecord::from_valid_bytes(encoded.clone())),
+            CachedRecord::Whole(stored) => stored.clone(),
+        })
     }
 
     /// Loads these rows' records into the CPU cache. Each pass has independent loads, whose cache misses overlap.
     pub(crate) fn prefetch(&self, rows: &[&[u8]]) {
-        let entries = rows.iter().filter_map(|&row| self.young.get(row).or_else(|| self.old.get(row)));
-        let records: Vec<&StoredRecord> = entries.map(|(stored, _)| &**stored).collect();
-        let values: Vec<&[u8]> = records.iter().map(|stored| &stored.encoded[..]).collect();
+        let entries = rows.iter().filter_map(|&row| self.segments[self.segment_of(row)?].get(row));
+        let values = Vec::from_iter(entries.map(|entry| match &entry.record {
+            CachedRecord::Encoded(encoded) => &encoded[..],
+            CachedRecord::Whole(stored) => &stored.encoded[..],
+        }));
         touch(&values);
     }
 
-    /// Adds a row that takes about `cost` bytes of memory. Does not keep a row that takes more than a quarter of the
-    /// cache.
-    pub(crate) fn insert(&mut self, row: &[u8], stored: Rc<StoredRecord>, cost: usize) {
-        if cost > self.bytes_max / 4 {
-            self.remove(row);
-            return;
+    /// Adds a row, unless it takes more than a quarter of the cache.
+    pub(crate) fn insert(&mut self, row: &[u8], stored: Rc<StoredRecord>) {
+        let Some(segment) = self.segment_of(row) else { return };
+        let is_plain =
+            stored.hint_for.is_empty() && (stored.encoded.is_empty() || stored.as_bare_string().is_some());
+        let (cost, record) = match is_plain {
+            true => (stored.encoded.len(), CachedRecord::Encoded(stored.encoded.clone())),
+            false => (stored.cost_bytes(), CachedRecord::Whole(stored)),
+        };
+        let cost = u32::try_from(cost + row.len() + ENTRY_OVERHEAD_BYTES).ok();
+        let Some(cost) = cost.filter(|&cost| cost as usize <= self.bytes_max / 4) else {
+            return self.remove(row);
+        };
+        while self.bytes + cost as usize > self.bytes_max {
+            self.evict_one();
         }
-        self.free_some();
-        self.old.remove(row);
-        self.young_bytes += cost;
-        if let Some((_, replaced)) = self.young.insert(SmallBytes::new(row), (stored, cost)) {
-            self.young_bytes -= replaced;
+        let segment = &mut self.segments[segment];
+        // Grow in small steps, since spare capacity is not counted.
+        if segment.len() == segment.capacity() {
+            segment.reserve_exact(segment.len() / 8 + SPARE_ENTRIES_MIN);
         }
-        if self.young_bytes > self.bytes_max / 2 {
-            // Preallocated to the previous generation's size, so that it need not grow while requests wait.
-            let next = Generation::with_capacity_and_hasher(self.young.len(), self.young.hasher().clone());
-            let old = std::mem::replace(&mut self.young, next);
-            self.dropped = std::mem::replace(&mut self.old, old).into_iter();
-            self.young_bytes = 0;
+        let replaced = segment.insert(SmallBytes::new(row), Entry { record, cost, is_referenced: false });
+        self.bytes = self.bytes + cost as usize - replaced.map_or(0, |entry| entry.cost as usize);
+    }
+
+    /// The cache must not be empty.
+    fn evict_one(&mut self) {
+        for spared in 0.. {
+            while self.hand.1 >= self.segments[self.hand.0].len() {
+                self.hand = ((self.hand.0 + 1) % self.segments.len(), 0);
+            }
+            let (segment, position) = (&mut self.segments[self.hand.0], self.hand.1);
+            // The hand also passes the newest entry, which takes the victim's place.
+            self.hand.1 += 1;
+            if !std::mem::take(&mut segment[position].is_referenced) || spared == SPARED_MAX {
+                let (_, victim) = segment.swap_remove_index(position).expect("the hand is on an entry");
+                self.bytes -= victim.cost as usize;
+                return shrink(segment);
+            }
         }
     }
 
     /// Adds a row that has become durable. Removals are not cached, or the memory of many expired records would never be freed.
     pub(crate) fn became_durable(&mut self, row: &[u8], stored: Rc<StoredRecord>) {
-        if self.is_enabled() && !stored.encoded.is_empty() && !stored.is_large {
-            let cost = stored.cost_bytes(row);
-            self.insert(row, stored, cost);
+        if !stored.encoded.is_empty() && !stored.is_large {
+            self.insert(row, stored);
         }
     }
 
     pub(crate) fn remove(&mut self, row: &[u8]) {
-        // This is called for every change, even if the engine keeps its rows in memory and the cache is disabled.
-        if !self.is_enabled() {
-            return;
-        }
-        self.free_some();
-        if let Some((_, cost)) = self.young.remove(row) {
-            self.young_bytes -= cost;
-        }
-        self.old.remove(row);
-        let (entries, slots) =
-            (self.young.len() + self.old.len(), self.young.capacity() + self.old.capacity());
-        if slots > SLOTS_KEPT && entries < slots / 16 {
-            self.young.shrink_to(2 * entries);
-            self.old.shrink_to(2 * entries);
-        }
-    }
-
-    fn free_some(&mut self) {
-        if self.dropped.len() == 0 {
-            return;
-        }
-        self.dropped.by_ref().take(FREED_PER_CALL).for_each(drop);
-        if self.dropped.len() == 0 {
-            // Frees the table's memory too.
-            self.dropped = Generation::default().into_iter();
+        let Some(segment) = self.segment_of(row) else { return };
+        if let Some(entry) = self.segments[segment].swap_remove(row) {
+            self.bytes -= entry.cost as usize;
+            shrink(&mut self.segments[segment]);
         }
     }
 
     /// Removes all rows that begin with these bytes.
     pub(crate) fn remove_all(&mut self, prefix: &[u8]) {
-        self.old.retain(|row, _| !row.starts_with(prefix));
-        self.young.retain(|row, _| !row.starts_with(prefix));
-        self.young_bytes = self.young.values().map(|(_, cost)| cost).sum();
+        for segment in &mut self.segments {
+            let removed = segment.extract_if(.., |row, _| row.starts_with(prefix));
+            self.bytes -= removed.map(|(_, entry)| entry.cost as usize).sum::<usize>();
+            shrink(segment);
+        }
     }
 }
 
-/// How many dropped records are freed whenever a record is added or removed.
-const FREED_PER_CALL: usize = 4;
-/// How many slots the tables keep even if they are nearly empty.
-const SLOTS_KEPT: usize = 1 << 12;
+fn shrink(segment: &mut Segment) {
+    if segment.capacity() > 2 * (segment.len() + SPARE_ENTRIES_MIN) {
+        segment.shrink_to(segment.len() + segment.len() / 8);
+    }
+}
+
+/// The share of the cache's size for which there is one segment.
+const SEGMENT_BYTES: usize = 2 << 20;
+/// A record's entry and slot with their spare capacity, the header of its buffer, and rounding by the allocator.
+const ENTRY_OVERHEAD_BYTES: usize = 176;
+const SPARE_ENTRIES_MIN: usize = 64;
+/// How many referenced records the hand passes at most, so that no eviction takes long.
+const SPARED_MAX: usize = 256;
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use gramme_core::record::checksum;
-    use gramme_core::{Content, Context, Dot, Incarnation, NodeId, Record, RequestId, Sibling, Stamp};
-
-    fn row(name: &str) -> Bytes {
-        Bytes::copy_from_slice(name.as_bytes())
-    }
-
-    fn session(n: u64) -> Rc<StoredRecord> {
-        let content = Content::Value(Bytes::from(vec![b'x'; 30]));
-        let sibling = Sibling {
-            checksum: checksum(&content),
-            content,
-            dot: Dot::new(Incarnation(1), n),
-            stamp: Stamp::from_ms(1_760_000_000_000),
-            request: RequestId(n.into()),
-            author: NodeId(1),
-            ttl_ms: 3_000,
-            content_type: Bytes::new(),
-            meta: Vec::new(),
-        };
-        Rc::new(StoredRecord::new(&Record::new().put(&Context::blind(), sibling)))
-    }
-
-    #[test]
-    fn what_is_used_stays_and_what_is_not_is_forgotten() {
-        let mut cache = Cache::new(1000, 7);
-        cache.insert(&row("used"), Rc::default(), 100);
-        for n in 0..100 {
-            cache.insert(&row(&format!("passing {n}")), Rc::default(), 100);
-            assert!(cache.get(&row("used")).is_some(), "after {n} others");
-        }
-        assert!(cache.get(&row("passing 0")).is_none());
-    }
-
-    #[test]
-    fn it_never_holds_more_than_it_may() {
-        let mut cache = Cache::new(1000, 7);
-        for n in 0..1000 {
-            cache.insert(&row(&n.to_string()), Rc::default(), 90);
-            let bytes: usize = cache.young.values().chain(cache.old.values()).map(|entry| entry.1).sum();
-            assert!(bytes <= 1100, "{bytes} bytes after {n}");
-        }
-    }
-
-    /// Beside a cache of large collections this one fills only slowly, and used to displace a seventh of their keys meanwhile.
-    #[test]
-    fn memory_that_was_never_filled_counts_as_unfilled() {
-        let mut cache = Cache::new(1000, 7);
-        assert_eq!([600, 5000].map(|expected| cache.unfilled_bytes(expected)), [600, 1000]);
-        let unfilled = [1, 2, 3, 4, 5, 6, 7].map(|n| {
-            cache.insert(&row(&n.to_string()), Rc::default(), 200);
-            cache.unfilled_bytes(5000)
-        });
-        assert_eq!(unfilled, [800, 600, 500, 300, 100, 500, 300]);
-    }
-
-    /// If the overhead is undercounted, 30-byte sessions take nearly twice the configured memory.
-    #[test]
-    fn small_records_count_as_much_as_they_take() {
-        let mut cache = Cache::new(1 << 30, 7);
-        let taken = allocation_counter::measure(|| {
-            for n in 1..=10_000 {
-                let stored = session(n);
-                // Decodes the record, as a reader would.
-                assert_eq!(stored.record().siblings().len(), 1);
-                cache.became_durable(&row(&format!("00dsession:{n}")), stored);
-            }
-        });
-        let (taken, counted) = (taken.bytes_current as usize, cache.young_bytes);
-        assert!((taken..taken * 3 / 2).contains(&counted), "{taken} bytes taken, {counted} counted");
-    }
-
-    /// Otherwise a node that has served many short sessions keeps their memory even when it has no keys left.
-    #[test]
-    fn the_memory_of_removed_rows_comes_back() {
-        let mut cache = Cache::new(1 << 20, 7);
-        let left = allocation_counter::measure(|| {
-            let rows: Vec<Bytes> = (0..40_000).map(|n| row(&format!("session {n}"))).collect();
-            rows.iter().for_each(|row| cache.insert(row, Rc::default(), 100));
-            rows.iter().for_each(|row| cache.remove(row));
-        });
-        assert!(left.bytes_current < 500_000, "{} bytes are left", left.bytes_current);
-    }
-
-    #[test]
-    fn rows_that_are_gone_take_no_memory() {
-        let mut cache = Cache::new(10_000, 7);
-        cache.became_durable(&row("there"), session(1));
-        cache.became_durable(&row("gone"), Rc::default());
-        assert!(cache.get(&row("there")).is_some() && cache.get(&row("gone")).is_none());
-        assert_eq!(cache.young.len(), 1);
-    }
-
-    #[test]
-    fn a_row_too_large_to_keep_is_not_kept_and_its_older_state_goes() {
-        let mut cache = Cache::new(1000, 7);
-        cache.insert(&row("k"), Rc::default(), 10);
-        cache.insert(&row("k"), Rc::default(), 900);
-        assert!(cache.get(&row("k")).is_none());
-    }
-
-    #[test]
-    fn a_removed_row_is_gone_from_both_generations() {
-        let mut cache = Cache::new(1000, 7);
-        cache.insert(&row("old"), Rc::default(), 200);
-        cache.insert(&row("turns"), Rc::default(), 200);
-        cache.insert(&row("over"), Rc::default(), 200);
-        cache.remove(&row("old"));
-        cache.remove(&row("over"));
-        assert!(cache.get(&row("old")).is_none() && cache.get(&row("over")).is_none());
-        cache.remove_all(b"tu");
-        assert!(cache.get(&row("turns")).is_none());
-        assert_eq!(cache.young_bytes, 0);
-    }
-}
+mod tests;

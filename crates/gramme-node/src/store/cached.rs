@@ -62,8 +62,7 @@ impl Store {
                 Some(bytes) => self.decode(row, bytes).ok(),
             };
             if let Some(stored) = stored {
-                let cost = stored.cost_bytes(row);
-                self.state.borrow_mut().cache.insert(row, Rc::new(stored), cost);
+                self.state.borrow_mut().cache.insert(row, Rc::new(stored));
             }
         }
         Some(bytes)

@@ -103,8 +103,8 @@ impl StoredRecord {
         }
     }
 
-    /// Estimates the memory that this record uses in the cache.
-    pub(super) fn cost_bytes(&self, row: &[u8]) -> usize {
+    /// Estimates the memory that this record uses once it is decoded.
+    pub(super) fn cost_bytes(&self) -> usize {
         let lists = match (self.decoded.get(), RecordPeek::parse(&self.encoded)) {
             (None, Some(peek)) => peek.clock_bytes_max() + size_of::<Sibling>(),
             _ => size_of_val(self.record().clock.intervals()) + size_of_val(self.record().siblings()),
@@ -112,7 +112,7 @@ impl StoredRecord {
         let siblings = self.decoded.get().map_or(&[][..], |record| record.siblings());
         let elements: usize = siblings.iter().filter_map(elements_of).map(|elements| elements.len()).sum();
         let lists = lists + elements * gramme_core::limits::ELEMENT_MEMORY_BYTES;
-        size_of::<StoredRecord>() + lists + self.encoded.len() + row.len() + OVERHEAD_BYTES
+        size_of::<StoredRecord>() + lists + self.encoded.len() + OVERHEAD_BYTES
     }
 }
 
@@ -121,8 +121,8 @@ pub(crate) fn element_bytes(record: &Record) -> usize {
     record.large_collections().map(|elements| elements.bytes() as usize).max().unwrap_or(0)
 }
 
-/// Memory overhead per record: its entries in the cache's tables, buffer headers, and rounding by buffers and the allocator.
-const OVERHEAD_BYTES: usize = 320;
+/// The headers of the buffers of a decoded record, and rounding by the allocator.
+const OVERHEAD_BYTES: usize = 144;
 
 pub(crate) fn is_hint(row: &Bytes) -> bool {
     row.get(2) == Some(&crate::store::rows::KIND_HINT)
