@@ -10,7 +10,6 @@ use crate::memory::Pressure;
 use crate::store::{Pages, rows};
 use bytes::Bytes;
 use gramme_core::codec::{BadBytes, Reader, Writer};
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::MISSED_WRITES_MAX;
 use gramme_core::{Clock, Dot, Frontier, Incarnation, PartitionId};
 use gramme_storage::EngineError;
@@ -39,9 +38,11 @@ struct Progress {
 pub(crate) async fn run_loop(node: Healer) {
     let mut progress = Progress::default();
     let step = async || {
-        let is_allowed =
-            Feature::Journals.is_allowed_at(node.env.level()) && !node.env.engine().is_volatile();
-        if !is_allowed || update(&node, &mut progress).await.is_ok() { Step::Idle } else { Step::Postponed }
+        if !node.keeps_journals() || update(&node, &mut progress).await.is_ok() {
+            Step::Idle
+        } else {
+            Step::Postponed
+        }
     };
     Task::new("missed keys").every(&node, POLL_INTERVAL_MS, step).await;
 }

@@ -3,7 +3,6 @@
 use crate::heal::Healer;
 use crate::heal::runner::{Step, Task};
 use crate::replica::CheckpointDue;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::TREE_CHECKPOINT_MS;
 use gramme_storage::EngineError;
 use std::time::Duration;
@@ -31,7 +30,7 @@ pub(super) async fn run_loop(node: Healer) {
 
 async fn checkpoint(node: &Healer, checks_idle: bool) -> Result<(), EngineError> {
     let (trees, store) = (&node.trees, &node.store);
-    if Feature::Journals.is_allowed_at(node.env.level()) && !node.env.engine().is_volatile() {
+    if node.keeps_journals() {
         trees.open_journal(&node.env, store, (node.options.shard, node.options.shards))?;
     }
     let due = match trees.has_journal() {
