@@ -186,27 +186,35 @@ impl Compactor {
     /// Repeats `step` until it changes nothing, or is aborted.
     fn compact_with(
         &mut self,
-        mut step: impl FnMut(&Rows) -> Result<(), LsmError>,
+        step: impl Fn(&Rows) -> Result<(), LsmError>,
     ) -> Result<Option<Deferred>, Fault> {
         loop {
-            let free_bytes = self.compaction.space.free_bytes();
-            let (list, first_table) = (self.rows.table_list(), self.rows.next_table());
-            let Err(error) = step(&self.rows) else {
-                if self.rows.table_list() == list {
-                    return Ok(None);
-                }
-                self.rows.remove_obsolete_tables();
-                continue;
-            };
-            let first_table = self.leftovers.take().map_or(first_table, |tables| tables.start);
-            self.leftovers = Some(first_table..self.rows.next_table());
-            if let Some(cause) = missing_resource(&error) {
-                let free_bytes = free_bytes.filter(|_| cause == ErrorKind::StorageFull);
-                return Ok(Some(Deferred { cause, since: Instant::now(), free_bytes }));
+            let list = self.rows.table_list();
+            let deferred = self.run_step(&step)?;
+            if deferred.is_some() || self.rows.table_list() == list {
+                return Ok(deferred);
             }
-            let cause = if let LsmError::Io(e) = &error { e.to_string() } else { format!("{error:?}") };
-            return Err(Fault(format!("compaction failed: {cause}")));
         }
+    }
+
+    /// Runs one compaction. Returns why it was aborted, if it was.
+    fn run_step(
+        &mut self,
+        step: impl FnOnce(&Rows) -> Result<(), LsmError>,
+    ) -> Result<Option<Deferred>, Fault> {
+        let (free_bytes, first_table) = (self.compaction.space.free_bytes(), self.rows.next_table());
+        let Err(error) = step(&self.rows) else {
+            self.rows.remove_obsolete_tables();
+            return Ok(None);
+        };
+        let first_table = self.leftovers.take().map_or(first_table, |tables| tables.start);
+        self.leftovers = Some(first_table..self.rows.next_table());
+        if let Some(cause) = missing_resource(&error) {
+            let free_bytes = free_bytes.filter(|_| cause == ErrorKind::StorageFull);
+            return Ok(Some(Deferred { cause, since: Instant::now(), free_bytes }));
+        }
+        let cause = if let LsmError::Io(e) = &error { e.to_string() } else { format!("{error:?}") };
+        Err(Fault(format!("compaction failed: {cause}")))
     }
 
     fn begin_flush(&self) -> Result<(), Fault> {
@@ -236,11 +244,7 @@ impl Compactor {
             Purge::Flushing if self.rows.keyspace.tree.sealed_memtable_count() > 0 => {}
             Purge::Flushing => {
                 for level in 0..self.rows.last_level() {
-                    let mut once = Some(level);
-                    if self
-                        .compact_with(|rows| once.take().map_or(Ok(()), |level| rows.pull_down(level)))?
-                        .is_some()
-                    {
+                    if self.run_step(|rows| rows.pull_down(level))?.is_some() {
                         break;
                     }
                 }
