@@ -56,6 +56,7 @@ def parts(first, scale):
         "repeat": [[SIM, "meta", "--first", str(first), "--seeds", runs(100)]],
         "scenarios": [[SIM, "scenario", "all", "--first", str(first), "--seeds", runs(50)]],
         "redis": [[SIM, "scenario", "redis", "--first", str(first), "--seeds", runs(500)]],
+        "journals": [[SIM, "scenario", "journal-power", "--first", str(first), "--seeds", runs(100_000)]],
         "strict": [[SIM, "scenario", "strict", "--first", str(first), "--seeds", runs(2000)]],
         "strict-chaos": [build, ["target/release/gramme", "chaos", "--rounds", runs(100), *STRICT_CHAOS.split()]],
         "huge": [[SIM, "scenario", "huge", "--first", str(first), "--seeds", runs(2)], [SIM, "scale", "--first", str(first)]],

@@ -12,6 +12,7 @@ mod feed;
 mod flush;
 mod huge;
 mod jobs;
+mod journals;
 mod large;
 mod load;
 mod redis;
@@ -128,7 +129,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 162] = [
+pub const ALL: [Scenario; 166] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -521,6 +522,10 @@ pub const ALL: [Scenario; 162] = [
     cache::RING,
     cache::FAULTS,
     cache::ABSENT,
+    cache::QUOTA_HEALTHY,
+    cache::QUOTA_FAULTS,
+    journals::POWER,
+    journals::MISSED,
     flush::FAULTS,
     flush::LAGGING,
     flush::RING,

@@ -1,10 +1,11 @@
 //! Checks the clients of caches. While nodes can reach each other, a key holds its last write or is gone, an evicted key stays gone until
 //! it is written again, and no request fails. In every run, the homes end up with no older value than the last acknowledged one, and with
-//! every key that must not be evicted.
+//! every key that must not be evicted. A quota refuses only new keys of a bucket that is no cache, and each bucket ends close to its quota.
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::check::exemption::Exemption;
-use crate::workload::cache::{Access, Kind, parse_version};
+use crate::workload::cache::{Access, Kind, QuotaOptions, parse_version};
+use crate::world::memory::CACHE_BUCKETS;
 use gramme_core::bucket::Mode;
 use gramme_core::{Key, Outcome};
 use gramme_wire::Reason;
@@ -14,14 +15,48 @@ pub const RULE: &str = "cache";
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let history = &evidence.history.cache;
     let judge = |(key, (kind, accesses)): (&Key, &(Kind, Vec<Access>))| {
+        let refuses = history.quota.is_some_and(|quota| quota.refuses(key.bucket()));
+        let accesses = &if refuses { without_refused_creations(accesses) } else { accesses.clone() };
+        // Of a key that is never evicted, no read may miss.
+        let kind = &if refuses && *kind == Kind::String { Kind::Pinned } else { *kind };
         let during = history.is_healthy.then(|| wrong_access(*kind, accesses)).flatten();
         let during =
             during.or_else(|| history.has_majority.then(|| wrong_beside_faults(*kind, accesses)).flatten());
         let wrong = during.or_else(|| wrong_record(evidence, key, *kind, accesses))?;
         Some(Violation::for_key(RULE, key, format!("{key:?} ({kind:?}) {wrong}: {accesses:?}")))
     };
-    history.keys.iter().filter_map(judge).collect()
+    let sizes = CACHE_BUCKETS.into_iter().filter_map(|bucket| wrong_size(evidence, history.quota?, bucket));
+    history.keys.iter().filter_map(judge).chain(sizes).collect()
 }
+
+/// Leaves out the writes that a quota has refused before the key was first written.
+fn without_refused_creations(accesses: &[Access]) -> Vec<Access> {
+    let created = accesses.iter().position(|access| matches!(access, Access::Wrote(_)));
+    let (before, since) = accesses.split_at(created.unwrap_or(accesses.len()));
+    let is_refusal =
+        |access: &&Access| matches!(access, Access::Failed(Outcome::NotApplied, Reason::Quota(_)));
+    before.iter().filter(|access| !is_refusal(access)).chain(since).cloned().collect()
+}
+
+fn wrong_size(evidence: &Evidence, quota: QuotaOptions, bucket: &str) -> Option<Violation> {
+    let history = &evidence.history.cache;
+    let keys = || history.keys.iter().filter(|(key, _)| key.bucket() == bucket);
+    let was_written = |accesses: &[Access]| accesses.iter().any(|access| matches!(access, Access::Wrote(_)));
+    let written = keys().filter(|(_, (_, accesses))| was_written(accesses)).count() as u64;
+    let stored = keys().filter(|(key, _)| evidence.joined_from_homes(key).has_visible_value(Mode::Lww, 0));
+    let allowed = match quota.refuses(bucket) {
+        true if history.is_healthy => quota.keys_max..=quota.keys_max + REFUSAL_MARGIN_KEYS,
+        // The margin lasts until a failure is noticed.
+        true => quota.keys_max / 2..=u64::MAX,
+        false => written.min(quota.keys_max) / 2..=quota.keys_max,
+    };
+    let stored = stored.count() as u64;
+    let text = format!("{bucket} ends with {stored} of {written} written keys, instead of {allowed:?}");
+    (!allowed.contains(&stored)).then(|| Violation::new("quota", text))
+}
+
+/// The most keys that the clients add to a bucket in half a second.
+const REFUSAL_MARGIN_KEYS: u64 = 50;
 
 fn wrong_access(kind: Kind, accesses: &[Access]) -> Option<String> {
     let mut current = None;

@@ -2,7 +2,7 @@
 
 use super::{Scenario, redis, scenario};
 use crate::workload::admin::AdminCommand;
-use crate::workload::cache::{BEGIN_MS, CacheOptions, Scarce};
+use crate::workload::cache::{BEGIN_MS, CacheOptions, QuotaOptions, Scarce};
 use crate::workload::nemesis::Fault;
 use crate::workload::options::RunOptions;
 use crate::world::rng::Rng;
@@ -75,6 +75,40 @@ pub(super) const ABSENT: Scenario = Scenario {
     })
 };
 
+pub(super) const QUOTA_HEALTHY: Scenario = Scenario {
+    set: |options, rng| {
+        (HEALTHY.set)(options, rng);
+        add_quotas(options, rng);
+    },
+    must_cover: &["evicted", "quota_refused"],
+    ..scenario(
+        "quota-healthy",
+        "clients exceed the quotas of caches and of an ordinary bucket",
+        HEALTHY.faults,
+    )
+};
+
+pub(super) const QUOTA_FAULTS: Scenario = Scenario {
+    set: |options, rng| {
+        (FAULTS.set)(options, rng);
+        add_quotas(options, rng);
+    },
+    must_cover: &["evicted", "quota_refused", "took_over"],
+    ..scenario(
+        "quota-faults",
+        "nodes crash, freeze and are cut off while buckets are at their quotas",
+        FAULTS.faults,
+    )
+};
+
+/// Limits the buckets by quotas instead of by the size of the hosts.
+fn add_quotas(options: &mut RunOptions, rng: &mut Rng) {
+    let cache = options.cache.as_mut().expect("the scenario has caches");
+    cache.quota = Some(QuotaOptions { keys_max: rng.between(30, 60), first_refuses: rng.chance(500) });
+    cache.think_us = 20_000;
+    cache.room.fill(10_000);
+}
+
 /// Adds caches whose clients work for a quarter of a minute.
 pub(super) fn add_long_caches<'o>(options: &'o mut RunOptions, rng: &mut Rng) -> &'o mut CacheOptions {
     add_caches(options, rng, false);
@@ -104,5 +138,6 @@ pub(super) fn add_caches(options: &mut RunOptions, rng: &mut Rng, is_healthy: bo
         may_be_full: false,
         has_majority: false,
         roams: false,
+        quota: None,
     });
 }

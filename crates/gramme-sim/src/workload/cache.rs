@@ -43,6 +43,22 @@ pub struct CacheOptions {
     /// Whether the clients move to the next region now and then.
     #[serde(default)]
     pub roams: bool,
+    #[serde(default)]
+    pub quota: Option<QuotaOptions>,
+}
+
+/// The quota of each bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaOptions {
+    pub keys_max: u64,
+    /// Whether the first bucket is no cache, and so refuses new keys.
+    pub first_refuses: bool,
+}
+
+impl QuotaOptions {
+    pub fn refuses(&self, bucket: &str) -> bool {
+        self.first_refuses && bucket == CACHE_BUCKETS[0]
+    }
 }
 
 /// What runs short.
@@ -84,6 +100,7 @@ pub enum Access {
 pub struct CacheHistory {
     pub is_healthy: bool,
     pub has_majority: bool,
+    pub quota: Option<QuotaOptions>,
     pub keys: BTreeMap<Key, (Kind, Vec<Access>)>,
 }
 
@@ -109,6 +126,7 @@ pub fn clients(seed: u64, cluster: &Cluster, history: &Rc<RefCell<CacheHistory>>
     let Some(cache) = &options.cache else { return Vec::new() };
     history.borrow_mut().is_healthy = cache.is_healthy;
     history.borrow_mut().has_majority = cache.has_majority;
+    history.borrow_mut().quota = cache.quota;
     let client = |number: usize| CacheClient {
         number,
         options: cache.clone(),
@@ -165,7 +183,10 @@ impl CacheClient {
         let policies =
             [(Mode::Lww, Evict::Lru), (Mode::Lww, Evict::VolatileLru), (Mode::Siblings, Evict::Lru)];
         for (bucket, (mode, evict)) in CACHE_BUCKETS.into_iter().zip(policies) {
-            let settings = BucketSettings { mode, evict, ..BucketSettings::default_for(bucket) };
+            let quota = self.options.quota;
+            let evict = if quota.is_some_and(|quota| quota.refuses(bucket)) { Evict::None } else { evict };
+            let keys_max = quota.map_or(0, |quota| quota.keys_max);
+            let settings = BucketSettings { mode, evict, keys_max, ..BucketSettings::default_for(bucket) };
             while self
                 .call(AdminRequest::SetBucket(bucket.to_owned(), settings.clone()).into())
                 .await
