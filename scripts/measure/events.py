@@ -186,8 +186,10 @@ def compression(options: argparse.Namespace) -> Figures:
                 write(cluster.redis[0], b"%s%d" % (kind.encode(), turn), (values[n % len(values)] for n in range(40_000)), pipeline=32)
                 after = counters()
                 cpu[kind], stored[kind], before = cpu[kind] + after[0] - before[0], stored[kind] + after[1] - before[1], after
-    size, cost = stored["file"] / stored["random"], cpu["file"] / cpu["random"]
-    figures = {"size, in times of random values": round(size, 2), "CPU, likewise": round(cost, 2)}
+    # Random values are stored as they are, so the rest of their rows is the overhead of both kinds.
+    raw = 5 * sum(len(lines[n % len(lines)]) for n in range(40_000))
+    size, cost = 1 - (stored["random"] - stored["file"]) / raw, cpu["file"] / cpu["random"]
+    figures = {"size of the values": round(size, 2), "of their rows": round(stored["file"] / stored["random"], 2), "CPU": round(cost, 2)}
     return {**figures, "CPU per random write, us": round(cpu["random"] * 5), "good": size <= 0.5 and cost <= 1.1}
 
 
