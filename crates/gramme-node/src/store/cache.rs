@@ -154,6 +154,11 @@ impl Cache {
     }
 }
 
+/// Copies a value that the engine has read, so that the cache does not keep the buffer around it in memory: its key, or a whole block.
+pub(super) fn unpinned(value: Bytes) -> Bytes {
+    if value.len() <= COPIED_BYTES_MAX { Bytes::copy_from_slice(&value) } else { value }
+}
+
 fn shrink(segment: &mut Segment) {
     if segment.capacity() > 2 * (segment.len() + SPARE_ENTRIES_MIN) {
         segment.shrink_to(segment.len() + segment.len() / 8);
@@ -164,6 +169,8 @@ fn shrink(segment: &mut Segment) {
 const SEGMENT_BYTES: usize = 2 << 20;
 /// A record's entry and slot with their spare capacity, the header of its buffer, and rounding by the allocator.
 const ENTRY_OVERHEAD_BYTES: usize = 176;
+/// A larger value takes most of its buffer.
+const COPIED_BYTES_MAX: usize = 16 << 10;
 const SPARE_ENTRIES_MIN: usize = 64;
 /// How many referenced records the hand passes at most, so that no eviction takes long.
 const SPARED_MAX: usize = 256;
