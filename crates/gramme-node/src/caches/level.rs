@@ -53,8 +53,8 @@ impl Level {
         } else if now.since(self.peaked_at) >= HOLD {
             self.raise(size_bytes, elapsed_ms);
         }
-        if all.is_catching_up {
-            // The keys that appear are not new. Holding the level would evict as many from all homes.
+        // The keys that appear are not new. Holding the level would evict as many from all homes.
+        if all.is_catching_up && (excess_percent == 0 || lasting_percent >= FULL_PERCENT) {
             self.bytes = self.bytes.max(size_bytes);
             return if excess_percent > 0 { above_target } else { 0 };
         }
@@ -163,6 +163,7 @@ mod tests {
             level.excess(&CacheUsage { is_catching_up, ..usage(8, size_bytes) }, &memory(used_bytes), Mono(0))
         };
         assert_eq!([excess(1_000, 82_000, true), excess(60_000, 84_000, true)], [0, 0]);
+        assert_eq!(excess(60_000, 87_000, true), 0, "a passing peak lowers the level only with time");
         assert_eq!(excess(60_000, 90_000, true), 800, "memory that is really short is still freed");
         assert_eq!([excess(60_000, 82_000, false), excess(60_500, 82_500, false)], [0, 500]);
     }
