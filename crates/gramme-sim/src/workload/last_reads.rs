@@ -102,7 +102,12 @@ impl FinalReader<'_> {
                     values: false,
                     r: None,
                 };
-                let listed = match self.list_page(&page, 1) {
+                // A listing may be the first to find a damaged row. With N=2 it fails until the home has repaired that.
+                let after_repair = || {
+                    self.pause(REPAIR_NS);
+                    self.list_page(&page, 1)
+                };
+                let listed = match self.list_page(&page, 1).or_else(after_repair) {
                     Some(listed) => listed,
                     // The reply of a wiped home does not count toward the quorum, and with N=2 no other home can replace it.
                     None if self.options.n < 3 => return Some(keys),
@@ -200,3 +205,5 @@ const VERIFY_POLLS: usize = 30;
 /// The time between two attempts to read a key.
 const PAUSE_NS: u64 = 150_000_000;
 const READ_ATTEMPTS: usize = 6;
+/// The time within which a home repairs a damaged row that it has found.
+const REPAIR_NS: u64 = 1_000_000_000;
