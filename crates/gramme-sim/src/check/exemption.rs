@@ -54,6 +54,8 @@ exemptions! {
     BufferedForgotten => "buffered write forgotten",
     /// A write was retried, or forwarded to a second coordinator, and only one of its copies was removed.
     TwoCoordinators => "two coordinators",
+    /// A client has added a field in two clusters that became regions only later, and removed it in one.
+    UnlinkedRetry => "retry in an unlinked region",
     /// A retry has arrived after its key forgot the request id, through a delete or many later writes.
     LateRetry => "late retry",
     /// Two primaries have stored the same change of a counter or a collection. Readers merge the copies.

@@ -18,6 +18,7 @@ pub const RULE: &str = "fields";
 struct FieldState {
     set: Option<Outcome>,
     is_single: bool,
+    spans_unlinked_regions: bool,
     may_be_cleared: bool,
     removed: Option<Outcome>,
 }
@@ -40,6 +41,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
                 let known = known.entry(&edit.name).or_default();
                 (known.set, known.is_single, known.may_be_cleared) =
                     (Some(op.outcome), op.is_single, may_be_cleared);
+                known.spans_unlinked_regions = op.spans_unlinked_regions;
             }
             EditOp::Remove => {
                 let removed = &mut known.entry(&edit.name).or_default().removed;
@@ -64,7 +66,10 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         let least = if state.removed > Some(Outcome::NotApplied) || state.may_be_cleared { 0 } else { least };
         let is_back = state.removed == Some(Outcome::Applied) && value_of(name).is_some();
         let may_return = evidence.claims.lacks_marks && !state.is_single;
-        let most = if is_back && !evidence.excuse(Exemption::TwoCoordinators, may_return) { 0 } else { most };
+        let is_wrongly_back = is_back
+            && !evidence.excuse(Exemption::TwoCoordinators, may_return)
+            && !evidence.excuse(Exemption::UnlinkedRetry, state.spans_unlinked_regions);
+        let most = if is_wrongly_back { 0 } else { most };
         if !(least..=most).contains(&i64::from(value_of(name).is_some())) {
             let removed = state.removed.map_or("never".to_string(), |outcome| outcome.to_string());
             let set = state.set.map_or("never".to_string(), |outcome| outcome.to_string());

@@ -91,6 +91,8 @@ pub struct FieldsOp {
     pub outcome: Outcome,
     /// Whether the change certainly had a single coordinator. Otherwise it may be stored twice, and a removal may see only one copy.
     pub is_single: bool,
+    /// Whether its attempts went to two regions that were not linked yet.
+    pub spans_unlinked_regions: bool,
     /// When the client began the change.
     pub invoked: u64,
     /// When the client got its last response.

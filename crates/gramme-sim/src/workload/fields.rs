@@ -6,11 +6,12 @@ use crate::check::history::{FieldsOp, History};
 use crate::harness::cluster::Cluster;
 use crate::workload::client::{level, outcome_of, response_to};
 use crate::workload::{LWW, Work};
+use crate::world::node_id;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
 use bytes::Bytes;
 use gramme_core::collection::{Edit, EditOp, Edits, Expected, Kind, visible};
-use gramme_core::{Context, Key, Outcome, RequestId};
+use gramme_core::{Context, Key, Outcome, RegionId, RequestId};
 use gramme_node::request::{Get, Request, Response};
 use gramme_wire::{Expect, Op, Put};
 use std::cell::RefCell;
@@ -157,6 +158,7 @@ impl FieldsClient {
             clears_until: clears.then_some(u64::MAX),
             outcome: Outcome::NotApplied,
             is_single: true,
+            spans_unlinked_regions: false,
             invoked,
             returned: invoked,
         };
@@ -164,6 +166,7 @@ impl FieldsClient {
         self.history.borrow_mut().fields.push(op);
         let options = self.cluster.options();
         let request_ns = options.stretched_ms(options.request_ms) * 1_000_000;
+        let first_region = options.region_of(host % options.machines());
         for nth in 0..attempts {
             let host = (host + nth) % options.machines();
             let response = response_to(&self.cluster, host, Request::Put(Box::new(put.clone()))).await;
@@ -172,6 +175,7 @@ impl FieldsClient {
             let op = &mut self.history.borrow_mut().fields[at];
             op.returned = self.cluster.world().now();
             op.is_single &= nth == 0 && !is_forwarded_twice;
+            op.spans_unlinked_regions |= are_unlinked(&self.cluster, [first_region, options.region_of(host)]);
             let late = if op.is_single && outcome == Outcome::Applied { 0 } else { 2 * request_ns };
             op.clears_until = clears.then_some(op.returned + late);
             op.outcome = op.outcome.max(outcome);
@@ -181,6 +185,16 @@ impl FieldsClient {
             }
         }
     }
+}
+
+/// Whether a running node of one of two regions has yet to link the other.
+fn are_unlinked(cluster: &Cluster, [one, other]: [usize; 2]) -> bool {
+    let lacks = |own: usize, region: usize| {
+        let hosts = (0..cluster.options().hosts).filter(|&host| cluster.options().region_of(host) == own);
+        let mut nodes = hosts.flat_map(|host| cluster.nodes(host));
+        nodes.any(|node| node.layout().regions().state(RegionId(node_id(region).0)).is_none())
+    };
+    one != other && (lacks(one, other) || lacks(other, one))
 }
 
 /// How many fields a client writes at once. A dozen such writes make the collection large.
