@@ -16,6 +16,7 @@ mod eviction;
 mod exchange;
 mod expiry;
 mod failover;
+mod feed;
 mod fences;
 mod flushes;
 mod gets;

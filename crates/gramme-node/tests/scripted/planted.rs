@@ -81,6 +81,7 @@ const FOUND_BY: &[(Bug, &str)] = &[
     ),
     (Bug::CheckSkipped, "grants::only_the_copy_of_a_door_that_is_a_home_saves_the_check"),
     (Bug::ReadUnsynced, "grants::a_value_that_a_slow_primary_has_not_synced_is_shown_once_another_home_has"),
+    (Bug::LaggingHomeServes, "feed::a_home_serves_no_page_until_it_has_what_the_consumer_was_shown"),
     (Bug::ListingOfQuorum, "lists::after_a_return_two_stale_homes_do_not_hide_the_keys_of_the_third"),
     (
         Bug::NotRetransmitted,

@@ -32,7 +32,8 @@ pub struct Hunt {
 /// Some other faults are not listed, because random runs hit them too rarely to search for them on every change:
 ///
 /// - The scripted tests of `gramme-node` find `RefilledByOne` and `RestoredTrusted`, which the next anti-entropy exchange would hide. They
-///   also find `SilenceIgnored`, the audit faults, and the faults in rounds that need a narrow race or that a second safeguard masks.
+///   also find `SilenceIgnored`, `LaggingHomeServes`, the audit faults, and the faults in rounds that need a narrow race or that a second
+///   safeguard masks.
 /// - The faults in closing incarnations need a message that arrives many seconds after its sender crashed. The walk and the scripted tests
 ///   find them.
 /// - The walk also finds the other faults in reclaiming tombstones, those of caches included.
@@ -141,7 +142,6 @@ pub const ALL: &[Planted] = &[
     within(Bug::ReplyBeforeCommit, "strict-elections", 200),
     within(Bug::ReadUnconfirmed, "strict-deposed", 100),
     within(Bug::ServesAtStartup, "strict-forgotten-alone", 100),
-    within(Bug::LaggingHomeServes, "feed-faults", 2000),
     within(Bug::FeedUnconfirmed, "feed-single", 500),
     within(Bug::TargetTakenLate, "feed-single", 200),
     within(Bug::HorizonIgnored, "feed-away", 200),

@@ -14,7 +14,7 @@ use gramme_node::request::{AdminRequest, Call, Request, Response};
 use gramme_wire::{Put, Reason};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +37,10 @@ pub struct Mirror {
     saved: Option<String>,
     /// How often the consumer has had to drop a cursor that it had saved.
     pub resets: usize,
+    /// The keys that it has got since it last went back to a saved cursor.
+    delivered: BTreeSet<Bytes>,
+    /// The keys for which the feed has delivered a value after the write that replaced it.
+    pub rolled_back: Vec<Bytes>,
 }
 
 pub type Mirrors = Vec<Rc<RefCell<Mirror>>>;
@@ -49,6 +53,8 @@ pub fn mirrors(options: &FeedOptions, partitions: usize) -> Mirrors {
             records: BTreeMap::new(),
             saved: None,
             resets: 0,
+            delivered: BTreeSet::new(),
+            rolled_back: Vec::new(),
         };
         Vec::from_iter((0..partitions).map(|partition| Rc::new(RefCell::new(mirror(partition)))))
     };
@@ -60,7 +66,8 @@ impl Mirror {
         FeedId { region: RegionId(1), bucket: &self.bucket, partition: self.partition }
     }
 
-    fn resume(&self, now_ms: u64) -> Reader {
+    fn resume(&mut self, now_ms: u64) -> Reader {
+        self.delivered.clear();
         let saved = self
             .saved
             .as_ref()
@@ -73,7 +80,16 @@ impl Mirror {
             self.resets += usize::from(self.saved.take().is_some());
             self.records.clear();
         }
-        self.records.extend(changes.entries);
+        for (key, record) in changes.entries {
+            let before = self.records.get(&key).filter(|_| self.delivered.contains(&key));
+            let was_replaced =
+                |dot| before.is_some_and(|before| before.clock.covers(dot) && before.sibling(dot).is_none());
+            if record.values(0).any(|value| was_replaced(value.dot)) {
+                self.rolled_back.push(key.clone());
+            }
+            self.delivered.insert(key.clone());
+            self.records.insert(key, record);
+        }
         if saves {
             self.saved = Some(
                 changes.cursor.to_token(self.id(), Position { current_ms: 0, mode: Some(changes.mode) }),
@@ -125,13 +141,13 @@ impl FeedClient {
     }
 
     async fn consume(self, mirror: Rc<RefCell<Mirror>>, mut rng: Rng, until_ms: u64) {
-        let (mut reader, mut host) = (mirror.borrow().resume(0), rng.pick(&self.hosts));
+        let (mut reader, mut host) = (mirror.borrow_mut().resume(0), rng.pick(&self.hosts));
         while self.now_ms() < until_ms {
             if !self.step(&mut reader, &mirror, host, rng.chance(700)).await || rng.chance(400) {
                 host = rng.pick(&self.hosts);
             }
             match rng.below(16) {
-                0 => reader = mirror.borrow().resume(self.now_ms()),
+                0 => reader = mirror.borrow_mut().resume(self.now_ms()),
                 1 | 2 => {
                     self.pause(rng.below(self.options.away_ms).min(until_ms.saturating_sub(self.now_ms())))
                         .await
@@ -144,7 +160,7 @@ impl FeedClient {
 
     /// Continues from the saved cursor until the consumer has caught up, and returns whether it has in time.
     pub async fn catch_up(self, mirror: Rc<RefCell<Mirror>>, first_host: usize) -> bool {
-        let (mut reader, until_ms) = (mirror.borrow().resume(self.now_ms()), self.now_ms() + CATCH_UP_MS);
+        let (mut reader, until_ms) = (mirror.borrow_mut().resume(self.now_ms()), self.now_ms() + CATCH_UP_MS);
         let mut turn = first_host;
         while !reader.is_current() && self.now_ms() < until_ms {
             turn += usize::from(

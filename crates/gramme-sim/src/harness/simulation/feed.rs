@@ -1,4 +1,4 @@
-//! Checks at the end of a run that the consumer of the change feeds has what listings show.
+//! Checks at the end of a run that the consumer of the change feeds has what listings show, and that no key has gone back.
 
 use super::{SETTLE_MS, Simulation};
 use crate::workload::feed::{CATCH_UP_MS, FeedClient};
@@ -24,6 +24,8 @@ impl Simulation<'_> {
         let Some(client) = self.feed_client(self.asker().hosts) else { return Vec::new() };
         let mut wrong: Vec<String> =
             client.options.buckets.iter().filter_map(|bucket| self.compare(&client, bucket).err()).collect();
+        let rolled_back = self.mirrors.iter().flat_map(|mirror| mirror.borrow().rolled_back.clone());
+        wrong.extend(rolled_back.map(|key| format!("the feed has gone back to an older state of {key:?}")));
         let resets: usize = self.mirrors.iter().map(|mirror| mirror.borrow().resets).sum();
         if resets > 0 && !client.options.may_reset {
             wrong.push(format!(
