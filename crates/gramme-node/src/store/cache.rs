@@ -1,4 +1,4 @@
-//! A bounded record cache. It evicts one record at a time with the CLOCK algorithm, deterministically.
+//! A bounded record cache. It evicts one record at a time, deterministically: the least recently used of a sample.
 //!
 //! A plain string is kept only in its encoded form, which takes a third of the memory. Most requests never decode it.
 
@@ -25,8 +25,9 @@ pub(crate) struct Cache {
     segments: Vec<Segment>,
     /// Chooses a row's segment.
     hasher: FixedState,
-    /// The segment and the position at which the next search for a victim begins.
-    hand: (usize, usize),
+    /// Counts reads and insertions, and wraps around.
+    uses: u32,
+    evictions: usize,
     bytes: usize,
     bytes_max: usize,
 }
@@ -35,8 +36,8 @@ pub(crate) struct Cache {
 struct Entry {
     record: CachedRecord,
     cost: u32,
-    /// Whether the record was read since the hand last passed it.
-    is_referenced: bool,
+    /// [`Cache::uses`] at its last use.
+    used: u32,
 }
 
 #[derive(Debug)]
@@ -70,7 +71,8 @@ impl Cache {
     pub(crate) fn get(&mut self, row: &[u8]) -> Option<Rc<StoredRecord>> {
         let segment = self.segment_of(row)?;
         let entry = self.segments[segment].get_mut(row)?;
-        entry.is_referenced = true;
+        self.uses = self.uses.wrapping_add(1);
+        entry.used = self.uses;
         Some(match &entry.record {
             CachedRecord::Encoded(encoded) => Rc::new(StoredRecord::from_valid_bytes(encoded.clone())),
             CachedRecord::Whole(stored) => stored.clone(),
@@ -108,24 +110,24 @@ impl Cache {
         if segment.len() == segment.capacity() {
             segment.reserve_exact(segment.len() / 8 + SPARE_ENTRIES_MIN);
         }
-        let replaced = segment.insert(SmallBytes::new(row), Entry { record, cost, is_referenced: false });
+        self.uses = self.uses.wrapping_add(1);
+        let replaced = segment.insert(SmallBytes::new(row), Entry { record, cost, used: self.uses });
         self.bytes = self.bytes + cost as usize - replaced.map_or(0, |entry| entry.cost as usize);
     }
 
-    /// The cache must not be empty.
+    /// Evicts from the next segment, unless that is empty.
     fn evict_one(&mut self) {
-        for spared in 0.. {
-            while self.hand.1 >= self.segments[self.hand.0].len() {
-                self.hand = ((self.hand.0 + 1) % self.segments.len(), 0);
-            }
-            let (segment, position) = (&mut self.segments[self.hand.0], self.hand.1);
-            // The hand also passes the newest entry, which takes the victim's place.
-            self.hand.1 += 1;
-            if !std::mem::take(&mut segment[position].is_referenced) || spared == SPARED_MAX {
-                let (_, victim) = segment.swap_remove_index(position).expect("the hand is on an entry");
-                self.bytes -= victim.cost as usize;
-                return shrink(segment);
-            }
+        self.evictions = self.evictions.wrapping_add(1);
+        let (start, number) =
+            (self.hasher.hash_one(self.evictions) as usize, self.evictions % self.segments.len());
+        let segment = &mut self.segments[number];
+        // Neighbours are often of the same age, so the sample is spread over the segment.
+        let (len, samples) = (segment.len(), SAMPLES.min(segment.len()));
+        let sample = (0..samples).map(|nth| (start % len + nth * len / samples) % len);
+        let oldest = sample.max_by_key(|&position| self.uses.wrapping_sub(segment[position].used));
+        if let Some((_, victim)) = oldest.and_then(|position| segment.swap_remove_index(position)) {
+            self.bytes -= victim.cost as usize;
+            shrink(segment);
         }
     }
 
@@ -172,8 +174,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 176;
 /// A larger value takes most of its buffer.
 const COPIED_BYTES_MAX: usize = 16 << 10;
 const SPARE_ENTRIES_MIN: usize = 64;
-/// How many referenced records the hand passes at most, so that no eviction takes long.
-const SPARED_MAX: usize = 256;
+const SAMPLES: usize = 5;
 
 #[cfg(test)]
 mod tests;

@@ -109,3 +109,18 @@ fn a_row_too_large_to_keep_is_not_kept_and_its_older_state_goes() {
     cache.insert(&row("k"), value(1000, ""));
     assert!(cache.get(&row("k")).is_none());
 }
+
+/// A batch of writes reads its rows ahead, and each one that is evicted before its turn costs a read of its own.
+#[test]
+fn records_that_were_just_added_stay_while_others_are_overwritten() {
+    let mut cache = Cache::new(1 << 20, 7);
+    for batch in 0..200 {
+        let rows = Vec::from_iter((0..128).map(|n| row(&format!("{batch}/{n}"))));
+        rows.iter().for_each(|row| cache.insert(row, Rc::default()));
+        for row in &rows {
+            assert!(cache.get(row).is_some(), "{row:?}");
+            cache.remove(row);
+            cache.became_durable(row, session());
+        }
+    }
+}
