@@ -58,6 +58,7 @@ pub(super) fn start_cluster(adjust: impl FnOnce(&mut RunOptions)) -> (Rc<World>,
     (options.wall_offset_ms, options.drift_ppm) = (vec![0; 3], vec![0; 3]);
     (options.healer, options.audit_ms) = (Healer::Exchange, AUDIT_MS);
     (options.disk.read_waits_permille, options.disk.is_log) = (0, false);
+    options.has_short_journals = false;
     adjust(&mut options);
     let world = options.new_world(0, 0, Trace::Off);
     let cluster = Cluster::new(world.clone(), &options);

@@ -112,6 +112,7 @@ pub(super) fn options(nodes: usize) -> RunOptions {
     (options.wall_offset_ms, options.drift_ppm) = (Vec::new(), Vec::new());
     (options.healer, options.audit_ms, options.request_ms) = (Healer::Exchange, AUDIT_MS, REQUEST_MS);
     options.net = NetProfile { base_us: 200, jitter_us: 100, straggler_permille: 0, closes_in_order: false };
+    options.has_short_journals = false;
     (options.disk.sync_us, options.disk.read_waits_permille, options.disk.is_log) = (500, 0, false);
     options
 }
