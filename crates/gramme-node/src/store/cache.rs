@@ -30,6 +30,8 @@ pub(crate) struct Cache {
     evictions: usize,
     bytes: usize,
     bytes_max: usize,
+    /// Readers get small strings in these, in turn, which saves each an allocation.
+    wrappers: Vec<Rc<StoredRecord>>,
 }
 
 #[derive(Debug)]
@@ -51,7 +53,8 @@ impl Cache {
     pub(crate) fn new(bytes_max: usize, seed: u64) -> Cache {
         let segment = |_| Segment::with_hasher(FixedState::with_seed(seed));
         let segments = (0..bytes_max.div_ceil(SEGMENT_BYTES)).map(segment).collect();
-        Cache { segments, hasher: FixedState::with_seed(!seed), bytes_max, ..Cache::default() }
+        let wrappers = (0..WRAPPERS).map(|_| Rc::default()).collect();
+        Cache { segments, hasher: FixedState::with_seed(!seed), bytes_max, wrappers, ..Cache::default() }
     }
 
     /// Whether the cache may hold anything.
@@ -73,10 +76,16 @@ impl Cache {
         let entry = self.segments[segment].get_mut(row)?;
         self.uses = self.uses.wrapping_add(1);
         entry.used = self.uses;
-        Some(match &entry.record {
-            CachedRecord::Encoded(encoded) => Rc::new(StoredRecord::from_valid_bytes(encoded.clone())),
-            CachedRecord::Whole(stored) => stored.clone(),
-        })
+        let stored = match &entry.record {
+            CachedRecord::Encoded(encoded) => StoredRecord::from_valid_bytes(encoded.clone()),
+            CachedRecord::Whole(stored) => return Some(stored.clone()),
+        };
+        let wrapper = &mut self.wrappers[self.uses as usize % WRAPPERS];
+        match Rc::get_mut(wrapper).filter(|_| stored.encoded.len() <= WRAPPED_BYTES_MAX) {
+            Some(unused) => *unused = stored,
+            None => return Some(Rc::new(stored)),
+        }
+        Some(wrapper.clone())
     }
 
     /// Loads these rows' records into the CPU cache. Each pass has independent loads, whose cache misses overlap.
@@ -175,6 +184,9 @@ const ENTRY_OVERHEAD_BYTES: usize = 176;
 const COPIED_BYTES_MAX: usize = 16 << 10;
 const SPARE_ENTRIES_MIN: usize = 64;
 const SAMPLES: usize = 5;
+const WRAPPERS: usize = 256;
+/// A wrapper keeps its record in memory until it is used again.
+const WRAPPED_BYTES_MAX: usize = 1024;
 
 #[cfg(test)]
 mod tests;
