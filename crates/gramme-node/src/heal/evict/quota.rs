@@ -61,14 +61,15 @@ async fn free(node: &Healer, bucket: &str, mut wanted: Usage) {
             Some(Candidates { home: node.home(partition)?, keys, cutoff_ms })
         }));
         join_all(candidates.iter().map(|candidates| evict_unused(node, candidates))).await;
-        let is_gone = |victim: &&Sampled| {
+        let is_gone = |victim: &Sampled| {
             let home = node.home(victim.partition);
             home.and_then(|home| home.with_lru(|lru| lru.last_used_ms(&victim.key))) == Some(None)
         };
-        let Some(freed) = victims.iter().filter(is_gone).map(|victim| victim.size).reduce(Usage::plus) else {
+        if !victims.iter().any(is_gone) {
             return;
-        };
-        wanted = wanted.minus(freed);
+        }
+        // The tombstones of the others may be on their way from their primary. If they are not, the next round makes up for them.
+        wanted = victims.iter().fold(wanted, |wanted, victim| wanted.minus(victim.size));
         node.env.yield_now().await;
     }
 }
