@@ -118,6 +118,8 @@ pub struct Retention<'f> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attempt {
     First,
+    /// Some node is out of reach, or has writes to hand over.
+    FirstDuringOutage,
     Retry,
 }
 
@@ -222,7 +224,7 @@ pub fn write(
             && edits.kind != Kind::Stream
             && !is_repeated
         {
-            totals.mark_attempt(sibling.request, &edits.list, attempt == Attempt::Retry, horizon.dot);
+            totals.mark_attempt(sibling.request, &edits.list, attempt, horizon.dot);
         }
         totals.store_in(sibling);
     }

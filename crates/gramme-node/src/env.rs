@@ -201,6 +201,7 @@ pub struct Env {
     level: Rc<Cell<u32>>,
     paths: Rc<RefCell<Paths>>,
     quotas: Rc<RefCell<Quotas>>,
+    misses_a_peer: Rc<Cell<bool>>,
     /// The monotonic and the wall clock, during [`Env::with_one_clock_reading`].
     reading: Rc<Cell<Option<(Mono, u64)>>>,
 }
@@ -214,6 +215,7 @@ impl Env {
             level: Rc::default(),
             paths: Rc::default(),
             quotas: Rc::default(),
+            misses_a_peer: Rc::default(),
             reading: Rc::default(),
         }
     }
@@ -285,6 +287,15 @@ impl Env {
     /// What the buckets with quotas use.
     pub(crate) fn quotas(&self) -> RefMut<'_, Quotas> {
         self.quotas.borrow_mut()
+    }
+
+    /// Whether any peer was suspect or down at the last heartbeat.
+    pub(crate) fn misses_a_peer(&self) -> bool {
+        self.misses_a_peer.get()
+    }
+
+    pub(crate) fn set_misses_a_peer(&self, misses: bool) {
+        self.misses_a_peer.set(misses);
     }
 
     /// Whether a peer is connected directly, and has this feature.

@@ -161,6 +161,10 @@ impl Detector {
         missing.map(|(id, _)| *id).collect()
     }
 
+    pub(crate) fn are_all_up(&self, now: Mono) -> bool {
+        self.peers.keys().all(|&peer| self.health(peer, now) == Health::Up)
+    }
+
     /// Records that a peer has sent any message. This does not reset its count of unanswered requests, because a peer whose disk hangs
     /// still sends messages.
     pub(crate) fn heard(&mut self, peer: NodeId, now: Mono) {

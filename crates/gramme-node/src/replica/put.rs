@@ -142,7 +142,7 @@ impl Replica {
             Some(id) if is_fenced || !id.may_compact => id.may_compact.then_some(counter::RUNS_KEPT),
             _ => self.runs_kept(local.record()),
         };
-        let attempt = decided.is_none().then_some(if put.retry { Attempt::Retry } else { Attempt::First });
+        let attempt = decided.is_none().then(|| self.attempt(put));
         let snapshot = decided.and_then(|_| self.snapshot_for(put, local.record()));
         let base = snapshot.as_ref().unwrap_or(&local).record();
         let rehearsal = self.store.rehearsal(&row, put.request, base).filter(|_| !is_fenced);
@@ -183,6 +183,14 @@ impl Replica {
         let events = events_of(&self.env, put, [local.record(), &record], settings.mode, now_ms);
         let minted = self.mint_as(standing, row, &local, record, hint_for, (dot, saw))?;
         Ok(StoredWrite { number, announcement: self.announce(&put.key, events), ..minted })
+    }
+
+    fn attempt(&self, put: &Put) -> Attempt {
+        match put.retry {
+            true => Attempt::Retry,
+            false if self.env.misses_a_peer() || self.awaits_handoff() => Attempt::FirstDuringOutage,
+            false => Attempt::First,
+        }
     }
 
     /// Coordinates a tombstone that replaces the expired siblings of a key, if there are any. It covers only those siblings and takes the

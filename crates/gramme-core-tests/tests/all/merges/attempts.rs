@@ -42,6 +42,24 @@ fn a_late_attempt_does_not_undo_the_removal_that_its_coordinator_has_seen() {
     assert!(!has(&sites, "pen") && has(&sites, "ink"));
 }
 
+/// The marks of first attempts used to be dropped oldest first, although the oldest are the ones that were retried elsewhere.
+#[test]
+fn an_addition_from_the_beginning_of_a_long_outage_does_not_return_after_its_removal() {
+    let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
+    let add_many = |site: &mut Site, requests: std::ops::Range<u64>, attempt| {
+        requests
+            .for_each(|request| add(site, request, &format!("{}", request % 50), request.into(), attempt));
+    };
+    add_many(&mut sites[0], 1..100, Attempt::First);
+    add(&mut sites[0], 100, "pen", 100, Attempt::First);
+    add(&mut sites[1], 101, "pen", 100, Attempt::Retry);
+    add_many(&mut sites[0], 101..120, Attempt::First);
+    add_many(&mut sites[0], 120..500, Attempt::FirstDuringOutage);
+    sites[0].edit(500, false, [("pen".to_string(), EditOp::Remove)]);
+    add_many(&mut sites[0], 501..600, Attempt::First);
+    assert!(!has(&sites, "pen"));
+}
+
 proptest! {
     #![proptest_config(cases(256))]
 

@@ -5,7 +5,7 @@
 
 use super::{Checkpoint, RemovedTotal, RemovedTotals};
 use crate::clock::Clock;
-use crate::collection::{Edit, EditOp, Version};
+use crate::collection::{Attempt, Edit, EditOp, Version};
 use crate::id::{Dot, RequestId};
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -94,12 +94,30 @@ impl RemovedTotals {
         &mut self,
         request: RequestId,
         edits: &[Edit],
-        is_retry: bool,
+        attempt: Attempt,
         by: Dot,
     ) {
-        let (mark, max) = if is_retry { (Mark::Retry, RETRIES_MAX) } else { (Mark::Attempt, ATTEMPTS_MAX) };
-        attempt_id(request, edits).into_iter().for_each(|id| self.push(mark, id, by));
-        self.limit(mark, max);
+        let Some(id) = attempt_id(request, edits) else { return };
+        if attempt == Attempt::Retry {
+            self.push(Mark::Retry, id, by);
+            self.limit(Mark::Retry, RETRIES_MAX);
+        } else {
+            self.push(Mark::Attempt, id, by);
+            self.limit_first_attempts(attempt == Attempt::FirstDuringOutage);
+        }
+    }
+
+    /// Keeps the newest first attempts, and those from the beginning of an outage. Their replies may have been lost, and their retries
+    /// arrive only when the outage ends. So it is the marks in between that are dropped.
+    fn limit_first_attempts(&mut self, is_outage: bool) {
+        let count = self.0.iter().filter(|mark| mark.is(Mark::Attempt)).count();
+        let older = count.saturating_sub(NEWEST_ATTEMPTS_MAX);
+        let kept = older.saturating_sub(usize::from(!is_outage)).min(OLDER_ATTEMPTS_MAX);
+        let mut position = 0;
+        self.0.retain(|mark| {
+            position += usize::from(mark.is(Mark::Attempt));
+            !mark.is(Mark::Attempt) || position <= kept || position > older
+        });
     }
 
     /// Whether another attempt has made these additions already.
@@ -149,5 +167,6 @@ impl Twins {
 /// Every write of the key carries the marks until all homes have seen them.
 const DELETED_MAX: usize = 64;
 const DELETED_WITHOUT_TTLS_MAX: usize = 8;
-const ATTEMPTS_MAX: usize = 24;
+const NEWEST_ATTEMPTS_MAX: usize = 24;
+const OLDER_ATTEMPTS_MAX: usize = 40;
 const RETRIES_MAX: usize = 32;
