@@ -4,7 +4,7 @@ use crate::request::{AdminRequest, Request};
 use gramme_commands::script::Query;
 use gramme_core::Key;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
-use gramme_wire::strict::StrictRequest;
+use gramme_wire::strict::{RaftRequest, StrictRequest};
 use gramme_wire::transact::{Lock, Receipt, Run, Transact};
 use gramme_wire::{PeerRequest, Pulled, Put, Replicated};
 
@@ -146,9 +146,15 @@ impl<'r> Properties<'r> {
                 | Transact::Poll { .. }
                 | Transact::Voted { .. } => (0, Scope::Nothing, 0),
             },
-            PeerRequest::Strict(call) if matches!(call.request, StrictRequest::Submit { .. }) => {
-                (SHED, Scope::Nothing, 0)
-            }
+            PeerRequest::Strict(call) => match &call.request {
+                StrictRequest::Submit { .. } => (FOR_CLIENT | SHED, Scope::Nothing, 0),
+                StrictRequest::Raft { request: RaftRequest::Append { entries, .. }, .. }
+                    if !entries.is_empty() =>
+                {
+                    (FOR_CLIENT, Scope::Nothing, 0)
+                }
+                _ => (0, Scope::Nothing, 0),
+            },
             PeerRequest::Fetch { .. }
             | PeerRequest::Watch { .. }
             | PeerRequest::Confirm { .. }
@@ -173,7 +179,6 @@ impl<'r> Properties<'r> {
             | PeerRequest::Paxos(_)
             | PeerRequest::Acceptor
             | PeerRequest::Feed(_)
-            | PeerRequest::Strict(_)
             | PeerRequest::Region(_)
             | PeerRequest::Relay(_) => (0, Scope::Nothing, 0),
         };

@@ -28,12 +28,14 @@ pub(crate) async fn run(node: &Strict, bucket: &str, mut run: Run, arrival: Arri
     let (route, (words, bytes)) = (route(&run), run.size());
     let work_ms = elements_ms(words, bytes as u64);
     announce_work(node, work_ms).await;
-    let deadline = node.env.now() + Duration::from_millis(allowed_ms(node, &route, work_ms));
+    let began = node.env.now();
+    let deadline = began + Duration::from_millis(allowed_ms(node, &route, work_ms));
     // Even a script that only reads may publish.
     let writes = (route.writes || route.has_scripts || is_put_back(&run)).then_some(arrival);
-    match door::submit_popping(node, bucket, Work::Run(Arc::new(run)), Options { writes, work_ms, deadline })
-        .await?
-    {
+    let options = Options { writes, work_ms, deadline };
+    let result = door::submit_popping(node, bucket, Work::Run(Arc::new(run)), options).await;
+    node.admission().record_foreground(node.env.now().since(began));
+    match result? {
         (Output::Ran(ran, _), delivery) => {
             if let Some(receipt) = ran.receipts.last() {
                 await_regions(node, bucket, receipt.last, None, deadline).await?;

@@ -94,6 +94,7 @@ fn start(workload: Workload, bottleneck: Bottleneck) -> Cluster {
     let (world, cluster) = start_cluster(|options| {
         (options.net.straggler_permille, options.disk.sync_us) = (0, 500);
         options.disk.has_index = bottleneck == Bottleneck::Processor;
+        options.scrub_ms = SCRUB_MS;
     });
     if workload == Workload::Strict {
         // A thread's first random hasher asks the system for a seed, and the Raft library creates one.
@@ -116,4 +117,6 @@ const PEAK_CLIENTS: usize = 96;
 const STRICT_PEAK_CLIENTS: usize = 1000;
 /// Slow machines keep the runs short.
 const MESSAGE_NS: u64 = 150_000;
+/// A scrub begins during every run, and must yield to the clients.
+const SCRUB_MS: u64 = 20_000;
 const READS_PER_S: u64 = 500;
