@@ -109,7 +109,10 @@ impl Drop for Permit {
             && intake.watched.borrow_mut().remove(&ticket).is_some_and(|departure| departure.has_left())
             && (self.has_started_under_load || node.drops_departed_at(now))
         {
-            intake.client_timeouts.borrow_mut().record_departure(now, now.since(arrived));
+            // The client has left at some time while the request ran. Counting all of it would overestimate the timeout, and so cause
+            // more late replies.
+            let waited = now.since(arrived) - now.since(self.slot.taken_at) / 2;
+            intake.client_timeouts.borrow_mut().record_departure(now, waited);
             node.env.probe(Probe::ServedTooLate);
         }
         if intake.is_queueing.get() {
