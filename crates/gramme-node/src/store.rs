@@ -455,7 +455,10 @@ impl Store {
             let started_at = self.state.borrow().durable;
             let stored = match self.read(row).await? {
                 None => StoredRecord::default(),
-                Some(bytes) => self.decode(row, cache::unpinned(bytes))?,
+                Some(bytes) => {
+                    let bytes = self.state.borrow().cache.unpinned(bytes);
+                    self.decode(row, bytes)?
+                }
             };
             if let Some(len) = stored.record().summaries().map(|(_, summary)| summary.len()).max() {
                 match self.load(row, len).await? {

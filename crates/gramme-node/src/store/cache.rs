@@ -53,7 +53,7 @@ impl Cache {
     pub(crate) fn new(bytes_max: usize, seed: u64) -> Cache {
         let segment = |_| Segment::with_hasher(FixedState::with_seed(seed));
         let segments = (0..bytes_max.div_ceil(SEGMENT_BYTES)).map(segment).collect();
-        let wrappers = (0..WRAPPERS).map(|_| Rc::default()).collect();
+        let wrappers = (0..if bytes_max > 0 { WRAPPERS } else { 0 }).map(|_| Rc::default()).collect();
         Cache { segments, hasher: FixedState::with_seed(!seed), bytes_max, wrappers, ..Cache::default() }
     }
 
@@ -65,6 +65,15 @@ impl Cache {
     /// How much the cache will still grow, if it reaches no more than `expected_bytes`.
     pub(crate) fn unfilled_bytes(&self, expected_bytes: usize) -> usize {
         self.bytes_max.min(expected_bytes).saturating_sub(self.bytes)
+    }
+
+    /// Copies a value that the engine has read, so that the cache does not keep the buffer around it in memory: its key, or a whole block.
+    pub(super) fn unpinned(&self, value: Bytes) -> Bytes {
+        if self.is_enabled() && value.len() <= COPIED_BYTES_MAX {
+            Bytes::copy_from_slice(&value)
+        } else {
+            value
+        }
     }
 
     fn segment_of(&self, row: &[u8]) -> Option<usize> {
@@ -163,11 +172,6 @@ impl Cache {
             shrink(segment);
         }
     }
-}
-
-/// Copies a value that the engine has read, so that the cache does not keep the buffer around it in memory: its key, or a whole block.
-pub(super) fn unpinned(value: Bytes) -> Bytes {
-    if value.len() <= COPIED_BYTES_MAX { Bytes::copy_from_slice(&value) } else { value }
 }
 
 fn shrink(segment: &mut Segment) {

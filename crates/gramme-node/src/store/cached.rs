@@ -1,6 +1,5 @@
 //! Looks up records in memory, for requests that must not wait, and loads the records of many keys ahead of such requests.
 
-use super::cache::unpinned;
 use super::large::has_summary;
 use super::rows::{self, KIND_DATA};
 use super::watched::Watcher;
@@ -56,7 +55,7 @@ impl Store {
         for ((row, value), _) in
             rows.iter().zip(values).zip(watchers).filter(|(_, watcher)| !watcher.has_changed())
         {
-            let stored = match value.map(unpinned) {
+            let stored = match value.map(|bytes| self.state.borrow().cache.unpinned(bytes)) {
                 None => Some(StoredRecord::default()),
                 Some(bytes) if is_valid_string(&bytes) => Some(StoredRecord::from_valid_bytes(bytes)),
                 Some(bytes) if has_summary(&bytes) => None,
