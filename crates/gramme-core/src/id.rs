@@ -73,6 +73,8 @@ hex_id!(
 impl RequestId {
     /// The high half of the id of every blind SET.
     const BLIND_SET: u64 = 0xb11d_5e70_9c3a_41f7;
+    /// The high half of the id of every write from [`RequestId::for_change`].
+    const CHANGE: u64 = 0xc4a9_6e1d_37b0_82f5;
     /// The high half of the id of every tombstone that sends the `expired` event.
     const EXPIRY: u64 = 0xe8b1_4ed0_5a27_c963;
 
@@ -87,6 +89,17 @@ impl RequestId {
 
     pub const fn is_blind_set(self) -> bool {
         (self.0 >> 64) as u64 == RequestId::BLIND_SET
+    }
+
+    /// Returns an id for a round's change of a counter or a collection, which records `change` in its own metadata. So a record need not
+    /// remember the write once it is overwritten (`docs/rounds.md#resent-changes`).
+    pub fn for_change(change: Dot) -> RequestId {
+        let hash = xxhash_rust::xxh3::xxh3_64_with_seed(&change.n.to_le_bytes(), change.incarnation.0);
+        RequestId((RequestId::CHANGE as u128) << 64 | u128::from(hash))
+    }
+
+    pub const fn is_change(self) -> bool {
+        (self.0 >> 64) as u64 == RequestId::CHANGE
     }
 
     /// Returns an id for the tombstone of an expiry or an eviction. Such a tombstone has the stamp of its value, so the id says when it was

@@ -103,9 +103,10 @@ impl Sibling {
     }
 
     /// Whether a record need not remember that this write has overwritten another. That holds for two blind SETs in the order of their
-    /// stamps: a late copy of the older one loses to this write, and to all later ones.
+    /// stamps: a late copy of the older one loses to this write, and to all later ones. It also holds for a write with a change id.
     pub(crate) fn forgets(&self, overwritten: RequestId, stamp: Stamp) -> bool {
-        self.request.is_blind_set() && overwritten.is_blind_set() && stamp < self.stamp
+        overwritten.is_change()
+            || self.request.is_blind_set() && overwritten.is_blind_set() && stamp < self.stamp
     }
 
     /// Whether the sibling comes from an attempt at this write.

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A node that is the primary, and has caught up.
-fn primary() -> Harness {
+pub(crate) fn primary() -> Harness {
     let harness = Harness::at_home();
     let owner = round(&harness);
     request_lock(&harness, owner, vec![wanted("other")], Stamp(0));
@@ -58,7 +58,7 @@ fn checked(sent: &[Sent]) -> Vec<Vec<gramme_core::Key>> {
 }
 
 /// Replies to each `Check` that the home has no record. Returns what the node sends next.
-fn confirm_absence(harness: &Harness, sent: &[Sent]) -> Vec<Sent> {
+pub(crate) fn confirm_absence(harness: &Harness, sent: &[Sent]) -> Vec<Sent> {
     for one in sent {
         if let Body::Request(PeerRequest::Check { keys }) = &one.body {
             harness.reply(one, PeerReply::Checked { latest: vec![Latest::Nothing; keys.len()] });

@@ -1,5 +1,6 @@
 //! Tests the rules for broken links, deposed primaries and lost executors whose races are too narrow for random runs.
 
+use crate::coalescing::{confirm_absence, primary};
 use crate::rounds::{commit, exchange, find, granted_in, request_lock, round, run, wall_ms, wanted};
 use crate::world::*;
 use gramme_core::codec::encode_record;
@@ -244,6 +245,23 @@ fn an_increment_counts_once_if_another_primarys_copy_overtakes_its_commit() {
         (owner, id, Op::add(1), Some(Context::blind()));
     let sent = exchange(&harness, successor, Transact::Commit(commit));
     assert_eq!(values_of(&record_in(sent.iter().find(|one| kind_of(&one.body) == "merge").unwrap())), ["1"]);
+}
+
+/// It used to remember the request ids of up to 32 of them, which made it six times as large.
+#[test]
+fn a_counter_does_not_grow_with_its_increments() {
+    use gramme_wire::transact::{Command, Run};
+    let (harness, level) = (primary(), gramme_core::gossip::level::LEVEL);
+    let increment = |_| {
+        let run = Run::pipeline(vec![Command::new(0, vec!["INCR".into(), "k".into()])]);
+        let _reply = harness.request(Request::Run(Box::new(Run { level, ..run })));
+        let merges = confirm_absence(&harness, &harness.take_sent());
+        merges.iter().for_each(|merge| harness.reply(merge, PeerReply::Merge));
+        record_in(&merges[0])
+    };
+    let records = Vec::from_iter((0..40).map(increment));
+    assert_eq!(values_of(&records[39]), ["40"]);
+    assert!(encode_record(&records[39]).len() <= encode_record(&records[1]).len() + 4);
 }
 
 #[test]

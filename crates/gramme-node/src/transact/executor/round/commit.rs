@@ -151,6 +151,12 @@ impl Round {
         if kept_bytes > KEPT_COMMIT_BYTES_MAX || changes.iter().filter(|change| change.is_kept).count() == 1 {
             changes.iter_mut().for_each(|change| Arc::make_mut(change).is_kept = false);
         }
+        // The fence may complete a transaction on a key that has changed. For that, the id alone is too weak a proof: it can be compacted.
+        for change in changes.iter_mut().filter(|change| !change.is_kept) {
+            if let (Some(id), Op::Add { .. } | Op::Edit { .. }) = (change.id, &change.put.op) {
+                Arc::make_mut(change).put.request = RequestId::for_change(id.dot);
+            }
+        }
         (changes, work_ms)
     }
 

@@ -58,10 +58,11 @@ pub(super) fn compare(
     let has_previous = change.id.is_some_and(|id| {
         record.siblings().iter().any(|sibling| lww::last_included(sibling, id.dot.incarnation) >= id.previous)
     });
+    let previous = change.id.map(|id| RequestId::for_change(Dot { n: id.previous, ..id.dot }));
     Comparison {
         is_stored: is_overwritten || record.sibling_of(put.request).is_some(),
         has_base: last_read.all(|dot| record.clock.covers(dot) || has_seen(dot))
-            || requests().any(is_base) && has_previous,
+            || requests().chain(previous).any(is_base) && has_previous,
         // A new sibling has no context, and conflicts with nothing.
         is_outdated: !is_overwritten && put.context.is_some() && record.siblings().iter().any(is_unseen),
         seen,
