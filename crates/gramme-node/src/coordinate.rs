@@ -33,7 +33,9 @@ pub(crate) use condition::is_met;
 pub(crate) use confirm::{confirm, confirm_here};
 pub(crate) use copy::{CopyFor, copy};
 pub(crate) use create::{create, create_here};
-pub(crate) use fast_path::{BatchBuilder, WriteBatch, get, get_string, on_peer_lost, on_reply, timeout_loop};
+pub(crate) use fast_path::{
+    BatchBuilder, WriteBatch, confirmed_record, get, get_string, on_peer_lost, on_reply, timeout_loop,
+};
 pub(crate) use flush::{delete_below, flush, flush_below, flush_bound, flush_here};
 pub(crate) use latest::{ask_latest, latest, latest_in};
 pub(crate) use list::list;

@@ -274,6 +274,8 @@ pub enum Probe {
     Conflict,
     /// A round has rerun its commands, because it had guessed a key's value wrongly.
     RoundRanAgain,
+    /// A door has run a read of one key on its own record.
+    ReadAtDoor,
     /// Runs on different keys share a round.
     RoundCoalesced,
     /// The runs of a coalesced round continue in rounds of their own.

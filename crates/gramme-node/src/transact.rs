@@ -21,7 +21,8 @@ mod send;
 pub use door::delivery::{Delivery, Popped};
 pub(crate) use door::delivery::{finish_deliveries, pop_received, put_back_loop, submit_guarded};
 pub(crate) use door::forward::set_for_peer;
-pub(crate) use door::strings::{get, get_in_run, set, set_in_run};
+pub(crate) use door::reads::{get, get_in_run};
+pub(crate) use door::strings::{set, set_in_run};
 pub(crate) use door::{allowed_ms, submit, submit_here};
 pub(crate) use executor::execute::{GUESSING_EXECUTIONS_MAX, conditions, execute_on_shard};
 pub(crate) use failover::deadlines::{

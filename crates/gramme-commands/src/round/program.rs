@@ -144,6 +144,8 @@ pub struct Route {
     /// Whether the run may change something.
     pub writes: bool,
     pub has_scripts: bool,
+    /// Whether the run is a single command that only reads `queue`, and whose reply does not show the time.
+    pub is_simple_read: bool,
 }
 
 /// Chooses the queue of a run (`docs/rounds.md#where-a-command-runs`). Runs that are likely to use the same keys go to the same queue, so
@@ -172,7 +174,17 @@ pub fn route(run: &Run) -> Route {
         let colon = first[..shared].iter().rposition(|&byte| byte == b':').filter(|_| is_grouped);
         Key::new(bucket, colon.map_or(&first[..], |at| &first[..=at])).ok()
     });
-    Route { queue, writes, has_scripts }
+    let is_simple_read =
+        !(writes || has_scripts || has_several || run.is_multi || run.is_blocking || run.explain)
+            && run.watched.is_empty()
+            && matches!(&run.commands[..], [only] if !needs_primary(&only.words[0]));
+    Route { queue, writes, has_scripts, is_simple_read }
+}
+
+/// Whether a read must run at its key's primary: to lock the key, or so that all clients see the times of one clock.
+fn needs_primary(name: &[u8]) -> bool {
+    let names = ["watch", "ttl", "pttl", "httl", "hpttl", "xinfo", "xpending"];
+    names.iter().any(|other| other.as_bytes().eq_ignore_ascii_case(name))
 }
 
 /// Whether a command handles each of its keys independently, so that it gains nothing from sharing a queue with other runs.

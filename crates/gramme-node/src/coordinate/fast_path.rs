@@ -16,7 +16,7 @@ mod put;
 pub(super) mod state;
 mod write_batch;
 
-pub(crate) use get::{get, get_string};
+pub(crate) use get::{confirmed_record, get, get_string};
 pub(crate) use put::put;
 pub(super) use put::{FastPut, begin_put};
 pub(crate) use write_batch::{BatchBuilder, WriteBatch};
@@ -187,8 +187,8 @@ pub(crate) fn on_reply(
         let (kind, is_expected) = match (&request.op, &reply) {
             (FastOp::Put(_), received) => (RequestKind::Merge, *received == PeerReply::Merge),
             (FastOp::Get(_), PeerReply::Same) => (RequestKind::Read, true),
-            (FastOp::Get(own), PeerReply::Read { complete: true, record: Some(record), .. }) => {
-                (RequestKind::Read, *record == own.encoded)
+            (FastOp::Get(own), PeerReply::Read { complete: true, record, .. }) => {
+                (RequestKind::Read, record.as_deref().unwrap_or_default() == own.encoded)
             }
             (FastOp::Get(_), _) => (RequestKind::Read, false),
         };

@@ -183,7 +183,10 @@ impl Reading {
         self.not_asked.retain(|&id| id != peer);
         self.expect(peer, began);
         self.asked_peers += 1;
-        if has_it {
+        if has_it && self.have.is_empty() {
+            // Beside another home's value, a missing record counts only with its home's frontier, which the fast path has dropped.
+            self.ask(peer);
+        } else if has_it {
             self.take(peer, PeerOutcome::Replied(PeerReply::Same));
         }
     }

@@ -90,6 +90,7 @@ impl Probe {
             Probe::FrontierCrowded => "frontier_crowded",
             Probe::Conflict => "conflict",
             Probe::RoundRanAgain => "round_ran_again",
+            Probe::ReadAtDoor => "read_at_door",
             Probe::RoundCoalesced => "round_coalesced",
             Probe::RoundDissolved => "round_dissolved",
             Probe::RoundSplit => "round_split",

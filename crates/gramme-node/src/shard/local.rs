@@ -30,9 +30,12 @@ pub(crate) async fn read(
 ) -> Result<PeerReply, Reason> {
     let (encoded, frontier, complete) = match node.home(partition) {
         Some(replica) => {
-            let row = replica.row(key);
-            let read_once =
-                async || node.store.durable_bytes(&row).await.map_err(|cause| replica.refusal(cause));
+            let read_once = async || match node.store.cached_bytes_for_read(partition, key) {
+                Some((encoded, 0)) if encoded.is_empty() => Ok(encoded),
+                _ => {
+                    node.store.durable_bytes(&replica.row(key)).await.map_err(|cause| replica.refusal(cause))
+                }
+            };
             let current = || node.vouched_frontier_in(&replica, key.bucket());
             let (encoded, frontier) = at_one_frontier(current, read_once).await?;
             (encoded, frontier, node.is_complete(&replica))

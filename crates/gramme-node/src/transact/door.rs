@@ -6,7 +6,8 @@
 //!
 //! ```text
 //! finish    finishes a proposal whose executor is lost
-//! strings   GET and SET, which need a round only if their key is locked
+//! reads     reads of one key, which need a round only if it is locked
+//! strings   the same for SET
 //! forward   passes a SET to its primary
 //! regions   sends a run to the region that runs its database's commands
 //! delivery  puts back the elements of blocking pops that miss their client
@@ -15,6 +16,7 @@
 pub(super) mod delivery;
 pub(super) mod finish;
 pub(super) mod forward;
+pub(super) mod reads;
 pub(crate) mod regions;
 pub(super) mod state;
 pub(super) mod strings;
@@ -62,6 +64,12 @@ pub(crate) async fn submit_here(
     let _in_flight = node.track_in_flight();
     run.seed = node.env.random();
     let (mut route, (words, bytes)) = (route(&run), run.size());
+    let run = Arc::new(run);
+    if let Some(key) = route.queue.as_ref().filter(|_| route.is_simple_read)
+        && let Some(ran) = Box::pin(reads::run_at_door(node, &run, key)).await
+    {
+        return Ok(ran);
+    }
     if route.writes && node.may_have_waited(arrival) {
         return Err(Failure::not_applied(Reason::Frozen));
     }
@@ -98,7 +106,7 @@ pub(crate) async fn submit_here(
     };
     node.door.submitted.borrow_mut().insert(id, submitted);
     node.locks.keep_ticking();
-    Submission { node, id, route, run: Arc::new(run), first_attempt, deadline }.finish().await
+    Submission { node, id, route, run, first_attempt, deadline }.finish().await
 }
 
 /// How long a run may take until its commit begins. A script may run three times.

@@ -64,7 +64,7 @@ fn first_messages(door: usize, copy: Latest) -> Vec<&'static str> {
 #[test]
 fn a_door_that_is_a_home_sends_its_latest_write_with_a_run() {
     let harness = with_cached_key(Harness::at_second_home());
-    let _reply = harness.request(Request::Run(Box::new(run(&["STRLEN", "k"]))));
+    let _reply = harness.request(Request::Run(Box::new(run(&["APPEND", "k", "v"]))));
     let copy = |message| if let Transact::Run { door_copy, .. } = message { Some(door_copy) } else { None };
     assert_eq!(find(&harness.take_sent(), copy), Some((harness.list[0], DoorCopy(Latest::Nothing))));
 }

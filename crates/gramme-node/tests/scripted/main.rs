@@ -33,6 +33,7 @@ mod peers;
 mod planted;
 mod puts;
 mod quotas;
+mod reads;
 mod reclaim;
 mod refusals;
 mod regions;

@@ -8,6 +8,7 @@ use crate::telemetry::metrics::ShardMetrics;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
+use gramme_core::ring::partition_of;
 use gramme_core::{Dot, Key, Outcome};
 use gramme_node::Node;
 use gramme_node::request::{Call, Get, Got, Request, Response};
@@ -71,6 +72,15 @@ impl ShardHandle {
             }
             other => Err(failure_of(other)),
         }
+    }
+
+    /// Returns the other shard of this node that has a copy of a key, if any.
+    pub(crate) fn shard_with_copy(&self, key: &Key) -> Option<usize> {
+        let shards = Some(self.service.shards.count()).filter(|&shards| shards > 1)?;
+        let layout = self.node.layout();
+        let partition = partition_of(key, layout.partitions());
+        let shard = usize::from(partition.0) % shards;
+        (shard != self.index && layout.homes(partition).contains(&self.service.node())).then_some(shard)
     }
 
     /// Returns the handle for a new connection.

@@ -20,7 +20,7 @@ use gramme_check::redis::Mix;
 
 pub(super) const HEALTHY: Scenario = Scenario {
     set: |options, rng| healthy(options, rng, 2_000, 250),
-    must_cover: &["round_wounded", "round_ran_again", "round_coalesced"],
+    must_cover: &["round_wounded", "round_ran_again", "round_coalesced", "read_at_door"],
     ..scenario("redis-healthy", "Redis clients at all nodes race for a few keys", hiccups)
 };
 

@@ -44,6 +44,7 @@ pub(crate) async fn get_string(
             let value = string.value.filter(|_| string.expires_ms().is_none_or(|at| at > node.reading_ms()));
             return Ok(value.map_or(Reply::Null, |value| Reply::Value(own.encoded.slice_ref(value))));
         }
+        ReadResult::Confirmed(_, own, _) if own.encoded.is_empty() => return Ok(Reply::Null),
         ReadResult::Confirmed(get, own, acks) => to_got(node, &get, &own, acks),
         ReadResult::General(got) => got,
     };
@@ -78,9 +79,29 @@ async fn read(
             return Box::pin(general::resume(node, get, primary, *handover)).await.map(ReadResult::General);
         }
     };
+    count_confirmed(node, began);
+    Ok(ReadResult::Confirmed(get, own, acks))
+}
+
+/// Returns this node's record, if a quorum with `primary` in it confirms that on the fast path.
+pub(crate) async fn confirmed_record(
+    node: &Coordinator,
+    partition: PartitionId,
+    get: &Get,
+    primary: NodeId,
+    deadline: Mono,
+) -> Option<Rc<StoredRecord>> {
+    let began = node.env.now();
+    node.touch(partition, &get.key);
+    let (client, own) = begin_get(node, partition, get, Some(primary), began, deadline)?;
+    client.wait(|_, _| ()).await.ok()?;
+    count_confirmed(node, began);
+    Some(own)
+}
+
+fn count_confirmed(node: &Coordinator, began: Mono) {
     node.hedges.set(node.hedges.get().saturating_sub(1));
     node.coordinated(Operation::Get, node.env.now().since(began), true);
-    Ok(ReadResult::Confirmed(get, own, acks))
 }
 
 fn to_got(node: &Coordinator, get: &Get, own: &StoredRecord, acks: Acks) -> Got {
@@ -118,8 +139,9 @@ fn begin_get<'n>(
     let is_intact = match own.as_bare_string() {
         Some(string) => string.has_intact_value(),
         None => {
-            !own.record().siblings().is_empty()
-                && own.record().siblings().iter().all(|sibling| sibling.verifies())
+            let siblings = own.record().siblings();
+            own.encoded.is_empty()
+                || !siblings.is_empty() && siblings.iter().all(|sibling| sibling.verifies())
         }
     };
     if get.pr as usize > need || !is_intact {

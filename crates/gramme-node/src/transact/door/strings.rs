@@ -1,62 +1,21 @@
-//! GET and SET, which skip rounds unless their key is locked (`docs/rounds.md#get-and-set`).
+//! A plain SET, which skips rounds unless its key is locked (`docs/rounds.md#get-and-set`).
 //!
-//! A GET includes the primary in its quorum. Otherwise one GET could see a transaction's first key changed, and the next its second key
-//! unchanged. A SET is coordinated by the primary. At another home, it could land between a script's read and its write, and be lost.
+//! The primary coordinates it. At another home, it could land between a script's read and its write, and be lost.
 
 use super::forward::forward;
 use super::{submit, submit_here};
 use crate::coordinate::{self, Origin, PendingWrite};
 use crate::env::Mono;
 use crate::peers::Arrival;
-use crate::request::Get;
 use crate::transact::Transactor;
-use crate::transact::failover::deposed;
 use crate::transact::next::Next;
 use bytes::Bytes;
-use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
+use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_core::record::checksum;
 use gramme_core::{Content, Key, Outcome, PartitionId, RequestId};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, FirstAttempt, Ran, Receipt, Run};
 use gramme_wire::{Failure, Op, Put, Reason};
-
-pub(crate) async fn get(
-    node: &Transactor,
-    partition: PartitionId,
-    get: Get,
-    deadline: Mono,
-) -> Result<Reply, Failure> {
-    let (key, r) = (get.key.clone(), get.r);
-    let (settings, n) = (node.settings(key.bucket()), node.live.borrow().reads().n());
-    let count = |level: Level| level.resolve(n).unwrap_or(n);
-    // A client whose quorums do not overlap has chosen speed over consistency.
-    let quorums_overlap = count(r.unwrap_or(settings.r)) + count(settings.w) > n;
-    let primary = node.first_reachable(partition, &[]).filter(|_| quorums_overlap);
-    let skips_round = primary.is_none_or(|primary| match primary == node.id() {
-        true => node.may_read_unlocked(partition, &key),
-        false => !node.is_silent(primary) && !deposed::notify(node, primary),
-    });
-    if skips_round && node.commands_region(key.bucket()).is_none() {
-        let (_in_flight, resignations) = (node.track_in_flight(), node.locks.resignations.get());
-        match coordinate::get_string(node, partition, get, primary, deadline).await {
-            Ok(_) if primary == Some(node.id()) && node.locks.resignations.get() != resignations => {}
-            Ok(reply) => return Ok(reply),
-            Err(failure) if Next::get_needs_round(&failure, primary.is_some()) => {}
-            Err(failure) => return Err(failure),
-        }
-    }
-    let arrival = Arrival::from_here(node.env.now());
-    Box::pin(get_in_run(&key, r, async |run| submit(node, run, arrival, None).await)).await
-}
-
-pub(crate) async fn get_in_run(
-    key: &Key,
-    r: Option<Level>,
-    submit: impl AsyncFnOnce(Run) -> Result<Ran, Failure>,
-) -> Result<Reply, Failure> {
-    let run = Run { r, ..single_command_run(key, "GET", [])? };
-    Ok(only_reply(submit(run).await?)?.0)
-}
 
 pub(crate) async fn set(
     node: &Transactor,
@@ -143,7 +102,7 @@ pub(in crate::transact) async fn begin_as_primary<'n>(
 }
 
 /// Builds a run with a single command on one key.
-fn single_command_run(
+pub(super) fn single_command_run(
     key: &Key,
     name: &'static str,
     args: impl IntoIterator<Item = Bytes>,
@@ -154,7 +113,7 @@ fn single_command_run(
     Ok(Run::pipeline(vec![Command::new(database as u8, words)]))
 }
 
-fn only_reply(mut ran: Ran) -> Result<(Reply, Option<Receipt>), Failure> {
+pub(super) fn only_reply(mut ran: Ran) -> Result<(Reply, Option<Receipt>), Failure> {
     match ran.replies.pop() {
         Some(Reply::Failed(failure)) => Err(*failure),
         Some(reply) => {

@@ -13,6 +13,8 @@ mod propose;
 mod reply;
 mod thread;
 
+pub(in crate::transact) use execute::Guesses;
+
 use super::avoided::Avoided;
 use super::contention::Conflict;
 use super::execute::GUESSING_EXECUTIONS_MAX;

@@ -28,7 +28,7 @@ impl Round {
 }
 
 /// Guesses a key's value at a given time from this shard's cache. An uncached key is assumed to be missing.
-struct Guesses<'n>(&'n Transactor, u64);
+pub(in crate::transact) struct Guesses<'n>(pub &'n Transactor, pub u64);
 
 impl Outside for Guesses<'_> {
     fn look_up(&mut self, key: &Key) -> Result<Grant, Box<Failure>> {

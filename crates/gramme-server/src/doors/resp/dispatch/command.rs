@@ -197,7 +197,13 @@ impl Command {
                     explain: self.explain,
                     ..rounds::pipeline(shard, self.scope, vec![for_round.clone()])
                 };
-                let ran = Box::pin(rounds::run(shard, self.scope, run)).await?;
+                let is_read = |_: &&Key| {
+                    !self.writes() && command.keys().nth(1).is_none() && for_round.script.is_none()
+                };
+                let ran = match key.filter(is_read).and_then(|key| shard.shard_with_copy(key)) {
+                    Some(owner) => Box::pin(rounds::read_on(shard, owner, run)).await?,
+                    None => Box::pin(rounds::run(shard, self.scope, run)).await?,
+                };
                 client.add_steps(ran.steps);
                 rounds::only_reply(ran.replies)
             }

@@ -4,12 +4,15 @@ use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::script;
 use crate::doors::resp::conn::scope::Scope;
 use crate::net::client_state;
+use crate::service::failure_of;
 use bytes::Bytes;
 use gramme_commands::script::Text;
 use gramme_commands::table::Entry;
 use gramme_core::Key;
 use gramme_core::gossip::level::Feature;
+use gramme_core::limits::REQUEST_MS;
 use gramme_node::Delivery;
+use gramme_node::request::{Call, Request, Response};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, End, Ran, Run, Watched};
 use gramme_wire::{Failure, Reason};
@@ -56,6 +59,15 @@ pub(crate) async fn run(shard: &RespShard, scope: Scope, mut run: Run) -> Result
         };
         let scope = Scope { database: command.database.into(), ..scope };
         script::answer_query(shard, scope, query.clone(), &mut command.query_replies).await;
+    }
+}
+
+/// Executes a read on the shard that has its key, where it may need no round.
+pub(super) async fn read_on(shard: &RespShard, owner: usize, run: Run) -> Result<Ran, Box<Failure>> {
+    let call = Call { client: client_state::current(), ..Call::new(REQUEST_MS, Request::Run(Box::new(run))) };
+    match shard.service.shards.call_on(owner, call).await {
+        Response::Ran(ran) => Ok(*ran),
+        other => Err(failure_of(other)),
     }
 }
 
