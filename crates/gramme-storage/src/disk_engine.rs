@@ -205,7 +205,7 @@ fn pack_once_upgraded(
         {
             tried_at = Some(Instant::now());
             packer = mark_upgraded(&path, kind).then(|| Packer::new(outliner));
-            log.iter().filter(|_| packer.is_some()).for_each(LogFiles::allow_gaps);
+            log.iter().filter(|_| packer.is_some()).for_each(LogFiles::upgrade);
         }
         packer.iter_mut().for_each(|packer| packer.pack_all(batch));
     }

@@ -95,8 +95,8 @@ struct Shared<D: Disk> {
     segments: Segments<D>,
     moves: Moves,
     reserve_bytes: u64,
-    /// Whether compaction may take other segments than the oldest.
-    may_leave_gaps: AtomicBool,
+    /// Whether new segments have version 2, and compaction may take other segments than the oldest.
+    is_upgraded: AtomicBool,
     /// The number of the group after the last one that the index may point to. That one need not be durable yet.
     appended: AtomicU64,
     /// Damage found at startup that destroyed rows along with their keys.
@@ -199,8 +199,8 @@ impl LogFiles {
         self.0.look_up(key, true)
     }
 
-    pub(crate) fn allow_gaps(&self) {
-        self.0.may_leave_gaps.store(true, Relaxed);
+    pub(crate) fn upgrade(&self) {
+        self.0.is_upgraded.store(true, Relaxed);
     }
 
     pub(crate) fn lacks(&self, key: &[u8]) -> bool {

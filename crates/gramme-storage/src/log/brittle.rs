@@ -41,7 +41,7 @@ impl BrittleLog {
     fn open(disk: Brittle) -> BrittleLog {
         match open(disk.clone(), 0, SIZES) {
             Ok((shared, writer)) => {
-                shared.may_leave_gaps.store(true, Relaxed);
+                shared.is_upgraded.store(true, Relaxed);
                 let last_group = (shared.segments.newest().unwrap_or(0), 0);
                 BrittleLog { disk, shared, writer, compacting: None, last_group }
             }
@@ -305,7 +305,7 @@ impl Disk for Brittle {
     }
 
     fn salt(&self) -> u64 {
-        self.salt.fetch_add(1, Relaxed) + 1
+        (self.salt.fetch_add(1, Relaxed) + 1).wrapping_mul(0x9e37_79b9)
     }
 }
 

@@ -52,7 +52,7 @@ impl<D: Disk> Shared<D> {
     /// Returns the full segment with the largest share of garbage, if that is at least so many eighths, and the log may have a gap there.
     fn most_garbage(&self, eighths: u64) -> Option<Arc<Segment<D::File>>> {
         // A gap needs a new manifest.
-        if !self.may_leave_gaps.load(Relaxed) || !self.has_space(0) {
+        if !self.is_upgraded.load(Relaxed) || !self.has_space(0) {
             return None;
         }
         let mut full = self.segments.all();

@@ -93,7 +93,6 @@ fn damaged_segments() {
 fn rows_of_sound_groups_outlive_damage_to_others() {
     let files: Files = files().into_iter().filter(|(name, _)| name.ends_with(".log")).collect();
     let (intact, _) = open(disk_of(&files), 0, SIZES).unwrap_or_else(|refusal| panic!("{refusal:?}"));
-    let heads = |bytes: &[u8]| bytes.windows(4).filter(|four| four == b"GRPS").count();
     let rows = Cell::new(0);
     damage(
         &files,
@@ -102,8 +101,8 @@ fn rows_of_sound_groups_outlive_damage_to_others() {
         |name, input, opened| {
             check_opened(name, input, opened);
             let before = &files.iter().find(|file| file.0 == name).expect("the file was damaged").1;
-            // Skip inputs in which the damage has duplicated a group.
-            let Some(disk) = opened.filter(|_| heads(input) <= heads(before)) else { return };
+            // Skip inputs in which the damage has duplicated or moved a group.
+            let Some(disk) = opened.filter(|_| keeps_order(input, before)) else { return };
             let (shared, _) = open(disk.clone(), 0, SIZES).unwrap_or_else(|refusal| panic!("{refusal:?}"));
             for key in intact.index.keys() {
                 let place = intact.index.get(key.as_slice()).expect("the key was listed");
@@ -120,9 +119,34 @@ fn rows_of_sound_groups_outlive_damage_to_others() {
     assert!(rows.get() > 10_000, "{} rows", rows.get());
 }
 
+/// The groups after such a cut used to pass for a torn write, since their numbers were too high for their position.
+#[test]
+fn the_last_group_outlives_a_cut_through_those_before_it() {
+    let mut files: Files = files().into_iter().filter(|(name, _)| name.ends_with(".log")).collect();
+    let (intact, _) = open(disk_of(&files), 0, SIZES).unwrap_or_else(|refusal| panic!("{refusal:?}"));
+    let key = [0, 0, 59 % 13 * 3];
+    let place = intact.index.get(&key).expect("the last batch has written it");
+    let name = intact.segments.get(place.segment).expect("the index names segments that exist").name.clone();
+    let position = files.iter().position(|file| file.0 == name).expect("the segment has a file");
+    let whole = files[position].1.clone();
+    let last_group = group_of(&whole, place.at as usize);
+    for kept_bytes in [HEADER_BYTES, HEADER_BYTES + 30] {
+        files[position].1 = [&whole[..kept_bytes], last_group].concat();
+        let (shared, _) = open(disk_of(&files), 0, SIZES).unwrap_or_else(|refusal| panic!("{refusal:?}"));
+        assert_eq!(shared.get(&key), intact.get(&key));
+    }
+}
+
 fn check_opened(_: &str, input: &[u8], opened: Option<&Brittle>) {
     let has_header = Header::decode(input).or_else(|| Header::mend(input)).is_some();
     assert!(opened.is_some() || !has_header, "only a lost header prevents a start");
+}
+
+/// Whether the groups of a damaged file are in their former order, each at most once.
+fn keeps_order(damaged: &[u8], before: &[u8]) -> bool {
+    let heads = damaged.windows(12).filter(|head| head.starts_with(b"GRPS"));
+    let former_offsets = heads.filter_map(|head| before.windows(12).position(|former| former == head));
+    former_offsets.is_sorted_by(|one, next| one < next)
 }
 
 /// Returns the group that contains the record at this offset.

@@ -28,7 +28,14 @@ pub(super) struct SegmentFile<F> {
     /// If the header is damaged: the number of the first group after those in the hint file.
     end: u64,
     pub(super) salt: u64,
+    pub(super) salts_records: bool,
     pub(super) file: Spare<F>,
+}
+
+impl<F> SegmentFile<F> {
+    fn new(Header { number, first_group, salt, salts_records }: Header, file: Spare<F>) -> SegmentFile<F> {
+        SegmentFile { number, first_group: Some(first_group), end: 0, salt, salts_records, file }
+    }
 }
 
 /// Finds all files of a log, and removes temporary files and other leftovers of a crash.
@@ -53,15 +60,7 @@ pub(super) fn find<D: Disk>(disk: &D, listed: &BTreeMap<u64, Listed>) -> Result<
         let mend = || Header::mend(&header).inspect(|mended| _ = write_header(&file.file, file.len, *mended));
         match Header::decode(&header).or_else(mend) {
             Some(Header { number: 0, .. }) => files.spares.push(file),
-            Some(Header { number, first_group, salt }) => {
-                files.segments.push(SegmentFile {
-                    number,
-                    first_group: Some(first_group),
-                    end: 0,
-                    salt,
-                    file,
-                });
-            }
+            Some(header) => files.segments.push(SegmentFile::new(header, file)),
             // A crash interrupted the creation of the file.
             None if !is_lost && header == [0; HEADER_BYTES] && !names.contains(&hint::name_of(name)) => {
                 disk.remove(name)?;
@@ -73,25 +72,14 @@ pub(super) fn find<D: Disk>(disk: &D, listed: &BTreeMap<u64, Listed>) -> Result<
         match hint::read_any(disk, &file.name, file.len) {
             // The neighbours of a segment do not tell its number if there may be a gap between them.
             Some((salt, _)) if listed.contains_key(&salt) => {
-                let header @ Header { number, first_group, .. } = listed[&salt].header;
+                let header = listed[&salt].header;
                 // If the header cannot be written, the next start finds it in the manifest again.
                 _ = write_header(&file.file, file.len, header);
-                files.segments.push(SegmentFile {
-                    number,
-                    first_group: Some(first_group),
-                    end: 0,
-                    salt,
-                    file,
-                });
+                files.segments.push(SegmentFile::new(header, file));
             }
             Some((salt, hints)) => {
-                files.segments.push(SegmentFile {
-                    number: 0,
-                    first_group: None,
-                    end: hints.end.next,
-                    salt,
-                    file,
-                });
+                let segment = SegmentFile::new(Header::new(0, 0, salt), file);
+                files.segments.push(SegmentFile { first_group: None, end: hints.end.next, ..segment });
             }
             None => files.unknown.push(file),
         }
@@ -133,6 +121,6 @@ fn assign_numbers<F>(files: &mut Files<F>) -> Result<(), Refusal> {
 
 /// Whether a file without a header could be the next segment, which would start with group `next_group`.
 pub(super) fn may_follow<F: DiskFile>(file: Spare<F>, next_group: u64) -> std::io::Result<bool> {
-    let segment = Segment::new(0, Header { number: 0, first_group: next_group, salt: 0 }, file);
+    let segment = Segment::new(0, Header::new(0, next_group, 0), file);
     GroupReader::new(&segment, segment.begin(), None).has_later_heads()
 }

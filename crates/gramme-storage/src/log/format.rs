@@ -1,7 +1,7 @@
 //! The byte format of a segment (`docs/format/log.md`). All numbers are little-endian.
 //!
 //! ```text
-//! segment   0  8  magic "GRAMLOG", version 1
+//! segment   0  8  magic "GRAMLOG", version 1 or 2
 //!           8  8  number of the segment; 0 while it is spare
 //!          16  8  number of its first group
 //!          24  8  salt: a number that no other segment has
@@ -12,7 +12,7 @@
 //!           8  8  number of the group; each group has the next one
 //!          16  8  XXH3-64 of bytes 0 to 15 and the records, seeded with the salt
 //!          24     records, one after the other
-//! record    0  4  XXH3-64, low half, of bytes 8 to 13 and the key
+//! record    0  4  XXH3-64, low half, of bytes 8 to 13 and the key; in version 2, XOR the low half of the salt
 //!           4  4  XXH3-64, low half, of the value
 //!           8  2  length of the key
 //!          10  4  length of the value; ffffffff if the row was removed
@@ -29,7 +29,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 pub(super) const HEADER_BYTES: usize = 40;
 pub(super) const GROUP_BYTES: usize = 24;
 pub(super) const RECORD_BYTES: usize = 14;
-const MAGIC: [u8; 8] = *b"GRAMLOG\x01";
+const MAGIC: [u8; 7] = *b"GRAMLOG";
 const GROUP_MAGIC: [u8; 4] = *b"GRPS";
 const REMOVED: u32 = u32::MAX;
 
@@ -41,12 +41,38 @@ pub(super) struct Header {
     /// Distinguishes this segment's groups from stale ones left by the file's earlier uses. The other fields are not enough: after a crash,
     /// a new segment may have the same number and first group as one that was lost.
     pub(super) salt: u64,
+    /// Whether the salt is in the checksum of each record too, so that a stale record inside a damaged group does not pass for a new one.
+    pub(super) salts_records: bool,
+}
+
+/// What a segment mixes into the checksums of its records' heads.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RecordSalt {
+    value: u32,
+    /// A segment whose header was lost gets one of version 1, so such a segment may have records with and without salt.
+    is_required: bool,
+}
+
+impl RecordSalt {
+    fn for_new_records(self) -> u32 {
+        if self.is_required { self.value } else { 0 }
+    }
 }
 
 impl Header {
+    /// Returns a header of version 1.
+    pub(super) const fn new(number: u64, first_group: u64, salt: u64) -> Header {
+        Header { number, first_group, salt, salts_records: false }
+    }
+
+    pub(super) fn record_salt(self) -> RecordSalt {
+        RecordSalt { value: self.salt as u32, is_required: self.salts_records }
+    }
+
     pub(super) fn encode(self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
-        bytes[..8].copy_from_slice(&MAGIC);
+        bytes[..7].copy_from_slice(&MAGIC);
+        bytes[7] = 1 + u8::from(self.salts_records);
         bytes[8..16].copy_from_slice(&self.number.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.first_group.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.salt.to_le_bytes());
@@ -58,11 +84,14 @@ impl Header {
     /// Returns `None` if the bytes are not a valid header.
     pub(super) fn decode(bytes: &[u8]) -> Option<Header> {
         let header = bytes.get(..HEADER_BYTES)?;
-        let is_valid = header[..8] == MAGIC && u64_at(header, 32) == xxh3_64(&header[..32]);
+        let is_valid = header[..7] == MAGIC
+            && matches!(header[7], 1 | 2)
+            && u64_at(header, 32) == xxh3_64(&header[..32]);
         is_valid.then(|| Header {
             number: u64_at(header, 8),
             first_group: u64_at(header, 16),
             salt: u64_at(header, 24),
+            salts_records: header[7] == 2,
         })
     }
 
@@ -143,11 +172,18 @@ pub(super) fn begin_group(out: &mut Vec<u8>) {
     out.extend_from_slice(&[0; GROUP_BYTES]);
 }
 
-/// Finishes the group in `out` by filling in its head.
-pub(super) fn end_group(out: &mut [u8], salt: u64, group: u64) {
+/// Finishes the group in `out` by filling in its head, and the checksums of its records' heads. Those may come from other segments.
+pub(super) fn end_group(out: &mut [u8], segment: Header, group: u64) {
+    let mut at = GROUP_BYTES;
+    while let Some(record) = Record::claimed(out, at) {
+        let sum = head_sum(out, at, &record, segment.record_salt());
+        out[at..at + 4].copy_from_slice(&sum);
+        at = record.end;
+    }
+    assert_eq!(at, out.len(), "a group consists of records");
     let head = head_of(out.len(), group);
     out[..16].copy_from_slice(&head);
-    let sum = group_sum(out, salt);
+    let sum = group_sum(out, segment.salt);
     out[16..24].copy_from_slice(&sum.to_le_bytes());
 }
 
@@ -205,9 +241,10 @@ pub(super) struct Record {
 
 impl Record {
     /// Reads the record at `at`. Returns `None` if its lengths or its key are damaged. Does not verify the value.
-    pub(super) fn read(bytes: &[u8], at: usize) -> Option<Record> {
+    pub(super) fn read(bytes: &[u8], at: usize, salt: RecordSalt) -> Option<Record> {
         let record = Record::claimed(bytes, at)?;
-        (low_half(&bytes[at + 8..record.key.end]) == u32_at(bytes, at)).then_some(record)
+        let found = low_half(&bytes[at + 8..record.key.end]) ^ u32_at(bytes, at);
+        (found == salt.value || found == salt.for_new_records()).then_some(record)
     }
 
     /// Returns the record at `at` according to its unverified lengths.
@@ -227,8 +264,8 @@ impl Record {
 }
 
 /// Returns the checksum that the head and the key of a record should have.
-pub(super) fn head_sum(bytes: &[u8], at: usize, record: &Record) -> [u8; 4] {
-    low_half(&bytes[at + 8..record.key.end]).to_le_bytes()
+pub(super) fn head_sum(bytes: &[u8], at: usize, record: &Record, salt: RecordSalt) -> [u8; 4] {
+    (low_half(&bytes[at + 8..record.key.end]) ^ salt.for_new_records()).to_le_bytes()
 }
 
 fn low_half(bytes: &[u8]) -> u32 {
@@ -247,6 +284,8 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 mod tests {
     use super::*;
 
+    const SEGMENT: Header = Header { number: 3, first_group: 1 << 40, salt: 7, salts_records: true };
+
     fn changes() -> Vec<Change> {
         let key = |name: &'static [u8]| Bytes::from_static(name);
         vec![
@@ -260,7 +299,7 @@ mod tests {
         let mut bytes = Vec::new();
         begin_group(&mut bytes);
         changes().iter().for_each(|change| write_record(&mut bytes, change));
-        end_group(&mut bytes, 7, 42);
+        end_group(&mut bytes, SEGMENT, 42);
         bytes
     }
 
@@ -273,7 +312,7 @@ mod tests {
         assert!(is_intact(&bytes, head, 7) && !is_intact(&bytes, head, 8), "a group belongs to its segment");
         let mut at = GROUP_BYTES;
         for change in changes() {
-            let record = Record::read(&bytes, at).expect("a record");
+            let record = Record::read(&bytes, at, SEGMENT.record_salt()).expect("a record");
             assert!(record.verifies(&bytes));
             assert_eq!(&bytes[record.key.clone()], &change.key()[..]);
             let value = record.value.clone().map(|value| Bytes::copy_from_slice(&bytes[value]));
@@ -293,22 +332,39 @@ mod tests {
     #[test]
     fn a_rotten_value_leaves_its_key_readable_and_a_rotten_key_does_not() {
         let bytes = group();
-        let record = Record::read(&bytes, GROUP_BYTES).expect("a record");
+        let record = Record::read(&bytes, GROUP_BYTES, SEGMENT.record_salt()).expect("a record");
         let flipped = |at: usize| {
             let mut rotten = bytes.clone();
             rotten[at] ^= 1;
-            Record::read(&rotten, GROUP_BYTES).map(|record| record.verifies(&rotten))
+            Record::read(&rotten, GROUP_BYTES, SEGMENT.record_salt()).map(|record| record.verifies(&rotten))
         };
         assert_eq!(flipped(record.end - 1), Some(false));
         assert_eq!(flipped(record.key.start), None);
         assert_eq!(flipped(GROUP_BYTES + 8), None, "the length of the key");
     }
 
+    /// Recovery used to salvage a stale record from a damaged group, and so gave its key an old value.
+    #[test]
+    fn a_record_belongs_to_its_segment() {
+        let (salted, mut plain) = (group(), Vec::new());
+        write_record(&mut plain, &changes()[0]);
+        let reads = |record: &[u8], header: Header| Record::read(record, 0, header.record_salt()).is_some();
+        let salted = &salted[GROUP_BYTES..];
+        assert!(!reads(&plain, SEGMENT) && !reads(salted, Header { salt: 8, ..SEGMENT }));
+        let rewritten = Header { salts_records: false, ..SEGMENT };
+        assert!(reads(&plain, rewritten) && reads(salted, rewritten));
+    }
+
+    #[test]
+    fn version_2_has_its_golden_bytes() {
+        let bytes = [&SEGMENT.encode()[..], &group()].concat();
+        assert_eq!(bytes, include_bytes!("../../tests/golden/log-2"));
+    }
+
     #[test]
     fn a_header_reads_back_and_garbage_does_not() {
-        let header = Header { number: 3, first_group: 1 << 40, salt: 9 };
-        let bytes = header.encode();
-        assert_eq!(Header::decode(&bytes), Some(header));
+        let bytes = SEGMENT.encode();
+        assert_eq!(Header::decode(&bytes), Some(SEGMENT));
         for bit in 0..HEADER_BYTES * 8 {
             let mut rotten = bytes;
             rotten[bit / 8] ^= 1 << (bit % 8);

@@ -1,7 +1,7 @@
 //! Reads the groups of a segment in order, salvaging damaged ones.
 
 use super::disk::DiskFile;
-use super::format::{GROUP_BYTES, GroupHead, Record, group_head, is_intact};
+use super::format::{GROUP_BYTES, GroupHead, Header, Record, group_head, is_intact};
 use super::salvage::{Damaged, Salvaged};
 use super::sectors::read_around;
 use super::segments::{End, Segment};
@@ -12,11 +12,13 @@ use std::{io, iter};
 const WINDOW_BYTES: usize = 1 << 20;
 /// The most that [`GroupReader::find_later`] reads to rule out values that only look like groups, as a multiple of the segment's length.
 const SEARCH_BUDGET_FACTOR: u64 = 4;
+/// Damage may cut groups out of a file. This is more than a segment holds, and still leaves clients no chance to guess a number.
+const MISSING_GROUPS_MAX: u64 = 1 << 24;
 
 /// A cursor over the groups of a segment.
 pub(super) struct GroupReader<'a, F> {
     file: &'a F,
-    salt: u64,
+    header: Header,
     len: u64,
     /// Where the next group begins, and its number.
     pub(super) at: u64,
@@ -51,7 +53,7 @@ impl Group<'_> {
             Some(salvaged) => salvaged.next().cloned(),
             None => {
                 let at = next;
-                let record = Record::read(self.bytes, at)?;
+                let record = Record::claimed(self.bytes, at)?;
                 next = record.end;
                 Some((at, record))
             }
@@ -69,7 +71,7 @@ impl<'a, F: DiskFile> GroupReader<'a, F> {
     pub(super) fn new(segment: &'a Segment<F>, from: End, until: Option<u64>) -> GroupReader<'a, F> {
         GroupReader {
             file: &segment.file,
-            salt: segment.salt,
+            header: segment.header(),
             len: segment.len,
             at: from.at,
             next: from.next,
@@ -119,7 +121,7 @@ impl<'a, F: DiskFile> GroupReader<'a, F> {
         let begin = self.fill(at, len)?;
         let bytes = &mut self.window[begin..begin + len];
         let has_end = later.is_some() || self.has_end;
-        let damaged = Damaged { salt: self.salt, first: self.next, next, has_end };
+        let damaged = Damaged { segment: self.header, first: self.next, next, has_end };
         let salvaged = damaged.salvage(bytes);
         self.at = if has_end { end } else { at + salvaged.end as u64 };
         self.last = at..self.at;
@@ -134,14 +136,16 @@ impl<'a, F: DiskFile> GroupReader<'a, F> {
     /// startup. Normally clients cannot guess the numbers of later groups, but they can in a log created by an early release. So the search
     /// gives up once it has used the budget set by [`SEARCH_BUDGET_FACTOR`].
     fn find_later(&mut self) -> io::Result<Option<End>> {
-        let mut at = self.at + 1;
+        let mut at = self.at;
         while self.search_budget > 0
-            && let Some((at_head, head)) = self.find_later_head(at)?
+            && let Some((at_head, head)) = self.find_later_head(at, MISSING_GROUPS_MAX)?
         {
             if self.is_intact_at(at_head, head)? {
                 return Ok(Some(End { at: at_head, next: head.number }));
             }
-            self.search_budget = self.search_budget.saturating_sub(head.len as u64);
+            if at_head + head.len as u64 <= self.len {
+                self.search_budget = self.search_budget.saturating_sub(head.len as u64);
+            }
             at = at_head + 1;
         }
         Ok(None)
@@ -149,15 +153,15 @@ impl<'a, F: DiskFile> GroupReader<'a, F> {
 
     /// Whether anything after the last group looks like a later group, perhaps of another segment.
     pub(super) fn has_later_heads(&mut self) -> io::Result<bool> {
-        Ok(self.find_later_head(self.at + 1)?.is_some())
+        Ok(self.find_later_head(self.at + 1, 0)?.is_some())
     }
 
-    /// Returns the first offset from `at` on that looks like the head of a later group.
-    fn find_later_head(&mut self, mut at: u64) -> io::Result<Option<(u64, GroupHead)>> {
+    /// Returns the first offset from `at` on that looks like the head of a later group. The groups before it must fit in between, except
+    /// for `missing_max` of them.
+    fn find_later_head(&mut self, mut at: u64, missing_max: u64) -> io::Result<Option<(u64, GroupHead)>> {
         while let Some((at_head, head)) = self.find_head(at)? {
-            let groups_between = (at_head - self.at) / GROUP_BYTES as u64;
-            let is_later = head.number >= self.next && head.number - self.next <= groups_between;
-            if is_later && at_head + head.len as u64 <= self.len {
+            let groups_between = (at_head - self.at) / GROUP_BYTES as u64 + missing_max;
+            if head.number >= self.next && head.number - self.next <= groups_between {
                 return Ok(Some((at_head, head)));
             }
             at = at_head + 1;
@@ -196,7 +200,7 @@ impl<'a, F: DiskFile> GroupReader<'a, F> {
             return Ok(false);
         }
         let begin = self.fill(at, head.len)?;
-        Ok(is_intact(&self.window[begin..], head, self.salt))
+        Ok(is_intact(&self.window[begin..], head, self.header.salt))
     }
 
     /// Loads this range into the window, and returns its offset there.

@@ -57,7 +57,7 @@ fn read_copy<D: Disk>(disk: &D, name: &str) -> Option<Vec<Listed>> {
     let (body, _) = bytes.split_last_chunk().filter(|(body, sum)| **sum == xxh3_64(body).to_le_bytes())?;
     let listed = |entry: &[u8; ENTRY_BYTES]| {
         let word = |at: usize| u64::from_le_bytes(entry.as_chunks().0[at]);
-        let header = Header { number: word(0), salt: word(1), first_group: word(2) };
+        let header = Header::new(word(0), word(2), word(1));
         Listed { header, next_group: word(3), next_segment: word(4) }
     };
     Some(body.strip_prefix(&MAGIC)?.as_chunks().0.iter().map(listed).collect())

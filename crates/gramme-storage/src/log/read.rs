@@ -96,7 +96,7 @@ impl<D: Disk> Shared<D> {
             }
             read_around(&segment.file, &mut bytes, u64::from(place.at))?;
         }
-        let record = Record::read(&bytes, 0)
+        let record = Record::read(&bytes, 0, segment.header().record_salt())
             .filter(|record| bytes[record.key.clone()] == *key && record.verifies(&bytes));
         let (value, bytes) = (record.and_then(|record| record.value), Bytes::from(bytes));
         Ok(value.map_or_else(

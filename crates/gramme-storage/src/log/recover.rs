@@ -46,7 +46,7 @@ pub(super) fn open<D: Disk>(
         segments: Segments::new(disk, next_name, sizes),
         moves: Moves::default(),
         reserve_bytes,
-        may_leave_gaps: AtomicBool::new(false),
+        is_upgraded: AtomicBool::new(false),
         appended: AtomicU64::new(0),
         losses: OnceLock::new(),
         is_closed: Mutex::new(false),
@@ -84,7 +84,10 @@ pub(super) fn open<D: Disk>(
             .map_err(|_| Refusal::Damaged(format!("{name} has no such number")))?;
         let before = last.as_ref().map_or(0, |before| before.synced().next);
         let first_group = found.first_group.unwrap_or(before);
-        let header = Header { number: found.number, first_group, salt: found.salt };
+        let header = Header {
+            salts_records: found.salts_records,
+            ..Header::new(found.number, first_group, found.salt)
+        };
         let segment = Arc::new(Segment::new(number, header, found.file));
         if found.first_group.is_none() {
             write_header(&segment.file, segment.len, header)?;

@@ -12,13 +12,14 @@
 //! | nothing | everything up to the next intact group is lost |
 
 use super::format::{
-    GROUP_BYTES, RECORD_BYTES, Record, change_one, claimed_len, group_head, head_sum, is_intact_as,
+    GROUP_BYTES, Header, RECORD_BYTES, Record, RecordSalt, change_one, claimed_len, group_head, head_sum,
+    is_intact_as,
 };
 use std::iter::successors;
 
 /// A series of consecutive damaged groups.
 pub(super) struct Damaged {
-    pub(super) salt: u64,
+    pub(super) segment: Header,
     /// The numbers of the first group, and of the group after the last.
     pub(super) first: u64,
     pub(super) next: u64,
@@ -52,7 +53,7 @@ impl Damaged {
                 !is_last && head.is_some_and(|head| head.number == number + 1)
             };
             while at != end && !follows(bytes, at) {
-                let Some((next, record)) = next_record(bytes, at) else {
+                let Some((next, record)) = next_record(bytes, at, self.segment.record_salt()) else {
                     (salvaged.has_losses, salvaged.end) = (true, at.min(end));
                     return salvaged;
                 };
@@ -62,6 +63,7 @@ impl Damaged {
             }
             salvaged.end = at;
             if at == end {
+                salvaged.has_losses |= !is_last;
                 return salvaged;
             }
             (group, number) = (at, number + 1);
@@ -74,17 +76,19 @@ impl Damaged {
         let claimed = claimed_len(bytes, group);
         let is_near =
             |len: usize| differs_in_one_byte((len as u32).to_le_bytes(), (claimed as u32).to_le_bytes());
-        let ends =
-            |at: &usize| is_near(at - group) && is_intact_as(&bytes[group..*at], self.next - 1, self.salt);
-        let record_end = |at: &usize| Record::read(bytes, *at).map(|record| record.end);
+        let ends = |at: &usize| {
+            is_near(at - group) && is_intact_as(&bytes[group..*at], self.next - 1, self.segment.salt)
+        };
+        let record_end =
+            |at: &usize| Record::read(bytes, *at, self.segment.record_salt()).map(|record| record.end);
         let first = Some(group + GROUP_BYTES).filter(|at| *at <= bytes.len());
         successors(first, record_end).find(ends).unwrap_or((group + claimed).min(bytes.len()))
     }
 }
 
 /// Returns the end of the record at `at`, and the record unless its key is lost. Returns `None` if the end cannot be determined.
-fn next_record(bytes: &mut [u8], at: usize) -> Option<(usize, Option<Record>)> {
-    if let Some(record) = Record::read(bytes, at).or_else(|| mend(bytes, at)) {
+fn next_record(bytes: &mut [u8], at: usize, salt: RecordSalt) -> Option<(usize, Option<Record>)> {
+    if let Some(record) = Record::read(bytes, at, salt).or_else(|| mend(bytes, at, salt)) {
         return Some((record.end, Some(record)));
     }
     let claimed = Record::claimed(bytes, at)?;
@@ -92,17 +96,17 @@ fn next_record(bytes: &mut [u8], at: usize) -> Option<(usize, Option<Record>)> {
 }
 
 /// Finds and corrects a single damaged byte in the lengths, the key or their checksum.
-fn mend(bytes: &mut [u8], at: usize) -> Option<Record> {
+fn mend(bytes: &mut [u8], at: usize, salt: RecordSalt) -> Option<Record> {
     let head = bytes.get(at..at + RECORD_BYTES)?;
     let (sum, key_len) = ([head[0], head[1], head[2], head[3]], [head[8], head[9]]);
     if let Some(record) = Record::claimed(bytes, at) {
-        let expected = head_sum(bytes, at, &record);
+        let expected = head_sum(bytes, at, &record, salt);
         if differs_in_one_byte(sum, expected) && record.verifies(bytes) {
             bytes[at..at + 4].copy_from_slice(&expected);
             return Some(record);
         }
     }
-    let read = |bytes: &[u8]| Record::read(bytes, at).filter(|record| record.verifies(bytes));
+    let read = |bytes: &[u8]| Record::read(bytes, at, salt).filter(|record| record.verifies(bytes));
     for len in 0..KEY_BYTES_MAX {
         bytes[at + 8..at + 10].copy_from_slice(&len.to_le_bytes());
         if let Some(record) = read(bytes) {

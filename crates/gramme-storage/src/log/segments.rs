@@ -18,6 +18,7 @@ pub(super) struct Segment<F> {
     /// The number of the first group, as in the header.
     pub(super) first_group: u64,
     pub(super) salt: u64,
+    salts_records: bool,
     pub(super) name: String,
     pub(super) file: F,
     pub(super) len: u64,
@@ -52,6 +53,7 @@ impl<F> Segment<F> {
             number,
             first_group: header.first_group,
             salt: header.salt,
+            salts_records: header.salts_records,
             name: file.name,
             file: file.file,
             len: file.len,
@@ -71,7 +73,10 @@ impl<F> Segment<F> {
     }
 
     pub(super) fn header(&self) -> Header {
-        Header { number: u64::from(self.number), first_group: self.first_group, salt: self.salt }
+        Header {
+            salts_records: self.salts_records,
+            ..Header::new(self.number.into(), self.first_group, self.salt)
+        }
     }
 
     /// Where the first group begins, and its number.
@@ -295,6 +300,6 @@ pub(super) fn write_header<F: DiskFile>(file: &F, len: u64, header: Header) -> i
     write_around(file, &header.encode(), 0, len)
 }
 
-pub(super) const SPARE: Header = Header { number: 0, first_group: 0, salt: 0 };
+pub(super) const SPARE: Header = Header::new(0, 0, 0);
 
 pub(super) const FIRST_GROUP_AT: u64 = HEADER_BYTES as u64;

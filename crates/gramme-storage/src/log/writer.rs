@@ -88,7 +88,7 @@ impl<D: Disk> Writer<D> {
         // Moved records come first, since they are older than what clients write now.
         moves.iter().for_each(|record| self.bytes.extend_from_slice(&record.record));
         changes().for_each(|change| write_record(&mut self.bytes, change));
-        end_group(&mut self.bytes, self.segment.salt, self.group);
+        end_group(&mut self.bytes, self.segment.header(), self.group);
         // Pad the last block with zeros. Otherwise the system would have to read it first, which takes time and fails on a damaged disk.
         let padded = (self.at + len).next_multiple_of(D::File::BLOCK_BYTES).min(self.segment.len);
         self.bytes.resize((padded - self.at) as usize, 0);
@@ -195,7 +195,8 @@ fn begin_segment<D: Disk>(
 ) -> io::Result<Arc<Segment<D::File>>> {
     let spare = shared.segments.take_spare(FIRST_GROUP_AT + len)?;
     let salt = shared.segments.disk.salt();
-    let header = Header { number: u64::from(number), first_group, salt };
+    let salts_records = shared.is_upgraded.load(Relaxed);
+    let header = Header { number: u64::from(number), first_group, salt, salts_records };
     if let Err(e) = write_header(&spare.file, spare.len, header) {
         shared.segments.spares().push(spare);
         return Err(e);
