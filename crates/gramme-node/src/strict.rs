@@ -307,12 +307,15 @@ async fn serve_here(
 
 /// Whether this shard votes in every group of which its node is a home, together with the other homes. A ring change waits for that,
 /// unless it declares members lost: a group may then have lost its majority, and must not hold up the ordinary buckets. Nor must a group in
-/// another region.
+/// another region, or a recovery that waits for one: the next layout may be the one that removes that region.
 pub(crate) fn has_joined_all(node: &Strict) -> bool {
     let has_joined = |group: &Rc<Group>| {
         group.bucket.remote.is_some()
             || !is_home(node, group)
-            || group.replica().is_some_and(|replica| members::is_settled(node, &replica))
+            || match group.replica() {
+                Some(replica) => members::is_settled(node, &replica),
+                None => group.bucket.recovery.is_some() && unconfirmed_by(node, &group.bucket).is_some(),
+            }
     };
     own_groups(node).iter().all(has_joined) || node.live().has_lost_member()
 }
