@@ -266,7 +266,11 @@ async fn keep_hint(
     standing: LimitCheck,
 ) -> Result<Merged, Reason> {
     let live = node.live();
-    if partition.0 as usize >= live.partitions() || !live.is_home(partition, home) {
+    // A removed node may have reported that it is empty, and then no member talks to it any more.
+    let has_left = live.newest().removed().contains(&node.id())
+        && !live.members().contains(&node.id())
+        && node.former_homes.borrow().is_empty();
+    if partition.0 as usize >= live.partitions() || !live.is_home(partition, home) || has_left {
         return Err(Reason::WrongNode);
     }
     let cached = node.store.cached(&rows::key_row(partition, KIND_HINT, key));
