@@ -19,9 +19,11 @@ mod suspicion;
 mod tables;
 mod writer;
 
+use crate::committer::Fault;
 use crate::directory::{Directory, Kind, sync_directories, sync_directory};
 pub use crate::directory::{FORMAT_VERSION, OpenError};
 use crate::disk_engine::{Closing, DiskEngine, Opened};
+use crate::fjall::bodies::collector::{COLLECTOR_THREAD, Collector};
 pub use crate::fjall::compaction::COMPACTION_DEFERRED;
 use crate::fjall::compaction::{COMPACTION_THREAD, Compaction, Compactor};
 use crate::fjall::journal::{check, remove_clean_mark, write_clean_mark};
@@ -29,8 +31,10 @@ use crate::fjall::rows::open_rows;
 use crate::fjall::space::Space;
 use crate::fjall::suspicion::{clear_suspicion, is_suspect, mark_suspect};
 use crate::fjall::writer::Writer;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::thread;
 
 /// The directory of a store, and how much memory, disk and threads it may use. The defaults suit a small node: it takes
 /// about 60 MiB of memory under load, and much less when idle.
@@ -73,7 +77,8 @@ impl DiskEngine {
         let (path, database) = (options.path.clone(), directory.database_path());
         let journal_check = check(&path, &database)?;
         crate::fjall::manifest::check(&path, &database)?;
-        let compaction = Arc::new(Compaction::new(Space::new(&path, options.reserve_bytes)));
+        let space = Space::new(&path, options.reserve_bytes);
+        let compaction = Arc::new(Compaction::new(space, options.memtable_bytes));
         let rows = open_rows(&options, &database, &compaction)?;
         if is_suspect(&path) {
             rows.read_everything().map_err(|cause| OpenError::Corrupt { path: path.clone(), cause })?;
@@ -84,17 +89,42 @@ impl DiskEngine {
         sync_directories(&database)?;
         sync_directory(&path)?;
 
-        let writer = Writer::new(rows.clone(), compaction.clone(), &options);
+        let writer = Writer::new(rows.clone(), compaction.clone());
         let compacts = !compaction.is_read_only.load(std::sync::atomic::Ordering::Relaxed);
         let compactor = Compactor::new(compaction.clone(), rows.clone());
+        let collector = Collector::new(compaction.clone(), rows.clone());
+        let shared = compaction.clone();
         // If the `CLEAN` file cannot be written, the next start just checks the journals as it would after a crash.
         let finish = Box::new(move |is_clean: bool| _ = is_clean.then(|| write_clean_mark(&path, &database)));
         let closing = Closing { stop: Box::new(move || compaction.close()), finish };
         // A damaged table may be the cause of a fault, so the next start verifies all rows before it trusts the store.
         let compact =
             move || compactor.run().inspect_err(|_| _ = compacts.then(|| mark_suspect(&options.path)));
-        let (tables, compaction) = (Arc::new(rows), (COMPACTION_THREAD, compact));
+        let background = move || run_beside_collector(compact, collector, &shared);
+        let (tables, compaction) = (Arc::new(rows), (COMPACTION_THREAD, background));
         let opened = Opened { directory, writer, tables, log: None, journal_check, compaction, closing };
         DiskEngine::start(opened, options.read_threads)
     }
+}
+
+/// Runs compaction on this thread, and the value log's garbage collector on another. If either ends, so does the other.
+fn run_beside_collector(
+    compact: impl FnOnce() -> Result<(), Fault>,
+    collector: Collector,
+    compaction: &Compaction,
+) -> Result<(), Fault> {
+    thread::scope(|scope| {
+        let collect = || {
+            let result = catch_unwind(AssertUnwindSafe(|| collector.run()));
+            compaction.close();
+            result.unwrap_or_else(|_| Err(Fault("the garbage collector panicked".to_owned())))
+        };
+        let collecting =
+            thread::Builder::new().name(COLLECTOR_THREAD.to_owned()).spawn_scoped(scope, collect);
+        let collecting = collecting.map_err(|e| Fault(format!("no thread could be started: {e}")))?;
+        let result = compact();
+        compaction.close();
+        collecting.thread().unpark();
+        result.and(collecting.join().expect("panics are caught"))
+    })
 }

@@ -31,7 +31,13 @@ fn key(n: u16) -> Vec<u8> {
     [&[0, 1][..], &n.to_be_bytes()[..]].concat()
 }
 
+/// Some values are large enough for the value log.
 fn value(n: u16) -> Vec<u8> {
+    if n.is_multiple_of(40) {
+        let mut noise = vec![0; 5000];
+        fastrand::Rng::with_seed(n.into()).fill(&mut noise);
+        return noise;
+    }
     (0..400u16).map(|at| (at.wrapping_mul(n) >> 3) as u8 ^ n as u8).collect()
 }
 
@@ -39,6 +45,9 @@ fn value(n: u16) -> Vec<u8> {
 fn populate(path: &Path) {
     let engine = DiskEngine::open_fjall(options(path)).unwrap();
     for (round, rows) in [(0, 0..ROWS), (1, 0..ROWS / 2), (2, ROWS / 3..ROWS)] {
+        if round == 2 {
+            engine.upgrade(|_, value| Some(value[..4].to_vec()));
+        }
         for from in rows.clone().step_by(40) {
             let mut batch = Batch::new();
             for n in from..(from + 40).min(rows.end) {
@@ -186,9 +195,11 @@ fn rot(seed: u64, times: usize) {
         outcomes.iter().filter(|((_, c), _)| *c == condition).map(|(_, n)| n).sum::<usize>()
     };
     assert!(count(Condition::Damaged) > 0 && count(Condition::Refused) > 0, "{outcomes:?}");
-    assert!(
-        outcomes.keys().any(|(kind, condition)| kind.contains("table") && *condition == Condition::Damaged)
-    );
+    for files in ["table", ".bodies"] {
+        assert!(
+            outcomes.keys().any(|(kind, condition)| kind.contains(files) && *condition == Condition::Damaged)
+        );
+    }
 }
 
 /// Files of one kind count together.

@@ -56,6 +56,11 @@ fn killed_at_random_moments_a_log_keeps_every_synced_batch_and_a_prefix_of_the_r
     write_and_kill_often("log");
 }
 
+#[test]
+fn killed_while_it_collects_garbage_a_value_log_keeps_every_synced_batch() {
+    write_and_kill_often("value log");
+}
+
 fn write_and_kill_often(kind: &str) {
     let dir = tempfile::tempdir().unwrap();
     let mut rng = fastrand::Rng::with_seed(0x5eed_0000_cafe_f00d);
@@ -135,13 +140,21 @@ fn numbered(number: u64) -> Batch {
         let key = [&partition.to_be_bytes()[..], &number.to_be_bytes()].concat();
         batch.set(key, value_of(number));
     }
+    // Later batches overwrite this row, so that there is garbage to collect.
+    batch.set([&ROWS.to_be_bytes()[..], &[number as u8 % 32]].concat(), noise(number, 20_000));
     batch
 }
 
 /// Sizes from nothing to some pages, so that groups end anywhere in the journal's buffer.
 fn value_of(number: u64) -> Bytes {
     let size = (number.wrapping_mul(2_654_435_761) >> 7) % 6000;
-    Bytes::from(vec![(number % 255) as u8 + 1; size as usize])
+    noise(number, size as usize)
+}
+
+fn noise(seed: u64, len: usize) -> Bytes {
+    let mut bytes = vec![0; len];
+    fastrand::Rng::with_seed(seed).fill(&mut bytes);
+    bytes.into()
 }
 
 fn open(path: &Path, kind: &str) -> Box<dyn AnyEngine> {
@@ -152,7 +165,11 @@ fn open(path: &Path, kind: &str) -> Box<dyn AnyEngine> {
         );
     }
     let options = FjallOptions { memtable_bytes: 256 << 10, reserve_bytes: 0, ..FjallOptions::new(path) };
-    Box::new(DiskEngine::open_fjall(options).unwrap())
+    let engine: Box<dyn AnyEngine> = Box::new(DiskEngine::open_fjall(options).unwrap());
+    if kind == "value log" {
+        engine.upgrade(|_, value| Some(value[..4].to_vec()));
+    }
+    engine
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {

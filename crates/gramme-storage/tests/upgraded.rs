@@ -110,12 +110,10 @@ async fn fjall_returns_the_space_of_deleted_rows() {
         }
         (10..200).for_each(|row| removals.remove(vec![0, 1, row]));
         engine.commit(removals).await.unwrap();
-        let tables = dir.path().join("fjall/keyspaces/1/tables");
         let bytes = || {
-            std::fs::read_dir(&tables)
-                .unwrap()
-                .filter_map(|file| Some(file.ok()?.metadata().ok()?.len()))
-                .sum::<u64>()
+            let directories = ["fjall/keyspaces/1/tables", "fjall/bodies"].map(|name| dir.path().join(name));
+            let files = directories.into_iter().flat_map(std::fs::read_dir).flatten();
+            files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum::<u64>()
         };
         gramme_testing::until(|| (1..4 << 20).contains(&bytes())).unwrap();
         assert_eq!(lengths(&engine).await[0], [200_000; 10]);

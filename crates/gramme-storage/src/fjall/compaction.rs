@@ -17,6 +17,7 @@ use ::fjall::compaction::filter::{
     CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
 };
 use ::fjall::{AbstractTree, LsmError};
+use rustix::io::Errno;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
@@ -28,6 +29,8 @@ use std::time::{Duration, Instant};
 /// The state that the compaction thread shares with the committer and the database.
 pub(crate) struct Compaction {
     pub(crate) space: Space,
+    /// The writer rotates the memtable when it is larger than this.
+    pub(crate) memtable_bytes: u64,
     /// Whether tables may have been written since the compaction thread last checked.
     is_notified: Mutex<bool>,
     wakeup: Condvar,
@@ -36,23 +39,21 @@ pub(crate) struct Compaction {
     pub(crate) written: AtomicU64,
     /// The tombstones in the memtable.
     pub(crate) unflushed_removals: AtomicU64,
-    /// The size of the [bodies](super::bodies) that were removed since all tombstones were last merged.
-    pub(crate) removed_body_bytes: AtomicU64,
     /// Whether the database was opened without its flushing thread, for lack of space.
     pub(crate) is_read_only: AtomicBool,
     is_closed: AtomicBool,
 }
 
 impl Compaction {
-    pub(crate) fn new(space: Space) -> Compaction {
+    pub(crate) fn new(space: Space, memtable_bytes: u64) -> Compaction {
         Compaction {
             space,
+            memtable_bytes,
             is_notified: Mutex::default(),
             wakeup: Condvar::new(),
             waits_for_space: AtomicBool::new(false),
             written: AtomicU64::new(0),
             unflushed_removals: AtomicU64::new(0),
-            removed_body_bytes: AtomicU64::new(0),
             is_read_only: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
         }
@@ -69,6 +70,21 @@ impl Compaction {
         self.waits_for_space.load(Relaxed)
     }
 
+    /// Returns how many bytes may be written now.
+    pub(crate) fn writable_bytes(&self, rows: &Rows) -> u64 {
+        let is_backlogged = self.waits_for_space() && rows.keyspace.l0_table_count() >= L0_TABLES_MAX;
+        // Any write has an oversized memtable flushed.
+        let is_oversized = rows.keyspace.tree.active_memtable().size() > self.memtable_bytes;
+        if is_backlogged || self.is_read_only.load(Relaxed) || is_oversized && !rows.can_flush(&self.space) {
+            return 0;
+        }
+        self.space.available_bytes()
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Relaxed)
+    }
+
     /// Stops the compaction thread, aborting any compaction in progress.
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Relaxed);
@@ -80,12 +96,12 @@ impl Compaction {
         let is_notified = self.is_notified.lock().unwrap_or_else(PoisonError::into_inner);
         let waited = self.wakeup.wait_timeout_while(is_notified, POLL_INTERVAL, |is_notified| !*is_notified);
         *waited.unwrap_or_else(PoisonError::into_inner).0 = false;
-        !self.is_closed.load(Relaxed)
+        !self.is_closed()
     }
 
     /// Returns why a compaction must stop, or `None` if it may continue.
     fn stop_reason(&self) -> Option<ErrorKind> {
-        if self.is_closed.load(Relaxed) {
+        if self.is_closed() {
             return Some(ErrorKind::Interrupted);
         }
         let free_bytes = self.space.free_bytes()?;
@@ -232,11 +248,10 @@ impl Compactor {
             Purge::PausedUntil(until) if began < until => {}
             Purge::PausedUntil(_) => {
                 let deleted = self.rows.deleted_bytes(self.compaction.unflushed_removals.load(Relaxed));
-                let deleted = deleted.max(self.compaction.removed_body_bytes.load(Relaxed)).min(before);
+                let deleted = deleted.min(before);
                 if deleted >= (before / 4).max(DELETED_BYTES_MIN)
                     && before - deleted <= self.compaction.space.available_bytes()
                 {
-                    self.compaction.removed_body_bytes.store(0, Relaxed);
                     self.begin_flush()?;
                     self.purge = Purge::Flushing;
                 }
@@ -287,16 +302,17 @@ impl Compactor {
 /// Returns which resource a compaction lacked, if a retry may succeed. Returns `None` for any other error, which may mean damage.
 fn missing_resource(error: &LsmError) -> Option<ErrorKind> {
     let LsmError::Io(error) = error else { return None };
-    let is_out_of_files = [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE]
-        .iter()
-        .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()));
     match error.kind() {
         ErrorKind::StorageFull
         | ErrorKind::Interrupted
         | ErrorKind::QuotaExceeded
         | ErrorKind::OutOfMemory => Some(error.kind()),
-        _ => is_out_of_files.then_some(ErrorKind::Other),
+        _ => is_out_of_files(error).then_some(ErrorKind::Other),
     }
+}
+
+pub(crate) fn is_out_of_files(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
 /// Watches the free space during compactions: the database passes each row to this filter before writing it.
@@ -343,7 +359,7 @@ pub(crate) const L0_THRESHOLD: u8 = 4;
 /// The number of level 0 tables at which the database compacts them itself. At this number it throttles writes anyway.
 pub(crate) const DATABASE_L0_THRESHOLD: u8 = 30;
 /// While compaction waits for space, the engine refuses writes at this number of level 0 tables.
-pub(crate) const L0_TABLES_MAX: usize = 20;
+const L0_TABLES_MAX: usize = 20;
 /// The size of compacted tables. Level 1 holds four of them, so that compacting level 0 needs about as much space as level 0 takes.
 pub(crate) const TABLE_BYTES: u64 = 16 << 20;
 /// How often the thread checks for tables to compact or files to remove, even without a notification.

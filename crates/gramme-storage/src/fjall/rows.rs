@@ -2,6 +2,7 @@
 
 use crate::directory::OpenError;
 use crate::engine::{EngineError, Page, Scan, first_key_after};
+use crate::fjall::bodies::files::ValueLog;
 use crate::fjall::compaction::{Compaction, DATABASE_L0_THRESHOLD, Guard};
 use crate::fjall::damage::first_readable;
 use crate::fjall::journal::journals_of;
@@ -20,11 +21,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The keyspace and its database.
+/// The keyspace, its database, and the bodies of its large values.
 #[derive(Clone)]
 pub(crate) struct Rows {
     pub(crate) database: Database,
     pub(crate) keyspace: Keyspace,
+    pub(crate) value_log: Arc<ValueLog>,
 }
 
 /// Opens the database, or creates it. If it has an older journal, fjall flushes that at once, and shuts down if the disk is too full. So
@@ -50,6 +52,7 @@ fn open_with_workers(
     database_path: &Path,
     compaction: &Arc<Compaction>,
 ) -> Result<Rows, OpenError> {
+    let value_log = Arc::new(ValueLog::open(database_path)?);
     let open = || {
         set_l0_threshold(database_path, DATABASE_L0_THRESHOLD)?;
         let guard = Arc::new(Guard(compaction.clone()));
@@ -68,7 +71,7 @@ fn open_with_workers(
                 .compaction_strategy(Arc::new(Leveled::default().with_l0_threshold(DATABASE_L0_THRESHOLD)))
         };
         let keyspace = database.keyspace("rows", create)?;
-        Ok(Rows { database, keyspace })
+        Ok(Rows { database, keyspace, value_log })
     };
     let path = options.path.clone();
     match catch_unwind(AssertUnwindSafe(open)) {
@@ -88,7 +91,8 @@ impl Tables for Rows {
         if Head::parse(key, &stored).is_none_or(|head| head.len < stored.len()) {
             return unpack(key, stored.into()).map(Some);
         }
-        // The body is in another row, and both must come from the same moment.
+        // The head and the locator of its body must come from the same moment.
+        let _pin = self.value_log.pin();
         let snapshot = self.database.snapshot();
         let stored = snapshot.get(&self.keyspace, key).map_err(|e| read_error(&e))?;
         stored.map(|stored| self.unpack(&snapshot, key, stored.into(), Detail::Values)).transpose()
@@ -126,6 +130,11 @@ impl Tables for Rows {
 }
 
 impl Rows {
+    /// The size of the tables and of the value log.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        self.keyspace.disk_space() + self.value_log.bytes()
+    }
+
     /// Whether the disk has space for all memtables. After a start, one may hold a whole journal.
     pub(crate) fn can_flush(&self, space: &Space) -> bool {
         space.free_bytes().is_none_or(|free| free > self.database.write_buffer_size() + FLUSH_SLACK_BYTES)
@@ -140,6 +149,7 @@ impl Rows {
         to: &Bound<Vec<u8>>,
     ) -> Result<(), EngineError> {
         let mut page_bytes: usize = page.rows.iter().map(|(key, value)| key.len() + value.len()).sum();
+        let _pin = self.value_log.pin();
         let snapshot = self.database.snapshot();
         for row in snapshot.range(&self.keyspace, (from.clone(), to.clone())) {
             let is_full = page.rows.len() >= scan.rows_max || page_bytes >= scan.bytes_max;

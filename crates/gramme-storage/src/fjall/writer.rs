@@ -1,12 +1,13 @@
 //! Writes the committer's batches to the database.
 
 use crate::committer::{Fault, Log, NotAppended};
+use crate::directory::is_out_of_space;
 use crate::engine::{Batch, Change};
-use crate::fjall::FjallOptions;
-use crate::fjall::compaction::{Compaction, L0_TABLES_MAX};
+use crate::fjall::bodies::files::Appender;
+use crate::fjall::bodies::{Locator, split};
+use crate::fjall::compaction::{Compaction, is_out_of_files};
 use crate::fjall::rows::Rows;
 use ::fjall::{AbstractTree, LsmError, OwnedWriteBatch, PersistMode, Slice};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -14,18 +15,40 @@ use std::sync::atomic::Ordering::Relaxed;
 pub(crate) struct Writer {
     rows: Rows,
     compaction: Arc<Compaction>,
-    /// The writer rotates the memtable when it is larger than this.
-    memtable_bytes: u64,
     /// The size of the memtable after the last append.
     written_bytes: u64,
-    /// Until a body is stored apart, no change needs to look for one.
-    may_have_bodies: bool,
 }
 
 impl Writer {
-    pub(crate) fn new(rows: Rows, compaction: Arc<Compaction>, options: &FjallOptions) -> Writer {
-        let may_have_bodies = catch_unwind(AssertUnwindSafe(|| rows.may_have_bodies())).unwrap_or(true);
-        Writer { rows, compaction, memtable_bytes: options.memtable_bytes, written_bytes: 0, may_have_bodies }
+    pub(crate) fn new(rows: Rows, compaction: Arc<Compaction>) -> Writer {
+        Writer { rows, compaction, written_bytes: 0 }
+    }
+
+    /// Makes the large bodies among these changes durable, and returns their locators in order. If there is no file descriptor for a new
+    /// file, it returns none, and the bodies stay with their heads.
+    fn write_bodies(&self, file: &mut Appender, changes: &[&Change]) -> Result<Vec<Locator>, NotAppended> {
+        let bodies: Vec<&[u8]> = changes.iter().filter_map(|change| Some(split(change)?.1)).collect();
+        if bodies.is_empty() {
+            return Ok(Vec::new());
+        }
+        match file.append(&self.rows.value_log, &bodies) {
+            Err(e) if is_out_of_space(&e) => Err(NotAppended::NoSpace),
+            Err(e) if is_out_of_files(&e) => Ok(Vec::new()),
+            locators => locators
+                .and_then(|locators| file.sync().map(|()| locators))
+                .map_err(|e| NotAppended::Fault(Fault(e.to_string()))),
+        }
+    }
+
+    /// Adds the rows to a batch that give a key another body in the value log, or none.
+    fn replace_body(&self, batch: &mut OwnedWriteBatch, key: &[u8], new: Option<Locator>) {
+        let old = self.rows.locator(key);
+        if new.is_some() || old != Ok(None) {
+            // Damage must not stop the write that repairs it.
+            let old = old.ok().flatten();
+            old.into_iter().for_each(|old| self.rows.value_log.release(old));
+            self.rows.replace_locator(batch, key, old, new);
+        }
     }
 
     /// Rotates the memtable if it is too large. fjall leaves rotation to its one worker thread, and sends that thread another request after
@@ -38,7 +61,7 @@ impl Writer {
             self.compaction.unflushed_removals.store(0, Relaxed);
             self.compaction.notify();
         }
-        if before > self.memtable_bytes && self.written_bytes > before {
+        if before > self.compaction.memtable_bytes && self.written_bytes > before {
             self.rows.keyspace.rotate_memtable()?;
         }
         Ok(())
@@ -47,18 +70,8 @@ impl Writer {
 
 impl Log for Writer {
     fn available_bytes(&mut self, bytes: usize) -> usize {
-        let is_backlogged =
-            self.compaction.waits_for_space() && self.rows.keyspace.l0_table_count() >= L0_TABLES_MAX;
-        // Any write has an oversized memtable flushed.
-        let is_oversized = self.rows.keyspace.tree.active_memtable().size() > self.memtable_bytes;
-        if is_backlogged
-            || self.compaction.is_read_only.load(Relaxed)
-            || is_oversized && !self.rows.can_flush(&self.compaction.space)
-        {
-            return 0;
-        }
-        usize::try_from(self.compaction.space.available_bytes())
-            .map_or(bytes, |available| available.min(bytes))
+        usize::try_from(self.compaction.writable_bytes(&self.rows))
+            .map_or(bytes, |writable| writable.min(bytes))
     }
 
     fn is_low_on_space(&mut self) -> bool {
@@ -66,27 +79,27 @@ impl Log for Writer {
     }
 
     fn space_bytes(&mut self) -> Option<u64> {
-        self.compaction.space.total_bytes(self.rows.keyspace.disk_space())
+        self.compaction.space.total_bytes(self.rows.disk_bytes())
     }
 
     /// Appends the changes as one fjall batch.
     fn append(&mut self, batches: &[&Batch]) -> Result<(), NotAppended> {
         let changes = last_changes(batches);
         self.compaction.written.fetch_add(changes.len() as u64, Relaxed);
+        let value_log = self.rows.value_log.clone();
+        let mut file = value_log.lock_for_write();
+        let mut locators = self.write_bodies(&mut file, &changes)?.into_iter();
+        let may_have_bodies = !value_log.is_empty();
         let mut rows = OwnedWriteBatch::with_capacity(self.rows.database.clone(), changes.len());
         for change in changes {
-            if self.rows.insert_apart(&mut rows, change) {
-                self.may_have_bodies = true;
-                continue;
-            }
-            if self.may_have_bodies {
-                self.compaction
-                    .removed_body_bytes
-                    .fetch_add(self.rows.remove_body(&mut rows, change.key()), Relaxed);
+            let (head, locator) = split(change).and_then(|(head, _)| Some((head, locators.next()?))).unzip();
+            if may_have_bodies {
+                self.replace_body(&mut rows, change.key(), locator);
             }
             match change {
                 Change::Set(key, value) => {
-                    rows.insert(&self.rows.keyspace, Slice::from(key.clone()), Slice::from(value.clone()));
+                    let value = head.map_or_else(|| Slice::from(value.clone()), Slice::from);
+                    rows.insert(&self.rows.keyspace, Slice::from(key.clone()), value);
                 }
                 Change::Remove(key) => {
                     self.compaction.unflushed_removals.fetch_add(1, Relaxed);
@@ -114,7 +127,7 @@ impl Log for Writer {
 
     /// Excludes the journals, which duplicate the rows and are preallocated.
     fn stored_bytes(&mut self) -> u64 {
-        self.rows.keyspace.disk_space() + self.written_bytes
+        self.rows.disk_bytes() + self.written_bytes
     }
 }
 
@@ -129,7 +142,7 @@ fn last_changes<'a>(batches: &[&'a Batch]) -> Vec<&'a Change> {
     changes
 }
 
-fn write_fault(error: &::fjall::Error) -> Fault {
+pub(super) fn write_fault(error: &::fjall::Error) -> Fault {
     Fault(match error {
         ::fjall::Error::Poisoned => {
             "a table could not be written in the background: the log says why".to_owned()

@@ -9,7 +9,7 @@ use std::path::Path;
 
 /// Returns a compactor for a store with this many level 0 tables, all with the same keys.
 fn store(path: &Path, space: Space, tables: u8) -> Compactor {
-    let compaction = Arc::new(Compaction::new(space));
+    let compaction = Arc::new(Compaction::new(space, u64::MAX));
     let rows = open_rows(&FjallOptions::new(path), &path.join("fjall"), &compaction).unwrap();
     for table in 0..tables {
         for key in 0..100u8 {
