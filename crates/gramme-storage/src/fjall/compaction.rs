@@ -10,7 +10,11 @@
 //!
 //! Invariant: a compaction stops before free space falls below `floor_bytes` of [`Space`].
 
+mod backlog;
+
 use crate::committer::Fault;
+use crate::fjall::compaction::backlog::pull_down_while_draining;
+pub(crate) use crate::fjall::compaction::backlog::write_delay;
 use crate::fjall::rows::Rows;
 use crate::fjall::space::Space;
 use ::fjall::compaction::filter::{
@@ -258,17 +262,31 @@ impl Compactor {
             }
             Purge::Flushing if self.rows.keyspace.tree.sealed_memtable_count() > 0 => {}
             Purge::Flushing => {
-                for level in 0..self.rows.last_level() {
-                    if self.run_step(|rows| rows.pull_down(level))?.is_some() {
-                        break;
-                    }
-                }
+                self.merge_all_down()?;
                 let has_paid = self.rows.keyspace.disk_space() <= before / 8 * 7;
                 let factor = if has_paid { PAUSE_FACTOR } else { WASTED_PAUSE_FACTOR };
                 self.purge = Purge::PausedUntil(Instant::now() + factor * began.elapsed());
             }
         }
         Ok(())
+    }
+
+    /// Merges all tables into the last level, except those that are flushed meanwhile.
+    fn merge_all_down(&mut self) -> Result<(), Fault> {
+        let last = self.rows.last_level();
+        if self.rows.keyspace.l0_table_count() > 0
+            && self.run_step(|rows| rows.drain_level_0(last))?.is_some()
+        {
+            return Ok(());
+        }
+        let mut from = 1;
+        while let Some(level) = self.rows.first_level_with_tables(from..last) {
+            if self.run_step(|rows| pull_down_while_draining(rows, level))?.is_some() {
+                return Ok(());
+            }
+            from = level + 1;
+        }
+        self.run_step(Rows::close_level_gap).map(drop)
     }
 
     /// Takes one step towards freeing space: flushes the memtable, or compacts as much as the free space allows.

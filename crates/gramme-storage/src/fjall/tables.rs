@@ -5,7 +5,7 @@
 use crate::fjall::compaction::{L0_THRESHOLD, TABLE_BYTES};
 use crate::fjall::rows::Rows;
 use ::fjall::{AbstractTree, LsmError};
-use lsm_tree::compaction::{CompactionStrategy, Leveled, PullDown};
+use lsm_tree::compaction::{CompactionStrategy, Leveled, MoveDown, PullDown};
 use std::collections::HashSet;
 use std::fs;
 use std::io::ErrorKind;
@@ -46,13 +46,36 @@ impl Rows {
         catch_unwind(AssertUnwindSafe(compact)).unwrap_or(Err(LsmError::Unrecoverable))
     }
 
-    /// Merges all tables of a level into the next level that has any. In the last level, tombstones and the rows below them vanish.
+    /// Merges all tables of a level below level 0 into the next level that has any. In the last level, tombstones and the rows below them
+    /// vanish.
     pub(crate) fn pull_down(&self, level: u8) -> Result<(), LsmError> {
-        let version = self.keyspace.tree.current_version();
-        let has_tables = |level: u8| version.level(level.into()).is_some_and(|level| !level.is_empty());
         let last = self.last_level();
-        let below = (level + 1..last).find(|&below| has_tables(below)).unwrap_or(last);
-        if has_tables(level) { self.compact_by(PullDown(level, below)) } else { Ok(()) }
+        self.compact_by(PullDown(level, self.first_level_with_tables(level + 1..last).unwrap_or(last)))
+    }
+
+    /// Merges level 0 into a level above `busy`, so that the levels from there on can be compacted meanwhile.
+    pub(crate) fn drain_level_0(&self, busy: u8) -> Result<(), LsmError> {
+        match self.first_level_with_tables(1..busy).unwrap_or(busy - 1) {
+            0 => Ok(()),
+            level => self.compact_by(PullDown(0, level)),
+        }
+    }
+
+    /// If only one level between the first and the last has tables, moves them to the lowest of these levels. Otherwise leveled compaction
+    /// would fill all levels in between.
+    pub(crate) fn close_level_gap(&self) -> Result<(), LsmError> {
+        let lowest = self.last_level() - 1;
+        match self.first_level_with_tables(1..lowest) {
+            Some(level) if self.first_level_with_tables(level + 1..lowest + 1).is_none() => {
+                self.compact_by(MoveDown(level, lowest))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn first_level_with_tables(&self, mut levels: Range<u8>) -> Option<u8> {
+        let version = self.keyspace.tree.current_version();
+        levels.find(|&level| version.level(level.into()).is_some_and(|level| !level.is_empty()))
     }
 
     pub(crate) fn last_level(&self) -> u8 {

@@ -5,7 +5,7 @@ use crate::directory::is_out_of_space;
 use crate::engine::{Batch, Change};
 use crate::fjall::bodies::files::Appender;
 use crate::fjall::bodies::{Locator, split};
-use crate::fjall::compaction::{Compaction, is_out_of_files};
+use crate::fjall::compaction::{Compaction, is_out_of_files, write_delay};
 use crate::fjall::rows::Rows;
 use ::fjall::{AbstractTree, LsmError, OwnedWriteBatch, PersistMode, Slice};
 use std::sync::Arc;
@@ -22,6 +22,18 @@ pub(crate) struct Writer {
 impl Writer {
     pub(crate) fn new(rows: Rows, compaction: Arc<Compaction>) -> Writer {
         Writer { rows, compaction, written_bytes: 0 }
+    }
+
+    /// Slows down while compaction is behind. If that waits for space instead, it needs the deletes.
+    fn wait_for_compaction(&self, changes: &[&Change]) {
+        let table_bytes = |change: &&Change| match change {
+            Change::Set(key, value) => key.len() + split(change).map_or(value.len(), |(head, _)| head.len()),
+            Change::Remove(key) => key.len(),
+        };
+        let tables = self.rows.keyspace.l0_table_count();
+        if !self.compaction.waits_for_space() {
+            std::thread::sleep(write_delay(tables, changes.iter().map(table_bytes).sum()));
+        }
     }
 
     /// Makes the large bodies among these changes durable, and returns their locators in order. If there is no file descriptor for a new
@@ -86,6 +98,7 @@ impl Log for Writer {
     fn append(&mut self, batches: &[&Batch]) -> Result<(), NotAppended> {
         let changes = last_changes(batches);
         self.compaction.written.fetch_add(changes.len() as u64, Relaxed);
+        self.wait_for_compaction(&changes);
         let value_log = self.rows.value_log.clone();
         let mut file = value_log.lock_for_write();
         let mut locators = self.write_bodies(&mut file, &changes)?.into_iter();

@@ -75,3 +75,38 @@ fn only_what_may_be_found_later_puts_a_merge_off() {
     assert_eq!(classify(ErrorKind::UnexpectedEof.into()), None, "a table that is cut short is damaged");
     assert_eq!(missing_resource(&LsmError::Unrecoverable), None);
 }
+
+#[test]
+fn tables_that_are_flushed_during_a_purge_stay_above_the_older_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut compactor = store(dir.path(), Space::new(dir.path(), 0), 2);
+    let rows = compactor.rows.clone();
+    let flush = |value: &str| {
+        rows.keyspace.insert([0, 1, 7], value).unwrap();
+        rows.keyspace.rotate_memtable_and_wait().unwrap();
+    };
+    let levels = || Vec::from_iter((0..7).filter_map(|level| rows.first_level_with_tables(level..level + 1)));
+    compactor.merge_all_down().unwrap();
+    flush("before");
+    rows.drain_level_0(6).unwrap();
+    assert_eq!(levels(), [5, 6]);
+
+    for value in ["during", "later"] {
+        flush(value);
+        rows.drain_level_0(5).unwrap();
+    }
+    rows.pull_down(5).unwrap();
+    assert_eq!(levels(), [4, 6]);
+    rows.close_level_gap().unwrap();
+    assert_eq!(levels(), [5, 6]);
+    assert_eq!(&*rows.keyspace.get([0, 1, 7]).unwrap().unwrap(), b"later");
+    compactor.merge_all_down().unwrap();
+    assert_eq!((levels(), &*rows.keyspace.get([0, 1, 7]).unwrap().unwrap()), (vec![6], &b"later"[..]));
+}
+
+#[test]
+fn writes_slow_down_long_before_the_database_would_stop_them() {
+    let delay_ms = |tables, bytes| write_delay(tables, bytes).as_millis();
+    assert_eq!([9, 10, 14, 20].map(|tables| delay_ms(tables, 330_000)), [0, 10, 41, 330]);
+    assert_eq!([delay_ms(29, 8 << 20), delay_ms(usize::MAX, 0)], [400, 0]);
+}
