@@ -28,6 +28,7 @@ impl Node {
             node: self.options.id,
             store: self.options.store,
             complete: self.all_complete(),
+            is_verifying: self.is_verifying(),
             directory: self.directory.get(),
             is_first_upgrade_pending: upgrade::is_first_upgrade_pending(self),
             refilling: exchange::refilling(self),

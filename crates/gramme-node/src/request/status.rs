@@ -13,6 +13,8 @@ pub struct Status {
     pub store: StoreId,
     /// Whether every home replica of this shard is complete. Only a complete replica's "not found" counts toward a quorum.
     pub complete: bool,
+    /// Whether a replica would count toward quorums, but for its startup check for data loss.
+    pub is_verifying: bool,
     pub directory: DataState,
     /// Whether the cluster is new, and has yet to enable the formats that some commands need. Only shard 0 knows.
     pub is_first_upgrade_pending: bool,

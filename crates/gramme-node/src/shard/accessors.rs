@@ -83,6 +83,12 @@ impl Shard {
         all && self.directory.get() != DataState::Unverified
     }
 
+    /// Whether a home replica is complete by its own account, and not yet verified.
+    pub(crate) fn is_verifying(&self) -> bool {
+        let homes = self.homes.borrow();
+        homes.values().any(|replica| self.generation_of(replica).complete && !self.is_verified(replica))
+    }
+
     /// The frontier of a home replica here, for use by other nodes; empty while the copy is not complete.
     pub(crate) fn vouched_frontier(&self, replica: &Replica) -> Frontier {
         if self.is_complete(replica) { replica.frontier() } else { Frontier::none() }

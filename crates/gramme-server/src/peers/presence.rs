@@ -22,6 +22,7 @@ pub(crate) struct Presence {
     /// The peers that appeared not to be running when last dialled.
     absent: Mutex<BTreeMap<NodeId, Absence>>,
     has_had_quorum: AtomicBool,
+    has_verified: AtomicBool,
     is_leaving: AtomicBool,
     is_keep_alive_disabled: AtomicBool,
 }
@@ -49,6 +50,12 @@ impl Presence {
     /// Returns whether this node has found a quorum since its start.
     pub(crate) fn has_had_quorum(&self) -> bool {
         self.has_had_quorum.load(Relaxed)
+    }
+
+    /// Returns whether this node's replicas have passed their startup check at some time, given whether they have now. Replicas that a ring
+    /// change adds later have such a check too.
+    pub(crate) fn has_verified(&self, is_verified: bool) -> bool {
+        self.has_verified.fetch_or(is_verified, Relaxed) || is_verified
     }
 
     /// Records that this node was asked to stop. The node keeps serving for now.

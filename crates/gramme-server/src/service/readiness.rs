@@ -8,6 +8,9 @@
 //! this node's resolver is failing. If this node then reported ready, a rolling restart would go on to stop the next node. So a node that
 //! has been part of a cluster waits longer, which gives running peers time to connect to it.
 //!
+//! A node that has restarted is not ready until its replicas count toward read quorums. Otherwise a rolling restart would stop the next
+//! node too early.
+//!
 //! A new cluster is not ready until it has enabled the formats that its commands need. That takes all members, so the same exception applies.
 
 use crate::peers::Absence;
@@ -78,6 +81,8 @@ pub(crate) async fn evaluate(service: &Service) -> Readiness {
         detail.push_str("; the others have not been started yet");
     }
     let broken = shards.iter().find_map(|shard| shard.broken.clone());
+    let verified_shards = shards.iter().filter(|shard| !shard.is_verifying).count();
+    let has_verified = presence.has_verified(verified_shards == service.shards.count());
     let ring = service.cluster.ring();
     let lacks_founder =
         uptime >= START_TIMEOUT && unreachable.iter().any(|member| ring.unheard.contains(member));
@@ -91,8 +96,10 @@ pub(crate) async fn evaluate(service: &Service) -> Readiness {
         ),
         (
             "store",
-            broken.is_none(),
-            broken.unwrap_or_else(|| store_detail(&shards, service.memory.read().pressure).into()),
+            broken.is_none() && has_verified,
+            broken.unwrap_or_else(|| {
+                store_detail(&shards, has_verified, service.memory.read().pressure).into()
+            }),
         ),
         ("quorum", has_quorum || is_first, detail),
         ("formats", has_formats, formats.into()),
@@ -144,8 +151,10 @@ fn formats(is_upgrade_pending: bool, lacks_founder: bool) -> (bool, &'static str
 }
 
 /// Returns the explanation of the `store` check, for a store that has not failed.
-fn store_detail(shards: &[Status], memory: Pressure) -> &'static str {
-    if shards.iter().any(|shard| shard.full) {
+fn store_detail(shards: &[Status], has_verified: bool, memory: Pressure) -> &'static str {
+    if !has_verified {
+        "it is asking its peers whether it has lost data"
+    } else if shards.iter().any(|shard| shard.full) {
         "the disk is full: only reads and deletes are accepted"
     } else if memory >= Pressure::Full {
         "memory is full: only reads and deletes are accepted"

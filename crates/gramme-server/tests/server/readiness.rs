@@ -64,6 +64,19 @@ fn a_new_cluster_is_ready_only_once_all_commands_work() {
     }
 }
 
+/// With a third node down, the startup check takes half a second. Reads used to fail meanwhile, although the node was ready.
+#[test]
+fn a_restarted_node_is_ready_only_once_it_counts_toward_read_quorums() {
+    let mut cluster = Cluster::start(&ClusterConfig { engine: "log", ..THREE });
+    cluster.put(0, "/v1/kv/b/k", b"x").is(204);
+    cluster.stop(2);
+    cluster.stop(1);
+    cluster.restart(1);
+    until(|| cluster.get(1, "/readyz").status == 200).unwrap();
+    cluster.get(1, "/v1/kv/b/k").is(200);
+    cluster.get(1, "/v1/kv/b/missing").is(404);
+}
+
 #[test]
 fn a_node_that_is_about_to_stop_says_so_and_serves_until_each_client_has_its_last_answer() {
     let cluster = Cluster::start(&ClusterConfig { engine: "fjall", ..ONE });
