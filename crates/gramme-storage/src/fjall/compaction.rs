@@ -41,6 +41,8 @@ pub(crate) struct Compaction {
     waits_for_space: AtomicBool,
     /// How many rows were written since the store was opened.
     pub(crate) written: AtomicU64,
+    /// What the writer has appended to the value log since its garbage collector last looked.
+    pub(crate) written_body_bytes: AtomicU64,
     /// The tombstones in the memtable.
     pub(crate) unflushed_removals: AtomicU64,
     /// Whether the database was opened without its flushing thread, for lack of space.
@@ -57,6 +59,7 @@ impl Compaction {
             wakeup: Condvar::new(),
             waits_for_space: AtomicBool::new(false),
             written: AtomicU64::new(0),
+            written_body_bytes: AtomicU64::new(0),
             unflushed_removals: AtomicU64::new(0),
             is_read_only: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),

@@ -43,6 +43,9 @@ impl Writer {
         if bodies.is_empty() {
             return Ok(Vec::new());
         }
+        self.compaction
+            .written_body_bytes
+            .fetch_add(bodies.iter().map(|body| body.len() as u64).sum(), Relaxed);
         match file.append(&self.rows.value_log, &bodies) {
             Err(e) if is_out_of_space(&e) => Err(NotAppended::NoSpace),
             Err(e) if is_out_of_files(&e) => Ok(Vec::new()),

@@ -14,6 +14,7 @@ use ::fjall::{OwnedWriteBatch, PersistMode};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 pub(crate) const COLLECTOR_THREAD: &str = "gramme-collect";
@@ -21,6 +22,7 @@ pub(crate) const COLLECTOR_THREAD: &str = "gramme-collect";
 const STEP_BYTES: u32 = 2 << 20;
 /// Less garbage is no reason to close a file early.
 const OPEN_GARBAGE_BYTES_MIN: u64 = 1 << 20;
+const BUSY_FROM_BYTES_PER_SECOND: u64 = 512 << 10;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a file is left alone after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -39,11 +41,20 @@ pub(super) enum Failure {
     Fatal(Fault),
 }
 
-/// Chooses the file with the largest share of garbage. It is worth collecting if half of it is garbage, or a third of the whole log, or an
-/// eighth of it while the disk is low on space. `copy_bytes_max` limits its live bytes.
+/// How much the space is needed, beside the disk's time.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Urgency {
+    /// Many bodies are written, so a file that waits has less to copy.
+    Busy,
+    Quiet,
+    LowOnSpace,
+}
+
+/// Chooses the file with the largest share of garbage, if that is a half, a quarter or an eighth, by urgency. `copy_bytes_max` limits its
+/// live bytes.
 pub(super) fn choose(
     files: &BTreeMap<u64, Usage>,
-    is_low_on_space: bool,
+    urgency: Urgency,
     copy_bytes_max: u64,
     now: Instant,
 ) -> Option<Task> {
@@ -51,11 +62,10 @@ pub(super) fn choose(
     if let Some((&file, _)) = due().find(|(_, usage)| !usage.is_counted) {
         return Some(Task::Count(file));
     }
-    let total = |part: fn(&Usage) -> u64| files.values().map(part).sum::<u64>();
-    let divisor = match is_low_on_space {
-        true => 8,
-        false if total(|usage| usage.garbage_bytes) * 3 >= total(|usage| usage.bytes) => 3,
-        false => 2,
+    let divisor = match urgency {
+        Urgency::Busy => 2,
+        Urgency::Quiet => 4,
+        Urgency::LowOnSpace => 8,
     };
     due()
         .filter(|(_, usage)| !usage.is_open || usage.garbage_bytes >= OPEN_GARBAGE_BYTES_MIN)
@@ -71,11 +81,14 @@ pub(crate) struct Collector {
     rows: Rows,
     /// Copies have files of their own, since they tend to outlive new bodies.
     copies: Appender,
+    /// Whether the writer was busy in the second before `sampled_at`.
+    is_busy: bool,
+    sampled_at: Instant,
 }
 
 impl Collector {
     pub(crate) fn new(compaction: Arc<Compaction>, rows: Rows) -> Collector {
-        Collector { compaction, rows, copies: Appender::default() }
+        Collector { compaction, rows, copies: Appender::default(), is_busy: true, sampled_at: Instant::now() }
     }
 
     /// Runs until the store is closed and this thread is unparked, or a write fails.
@@ -90,9 +103,8 @@ impl Collector {
 
     /// Counts or collects one file. Returns whether there was one.
     pub(super) fn step(&mut self) -> Result<bool, Fault> {
-        let (is_low, copy_bytes_max) =
-            (self.compaction.space.is_low(), self.compaction.writable_bytes(&self.rows));
-        let task = choose(&self.rows.value_log.files().usage, is_low, copy_bytes_max, Instant::now());
+        let (urgency, copy_bytes_max) = (self.urgency(), self.compaction.writable_bytes(&self.rows));
+        let task = choose(&self.rows.value_log.files().usage, urgency, copy_bytes_max, Instant::now());
         let (file, result) = match task {
             None => return Ok(false),
             Some(Task::Count(file)) => (file, self.count(file).map(drop)),
@@ -106,6 +118,20 @@ impl Collector {
             Err(Failure::Fatal(fault)) => return Err(fault),
         }
         Ok(true)
+    }
+
+    fn urgency(&mut self) -> Urgency {
+        let elapsed = self.sampled_at.elapsed();
+        if elapsed >= POLL_INTERVAL {
+            let written_bytes = self.compaction.written_body_bytes.swap(0, Relaxed);
+            self.is_busy = written_bytes / elapsed.as_secs() >= BUSY_FROM_BYTES_PER_SECOND;
+            self.sampled_at = Instant::now();
+        }
+        match (self.compaction.space.is_low(), self.is_busy) {
+            (true, _) => Urgency::LowOnSpace,
+            (false, true) => Urgency::Busy,
+            (false, false) => Urgency::Quiet,
+        }
     }
 
     /// Closes a file, lists its live bodies, and corrects the estimate of its garbage.
@@ -144,12 +170,15 @@ impl Collector {
         self.rows.value_log.remove(file).map_err(|_| Failure::Postponed)
     }
 
-    /// Makes durable copies. A corrupt body is copied as it is, and keeps the checksum that it fails.
+    /// Makes durable copies of neighbouring bodies. A corrupt body is copied as it is, and keeps the checksum that it fails.
     pub(super) fn copy(&mut self, bodies: &[(Bytes, Locator)]) -> Result<Vec<Locator>, Failure> {
         let log = &self.rows.value_log;
-        let read: Result<Vec<_>, _> = bodies.iter().map(|(_, locator)| log.read(*locator)).collect();
-        let read = read.map_err(|_| Failure::Postponed)?;
-        let slices: Vec<&[u8]> = read.iter().map(Vec::as_slice).collect();
+        let first = bodies[0].1;
+        let len = bodies.iter().map(|(_, body)| body.offset - first.offset + body.len).fold(0, u32::max);
+        let span = Locator { len, ..first };
+        let read = log.read(span).map_err(|_| Failure::Postponed)?;
+        let slice = |body: &Locator| &read[(body.offset - first.offset) as usize..][..body.len as usize];
+        let slices: Vec<&[u8]> = bodies.iter().map(|(_, body)| slice(body)).collect();
         let copies = self.copies.append(log, &slices).map_err(|_| Failure::Postponed)?;
         self.copies
             .sync()

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // a test's unwrap is its assertion
 
+use super::collector::Urgency::{Busy, LowOnSpace, Quiet};
 use super::collector::{Collector, Task, choose};
 use super::files::Usage;
 use super::*;
@@ -185,20 +186,21 @@ fn a_truncated_file_is_kept_until_its_rows_are_repaired() {
 fn the_emptiest_file_is_chosen_once_that_pays() {
     let now = Instant::now();
     let file = |garbage_bytes| Usage { bytes: 100, garbage_bytes, is_counted: true, ..Usage::default() };
-    let chosen = |files: &[Usage], is_low_on_space, copy_bytes_max| {
+    let chosen = |files: &[Usage], urgency, copy_bytes_max| {
         let files: BTreeMap<u64, Usage> = (0..).zip(files.iter().copied()).collect();
-        choose(&files, is_low_on_space, copy_bytes_max, now)
+        choose(&files, urgency, copy_bytes_max, now)
     };
-    assert_eq!(chosen(&[file(49), file(0)], false, 100), None);
-    assert_eq!(chosen(&[file(0), file(50), file(0)], false, 100), Some(Task::Collect(1)));
-    assert_eq!(chosen(&[file(30), file(40)], false, 100), Some(Task::Collect(1)), "a third of the log");
-    assert_eq!(chosen(&[file(13), file(0)], true, 100), Some(Task::Collect(0)));
-    assert_eq!(chosen(&[file(60)], true, 39), None, "its copies would not fit");
-    assert_eq!(chosen(&[file(100)], true, 0), Some(Task::Collect(0)));
-    assert_eq!(chosen(&[file(100), Usage { is_counted: false, ..file(0) }], false, 0), Some(Task::Count(1)));
+    assert_eq!(chosen(&[file(49), file(0)], Busy, 100), None);
+    assert_eq!(chosen(&[file(0), file(50), file(0)], Busy, 100), Some(Task::Collect(1)));
+    assert_eq!(chosen(&[file(24), file(0)], Quiet, 100), None);
+    assert_eq!(chosen(&[file(30), file(40)], Quiet, 100), Some(Task::Collect(1)));
+    assert_eq!(chosen(&[file(13), file(0)], LowOnSpace, 100), Some(Task::Collect(0)));
+    assert_eq!(chosen(&[file(60)], LowOnSpace, 39), None, "its copies would not fit");
+    assert_eq!(chosen(&[file(100)], LowOnSpace, 0), Some(Task::Collect(0)));
+    assert_eq!(chosen(&[file(100), Usage { is_counted: false, ..file(0) }], Busy, 0), Some(Task::Count(1)));
     let (open, failed) = (
         Usage { is_open: true, ..file(100) },
         Usage { retry_at: Some(now + Duration::from_secs(1)), ..file(100) },
     );
-    assert_eq!(chosen(&[open, failed], false, 100), None);
+    assert_eq!(chosen(&[open, failed], Busy, 100), None);
 }
