@@ -33,9 +33,7 @@ pub(crate) use condition::is_met;
 pub(crate) use confirm::{confirm, confirm_here};
 pub(crate) use copy::{CopyFor, copy};
 pub(crate) use create::{create, create_here};
-pub(crate) use fast_path::{
-    BatchBuilder, WriteBatch, confirmed_record, get, get_string, on_peer_lost, on_reply, timeout_loop,
-};
+pub(crate) use fast_path::{confirmed_record, get, get_string, on_peer_lost, on_reply, timeout_loop};
 pub(crate) use flush::{delete_below, flush, flush_below, flush_bound, flush_here};
 pub(crate) use latest::{ask_latest, latest, latest_in};
 pub(crate) use list::list;
@@ -51,21 +49,23 @@ pub(crate) use watch::{watch, watch_here};
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::shard::{Layer, Shard, layer};
+use fast_path::OpenBatch;
 use fast_path::state::FastPath;
 use gramme_core::limits::FALLBACK_AFTER_MS_MAX;
 use gramme_core::{PartitionId, Quorum};
-use gramme_wire::{Acks, Done, Failure, Put, Reason};
+use gramme_wire::{Acks, Done, Failure, Put};
+use put::Results;
 use repair::budget::Repairs;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::oneshot;
 
 layer! {
     /// A shard that runs gets, puts and listings across the replicas.
     pub struct Coordinator(CoordinatorState {
         below: Shard,
         fast_path: FastPath,
+        open_batch: RefCell<OpenBatch>,
         /// The budget for hedged reads.
         hedges: Cell<u64>,
         repairs: RefCell<Repairs>,
@@ -78,6 +78,7 @@ impl Coordinator {
         Coordinator(Rc::new(CoordinatorState {
             below,
             fast_path,
+            open_batch: RefCell::default(),
             hedges: Cell::new(0),
             repairs: RefCell::default(),
         }))
@@ -92,7 +93,7 @@ fn acks(quorum: &Quorum) -> Acks {
     Acks { homes: quorum.homes() as u8, fallbacks: quorum.fallbacks() as u8 }
 }
 
-/// Writes a key. Off the fast path, the put has its own task, so it finishes even if the caller drops the future.
+/// Writes a key. The put finishes even if the caller drops the future.
 pub(crate) async fn put(
     node: &Coordinator,
     partition: PartitionId,
@@ -100,21 +101,19 @@ pub(crate) async fn put(
     arrival: Arrival,
     deadline: Mono,
 ) -> Result<Done, Failure> {
+    if let Some(pending) =
+        fast_path::begin_put(node, partition, &put, (Origin::Client(arrival), false), deadline)
     {
-        let _counted = node.track_in_flight();
-        if let Some(result) = fast_path::put(node, partition, &put, arrival, deadline).await {
-            return result;
-        }
+        let _in_flight = node.track_in_flight();
+        return pending.finish().await;
     }
-    let (sender, receiver) = oneshot::channel();
+    let (client, pending) = Results::default().add();
     node.enter();
     node.spawn("put", async move |node| {
         let (result, remainder) = forward::put_or_forward(&node, partition, put, arrival, deadline).await;
-        // Sending fails if the client has disconnected. The remaining work is done even so.
-        let _ = sender.send(result);
+        client.reply(result);
         node.leave();
         remainder.finish().await;
     });
-    // The put's task always sends a result, unless the shard itself stops.
-    receiver.await.unwrap_or_else(|_| Err(Failure::maybe_applied(Reason::Unavailable)))
+    pending.finish().await
 }

@@ -18,7 +18,7 @@ mod reach;
 mod slow_disks;
 
 pub(crate) use detector::{Detector, RequestKind};
-pub(crate) use fan_out::{PeerOutcome, PendingReplies, Routes, Step, request_kind};
+pub(crate) use fan_out::{PeerOutcome, PendingReplies, Routes, Step};
 pub(crate) use once::Once;
 pub(crate) use pulse::{Arrival, Pulse};
 pub(crate) use reach::Reach;

@@ -5,17 +5,18 @@
 //! puts one by one, as [conditional writes](super::condition) with the same request ids.
 
 use crate::coordinate::batch::split_for_peers;
+use crate::coordinate::fast_path::begin_put;
 use crate::coordinate::latest::are_absent;
-use crate::coordinate::{BatchBuilder, Coordinator, Origin, WriteBatch};
+use crate::coordinate::{Coordinator, Origin};
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::request::Health;
 use futures_util::future::join_all;
 use gramme_core::gossip::level::Feature;
 use gramme_core::limits::CREATE_PUTS_MAX;
-use gramme_core::{Key, NodeId, Outcome, PartitionId};
+use gramme_core::{NodeId, Outcome, PartitionId};
 use gramme_wire::{Expect, PeerReply, PeerRequest, Put};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Sends each put to its key's first home. Returns the outcome of each.
 pub(crate) async fn create(
@@ -88,24 +89,16 @@ pub(crate) async fn create_here(
     candidates.retain(|candidate| candidate.is_new_here(node));
     let candidates = absent_at_other_homes(node, candidates).await;
     let mut outcomes = vec![Outcome::NotApplied; puts.len()];
-    let builder = BatchBuilder::new(node, candidates.len(), deadline.since(node.env.now()));
-    let Some(mut builder) = builder.filter(|_| node.live().layout_version() == live.layout_version()) else {
+    if node.live().layout_version() != live.layout_version() {
         return outcomes;
-    };
-    node.env.with_one_clock_reading(|| {
-        for candidate @ Candidate { position, partition, put } in &candidates {
-            if candidate.is_new_here(node) && builder.add(*partition, put, Origin::NewKey(arrival)) {
-                outcomes[*position] = Outcome::MaybeApplied;
-            }
-        }
+    }
+    let pending = candidates.iter().filter(|candidate| candidate.is_new_here(node)).filter_map(|candidate| {
+        let origin = (Origin::NewKey(arrival), true);
+        Some((candidate.position, begin_put(node, candidate.partition, candidate.put, origin, deadline)?))
     });
-    let results = join_all(builder.send().into_iter().map(WriteBatch::finish)).await;
-    let failed: BTreeSet<&Key> =
-        results.iter().flatten().filter(|(_, result)| result.is_err()).map(|(key, _)| key).collect();
-    for (put, outcome) in puts.iter().zip(&mut outcomes) {
-        if *outcome == Outcome::MaybeApplied && !failed.contains(&put.key) {
-            *outcome = Outcome::Applied;
-        }
+    for (position, put) in Vec::from_iter(pending) {
+        outcomes[position] =
+            if put.finish().await.is_ok() { Outcome::Applied } else { Outcome::MaybeApplied };
     }
     outcomes
 }

@@ -5,9 +5,9 @@
 //! - this node has the key's record in memory;
 //! - the request needs nothing special: it is not a retry, and has no condition, `min` or `explain`. A delete has a context.
 //!
-//! The state of a shard's fast-path requests is in one ring buffer, the shard's `fast_path` field, and one task checks all their timeouts.
-//! If a reply is late or unexpected, a connection closes, or the disk fails, the request moves to the general path ([`super::get`],
-//! [`super::put`]) and continues there from its current state.
+//! Puts are replicated in [batches](write_batch). A shard's gets are in one ring buffer, its `fast_path` field, and one task checks all
+//! their timeouts. If a reply is late or unexpected, a connection closes, or the disk fails, a request moves to the general path
+//! ([`super::get`], [`super::put`]) and continues there from its current state.
 //!
 //! Invariant: a reply counts only for the request with its correlation number, and only once per peer.
 
@@ -17,105 +17,60 @@ pub(super) mod state;
 mod write_batch;
 
 pub(crate) use get::{confirmed_record, get, get_string};
-pub(crate) use put::put;
-pub(super) use put::{FastPut, begin_put};
-pub(crate) use write_batch::{BatchBuilder, WriteBatch};
+pub(super) use put::{LocalPut, begin_put};
+pub(super) use write_batch::OpenBatch;
 
 use crate::coordinate::get::HEDGE_BURST;
-use crate::coordinate::put::Writing;
-use crate::coordinate::spread::FILL_SEATS;
 use crate::coordinate::{Coordinator, OVERDUE};
 use crate::env::Mono;
-use crate::peers::{Detector, PeerOutcome, PendingReplies, RequestKind, request_kind};
+use crate::peers::{Detector, PeerOutcome, RequestKind};
 use crate::request::Health;
-use crate::shard::Layer;
 use crate::store::BatchId;
 use gramme_core::NodeId;
 use gramme_core::limits::HEDGE_AFTER_MS_MIN;
 use gramme_storage::EngineError;
 use gramme_wire::{Acks, Message, PeerReply, PeerRequest};
-use state::{AskedPeer, FastOp, FastRequest, PEERS_MAX, Stage};
+use state::{AskedPeer, FastRequest, PEERS_MAX};
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-/// A request that has left the fast path, with its unexpected and outstanding replies.
-pub(super) struct Handover {
-    pub(super) request: FastRequest,
-    pub(super) gather: PendingReplies,
-}
-
-/// The client's handle to a fast-path request. Dropping it early cancels a get, while a put continues.
+/// The client's handle to a get on the fast path. Dropping it cancels the get.
 struct Client<'n> {
     node: &'n Coordinator,
     number: u64,
 }
 
 impl Client<'_> {
-    /// Waits for the quorum, and calls `on_quorum` with the request and its acknowledgements. Returns `Err` if the request has left the
-    /// fast path.
-    async fn wait<T>(
-        &self,
-        mut on_quorum: impl FnMut(&mut FastRequest, Acks) -> T,
-    ) -> Result<T, Box<Handover>> {
+    /// Waits for the quorum. If the get has left the fast path, returns it instead.
+    async fn wait(self) -> Result<Acks, Box<FastRequest>> {
         let requests = &self.node.fast_path;
         poll_fn(|cx| {
-            let poll = |request: &mut FastRequest| match request.stage {
-                Stage::Waiting if request.has_quorum() => {
-                    request.stage = Stage::Responded;
-                    let homes = 1 + request.asked.iter().flatten().filter(|asked| asked.has_record).count();
-                    Poll::Ready(Some(on_quorum(request, Acks { homes: homes as u8, fallbacks: 0 })))
+            let poll = |request: &mut FastRequest| {
+                if request.gather.is_some() || request.has_quorum() {
+                    return Poll::Ready(());
                 }
-                Stage::General(_) => Poll::Ready(None),
-                _ => {
-                    request.client = Some(cx.waker().clone());
-                    Poll::Pending
-                }
+                request.client = Some(cx.waker().clone());
+                Poll::Pending
             };
-            let end = requests.with(self.number, poll).expect("a request stays while its client waits");
-            end.map(|done| {
-                done.ok_or_else(|| Box::new(into_handover(requests.take(self.number)).expect("it has left")))
-            })
+            requests.with(self.number, poll).expect("a request stays while its client waits")
         })
-        .await
+        .await;
+        let request = requests.take(self.number).expect("a request stays while its client waits");
+        let homes = 1 + request.asked.iter().flatten().count() as u8;
+        if request.gather.is_some() { Err(Box::new(request)) } else { Ok(Acks { homes, fallbacks: 0 }) }
     }
 }
 
 impl Drop for Client<'_> {
     fn drop(&mut self) {
-        let node = self.node;
-        let hang_up = |request: &mut FastRequest| {
-            if let Stage::Waiting = request.stage {
-                request.stage = Stage::Responded;
-                if let FastOp::Get(_) = request.op {
-                    let (now, mut detector) = (node.env.now(), node.detector.borrow_mut());
-                    request.awaited().for_each(|peer| {
-                        detector.unanswered(peer, RequestKind::Read, now, now.since(request.began))
-                    });
-                }
-            }
-            matches!(request.stage, Stage::General(_))
-        };
-        if node.fast_path.with(self.number, hang_up) == Some(true) {
-            finish(node, into_handover(node.fast_path.take(self.number)));
+        if let Some(request) =
+            self.node.fast_path.take(self.number).filter(|request| request.gather.is_none())
+        {
+            let (now, mut detector) = (self.node.env.now(), self.node.detector.borrow_mut());
+            let waited = now.since(request.began);
+            request.awaited().for_each(|peer| detector.unanswered(peer, RequestKind::Read, now, waited));
         }
-    }
-}
-
-fn into_handover(taken: Option<FastRequest>) -> Option<Handover> {
-    let mut request = taken?;
-    match std::mem::replace(&mut request.stage, Stage::Responded) {
-        Stage::General(gather) => Some(Handover { request, gather }),
-        _ => None,
-    }
-}
-
-/// Finishes a put in the background, once its client has its reply or has gone.
-fn finish(node: &Coordinator, handover: Option<Handover>) {
-    if let Some(handover) = handover.filter(|handover| matches!(handover.request.op, FastOp::Put(_))) {
-        node.spawn("late answers of a put", async move |node| {
-            Writing::resume(&node, handover).collect_late().await
-        });
     }
 }
 
@@ -138,7 +93,7 @@ pub(super) fn forces_slow_path(node: &Coordinator) -> bool {
     node.options.mixes_paths && node.env.random().is_multiple_of(8)
 }
 
-/// Registers a request, and sends it to its peers. `own_batch` has this node's own copy.
+/// Registers a get, and sends it to its peers. `own_batch` has this node's own copy.
 fn start(
     node: &Coordinator,
     request: FastRequest,
@@ -151,11 +106,10 @@ fn start(
     let mut unsent = Vec::new();
     for AskedPeer { peer, .. } in asked.into_iter().flatten() {
         let body = request_for(peer);
-        let kind = request_kind(&body);
         let message =
             Message { correlation: number, partition, remaining_us, sent_ns: now.0, body: body.into() };
         if node.env.send(peer, message) {
-            node.detector.borrow_mut().asked(peer, kind, now);
+            node.detector.borrow_mut().asked(peer, RequestKind::Read, now);
         } else {
             unsent.push((peer, PeerOutcome::Unsent));
         }
@@ -179,20 +133,19 @@ pub(crate) fn on_reply(
     now: Mono,
 ) -> Option<PeerReply> {
     let take = |request: &mut FastRequest| {
-        if !matches!(request.stage, Stage::Waiting | Stage::Responded) {
+        if request.gather.is_some() {
             return None;
         }
         let asked =
             request.asked.iter_mut().flatten().find(|asked| asked.peer == from && !asked.has_record)?;
-        let (kind, is_expected) = match (&request.op, &reply) {
-            (FastOp::Put(_), received) => (RequestKind::Merge, *received == PeerReply::Merge),
-            (FastOp::Get(_), PeerReply::Same) => (RequestKind::Read, true),
-            (FastOp::Get(own), PeerReply::Read { complete: true, record, .. }) => {
-                (RequestKind::Read, record.as_deref().unwrap_or_default() == own.encoded)
+        let is_expected = match &reply {
+            PeerReply::Same => true,
+            PeerReply::Read { complete: true, record, .. } => {
+                record.as_deref().unwrap_or_default() == request.own.encoded
             }
-            (FastOp::Get(_), _) => (RequestKind::Read, false),
+            _ => false,
         };
-        node.routes.note_reply(from, kind, request.began, &reply, now);
+        node.routes.note_reply(from, RequestKind::Read, request.began, &reply, now);
         if is_expected {
             asked.has_record = true;
             request.missing = request.missing.saturating_sub(1);
@@ -227,26 +180,18 @@ fn on_own_durable(node: &Coordinator, number: u64, result: Result<(), EngineErro
 /// Moves a request to the general path, along with any unexpected replies.
 fn leave(node: &Coordinator, number: u64, unexpected: &[(NodeId, PeerOutcome)]) {
     let client = node.fast_path.with(number, |request| {
-        if let Stage::General(_) = request.stage {
+        if request.gather.is_some() {
             return None;
         }
-        let (kind, end) = match &request.op {
-            FastOp::Get(_) => (RequestKind::Read, request.deadline),
-            FastOp::Put(_) => (RequestKind::Merge, request.deadline + FILL_SEATS),
-        };
-        let gather = node.routes.take_over(number, request.partition, end);
+        let gather = node.routes.take_over(number, request.partition, request.deadline);
         for peer in request.awaited() {
             let reply = unexpected.iter().find(|(from, _)| *from == peer).map(|(_, reply)| reply.clone());
-            gather.add_asked(peer, kind, request.began, reply);
+            gather.add_asked(peer, RequestKind::Read, request.began, reply);
         }
-        let before = std::mem::replace(&mut request.stage, Stage::General(gather));
-        Some(matches!(before, Stage::Waiting).then(|| request.client.take()))
+        request.gather = Some(gather);
+        request.client.take()
     });
-    match client.flatten() {
-        Some(Some(client)) => client.into_iter().for_each(Waker::wake),
-        Some(None) => finish(node, into_handover(node.fast_path.take(number))),
-        None => {}
-    }
+    client.flatten().into_iter().for_each(Waker::wake);
 }
 
 /// Moves all requests that wait for a peer to the general path. Called when the last connection to it has closed.
@@ -276,21 +221,13 @@ pub(crate) async fn timeout_loop(node: Coordinator) {
 
 fn is_late(request: &FastRequest, detector: &Detector, may_hedge: bool, now: Mono) -> bool {
     let waited = now.since(request.began);
-    let is_slow = |peer| waited >= detector.fallback_after(peer) || detector.is_silent(peer);
-    match (&request.stage, &request.op) {
-        (Stage::Waiting, _) if now >= request.deadline => true,
-        (Stage::Waiting, FastOp::Get(_)) => {
-            waited >= OVERDUE
-                || request
-                    .awaited()
-                    .any(|peer| is_slow(peer) || may_hedge && waited >= detector.hedge_after(peer))
-        }
-        (Stage::Waiting, FastOp::Put(_)) => {
-            request.awaited().any(is_slow) || !request.is_local_done && waited >= OVERDUE
-        }
-        (Stage::Responded, _) => waited >= OVERDUE,
-        (Stage::General(_), _) => false,
-    }
+    let is_slow = |peer| {
+        waited >= detector.fallback_after(peer)
+            || detector.is_silent(peer)
+            || may_hedge && waited >= detector.hedge_after(peer)
+    };
+    request.gather.is_none()
+        && (now >= request.deadline || waited >= OVERDUE || request.awaited().any(is_slow))
 }
 
 const TICK: Duration = Duration::from_millis(1);

@@ -14,8 +14,7 @@ pub(super) use ahead::get_as_primary;
 
 use crate::coordinate::choose::readers;
 use crate::coordinate::explain::Explain;
-use crate::coordinate::fast_path::Handover;
-use crate::coordinate::fast_path::state::{AskedPeer, FastOp};
+use crate::coordinate::fast_path::state::{AskedPeer, FastRequest};
 use crate::coordinate::outdated::{is_outdated, may_repeat};
 use crate::coordinate::{Coordinator, OVERDUE, acks};
 use crate::env::Mono;
@@ -51,14 +50,12 @@ pub(super) async fn resume(
     node: &Coordinator,
     get: Get,
     primary: Option<NodeId>,
-    handover: Handover,
+    mut request: FastRequest,
 ) -> Result<Got, Failure> {
-    let Handover { request, gather } = handover;
+    let gather = request.gather.take().expect("the get has left the fast path");
     let mut reading = Reading::new(node, request.partition, get, gather)?;
     (reading.live, reading.primary) = (request.live, primary.map(Primary::Awaited));
-    if let FastOp::Get(own) = request.op {
-        reading.have = own.encoded.clone();
-    }
+    reading.have = request.own.encoded.clone();
     // This node itself comes first.
     reading.ask_next();
     request.asked.into_iter().flatten().for_each(|asked| reading.was_asked(asked, request.began));

@@ -1,8 +1,8 @@
 //! The reads and writes of a key's primary, for Redis commands ([`crate::transact`]).
 
-use super::fast_path::{FastPut, begin_put};
+use super::fast_path::begin_put;
 use super::get::get_as_primary;
-use super::put::{self, Origin, check_reachable};
+use super::put::{self, Origin, PendingPut, Results, Writing, check_reachable};
 use super::within;
 use crate::coordinate::Coordinator;
 use crate::env::Mono;
@@ -13,50 +13,44 @@ use crate::store::{BatchId, StoredRecord};
 use gramme_core::bucket::Level;
 use gramme_core::{Dot, Frontier, Key, NodeId, PartitionId, Record};
 use gramme_wire::{Done, Failure, Put, Reason};
-use std::pin::Pin;
 
 /// A write that the primary has appended and sent to the other homes. The next primary waits until it has finished.
-pub(crate) struct PendingWrite<'n> {
-    path: WritePath<'n>,
+pub(crate) struct PendingWrite {
+    put: PendingPut,
     unconfirmed: Unconfirmed,
 }
 
-enum WritePath<'n> {
-    Fast(FastPut<'n>),
-    General(Pin<Box<dyn Future<Output = Result<Done, Failure>>>>),
-}
+impl PendingWrite {
+    fn spawn(node: &Coordinator, writing: Writing, began: Mono, unconfirmed: Unconfirmed) -> PendingWrite {
+        let (client, put) = Results::default().add();
+        put::spawn(node, writing, began, Some(client));
+        PendingWrite { put, unconfirmed }
+    }
 
-impl PendingWrite<'_> {
-    /// Returns the write's dot and local batch, if this node's copy and that of `peer` together make a durable quorum.
-    pub(crate) fn completed_by(&self, peer: NodeId) -> Option<(Dot, BatchId)> {
-        match &self.path {
-            WritePath::Fast(put) => put.completed_by(peer),
-            WritePath::General(_) => None,
-        }
+    /// Returns the write's dot and local batch, if this node's copy and that of any other home make a durable quorum.
+    pub(crate) fn first_copy(&self) -> Option<(Dot, BatchId)> {
+        self.put.first_copy
     }
 
     /// Waits until W nodes have the write.
     pub(crate) async fn finish(self) -> Result<Done, Failure> {
-        let result = match self.path {
-            WritePath::Fast(put) => put.finish(true).await,
-            WritePath::General(result) => result.await,
-        };
+        let result = self.put.finish().await;
         self.unconfirmed.check_term().and(result)
     }
 }
 
 /// Appends a write locally and sends it to the other homes. If this fails, nothing was written. For a client's SET, the key must not be
 /// locked.
-pub(crate) async fn begin_as_primary<'n>(
-    node: &'n Coordinator,
+pub(crate) async fn begin_as_primary(
+    node: &Coordinator,
     partition: PartitionId,
     put: &Put,
     origin: Origin,
     deadline: Mono,
-) -> Result<PendingWrite<'n>, Failure> {
+) -> Result<PendingWrite, Failure> {
     let unconfirmed = node.locks.count_write(partition);
-    if let Some(fast_put) = begin_put(node, partition, put, origin, deadline) {
-        return Ok(PendingWrite { path: WritePath::Fast(fast_put), unconfirmed });
+    if let Some(put) = begin_put(node, partition, put, (origin, true), deadline) {
+        return Ok(PendingWrite { put, unconfirmed });
     }
     let began = node.env.now();
     let general = async {
@@ -68,23 +62,20 @@ pub(crate) async fn begin_as_primary<'n>(
         put::begin(node, partition, put, origin, deadline).await
     };
     let writing = Box::pin(general).await?.at_primary();
-    Ok(PendingWrite { path: WritePath::General(Box::pin(put::spawn(node, writing, began))), unconfirmed })
+    Ok(PendingWrite::spawn(node, writing, began, unconfirmed))
 }
 
 /// Appends a tombstone in place of the expired values of a locked key, and sends it to the other homes. Returns `None` if no value has
 /// expired.
-pub(crate) async fn tombstone_expired_as_primary<'n>(
-    node: &'n Coordinator,
+pub(crate) async fn tombstone_expired_as_primary(
+    node: &Coordinator,
     key: &Key,
     now_ms: u64,
     deadline: Mono,
-) -> Result<Option<PendingWrite<'n>>, Failure> {
+) -> Result<Option<PendingWrite>, Failure> {
     let (began, unconfirmed) = (node.env.now(), node.locks.count_write(node.partition_of(key)));
     let writing = put::begin_burial(node, key, now_ms, deadline).await?;
-    Ok(writing.map(|writing| PendingWrite {
-        path: WritePath::General(Box::pin(put::spawn(node, writing, began))),
-        unconfirmed,
-    }))
+    Ok(writing.map(|writing| PendingWrite::spawn(node, writing, began, unconfirmed)))
 }
 
 /// Refuses a write if fewer than W nodes are reachable.

@@ -7,6 +7,7 @@
 //!
 //! Invariant: once the record is appended, the coordinator does not abandon the put, and a failure is `maybe_applied`.
 
+mod pending;
 mod writing;
 
 use crate::coordinate::explain::Explain;
@@ -26,8 +27,8 @@ use gramme_core::{
     Context, Frontier, Key, Layout, NodeId, Outcome, PartitionId, Record, RequestId, collection,
 };
 use gramme_wire::{Done, Failure, Op, Put, Reason};
+pub(super) use pending::{Client, PendingPut, Results};
 use std::rc::Rc;
-use tokio::sync::oneshot;
 pub(super) use writing::Writing;
 
 /// Coordinates a put on this node. Returns the result, and the work that remains after the reply.
@@ -90,21 +91,16 @@ impl Remainder {
     }
 }
 
-/// Finishes a put in its own task, and returns a future of the result.
-pub(super) fn spawn(
-    node: &Coordinator,
-    mut writing: Writing,
-    began: Mono,
-) -> impl Future<Output = Result<Done, Failure>> + use<> {
-    let (sender, receiver) = oneshot::channel();
+/// Finishes a put in its own task. Without a client, it only collects the late replies.
+pub(super) fn spawn(node: &Coordinator, mut writing: Writing, began: Mono, client: Option<Client>) {
     node.spawn("put", async move |node| {
-        let result = writing.until_reached().await;
-        node.coordinated(Operation::Put, node.env.now().since(began), result.is_ok());
-        // Fails if the client has disconnected.
-        let _ = sender.send(result);
+        if let Some(client) = client {
+            let result = writing.until_reached().await;
+            node.coordinated(Operation::Put, node.env.now().since(began), result.is_ok());
+            client.reply(result);
+        }
         writing.collect_late().await;
     });
-    async { receiver.await.unwrap_or_else(|_| Err(Failure::maybe_applied(Reason::Unavailable))) }
 }
 
 /// Checks a put, appends its record here and sends it to the other homes. If this fails, nothing was written.

@@ -5,7 +5,7 @@
 //! the dots of its writes, so restoring a backup twice changes nothing. A write that the homes have declared lost gets the
 //! [same new dot](crate::saved) in every restore.
 
-use crate::coordinate::batch::{Batch, split_for_peers};
+use crate::coordinate::batch::{send_records, split_for_peers};
 use crate::coordinate::explain::Explain;
 use crate::coordinate::fast_path::forces_slow_path;
 use crate::coordinate::latest::are_absent;
@@ -13,6 +13,8 @@ use crate::coordinate::quorums::{Need, Quorums};
 use crate::coordinate::spread::Spread;
 use crate::coordinate::{Coordinator, OVERDUE, get};
 use crate::env::Mono;
+use crate::peers::{PeerOutcome, Step};
+use crate::probe::Probe;
 use crate::replica::Sent;
 use crate::request::{Get, Health, Restore};
 use crate::saved::{dots_of, partly_reclaimed, with_valid_dots};
@@ -154,10 +156,11 @@ pub(crate) async fn restore_batch<'r>(
         })
     };
     let send = async |group: Vec<(PartitionId, &'r Pulled)>| {
-        let mut batch =
-            Batch::send(node, (group[0].0, live.layout_version()), group.iter().flat_map(copies), until);
-        while batch.gather.is_waiting() {
-            if batch.next_ack(until).await.is_none() {
+        let mut gather = node.routes.open(group[0].0, until);
+        send_records(node, &gather, live.layout_version(), group.iter().flat_map(copies));
+        while gather.is_waiting() {
+            if !matches!(gather.next(until).await, Step::Outcome(_, PeerOutcome::Replied(PeerReply::Merge))) {
+                node.env.probe(Probe::BatchDissolved);
                 return group;
             }
         }

@@ -301,6 +301,7 @@ impl PendingReplies {
     /// Sets whether [`PendingReplies::next`] also returns [`Step::Timeout`] when an awaited peer goes silent.
     pub(crate) fn watch_silence(&self, watch: bool) {
         self.route.watches_silence.set(watch);
+        self.route.silence_reported.set(false);
     }
 
     /// Returns the awaited peers that have gone silent, each only once.
@@ -384,7 +385,7 @@ impl Drop for PendingReplies {
     }
 }
 
-pub(crate) fn request_kind(request: &PeerRequest) -> RequestKind {
+fn request_kind(request: &PeerRequest) -> RequestKind {
     match request {
         PeerRequest::Read { .. } | PeerRequest::ReadPrimary { .. } | PeerRequest::Check { .. } => {
             RequestKind::Read

@@ -1,8 +1,9 @@
-//! Tests how the changes of a round are replicated in batches, and what a command in a pipeline costs.
+//! Tests how puts and the changes of a round are replicated in batches, and what a command in a pipeline costs.
 
 use crate::rounds::{exchange, find, request_lock, round, wall_ms};
 use crate::world::*;
 use bytes::Bytes;
+use gramme_core::bucket::Level;
 use gramme_core::codec::encode_record;
 use gramme_core::locks::Address;
 use gramme_core::{Frontier, Key, RequestId, Stamp};
@@ -112,6 +113,32 @@ fn a_fallback_gets_the_writes_of_a_batch_that_a_home_never_acknowledges() {
     harness.pass_ms(1);
     let is_hint = |one: &&Sent| matches!(one.body, Body::Request(PeerRequest::Merge { hint_for, .. }) if hint_for == Some(batches[1].to));
     assert_eq!(harness.take_sent().iter().filter(is_hint).count(), 3);
+}
+
+#[test]
+fn the_puts_of_one_wake_up_share_their_messages_and_each_waits_for_its_own_quorum() {
+    let harness = Harness::at_home();
+    let at = |w, name| write(Put { w: Some(w), ..put(name, "v", 1) });
+    let [one, quorum, all] =
+        harness.request_together([at(Level::Count(1), "a"), at(Level::Quorum, "b"), at(Level::All, "c")]);
+    let batches = harness.take_sent();
+    assert_eq!((of_kind(&batches, "merge batch").len(), batches.len(), one.done().acks.homes), (2, 2, 1));
+    harness.reply(&batches[0], PeerReply::Merge);
+    assert!(quorum.done().acks.homes == 2 && all.is_pending());
+    harness.reply(&batches[1], PeerReply::Merge);
+    assert_eq!(all.done().acks.homes, 3);
+}
+
+#[test]
+fn an_overloaded_home_does_not_get_the_records_of_its_batch_again() {
+    let harness = Harness::at_home();
+    let batches = commit_sets(&harness, &NAMES);
+    let overloaded = of_kind(&batches, "merge batch")[0];
+    harness.reply(overloaded, refuse(Reason::Overloaded));
+    let resent = harness.take_sent();
+    assert!(!resent.is_empty() && resent.iter().all(|merge| merge.to != overloaded.to));
+    of_kind(&resent, "merge").into_iter().for_each(|merge| harness.reply(merge, PeerReply::Merge));
+    assert_eq!(stored_count(&harness.take_sent()), Some(3));
 }
 
 fn replicated(name: &str, incarnation: u64, n: u64, value: &'static str) -> Replicated {

@@ -28,11 +28,14 @@ fn write_for(harness: &Harness, departure: &Departure, name: &str) -> Pending {
 
 /// Returns the keys that were sent to other nodes since the last call.
 fn replicated(harness: &Harness) -> BTreeSet<gramme_core::Key> {
-    let merged_key = |sent: Sent| match sent.body {
-        Body::Request(PeerRequest::Merge { key, .. }) => Some(key),
-        _ => None,
+    let merged_keys = |sent: Sent| match sent.body {
+        Body::Request(PeerRequest::Merge { key, .. }) => vec![key],
+        Body::Request(PeerRequest::MergeBatch { records, .. }) => {
+            records.into_iter().map(|record| record.key).collect()
+        }
+        _ => Vec::new(),
     };
-    harness.take_sent().into_iter().filter_map(merged_key).collect()
+    harness.take_sent().into_iter().flat_map(merged_keys).collect()
 }
 
 fn keys(numbers: Range<usize>) -> BTreeSet<gramme_core::Key> {

@@ -250,12 +250,8 @@ impl Connection {
 fn is_urgent(body: &Body) -> bool {
     matches!(
         body,
-        Body::Request(
-            PeerRequest::Transact { .. }
-                | PeerRequest::Check { .. }
-                | PeerRequest::MergeBatch { .. }
-                | PeerRequest::Relay(_)
-        ) | Body::Reply(PeerReply::Checked { .. })
+        Body::Request(PeerRequest::Transact { .. } | PeerRequest::Check { .. } | PeerRequest::Relay(_))
+            | Body::Reply(PeerReply::Checked { .. })
     )
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Client, forces_slow_path, other_homes, start};
 use crate::coordinate::Coordinator;
-use crate::coordinate::fast_path::state::{AskedPeer, FastOp, FastRequest, Stage};
+use crate::coordinate::fast_path::state::{AskedPeer, FastRequest};
 use crate::coordinate::get::{self as general};
 use crate::env::Mono;
 use crate::probe::{Operation, Probe};
@@ -73,10 +73,10 @@ async fn read(
             .await
             .map(ReadResult::General);
     };
-    let acks = match client.wait(|_, acks| acks).await {
+    let acks = match client.wait().await {
         Ok(acks) => acks,
-        Err(handover) => {
-            return Box::pin(general::resume(node, get, primary, *handover)).await.map(ReadResult::General);
+        Err(request) => {
+            return Box::pin(general::resume(node, get, primary, *request)).await.map(ReadResult::General);
         }
     };
     count_confirmed(node, began);
@@ -94,7 +94,7 @@ pub(crate) async fn confirmed_record(
     let began = node.env.now();
     node.touch(partition, &get.key);
     let (client, own) = begin_get(node, partition, get, Some(primary), began, deadline)?;
-    client.wait(|_, _| ()).await.ok()?;
+    client.wait().await.ok()?;
     count_confirmed(node, began);
     Some(own)
 }
@@ -166,8 +166,8 @@ fn begin_get<'n>(
         missing: need - 1,
         is_local_done: batch == 0,
         client: None,
-        stage: Stage::Waiting,
-        op: FastOp::Get(own.clone()),
+        gather: None,
+        own: own.clone(),
     };
     let have = mark_of(&own.encoded);
     let base = own.large_collections().next().map(|elements| elements.checksum());

@@ -1,136 +1,117 @@
-//! Starts puts on the fast path.
+//! Stores puts on the fast path, and hands them to a [batch](super::write_batch).
 
-use super::{Client, forces_slow_path, other_homes, start};
+use super::state::{AskedPeer, PEERS_MAX};
+use super::write_batch::replicate;
+use super::{forces_slow_path, other_homes};
 use crate::coordinate::Coordinator;
-use crate::coordinate::fast_path::state::{AskedPeer, FastOp, FastRequest, PEERS_MAX, Stage, Written};
-use crate::coordinate::put::{Origin, Writing, builds_on, check, spawn};
+use crate::coordinate::put::{Origin, PendingPut, builds_on, check};
 use crate::env::Mono;
 use crate::live::LiveLayouts;
-use crate::peers::Arrival;
-use crate::probe::Operation;
 use crate::replica::{Replica, Sent, StoredWrite};
 use crate::shard::local;
-use crate::store::BatchId;
 use futures_util::FutureExt;
-use gramme_core::bucket::BucketSettings;
-use gramme_core::limits::IN_FLIGHT_MAX;
-use gramme_core::{Dot, Frontier, NodeId, PartitionId};
-use gramme_wire::{Done, Failure, PeerRequest, Put};
+use gramme_core::bucket::{BucketSettings, Level};
+use gramme_core::{Frontier, Key, NodeId, PartitionId};
+use gramme_wire::{Acks, Done, PeerRequest, Put, Replicated};
 use std::rc::Rc;
 
-/// Coordinates a put. Returns `None`, without writing anything, if it must take the general path from the start.
-pub(crate) async fn put(
+/// Stores a put locally, and has it sent to the other homes. Returns `None`, without writing anything, if it must take the general path.
+pub(in crate::coordinate) fn begin_put(
     node: &Coordinator,
     partition: PartitionId,
     put: &Put,
-    arrival: Arrival,
+    (origin, is_primary): (Origin, bool),
     deadline: Mono,
-) -> Option<Result<Done, Failure>> {
-    Some(begin_put(node, partition, put, Origin::Client(arrival), deadline)?.finish(false).await)
+) -> Option<PendingPut> {
+    let stored = node.env.with_one_clock_reading(|| store(node, partition, put, origin, deadline))?;
+    let first_copy =
+        (stored.need == 2 && !stored.buffered).then_some((stored.minted.dot, stored.minted.batch));
+    let mut pending = replicate(node, LocalPut { is_primary, ..stored });
+    pending.first_copy = first_copy;
+    Some(pending)
 }
 
-/// A put that has been stored locally and sent to the other homes.
-pub(crate) struct FastPut<'n>(Client<'n>);
-
-impl FastPut<'_> {
-    /// Waits until W nodes have the write. It finishes even if the client disconnects.
-    pub(in crate::coordinate) async fn finish(self, is_primary: bool) -> Result<Done, Failure> {
-        let node = self.0.node;
-        let done = self.0.wait(|request, acks| match &mut request.op {
-            FastOp::Put(written) => Some((written.done(node.id(), acks), request.began)),
-            FastOp::Get(_) => None,
-        });
-        match done.await {
-            Ok(done) => {
-                let (done, began) = done.expect("a put has written something");
-                node.coordinated(Operation::Put, node.env.now().since(began), true);
-                Ok(done)
-            }
-            Err(handover) => {
-                let began = handover.request.began;
-                let writing = Writing::resume(node, *handover);
-                spawn(node, if is_primary { writing.at_primary() } else { writing }, began).await
-            }
-        }
-    }
-
-    /// Returns the write's dot and local batch, if this node's copy and that of `peer` together make a durable quorum.
-    pub(in crate::coordinate) fn completed_by(&self, peer: NodeId) -> Option<(Dot, BatchId)> {
-        let local_write = |request: &mut FastRequest| match (&request.stage, &request.op) {
-            (Stage::Waiting, FastOp::Put(written))
-                if written.need == 2 && !written.buffered && request.awaited().any(|home| home == peer) =>
-            {
-                Some((written.minted.dot, written.minted.batch))
-            }
-            _ => None,
-        };
-        self.0.node.fast_path.with(self.0.number, local_write)?
-    }
+/// A put that this node has stored, with the other homes that must get it.
+pub(in crate::coordinate) struct LocalPut {
+    pub partition: PartitionId,
+    pub key: Key,
+    pub minted: StoredWrite,
+    /// A ring change cannot proceed while a request holds its layouts.
+    pub live: Rc<LiveLayouts>,
+    pub asked: [Option<AskedPeer>; PEERS_MAX],
+    /// This home's reclaim frontier, which travels with the record.
+    pub sender_frontier: Frontier,
+    pub w: Level,
+    /// How many nodes must have the write.
+    pub need: usize,
+    /// How many of them must be homes.
+    pub pw: usize,
+    pub buffered: bool,
+    pub deadline: Mono,
+    pub is_primary: bool,
+    /// Whether it involves a large collection, which is replicated as a delta, and keeps a home busy for longer.
+    pub is_large: bool,
 }
 
-/// If the put qualifies for the fast path, stores it locally and sends it to the other homes.
-pub(in crate::coordinate) fn begin_put<'n>(
-    node: &'n Coordinator,
+fn store(
+    node: &Coordinator,
     partition: PartitionId,
     put: &Put,
     origin: Origin,
     deadline: Mono,
-) -> Option<FastPut<'n>> {
-    Some(LocalPut::store(node, partition, put, origin, deadline, |_| true)?.replicate(node, deadline))
-}
-
-/// A put that this node has stored, with the other homes that must get it.
-pub(super) struct LocalPut {
-    pub(super) partition: PartitionId,
-    pub(super) live: Rc<LiveLayouts>,
-    pub(super) asked: [Option<AskedPeer>; PEERS_MAX],
-    /// This home's reclaim frontier, which travels with the record.
-    pub(super) sender_frontier: Frontier,
-    pub(super) written: Written,
+) -> Option<LocalPut> {
+    let (now, is_from_client) = (node.env.now(), origin.decided().is_none());
+    let needs_a_read = put.retry || put.reads_first() || (put.context.is_none() && put.op.is_delete());
+    if matches!(origin, Origin::Client(_)) && (needs_a_read || put.needs_first_home())
+        || put.explain
+        || forces_slow_path(node)
+    {
+        return None;
+    }
+    let live = node.live();
+    let homes = live.fast_path_homes(partition)?;
+    let settings = origin.settings(node, put);
+    let need = check(node, put, &settings).ok()?.max(put.pw.into());
+    let replica = node.home(partition)?;
+    let asked = other_homes(node, homes, now)?;
+    if is_from_client && !node.is_certain_of_time(now) {
+        return None;
+    }
+    let (minted, is_large) =
+        match replica.put_blind_set(put, &settings, origin.decided(), || origin.in_time(node, deadline)) {
+            Some(minted) => (minted, false),
+            None => {
+                let was_large = put.work_ms() > 0 || replica.involves_large(&put.key, None);
+                let minted = mint(node, &replica, put, &settings, origin, deadline)?;
+                let is_large = was_large || !minted.sent.changes.is_empty();
+                (minted, is_large)
+            }
+        };
+    let buffered = put.buffered.unwrap_or(settings.buffered);
+    if buffered {
+        local::buffer(node, partition, &put.key, minted.batch);
+    }
+    Some(LocalPut {
+        partition,
+        key: put.key.clone(),
+        sender_frontier: node.frontier_for(&replica, &minted),
+        minted,
+        live,
+        asked,
+        w: put.w.unwrap_or(settings.w),
+        need,
+        pw: put.pw.into(),
+        buffered,
+        deadline,
+        is_primary: false,
+        is_large,
+    })
 }
 
 impl LocalPut {
-    /// Stores the put if it qualifies for the fast path. Unless it is a simple overwrite, `may_decode` must agree too.
-    pub(super) fn store(
-        node: &Coordinator,
-        partition: PartitionId,
-        put: &Put,
-        origin: Origin,
-        deadline: Mono,
-        may_decode: impl FnOnce(&Replica) -> bool,
-    ) -> Option<LocalPut> {
-        let (now, is_from_client) = (node.env.now(), origin.decided().is_none());
-        let needs_a_read = put.retry || put.reads_first() || (put.context.is_none() && put.op.is_delete());
-        if matches!(origin, Origin::Client(_)) && (needs_a_read || put.needs_first_home())
-            || put.explain
-            || node.fast_path.len() >= IN_FLIGHT_MAX
-            || forces_slow_path(node)
-        {
-            return None;
-        }
-        let live = node.live();
-        let homes = live.fast_path_homes(partition)?;
-        let settings = origin.settings(node, put);
-        let need = check(node, put, &settings).ok()?.max(put.pw.into());
-        let replica = node.home(partition)?;
-        let asked = other_homes(node, homes, now)?;
-        if is_from_client && !node.is_certain_of_time(now) {
-            return None;
-        }
-        let minted = match replica
-            .put_blind_set(put, &settings, origin.decided(), || origin.in_time(node, deadline))
-        {
-            Some(minted) => minted,
-            None if may_decode(&replica) => mint(node, &replica, put, &settings, origin, deadline)?,
-            None => return None,
-        };
-        let buffered = put.buffered.unwrap_or(settings.buffered);
-        if buffered {
-            local::buffer(node, partition, &put.key, minted.batch);
-        }
-        let (w, sender_frontier) = (put.w.unwrap_or(settings.w), node.frontier_for(&replica, &minted));
-        let written = Written { key: put.key.clone(), minted, w, need, pw: put.pw.into(), buffered };
-        Some(LocalPut { partition, live, asked, sender_frontier, written })
+    /// The other homes that have not acknowledged the put.
+    pub(in crate::coordinate) fn awaited(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.asked.iter().flatten().filter(|asked| !asked.has_record).map(|asked| asked.peer)
     }
 
     /// How many other homes have acknowledged the put.
@@ -138,35 +119,48 @@ impl LocalPut {
         self.asked.iter().flatten().filter(|asked| asked.has_record).count()
     }
 
-    /// Sends the record to the other homes.
-    fn replicate(self, node: &Coordinator, deadline: Mono) -> FastPut<'_> {
-        let (now, missing) = (node.env.now(), self.written.need - 1);
-        let LocalPut { partition, live, asked, sender_frontier, written } = self;
-        let (key, buffered, batch) = (written.key.clone(), written.buffered, written.minted.batch);
-        let (layout_version, Sent { record, after, changes }) =
-            (live.layout_version(), written.minted.sent.clone());
-        let request = FastRequest {
-            partition,
-            live,
-            began: now,
-            deadline,
-            asked,
-            missing,
-            is_local_done: buffered,
-            client: None,
-            stage: Stage::Waiting,
-            op: FastOp::Put(Box::new(written)),
-        };
-        FastPut(start(node, request, batch, |_| PeerRequest::Merge {
-            key: key.clone(),
-            record: record.clone(),
+    pub(super) fn replicated(&self) -> Replicated {
+        Replicated {
+            partition: self.partition,
+            key: self.key.clone(),
+            record: self.minted.sent.record.clone(),
+            sender_frontier: self.sender_frontier.clone(),
+            buffered: self.buffered,
+            after: self.minted.sent.after,
+        }
+    }
+
+    /// The message for a put that travels alone.
+    pub(super) fn merge_request(&self) -> PeerRequest {
+        let Sent { record, after, changes } = self.minted.sent.clone();
+        PeerRequest::Merge {
+            key: self.key.clone(),
+            record,
             hint_for: None,
-            sender_frontier: sender_frontier.clone(),
-            buffered,
-            layout_version,
+            sender_frontier: self.sender_frontier.clone(),
+            buffered: self.buffered,
+            layout_version: self.live.layout_version(),
             after,
-            changes: changes.clone(),
-        }))
+            changes,
+        }
+    }
+
+    /// Builds the client's reply. Call this only once.
+    pub(super) fn done(&mut self, coordinator: NodeId) -> Done {
+        let homes = 1 + self.acknowledged();
+        assert!(homes >= self.need, "a write succeeds only once W distinct homes have it");
+        self.minted.announcement = None;
+        Done {
+            dot: self.minted.dot,
+            context: std::mem::take(&mut self.minted.context),
+            acks: Acks { homes: homes as u8, fallbacks: 0 },
+            buffered: self.buffered,
+            siblings: self.minted.siblings as u32,
+            coordinator,
+            explain: Vec::new(),
+            number: None,
+            regions: 0,
+        }
     }
 }
 

@@ -1,16 +1,13 @@
-//! A shard's in-flight requests on the fast path ([`crate::coordinate`]), in the order in which they started. Such a request has no task,
-//! timer or queue of its own, only a small entry here, which is found by its correlation id.
+//! A shard's in-flight gets on the fast path ([`crate::coordinate`]), in the order in which they started. Such a get has no task, timer
+//! or queue of its own, only a small entry here, which is found by its correlation id.
 
 use crate::env::Mono;
 use crate::live::LiveLayouts;
 use crate::peers::PendingReplies;
-use crate::replica::StoredWrite;
 use crate::signal::Signal;
 use crate::store::StoredRecord;
-use gramme_core::bucket::Level;
 use gramme_core::limits::N_MAX;
-use gramme_core::{Key, NodeId, PartitionId};
-use gramme_wire::{Acks, Done};
+use gramme_core::{NodeId, PartitionId};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -36,12 +33,14 @@ pub(crate) struct FastRequest {
     pub(crate) asked: [Option<AskedPeer>; PEERS_MAX],
     /// How many peer replies the client still needs.
     pub(crate) missing: usize,
-    /// Whether this node's own copy is durable, or need not be.
+    /// Whether this node's own copy is durable.
     pub(crate) is_local_done: bool,
-    pub(crate) stage: Stage,
+    /// Set once the request is about to continue on the general path: the replies that it has received or still expects.
+    pub(crate) gather: Option<PendingReplies>,
     /// Wakes the client's task.
     pub(crate) client: Option<Waker>,
-    pub(crate) op: FastOp,
+    /// The record that this node holds.
+    pub(crate) own: Rc<StoredRecord>,
 }
 
 /// A peer that was asked.
@@ -50,52 +49,6 @@ pub(crate) struct AskedPeer {
     pub(crate) peer: NodeId,
     /// Whether the peer has the record: it has stored the write, or holds the same record as the reader.
     pub(crate) has_record: bool,
-}
-
-pub(crate) enum Stage {
-    /// The client is waiting.
-    Waiting,
-    /// The client has its response, or has disconnected. Some homes may not have stored the write yet.
-    Responded,
-    /// The request is about to continue on the general path, with the replies that it has received or still expects.
-    General(PendingReplies),
-}
-
-pub(crate) enum FastOp {
-    /// A get, with the record that this node holds.
-    Get(Rc<StoredRecord>),
-    Put(Box<Written>),
-}
-
-/// A write that this node has stored and sent to the other homes.
-pub(crate) struct Written {
-    pub(crate) key: Key,
-    pub(crate) minted: StoredWrite,
-    pub(crate) w: Level,
-    /// How many nodes must have the write.
-    pub(crate) need: usize,
-    /// How many of them must be homes.
-    pub(crate) pw: usize,
-    pub(crate) buffered: bool,
-}
-
-impl Written {
-    /// Builds the client's response. Call this only once.
-    pub(crate) fn done(&mut self, coordinator: NodeId, acks: Acks) -> Done {
-        assert!(usize::from(acks.homes) >= self.need, "a write succeeds only once W distinct homes have it");
-        self.minted.announcement = None;
-        Done {
-            dot: self.minted.dot,
-            context: std::mem::take(&mut self.minted.context),
-            acks,
-            buffered: self.buffered,
-            siblings: self.minted.siblings as u32,
-            coordinator,
-            explain: Vec::new(),
-            number: None,
-            regions: 0,
-        }
-    }
 }
 
 impl FastRequest {
@@ -112,12 +65,6 @@ impl FastRequest {
     /// Returns the client's waker, if the quorum has been reached and the client has not been woken yet.
     pub(crate) fn waker_if_ready(&mut self) -> Option<Waker> {
         if self.has_quorum() { self.client.take() } else { None }
-    }
-
-    fn is_over(&self) -> bool {
-        let is_get = matches!(self.op, FastOp::Get(_));
-        matches!(self.stage, Stage::Responded)
-            && (is_get || self.is_local_done && self.awaited().next().is_none())
     }
 }
 
@@ -146,20 +93,17 @@ impl FastPath {
     /// Calls `f` with the request that has this id. `None` if it has finished, or is not on the fast path.
     pub(crate) fn with<T>(&self, number: u64, f: impl FnOnce(&mut FastRequest) -> T) -> Option<T> {
         let mut open = self.open.borrow_mut();
-        let request = open.get_mut(self.index_of(number)?)?;
-        let result = f(request.as_mut()?);
-        if request.as_ref().is_some_and(FastRequest::is_over) {
-            *request = None;
-            self.trim(&mut open);
-        }
-        Some(result)
+        open.get_mut(self.index_of(number)?)?.as_mut().map(f)
     }
 
     /// Removes and returns the request that has this id.
     pub(crate) fn take(&self, number: u64) -> Option<FastRequest> {
         let mut open = self.open.borrow_mut();
         let taken = open.get_mut(self.index_of(number)?)?.take();
-        self.trim(&mut open);
+        while let Some(None) = open.front() {
+            open.pop_front();
+            self.first.set(self.first.get() + 1);
+        }
         taken
     }
 
@@ -176,13 +120,6 @@ impl FastPath {
 
     fn index_of(&self, number: u64) -> Option<usize> {
         usize::try_from(number.checked_sub(self.first.get())?).ok()
-    }
-
-    fn trim(&self, open: &mut VecDeque<Option<FastRequest>>) {
-        while let Some(None) = open.front() {
-            open.pop_front();
-            self.first.set(self.first.get() + 1);
-        }
     }
 }
 

@@ -1,208 +1,222 @@
-//! Stores the changes of one commit, or the puts of several new keys, and replicates them as a [`Batch`]. If that dissolves, each write
-//! continues as an ordinary put, which knows about fallbacks and hints.
+//! Replicates the puts of the fast path. All that a shard stores in one wake-up form a batch, with one task, one timeout, and one message
+//! to each other home.
+//!
+//! A batch handles only the case where every home acknowledges everything in time. Otherwise it dissolves, and each write continues as an
+//! ordinary put, which knows about fallbacks and hints. That is safe because merging a record twice changes nothing.
 
 use super::forces_slow_path;
 use super::put::LocalPut;
-use crate::coordinate::batch::{Batch, split_for_peers};
-use crate::coordinate::put::{self, Origin, Writing};
+use crate::coordinate::batch::{send_records, split_for_peers};
+use crate::coordinate::put::{self, Client, PendingPut, Results, Writing};
+use crate::coordinate::spread::FILL_SEATS;
 use crate::coordinate::{Coordinator, OVERDUE};
 use crate::env::Mono;
-use crate::peers::merge_reply;
-use crate::probe::Operation;
-use crate::replica::Replica;
+use crate::peers::{PeerOutcome, PendingReplies, RequestKind, Step, merge_reply};
+use crate::probe::{Operation, Probe};
 use crate::shard::Layer;
-use crate::shard::state::Unconfirmed;
-use futures_util::future::join_all;
+use gramme_core::NodeId;
 use gramme_core::limits::MERGE_BATCH_BYTES_MAX;
-use gramme_core::{Key, PartitionId};
-use gramme_wire::transact::Receipt;
-use gramme_wire::{Acks, Failure, Put, Replicated};
+use gramme_wire::{PeerReply, Reason};
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
 
-/// For each key, whether W nodes have its write.
-pub(crate) type WriteResults = Vec<(Key, Result<Receipt, Box<Failure>>)>;
-
-/// Stores the changes of a commit locally, and collects them into batches.
-pub(crate) struct BatchBuilder<'n> {
-    node: &'n Coordinator,
-    deadline: Mono,
-    writes: Vec<Write>,
+/// The batch whose task has not run yet, so that it still takes writes.
+#[derive(Default)]
+pub(in crate::coordinate) struct OpenBatch {
+    writes: Weak<RefCell<Vec<Write>>>,
+    results: Results,
     bytes: usize,
-    sent: Vec<WriteBatch>,
+    layout_version: u64,
 }
 
 struct Write {
     put: LocalPut,
-    /// Holds up the partition's next primary until W nodes have the write.
-    unconfirmed: Option<Unconfirmed>,
+    /// `None` once the client has its reply.
+    client: Option<Client>,
 }
 
-impl<'n> BatchBuilder<'n> {
-    /// Returns `None` unless a batch is worthwhile for this many changes.
-    pub(crate) fn new(
-        node: &'n Coordinator,
-        changes: usize,
-        timeout: std::time::Duration,
-    ) -> Option<BatchBuilder<'n>> {
-        (changes > 1).then(|| BatchBuilder {
-            node,
-            deadline: node.env.now() + timeout,
-            writes: Vec::with_capacity(changes),
-            bytes: 0,
-            sent: Vec::new(),
-        })
-    }
+/// Sends a put to the other homes at the end of this wake-up.
+pub(super) fn replicate(node: &Coordinator, put: LocalPut) -> PendingPut {
+    let (bytes, layout_version) =
+        (put.key.as_bytes().len() + put.minted.sent.record.len(), put.live.layout_version());
+    // A large write would hold up the others.
+    let bytes = if put.is_large || bytes > SHARED_BYTES_MAX { MERGE_BATCH_BYTES_MAX } else { bytes };
+    let mut open = node.open_batch.borrow_mut();
+    let fits = open.layout_version == layout_version && open.bytes + bytes <= MERGE_BATCH_BYTES_MAX;
+    let writes = open.writes.upgrade().filter(|_| fits).unwrap_or_else(|| {
+        let writes = Rc::default();
+        *open = OpenBatch { writes: Rc::downgrade(&writes), layout_version, ..OpenBatch::default() };
+        spawn_batch(node, writes.clone());
+        writes
+    });
+    let (client, pending) = open.results.add();
+    open.bytes += bytes;
+    writes.borrow_mut().push(Write { put, client: Some(client) });
+    pending
+}
 
-    /// Stores a write whose key is not locked, except by its own round. Returns `false`, without writing anything, if the write needs a put
-    /// of its own.
-    pub(crate) fn add(&mut self, partition: PartitionId, put: &Put, origin: Origin) -> bool {
-        let node = self.node;
-        // A large collection is replicated as a delta, and needs a longer timeout.
-        let is_small = |home: &Replica| {
-            let stored = node.store.cached(&home.row(&put.key));
-            put.work_ms() == 0 && stored.is_none_or(|stored| stored.large_collections().next().is_none())
-        };
-        let Some(put) = LocalPut::store(node, partition, put, origin, self.deadline, is_small) else {
-            return false;
-        };
-        self.bytes += put.written.minted.sent.record.len();
-        self.writes
-            .push(Write { put, unconfirmed: origin.decided().map(|_| node.locks.count_write(partition)) });
-        if self.bytes >= MERGE_BATCH_BYTES_MAX || forces_slow_path(node) {
-            self.cut();
+fn spawn_batch(node: &Coordinator, writes: Rc<RefCell<Vec<Write>>>) {
+    node.spawn("replicate", async move |node| {
+        let writes = Rc::into_inner(writes).expect("only this task owns the batch").into_inner();
+        let mut groups = split_for_peers(&node, writes, |write| write.put.partition).into_iter();
+        let first = WriteBatch::send(&node, groups.next().expect("a batch has a write"));
+        for batch in groups.map(|writes| WriteBatch::send(&node, writes)) {
+            node.spawn("replicate", async move |_| batch.finish().await);
         }
-        true
-    }
-
-    /// Sends the remaining writes, and returns all batches.
-    pub(crate) fn send(mut self) -> Vec<WriteBatch> {
-        self.cut();
-        self.sent
-    }
-
-    fn cut(&mut self) {
-        let groups =
-            split_for_peers(self.node, std::mem::take(&mut self.writes), |write| write.put.partition);
-        self.sent.extend(groups.into_iter().map(|writes| WriteBatch::send(self.node, writes, self.deadline)));
-        self.bytes = 0;
-    }
+        first.finish().await;
+    });
 }
 
 /// Writes that have been stored locally and sent to their other homes.
-pub(crate) struct WriteBatch {
+struct WriteBatch {
     node: Coordinator,
     writes: Vec<Write>,
-    batch: Batch,
+    gather: PendingReplies,
     began: Mono,
-    /// When the writes that still lack a quorum leave the batch.
-    late_at: Mono,
-    is_local_done: bool,
+    /// The earliest deadline of a write.
+    deadline: Mono,
+    has_fallbacks: bool,
+    is_synced: bool,
 }
 
 impl WriteBatch {
-    fn send(node: &Coordinator, writes: Vec<Write>, deadline: Mono) -> WriteBatch {
+    fn send(node: &Coordinator, writes: Vec<Write>) -> WriteBatch {
         let (first, began) = (&writes[0].put, node.env.now());
-        let copies = writes
-            .iter()
-            .flat_map(|write| write.put.asked.iter().flatten().map(|asked| (asked.peer, &write.put)));
-        let records = copies.map(|(peer, put)| (peer, replicated(put)));
-        let batch = Batch::send(node, (first.partition, first.live.layout_version()), records, deadline);
-        batch.gather.watch_silence(true);
-        // Leaving early helps only if some node could be a fallback.
-        let timeout = match first.live.members().len() > first.live.reads().n() {
-            true => batch
-                .gather
-                .awaited()
-                .into_iter()
-                .map(|peer| node.detector.borrow().fallback_after(peer))
-                .max(),
-            false => None,
-        };
-        let last_durable = writes.iter().rfind(|write| !write.put.written.buffered);
-        if let Some(Write { put, .. }) = last_durable {
-            let own = batch.gather.ask_here(node.id());
-            node.store.when_durable(put.written.minted.batch, move |result| own(merge_reply(result)));
+        let deadline = writes.iter().map(|write| write.put.deadline).fold(first.deadline, Mono::min);
+        let gather = node.routes.open(first.partition, deadline + FILL_SEATS);
+        if writes.len() == 1 {
+            first.awaited().for_each(|home| gather.ask(home, first.merge_request()));
+        } else {
+            let copies = writes
+                .iter()
+                .flat_map(|Write { put, .. }| put.awaited().map(|home| (home, put.replicated())));
+            send_records(node, &gather, first.live.layout_version(), copies);
         }
-        let (is_local_done, late_at) = (last_durable.is_none(), began + timeout.unwrap_or(OVERDUE));
-        WriteBatch { node: node.clone(), writes, batch, began, late_at, is_local_done }
+        gather.watch_silence(true);
+        if let Some(Write { put, .. }) = writes.iter().rfind(|write| !write.put.buffered) {
+            let own = gather.ask_here(node.id());
+            node.store.when_durable(put.minted.batch, move |result| own(merge_reply(result)));
+        }
+        let has_fallbacks = first.live.members().len() > first.live.reads().n();
+        WriteBatch { node: node.clone(), writes, gather, began, deadline, has_fallbacks, is_synced: false }
     }
 
-    /// Waits until W nodes have each write. The other homes' replies are collected in the background.
-    pub(crate) async fn finish(mut self) -> WriteResults {
-        let (node, mut singles) = (self.node.clone(), Vec::new());
-        while !self.writes.iter().all(|write| self.has_quorum(&write.put)) {
-            let leaving = self.next_reply(self.late_at).await;
-            singles.extend(leaving.into_iter().map(|write| self.finish_alone(write)));
-        }
-        let took = node.env.now().since(self.began);
-        let mut results = Vec::with_capacity(self.writes.len() + singles.len());
-        for Write { put, unconfirmed } in &mut self.writes {
-            let acks = Acks { homes: 1 + put.acknowledged() as u8, fallbacks: 0 };
-            let receipt = Receipt::new(put.partition, &put.written.done(node.id(), acks));
-            results.push((
-                put.written.key.clone(),
-                check_term(unconfirmed.take()).and(Ok(receipt)).map_err(Box::new),
-            ));
-            node.coordinated(Operation::Put, took, true);
-        }
-        if self.batch.gather.is_waiting() && !self.writes.is_empty() {
-            node.spawn("late replies to a batch", async move |_| self.collect_late().await);
-        }
-        results.extend(join_all(singles).await);
-        results
-    }
-
-    async fn collect_late(mut self) {
-        while self.batch.gather.is_waiting() && !self.writes.is_empty() {
-            for write in self.next_reply(self.began + OVERDUE).await {
-                let mut writing = self.resend(write.put);
-                self.node.spawn("late answers of a put", async move |_| writing.collect_late().await);
+    /// Replies to each client once W nodes have its write, and then waits for the other homes.
+    async fn finish(mut self) {
+        let node = self.node.clone();
+        let timeouts = self.awaited().map(|home| node.detector.borrow().fallback_after(home));
+        let (mut late_at, mut permit) = (self.began + timeouts.min().unwrap_or(OVERDUE), None);
+        loop {
+            let has_clients = self.reply_to_clients();
+            if !self.gather.is_waiting() {
+                return assert!(!has_clients, "a write that all its homes have has its quorum");
+            }
+            if !has_clients && permit.is_none() {
+                permit = node.linger();
+                if permit.is_none() {
+                    return self.give_up();
+                }
+            }
+            match self.gather.next(late_at.min(self.deadline)).await {
+                Step::Outcome(home, PeerOutcome::Replied(PeerReply::Merge)) => self.acknowledge(home),
+                Step::Outcome(home, outcome) => {
+                    let applies_to_all = self.writes.len() == 1 || !may_be_about_one_record(&outcome);
+                    return self.dissolve(applies_to_all.then_some((home, outcome)).as_slice());
+                }
+                _ if node.env.now() >= self.deadline => return self.give_up(),
+                _ if self.should_dissolve(has_clients) => return self.dissolve(&[]),
+                _ => {
+                    late_at = Some(self.began + OVERDUE)
+                        .filter(|&at| at > node.env.now())
+                        .unwrap_or(node.env.now() + OVERDUE)
+                }
+            }
+            if forces_slow_path(&node) {
+                return self.dissolve(&[]);
             }
         }
     }
 
-    fn has_quorum(&self, put: &LocalPut) -> bool {
-        self.is_local_done && 1 + put.acknowledged() >= put.written.need
+    /// The other homes that have not replied.
+    fn awaited(&self) -> impl Iterator<Item = NodeId> + use<> {
+        let me = self.node.id();
+        self.gather.awaited().into_iter().filter(move |&home| home != me)
     }
 
-    /// Waits for one reply. Returns the writes that must leave the batch.
-    async fn next_reply(&mut self, until: Mono) -> Vec<Write> {
-        let Some(home) = self.batch.next_ack(until).await else { return std::mem::take(&mut self.writes) };
-        self.is_local_done |= home == self.node.id();
+    fn acknowledge(&mut self, home: NodeId) {
+        self.is_synced |= home == self.node.id();
         let asked = self.writes.iter_mut().flat_map(|write| write.put.asked.iter_mut().flatten());
         asked.filter(|asked| asked.peer == home).for_each(|asked| asked.has_record = true);
-        self.writes.extract_if(.., |_| forces_slow_path(&self.node)).collect()
     }
 
-    /// Continues a write that has left the batch, in a task of its own. Returns a future of its result.
-    fn finish_alone(
-        &self,
-        write: Write,
-    ) -> impl Future<Output = (Key, Result<Receipt, Box<Failure>>)> + use<> {
-        let (partition, key) = (write.put.partition, write.put.written.key.clone());
-        let result = put::spawn(&self.node, self.resend(write.put).at_primary(), self.began);
-        async move {
-            let result = result.await;
-            let result = check_term(write.unconfirmed).and(result);
-            (key, result.map(|done| Receipt::new(partition, &done)).map_err(Box::new))
+    fn has_quorum(&self, put: &LocalPut) -> bool {
+        (self.is_synced || put.buffered) && 1 + put.acknowledged() >= put.need
+    }
+
+    /// Returns whether any client still waits.
+    fn reply_to_clients(&mut self) -> bool {
+        let (node, mut has_clients) = (self.node.clone(), false);
+        let took = node.env.now().since(self.began);
+        for position in 0..self.writes.len() {
+            let has_quorum = self.has_quorum(&self.writes[position].put);
+            let Write { put, client } = &mut self.writes[position];
+            if let Some(client) = client.take_if(|_| has_quorum) {
+                node.coordinated(Operation::Put, took, true);
+                client.reply(Ok(put.done(node.id())));
+            }
+            has_clients |= client.is_some();
+        }
+        has_clients
+    }
+
+    /// Called when a reply is late. Single puts help if there are fallbacks, if a relay may reach a silent home, or if the other homes can
+    /// do without this node's disk.
+    fn should_dissolve(&self, has_clients: bool) -> bool {
+        let node = &self.node;
+        node.detect_silence();
+        let is_overdue = node.env.now() >= self.began + OVERDUE;
+        let helps = self.has_fallbacks && (has_clients || is_overdue) && self.awaited().next().is_some()
+            || has_clients
+                && (is_overdue && !self.is_synced || self.awaited().any(|home| node.is_silent(home)));
+        // Busy homes would get every record twice.
+        helps && (self.writes.len() == 1 || node.may_resend_many(self.writes.len(), self.awaited()))
+    }
+
+    /// Dissolves the batch without sending its records to the homes again.
+    fn give_up(self) {
+        let outcomes: Vec<_> = self.awaited().map(|home| (home, PeerOutcome::Lost)).collect();
+        self.dissolve(&outcomes);
+    }
+
+    /// Continues each write in a task of its own. `outcomes` are those that hold for all writes.
+    fn dissolve(self, outcomes: &[(NodeId, PeerOutcome)]) {
+        let WriteBatch { node, writes, gather, began, has_fallbacks, .. } = self;
+        // A single write keeps its pending requests.
+        let mut pending = (writes.len() == 1).then_some(gather);
+        let to_continue = writes.into_iter().filter(|write| write.client.is_some() || has_fallbacks);
+        for (position, Write { put, client }) in to_continue.enumerate() {
+            if position == 0 && pending.is_none() {
+                node.env.probe(Probe::BatchDissolved);
+            }
+            let gather =
+                pending.take().unwrap_or_else(|| node.routes.open(put.partition, put.deadline + FILL_SEATS));
+            for (home, outcome) in outcomes {
+                if put.awaited().any(|awaited| awaited == *home) && !gather.has_asked(*home) {
+                    gather.add_asked(*home, RequestKind::Merge, began, Some(outcome.clone()));
+                }
+            }
+            put::spawn(&node, Writing::resume(&node, put, gather, began), began, client);
         }
     }
+}
 
-    fn resend(&self, LocalPut { partition, live, asked, written, .. }: LocalPut) -> Writing {
-        Writing::resend(&self.node, (partition, live), asked, written, self.batch.gather.deadline())
+/// Whether a home may have taken the other records of a batch, or would take them singly.
+fn may_be_about_one_record(outcome: &PeerOutcome) -> bool {
+    match outcome {
+        PeerOutcome::Replied(PeerReply::Refused { failure }) => failure.reason != Reason::Overloaded,
+        outcome => matches!(outcome, PeerOutcome::Replied(_)),
     }
 }
 
-fn replicated(LocalPut { partition, sender_frontier, written, .. }: &LocalPut) -> Replicated {
-    Replicated {
-        partition: *partition,
-        key: written.key.clone(),
-        record: written.minted.sent.record.clone(),
-        sender_frontier: sender_frontier.clone(),
-        buffered: written.buffered,
-        after: written.minted.sent.after,
-    }
-}
-
-fn check_term(unconfirmed: Option<Unconfirmed>) -> Result<(), Failure> {
-    unconfirmed.map_or(Ok(()), |unconfirmed| unconfirmed.check_term())
-}
+/// A larger record travels alone.
+const SHARED_BYTES_MAX: usize = MERGE_BATCH_BYTES_MAX / 16;

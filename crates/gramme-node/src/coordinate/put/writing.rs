@@ -2,20 +2,16 @@
 
 use crate::coordinate::Coordinator;
 use crate::coordinate::explain::Explain;
-use crate::coordinate::fast_path::Handover;
-use crate::coordinate::fast_path::state::{AskedPeer, FastOp, FastRequest, PEERS_MAX, Written};
+use crate::coordinate::fast_path::LocalPut;
 use crate::coordinate::quorums::{Need, Quorums};
 use crate::coordinate::spread::{FILL_SEATS, Spread};
 use crate::env::Mono;
-use crate::live::LiveLayouts;
 use crate::peers::{PendingReplies, merge_reply};
 use crate::replica::StoredWrite;
 use crate::shard::local;
 use crate::store::LimitCheck;
 use gramme_core::{Key, Outcome, PartitionId, Verdict};
 use gramme_wire::{Done, Failure, PeerReply, Reason};
-use std::ops::Range;
-use std::rc::Rc;
 
 /// A put whose record is in the local store and has been sent to the other homes.
 pub(in crate::coordinate) struct Writing {
@@ -58,55 +54,31 @@ impl Writing {
         Writing { minted, spread, deadline, needs_own_sync: true }
     }
 
-    /// Takes over a put that the fast path has sent to the other homes.
+    /// Takes over a put that the fast path sent at `began`. It asks again the homes whose replies it lacks and `gather` does not expect.
     pub(in crate::coordinate) fn resume(
         node: &Coordinator,
-        Handover { request, gather }: Handover,
-    ) -> Writing {
-        let FastRequest { partition, live, began, deadline, asked, op, .. } = request;
-        let FastOp::Put(written) = op else { unreachable!("a put has written something") };
-        Writing::take_over(node, (partition, live), asked, *written, gather, began..deadline)
-    }
-
-    /// Takes over a write of a batch, and sends it again to the homes that have not acknowledged it.
-    pub(in crate::coordinate) fn resend(
-        node: &Coordinator,
-        (partition, live): (PartitionId, Rc<LiveLayouts>),
-        asked: [Option<AskedPeer>; PEERS_MAX],
-        written: Written,
-        deadline: Mono,
-    ) -> Writing {
-        let (gather, now) = (node.routes.open(partition, deadline + FILL_SEATS), node.env.now());
-        let writing = Writing::take_over(node, (partition, live), asked, written, gather, now..deadline);
-        asked
-            .iter()
-            .flatten()
-            .filter(|asked| !asked.has_record)
-            .for_each(|asked| writing.spread.send_to_home(asked.peer));
-        writing
-    }
-
-    fn take_over(
-        node: &Coordinator,
-        (partition, live): (PartitionId, Rc<LiveLayouts>),
-        asked: [Option<AskedPeer>; PEERS_MAX],
-        Written { key, minted, w, pw, buffered, .. }: Written,
+        put: LocalPut,
         gather: PendingReplies,
-        Range { start: began, end: deadline }: Range<Mono>,
+        began: Mono,
     ) -> Writing {
-        let own = gather.ask_here(node.id());
-        if buffered {
-            own(PeerReply::Merge);
-        } else {
-            node.store.when_durable(minted.batch, move |result| own(merge_reply(result)));
+        let to_ask: Vec<_> = put.awaited().filter(|&home| !gather.has_asked(home)).collect();
+        let LocalPut {
+            partition, key, minted, live, asked, sender_frontier, w, pw, buffered, deadline, ..
+        } = put;
+        if !gather.has_asked(node.id()) {
+            let own = gather.ask_here(node.id());
+            match buffered {
+                true => own(PeerReply::Merge),
+                false => node.store.when_durable(minted.batch, move |result| own(merge_reply(result))),
+            }
         }
-        let stamp = node.home(partition).map(|home| node.frontier_for(&home, &minted)).unwrap_or_default();
         let quorum = Quorums::new(&live, partition, Need { nodes: w, homes: pw });
         let (parts, explain) = ((partition, key, minted.sent.clone()), Explain::new(node, false));
         let mut spread = Spread::new(node, parts, gather, (live, quorum), buffered, explain);
         spread.element_bytes = minted.element_bytes;
-        spread.resume(asked.into_iter().flatten(), began, stamp);
-        Writing { minted, spread, deadline, needs_own_sync: true }
+        spread.resume(asked.into_iter().flatten(), began, sender_frontier);
+        to_ask.into_iter().for_each(|home| spread.send_to_home(home));
+        Writing { minted, spread, deadline, needs_own_sync: !put.is_primary }
     }
 
     /// Lets W other homes suffice. A primary has no substitute, so its clients would otherwise depend on one disk.

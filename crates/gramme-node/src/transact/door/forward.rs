@@ -153,7 +153,7 @@ pub(crate) async fn set_for_peer(
         Err(next) => return respond(PeerReply::Forward { result: Err(next.into_wire()) }),
     };
     let respond = Rc::new(Cell::new(Some(respond)));
-    if let Some((dot, batch)) = write.completed_by(door) {
+    if let Some((dot, batch)) = write.first_copy().filter(|_| node.live.borrow().is_home(partition, door)) {
         let respond = respond.clone();
         node.store.when_durable(batch, move |synced| {
             if let Some(respond) = synced.ok().and_then(|()| respond.take()) {

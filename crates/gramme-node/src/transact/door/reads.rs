@@ -65,16 +65,15 @@ pub(super) async fn run_at_door(node: &Transactor, run: &Arc<Run>, key: &Key) ->
     // A round need not wait for this node's disk.
     node.home(partition).filter(|home| node.store.batch_of(&home.row(key)) == 0)?;
     let primary = node.first_reachable(partition, &[])?;
-    let program = Program::new(run.clone());
-    let is_unusual = program.writes()
-        || program.may_use_any_key()
-        || node.has_regions()
+    let is_unusual = node.has_regions()
         || node.keeps_siblings(key.bucket())
         || node.env.notifications().flags.wants(Event::Keymiss)
         || !node.is_certain_of_time(now);
     if is_unusual || !may_skip_round(node, partition, key, primary) {
         return None;
     }
+    let program =
+        Some(Program::new(run.clone())).filter(|program| !program.writes() && !program.may_use_any_key())?;
     let (get, resignations) = (Get { r: run.r, ..Get::new(key.clone()) }, node.locks.resignations.get());
     let deadline = now + node.timeouts().request();
     let stored = coordinate::confirmed_record(node, partition, &get, primary, deadline).await?;

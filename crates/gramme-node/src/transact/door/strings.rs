@@ -79,13 +79,13 @@ pub(crate) async fn set_in_run(
 }
 
 /// Stores a SET at its primary, and sends it to the other homes.
-pub(in crate::transact) async fn begin_as_primary<'n>(
-    node: &'n Transactor,
+pub(in crate::transact) async fn begin_as_primary(
+    node: &Transactor,
     partition: PartitionId,
     put: &Put,
     arrival: Arrival,
     deadline: Mono,
-) -> Result<PendingWrite<'n>, Next> {
+) -> Result<PendingWrite, Next> {
     let lacks_quorum = || {
         let w = put.w.unwrap_or_else(|| node.settings(put.key.bucket()).w);
         coordinate::can_reach_w(node, partition, w).is_err()

@@ -4,7 +4,7 @@
 
 use super::change_id;
 use super::fence::fence;
-use crate::coordinate::{self, BatchBuilder, Origin, PendingWrite, WriteBatch};
+use crate::coordinate::{self, Origin, PendingWrite};
 use crate::env::Mono;
 use crate::replica::CommitInfo;
 use crate::store::large::Prepared;
@@ -12,17 +12,14 @@ use crate::transact::Transactor;
 use crate::transact::failover::kept;
 use crate::transact::send::{send, send_local, split_by_shard};
 use futures_util::future::{join, join_all};
-use gramme_core::PartitionId;
 use gramme_core::limits::{BULK_FROM, REQUEST_MS, REQUEST_MS_MAX};
 use gramme_core::locks::Address;
+use gramme_core::{Key, PartitionId};
 use gramme_wire::transact::{Change, Commit, Receipt, Transact};
 use gramme_wire::{Failure, Put};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// A change's partition, whether its round holds the lock, and its write (`None` if it must pass the fence first).
-type Started<'n> = (PartitionId, bool, Option<Result<PendingWrite<'n>, Failure>>);
 
 pub(in crate::transact) async fn apply(node: &Transactor, from: Address, mut commit: Commit, deadline: Mono) {
     let _in_flight = node.track_in_flight();
@@ -39,23 +36,19 @@ pub(in crate::transact) async fn apply(node: &Transactor, from: Address, mut com
         lease.is_doubtful |= commit.again.is_some();
     }
     let bulk_ms = bulk_ms(&changes);
-    let (batches, singles) =
-        node.env.with_one_clock_reading(|| store_batches(node, &changes, &commit, bulk_ms));
-    let mut started = Vec::with_capacity(singles.len());
-    for &(partition, change) in &singles {
-        let (holds_lock, is_trusted) = lock_state(node, partition, change, &commit);
-        let begun = if is_trusted {
-            Some(begin(node, partition, &change.put, decided(&commit, change), bulk_ms).await)
-        } else {
-            None
-        };
-        if matches!(begun, Some(Err(_))) {
-            locks.start_series(partition);
+    let (mut begun, mut to_fence) = (Vec::with_capacity(changes.len()), Vec::new());
+    for change in &changes {
+        match lock_state(node, change, &commit) {
+            (_, true) => {
+                let write =
+                    begin(node, change.partition, &change.put, decided(&commit, change), bulk_ms).await;
+                begun.push((change, write.inspect_err(|_| locks.start_series(change.partition))));
+            }
+            (holds_lock, false) => to_fence.push((change, holds_lock)),
         }
-        started.push((partition, holds_lock, begun));
     }
     drop(prepared);
-    let is_fenced_under_lock = started.iter().any(|(_, holds_lock, begun)| *holds_lock && begun.is_none());
+    let is_fenced_under_lock = to_fence.iter().any(|(_, holds_lock)| *holds_lock);
     if commit.is_last && !is_fenced_under_lock {
         locks.release(owner);
     }
@@ -67,27 +60,37 @@ pub(in crate::transact) async fn apply(node: &Transactor, from: Address, mut com
             });
         });
     }
-    let finish = async |(&(_, change), (partition, holds_lock, begun)): (&(_, &Change), Started<'_>)| {
-        let begun = match begun {
-            Some(begun) => begun,
-            None => fence(node, partition, change, &commit, holds_lock, deadline).await.inspect_err(|_| {
-                if holds_lock {
-                    locks.start_series(partition)
-                }
-            }),
-        };
-        let result = async { begun?.finish().await.map(|done| Receipt::new(partition, &done)) }.await;
-        (change.put.key.clone(), result.map_err(Box::new))
+    let fenced = to_fence.into_iter().map(async |(change, holds_lock): (&Arc<Change>, bool)| {
+        let write = fence(node, change.partition, change, &commit, holds_lock, deadline).await;
+        if write.is_err() && holds_lock {
+            locks.start_series(change.partition);
+        }
+        finish(change, write).await
+    });
+    // These go on in other tasks, so it is enough to wait for one after another.
+    let trusted = async {
+        let mut results = Vec::with_capacity(begun.len());
+        for (change, write) in begun {
+            results.push(finish(change, write).await);
+        }
+        results
     };
-    let batches = join_all(batches.into_iter().map(WriteBatch::finish));
-    let (batched, mut results) = join(batches, join_all(singles.iter().zip(started).map(finish))).await;
-    results.extend(batched.into_iter().flatten());
+    let (mut results, fenced) = join(trusted, join_all(fenced)).await;
+    results.extend(fenced);
     if commit.is_last && is_fenced_under_lock {
         locks.release(owner);
     }
     if !results.is_empty() {
         send(node, from, Transact::Committed { owner, results });
     }
+}
+
+async fn finish(
+    change: &Change,
+    write: Result<PendingWrite, Failure>,
+) -> (Key, Result<Receipt, Box<Failure>>) {
+    let result = async { write?.finish().await }.await;
+    (change.put.key.clone(), result.map(|done| Receipt::new(change.partition, &done)).map_err(Box::new))
 }
 
 fn may_be_bulk(node: &Transactor, Change { partition, put, .. }: &Change) -> bool {
@@ -101,27 +104,9 @@ async fn rehearse(node: &Transactor, change: &Arc<Change>, commit: &Commit) -> O
     home.rehearse_change(change.clone(), settings, decided(commit, change)).await
 }
 
-/// Stores and sends the changes that can be replicated in batches. Returns the batches, and the other changes.
-fn store_batches<'c>(
-    node: &Transactor,
-    changes: &'c [Arc<Change>],
-    commit: &Commit,
-    bulk_ms: u64,
-) -> (Vec<WriteBatch>, Vec<(PartitionId, &'c Change)>) {
-    let mut singles: Vec<_> = changes.iter().map(|change| (change.partition, &**change)).collect();
-    let Some(mut builder) = BatchBuilder::new(node, changes.len(), quorum_timeout(node, bulk_ms)) else {
-        return (Vec::new(), singles);
-    };
-    singles.retain(|&(partition, change)| {
-        let (_, is_trusted) = lock_state(node, partition, change, commit);
-        !(is_trusted && builder.add(partition, &change.put, Origin::Round(decided(commit, change))))
-    });
-    (builder.send(), singles)
-}
-
 /// Returns whether the round holds the lock of a change's key, and whether the change may therefore skip the fence.
-fn lock_state(node: &Transactor, partition: PartitionId, change: &Change, commit: &Commit) -> (bool, bool) {
-    let locks = &node.locks;
+fn lock_state(node: &Transactor, change: &Change, commit: &Commit) -> (bool, bool) {
+    let (locks, partition) = (&node.locks, change.partition);
     let holds_lock = locks.table.borrow().holds(partition, &change.put.key, commit.owner);
     let is_certain = locks.leases.borrow().get(&commit.owner).is_some_and(|lease| !lease.is_doubtful);
     (
@@ -150,16 +135,17 @@ pub(super) fn decided(commit: &Commit, change: &Change) -> CommitInfo {
 
 /// Appends a change, and sends it to the other homes. If the record already has the change, it is only sent. `bulk_ms` is the
 /// [`bulk_ms`] of the changes that are stored along with it.
-pub(in crate::transact) async fn begin<'n>(
-    node: &'n Transactor,
+pub(in crate::transact) async fn begin(
+    node: &Transactor,
     partition: PartitionId,
     put: &Put,
     decided: CommitInfo,
     bulk_ms: u64,
-) -> Result<PendingWrite<'n>, Failure> {
+) -> Result<PendingWrite, Failure> {
     let is_locked = node.locks.table.borrow().is_locked_exclusively(partition, &put.key);
     assert!(is_locked, "a change is stored only under its key's lock");
-    let own = node.home(partition).and_then(|home| node.store.cached(&home.row(&put.key)));
+    let home = node.home(partition).filter(|home| home.involves_large(&put.key, None));
+    let own = home.and_then(|home| node.store.cached(&home.row(&put.key)));
     let replaces = put.op.edits().is_none_or(|edits| edits.clears);
     let replaced = own.iter().filter(|_| replaces).flat_map(|own| own.large_collections());
     let removal_ms: u64 = replaced.map(|elements| gramme_core::limits::elements_ms(elements.len(), 0)).sum();

@@ -7,12 +7,12 @@ use super::apply::quorum_timeout;
 use super::expire::read_majority;
 use super::takeover;
 use super::takeover::Role;
-use crate::coordinate::{self, BatchBuilder, Origin, WriteBatch};
+use crate::coordinate::{self, Origin};
 use crate::probe::Probe;
 use crate::replica::{CommitInfo, Replica};
 use crate::store::StoredRecord;
 use crate::transact::{Transactor, announce_work};
-use futures_util::future::{join, join_all};
+use futures_util::future::join_all;
 use gramme_core::limits::{EVICTED_TOGETHER_MAX, elements_ms};
 use gramme_core::notifications::Event;
 use gramme_core::{Context, Key, PartitionId, Record, RequestId};
@@ -92,32 +92,22 @@ fn tombstone(node: &Transactor, key: &Key, record: &Record) -> Option<Put> {
 async fn write(
     node: &Transactor,
     partition: PartitionId,
-    mut puts: Vec<Put>,
+    puts: Vec<Put>,
     work_ms: u64,
     locks: impl Sized,
 ) -> Result<(), Reason> {
     let decided = CommitInfo::new(node.next_stamp(), node.env.time_ms());
-    let mut batches = Vec::new();
-    if let Some(mut builder) = BatchBuilder::new(node, puts.len(), node.timeouts().request()) {
-        puts.retain(|put| !builder.add(partition, put, Origin::Round(decided)));
-        batches = builder.send();
-    }
-    let (deadline, mut singles) = (node.env.now() + quorum_timeout(node, work_ms), Vec::new());
+    let (deadline, mut writes) = (node.env.now() + quorum_timeout(node, work_ms), Vec::new());
     for put in &puts {
-        singles
+        writes
             .push(coordinate::begin_as_primary(node, partition, put, Origin::Round(decided), deadline).await);
     }
     drop(locks);
-    let singles = singles.into_iter().map(async |begun| begun?.finish().await);
-    let (batched, singles) =
-        join(join_all(batches.into_iter().map(WriteBatch::finish)), join_all(singles)).await;
-    let batched = batched.into_iter().flatten().map(|(_, result)| result.err().map(|failure| failure.reason));
     let mut result = Ok(());
-    for failure in batched.chain(singles.into_iter().map(|result| result.err().map(|failure| failure.reason)))
-    {
-        match failure {
-            None => node.env.probe(Probe::Evicted),
-            Some(reason) => result = Err(reason),
+    for write in writes {
+        match async { write?.finish().await }.await {
+            Ok(_) => node.env.probe(Probe::Evicted),
+            Err(failure) => result = Err(failure.reason),
         }
     }
     result

@@ -21,14 +21,14 @@ use gramme_wire::transact::{Change, ChangeId, Commit, TakeoverPolicy};
 use gramme_wire::{Failure, Op, Reason};
 
 /// Stores a change only if its key is still as the round saw it. Also succeeds if the key already has the change.
-pub(in crate::transact) async fn fence<'n>(
-    node: &'n Transactor,
+pub(in crate::transact) async fn fence(
+    node: &Transactor,
     partition: PartitionId,
     change: &Change,
     commit: &Commit,
     holds_lock: bool,
     deadline: Mono,
-) -> Result<PendingWrite<'n>, Failure> {
+) -> Result<PendingWrite, Failure> {
     node.env.probe(Probe::ChangeFenced);
     let (key, refuse, fences) = (&change.put.key, Failure::not_applied, &node.primary.fences);
     let too_late = || refuse(Reason::Unavailable);
