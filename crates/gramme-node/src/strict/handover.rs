@@ -74,8 +74,11 @@ pub(super) async fn hand_over(node: &Strict, replica: &Replica) {
     let voters = replica.other_voters();
     let responsive = voters.iter().filter(|voter| !node.is_silent(voter.node));
     let described = join_all(responsive.map(|voter| describe(node, voter.node, group))).await;
-    let fit =
-        described.into_iter().flatten().flatten().filter(|other| other.is_fit && voters.contains(&other.id));
+    // A leader takes no writes once it has named a successor, and one that needs a snapshot may take long to stand.
+    let is_candidate = |other: &Description| {
+        other.is_fit && voters.contains(&other.id) && replica.parts.log.continues(other.last)
+    };
+    let fit = described.into_iter().flatten().flatten().filter(is_candidate);
     let best = fit.map(|other| (Suitability::described(node, replica, &other), other.last, other.id)).max();
     if let Some((_, _, successor)) = best.filter(|(other, ..)| *other > Suitability::own(node, replica)) {
         transfer(node, replica, successor).await;

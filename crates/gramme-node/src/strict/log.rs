@@ -65,6 +65,11 @@ impl Log {
         self.entries.borrow().last
     }
 
+    /// Whether a replica whose log ends with `last` can catch up from this one, without a snapshot.
+    pub(super) fn continues(&self, last: Option<LogId>) -> bool {
+        last.map_or(0, |last| last.index + 1) >= self.entries.borrow().indexes().start
+    }
+
     /// Resolves once the vote is durable.
     pub(super) async fn save_vote(&self, vote: Vote) {
         let writer = self.disk.writable().await;
