@@ -10,7 +10,7 @@ use clap::{Args, ValueEnum};
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::codec::{decode_record, encode_record};
 use gramme_core::hlc::Stamp;
-use gramme_core::limits::AUDIT_MS;
+use gramme_core::limits::{AUDIT_MS, SCRUB_MS};
 use gramme_core::record::{Content, checksum};
 use gramme_core::{Context, Dot, Incarnation, Key, NodeId, Record, RequestId, Sibling};
 use gramme_node::request::{AdminRequest, Call, Get, Request, Response};
@@ -69,7 +69,12 @@ pub(super) fn start_cluster(adjust: impl FnOnce(&mut RunOptions)) -> (Rc<World>,
 
 /// Lets the first node of a cluster serve a request for each of a few keys in turn.
 fn serve(kind: Kind, count: u64) {
-    let (world, cluster) = start_cluster(|_| {});
+    // The options of seed 0 change as more are drawn. A scrub, or more idle time between the requests, would count as their cost.
+    let (world, cluster) = start_cluster(|options| {
+        (options.scrub_ms, options.usual_paths) = (SCRUB_MS, true);
+        (options.net.base_us, options.net.jitter_us, options.net.straggler_permille) = (100, 0, 0);
+        (options.disk.sync_us, options.disk.read_us) = (500, 50);
+    });
     let settings = BucketSettings { mode: Mode::Lww, ..BucketSettings::default_for(BUCKET) };
     call(&world, &cluster, AdminRequest::SetBucket(BUCKET.to_string(), settings).into());
     for at in 0..WARM {
