@@ -7,7 +7,7 @@ use gramme_core::bucket::Level;
 use gramme_core::codec::encode_record;
 use gramme_core::locks::Address;
 use gramme_core::{Frontier, Key, RequestId, Stamp};
-use gramme_node::request::{Request, Response};
+use gramme_node::request::{Call, Request, Response};
 use gramme_wire::transact::{Change, Command, Commit, Latest, Read, Run, TakeoverPolicy, Transact, Wanted};
 use gramme_wire::{Body, PeerReply, PeerRequest, Put, Reason, Replicated};
 use std::sync::Arc;
@@ -127,6 +127,21 @@ fn the_puts_of_one_wake_up_share_their_messages_and_each_waits_for_its_own_quoru
     assert!(quorum.done().acks.homes == 2 && all.is_pending());
     harness.reply(&batches[1], PeerReply::Merge);
     assert_eq!(all.done().acks.homes, 3);
+}
+
+#[test]
+fn a_put_that_times_out_does_not_fail_the_others_of_its_batch() {
+    let harness = Harness::at_home();
+    let [hasty, patient] = harness
+        .call_together([Call::new(5, write(put("a", "v", 1))), Call::new(1000, write(put("b", "v", 2)))]);
+    assert_eq!(of_kind(&harness.take_sent(), "merge batch").len(), 2);
+    harness.pass_ms(6);
+    assert!(hasty.failure().outcome == gramme_core::Outcome::MaybeApplied && patient.is_pending());
+    let to_homes = harness.take_sent().into_iter().filter(|sent| harness.list[1..3].contains(&sent.to));
+    of_kind(&Vec::from_iter(to_homes), "merge")
+        .into_iter()
+        .for_each(|merge| harness.reply(merge, PeerReply::Merge));
+    assert_eq!(patient.done().acks.fallbacks, 0);
 }
 
 #[test]

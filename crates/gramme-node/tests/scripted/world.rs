@@ -268,7 +268,11 @@ impl Harness {
 
     /// Sends client requests that the node finds at one wake-up.
     pub fn request_together<const N: usize>(&self, requests: [Request; N]) -> [Pending; N] {
-        let pending = requests.map(|request| self.spawn_call(Call::new(1000, request)));
+        self.call_together(requests.map(|request| Call::new(1000, request)))
+    }
+
+    pub fn call_together<const N: usize>(&self, calls: [Call; N]) -> [Pending; N] {
+        let pending = calls.map(|call| self.spawn_call(call));
         self.world.run();
         pending
     }

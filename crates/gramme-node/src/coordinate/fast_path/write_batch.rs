@@ -79,6 +79,15 @@ struct WriteBatch {
     is_synced: bool,
 }
 
+/// Why a batch dissolves.
+enum Cause {
+    /// A home's outcome holds for all writes.
+    Outcome(NodeId, PeerOutcome),
+    /// A deadline has passed, or too many batches linger. Only the writes that a client still waits for are sent again.
+    GivenUp,
+    Other,
+}
+
 impl WriteBatch {
     fn send(node: &Coordinator, writes: Vec<Write>) -> WriteBatch {
         let (first, began) = (&writes[0].put, node.env.now());
@@ -114,17 +123,21 @@ impl WriteBatch {
             if !has_clients && permit.is_none() {
                 permit = node.linger();
                 if permit.is_none() {
-                    return self.give_up();
+                    return self.dissolve(Cause::GivenUp);
                 }
             }
             match self.gather.next(late_at.min(self.deadline)).await {
                 Step::Outcome(home, PeerOutcome::Replied(PeerReply::Merge)) => self.acknowledge(home),
                 Step::Outcome(home, outcome) => {
                     let applies_to_all = self.writes.len() == 1 || !may_be_about_one_record(&outcome);
-                    return self.dissolve(applies_to_all.then_some((home, outcome)).as_slice());
+                    return self.dissolve(if applies_to_all {
+                        Cause::Outcome(home, outcome)
+                    } else {
+                        Cause::Other
+                    });
                 }
-                _ if node.env.now() >= self.deadline => return self.give_up(),
-                _ if self.should_dissolve(has_clients) => return self.dissolve(&[]),
+                _ if node.env.now() >= self.deadline => return self.dissolve(Cause::GivenUp),
+                _ if self.should_dissolve(has_clients) => return self.dissolve(Cause::Other),
                 _ => {
                     late_at = Some(self.began + OVERDUE)
                         .filter(|&at| at > node.env.now())
@@ -132,7 +145,7 @@ impl WriteBatch {
                 }
             }
             if forces_slow_path(&node) {
-                return self.dissolve(&[]);
+                return self.dissolve(Cause::Other);
             }
         }
     }
@@ -182,14 +195,8 @@ impl WriteBatch {
         helps && (self.writes.len() == 1 || node.may_resend_many(self.writes.len(), self.awaited()))
     }
 
-    /// Dissolves the batch without sending its records to the homes again.
-    fn give_up(self) {
-        let outcomes: Vec<_> = self.awaited().map(|home| (home, PeerOutcome::Lost)).collect();
-        self.dissolve(&outcomes);
-    }
-
-    /// Continues each write in a task of its own. `outcomes` are those that hold for all writes.
-    fn dissolve(self, outcomes: &[(NodeId, PeerOutcome)]) {
+    /// Continues each write in a task of its own.
+    fn dissolve(self, cause: Cause) {
         let WriteBatch { node, writes, gather, began, has_fallbacks, .. } = self;
         // A single write keeps its pending requests.
         let mut pending = (writes.len() == 1).then_some(gather);
@@ -200,10 +207,14 @@ impl WriteBatch {
             }
             let gather =
                 pending.take().unwrap_or_else(|| node.routes.open(put.partition, put.deadline + FILL_SEATS));
-            for (home, outcome) in outcomes {
-                if put.awaited().any(|awaited| awaited == *home) && !gather.has_asked(*home) {
-                    gather.add_asked(*home, RequestKind::Merge, began, Some(outcome.clone()));
-                }
+            let is_waited_for = client.is_some() && node.env.now() < put.deadline;
+            for home in put.awaited().filter(|&home| !gather.has_asked(home)) {
+                let outcome = match &cause {
+                    Cause::Outcome(from, outcome) if *from == home => outcome.clone(),
+                    Cause::GivenUp if !is_waited_for => PeerOutcome::Lost,
+                    _ => continue,
+                };
+                gather.add_asked(home, RequestKind::Merge, began, Some(outcome));
             }
             put::spawn(&node, Writing::resume(&node, put, gather, began), began, client);
         }
