@@ -28,6 +28,9 @@ pub(crate) struct LiveLayouts {
     /// The nodes that must reply before a step that needs unanimous agreement: members that are not lost, and former members that are still
     /// handing over data.
     participants: BTreeSet<NodeId>,
+    /// The nodes that the newest layout declared lost, if a forced commit began its lineage, except those that have since handed over their
+    /// data. No majority has agreed, so they may still be accepting writes.
+    presumed_lost: BTreeSet<NodeId>,
     /// The members of all these layouts.
     members: BTreeSet<NodeId>,
     /// The members that a ring change has skipped, and whose reads this node refuses until they have caught up.
@@ -54,6 +57,7 @@ impl LiveLayouts {
             lost,
             adopted: decree,
             participants,
+            presumed_lost: BTreeSet::new(),
             members,
             fenced_out,
             fallbacks,
@@ -86,12 +90,16 @@ impl LiveLayouts {
             lost,
             adopted,
             participants,
+            presumed_lost: BTreeSet::new(),
             members,
             fenced_out,
             fallbacks,
             strict,
         };
         let by_newest = live.newest().lost().clone();
+        if live.newest_decree().lineage > 0 {
+            live.presumed_lost.clone_from(&by_newest);
+        }
         live.lost.extend(by_newest);
         let active: Vec<NodeId> = live.members.iter().copied().filter(|&id| !live.is_lost(id)).collect();
         live.participants.extend(active);
@@ -101,6 +109,12 @@ impl LiveLayouts {
     /// Makes the shard refuse reads from these members.
     pub(crate) fn fence_out(self, fenced_out: BTreeSet<NodeId>) -> LiveLayouts {
         LiveLayouts { fenced_out, ..self }
+    }
+
+    /// Notes that these removed nodes have handed over all their data, and accept no more writes.
+    pub(crate) fn without(mut self, decommissioned: &BTreeSet<NodeId>) -> LiveLayouts {
+        self.presumed_lost.retain(|node| !decommissioned.contains(node));
+        self
     }
 
     /// Whether a peer may still use a layout that other nodes no longer write to ([`gramme_core::change::skip`]).
@@ -144,6 +158,7 @@ impl LiveLayouts {
             |live: &LiveLayouts| (live.reads, live.adopted, live.lost.clone(), live.participants.clone());
         decrees(self) == decrees(other)
             && rest(self) == rest(other)
+            && self.presumed_lost == other.presumed_lost
             && self.fenced_out == other.fenced_out
             && self.strict == other.strict
     }
@@ -303,6 +318,11 @@ impl LiveLayouts {
     /// The nodes that must reply before a step that needs unanimous agreement.
     pub(crate) fn participants(&self) -> &BTreeSet<NodeId> {
         &self.participants
+    }
+
+    /// The nodes that may accept writes: the participants, and until the next ring change those that a forced commit declared lost.
+    pub(crate) fn possible_writers(&self) -> Vec<NodeId> {
+        self.participants.union(&self.presumed_lost).copied().collect()
     }
 }
 

@@ -66,7 +66,7 @@ pub(crate) fn advance(node: &Membership) {
         let leaving = leaving(&chain, &reported);
         let fenced_out = skip::fenced_out(&chain, node.id(), change.fenced.get(), &reported);
         let live = LiveLayouts::from_chain(&chain, &stand.live, reads, stored.adopted, leaving);
-        live.map(|live| live.fence_out(fenced_out))
+        live.map(|live| live.fence_out(fenced_out).without(&decommissioned))
     };
     *change.decommissioned.borrow_mut() = decommissioned;
     if let Some(live) = live {

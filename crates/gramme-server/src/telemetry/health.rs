@@ -104,6 +104,7 @@ pub(crate) fn overview(
         nodes: members.len() as u64,
         copies: local.layout.n,
         is_slow: 2 * slow > members.len(),
+        members: &members.iter().map(|member| member.name).collect(),
         leaving: &leaving,
         in_outage: &outages.iter().flat_map(|outage| &outage.nodes).map(String::as_str).collect(),
     };

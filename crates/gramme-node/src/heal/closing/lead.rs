@@ -206,15 +206,7 @@ fn missing_reports(node: &Healer, partition: PartitionId, reports: &[Report]) ->
 }
 
 /// The nodes that must reply before anything is closed. A node with different live layouts refuses the request, because it may know a
-/// member that is not being asked.
-///
-/// The required nodes are the members of all live layouts, and former members that are still handing over data. Between a forced commit and
-/// the next ring change, they also include the nodes that the commit declared lost. A forced commit needs no majority, so those nodes may
-/// still be accepting writes, and closing without them would make those writes void.
+/// member that is not being asked. Closing without a node that accepts writes would make those writes void.
 fn required_nodes(node: &Healer) -> Vec<NodeId> {
-    let live = node.live();
-    let is_forced = live.newest_decree().lineage > 0;
-    let lost = live.newest().lost().iter().filter(|_| is_forced);
-    let required: BTreeSet<NodeId> = live.participants().iter().chain(lost).copied().collect();
-    required.into_iter().collect()
+    node.live().possible_writers()
 }

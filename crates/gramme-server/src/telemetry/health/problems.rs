@@ -18,6 +18,8 @@ pub(super) struct Cluster<'a> {
     /// The number of copies of each key.
     pub(super) copies: u64,
     pub(super) is_slow: bool,
+    /// The names of all members.
+    pub(super) members: &'a BTreeSet<&'a str>,
     /// The names of removed nodes that are still handing over their data.
     pub(super) leaving: &'a BTreeSet<&'a str>,
     /// The names of the nodes that are reported together, as an outage.
@@ -39,7 +41,7 @@ pub(super) fn find(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
         found.extend(clock(status));
         found.extend(hints(status));
         found.extend(catch_up::stuck(status));
-        found.extend(tombstones(status, &(cluster.leaving | cluster.in_outage)));
+        found.extend(tombstones(status, cluster.members, &(cluster.leaving | cluster.in_outage)));
         found.extend(audits(status));
         found.extend(crowded_keys(status));
     }
@@ -255,7 +257,7 @@ fn hints(status: &Status) -> Option<Problem> {
 
 /// Finds tombstones that cannot be removed, and names the nodes that have not seen them. Omits the nodes in `reported`: removed nodes and
 /// those in an outage, which are reported elsewhere.
-fn tombstones(status: &Status, reported: &BTreeSet<&str>) -> Option<Problem> {
+fn tombstones(status: &Status, members: &BTreeSet<&str>, reported: &BTreeSet<&str>) -> Option<Problem> {
     let blocking = status.store.reclaim_blocked_by.iter().map(String::as_str);
     let blocking: Vec<&str> = blocking.filter(|name| !reported.contains(name)).collect();
     let count = Some(status.store.tombstones).filter(|count| *count > 0)?;
@@ -267,9 +269,14 @@ fn tombstones(status: &Status, reported: &BTreeSet<&str>) -> Option<Problem> {
             counted(count, "tombstone", "tombstones"),
             blocking.join(" and ")
         ),
-        format!(
-            "they are removed once that node is up and has caught up; if {first} is lost for good, replace it (gramme cluster replace)"
-        ),
+        match members.contains(first) {
+            true => format!(
+                "they are removed once that node is up and has caught up; if {first} is lost for good, replace it (gramme cluster replace)"
+            ),
+            false => format!(
+                "force-commit removed {first}, which may still be running; if it is lost for good, commit any other ring change"
+            ),
+        },
     ))
 }
 
@@ -332,13 +339,29 @@ mod tests {
             |count: u64, by: &[&str]| json!({ "store": { "tombstones": count, "reclaim_blocked_by": by } });
         let expected = "it keeps 3 tombstones until n1 has seen them";
         let found = |status: Json, leaving: &[&str]| {
-            what(tombstones(&fixture(status), &leaving.iter().copied().collect()))
+            what(tombstones(
+                &fixture(status),
+                &BTreeSet::from(["n1", "n2"]),
+                &leaving.iter().copied().collect(),
+            ))
         };
         assert_eq!(found(status(3, &["n1"]), &[]).as_deref(), Some(expected));
         let expected = "it keeps 3 tombstones until n1 and n2 have seen them";
         assert_eq!(found(status(3, &["n1", "n2"]), &[]).as_deref(), Some(expected));
         assert_eq!((found(status(0, &["n1"]), &[]), found(status(3, &[]), &[])), (None, None));
         assert_eq!(found(status(3, &["n1"]), &["n1"]), None, "it is about to leave, and has them soon");
+    }
+
+    #[test]
+    fn a_node_that_a_forced_commit_removed_cannot_be_replaced_again() {
+        let status = fixture(json!({ "store": { "tombstones": 3, "reclaim_blocked_by": ["n9"] } }));
+        let remedy = |members: &[&str]| {
+            tombstones(&status, &members.iter().copied().collect(), &BTreeSet::new())
+                .expect("a problem")
+                .remedy
+        };
+        assert!(remedy(&["n1", "n9"]).ends_with("(gramme cluster replace)"));
+        assert!(remedy(&["n1"]).ends_with("commit any other ring change"));
     }
 
     #[test]
@@ -404,8 +427,10 @@ mod tests {
         let member = Member { name: "n", described: &described, status: &status, state: State::Full };
         for copies in [1, 3] {
             let none = &BTreeSet::new();
-            let found =
-                find(&member, &Cluster { nodes: 5, copies, is_slow: false, leaving: none, in_outage: none });
+            let found = find(
+                &member,
+                &Cluster { nodes: 5, copies, is_slow: false, members: none, leaving: none, in_outage: none },
+            );
             assert_eq!(found.len(), 4, "{found:#?}");
             assert!(found.iter().all(|problem| !problem.remedy.is_empty()));
         }
