@@ -17,7 +17,7 @@ use std::time::Duration;
 #[derive(Default)]
 pub(super) struct Tasks {
     pub(super) in_flight: Cell<usize>,
-    /// The tasks that continue after their client has its response.
+    /// The requests that continue after their client has its response.
     late: Cell<usize>,
     /// The requests of peers that wait for the disk.
     pub(super) served: Cell<usize>,
@@ -91,12 +91,12 @@ impl Shard {
         self.pulse.borrow().refuses(arrival, self.env.now()) || self.is_abandoned(arrival)
     }
 
-    /// Admits a task that continues after the client has its response; `None` if there are too many already.
-    pub(crate) fn linger(&self) -> Option<LingerGuard> {
+    /// Admits requests that continue after their clients have the responses; `None` if there are too many already.
+    pub(crate) fn linger(&self, requests: usize) -> Option<LingerGuard> {
         let late = &self.tasks.late;
         (late.get() < IN_FLIGHT_MAX).then(|| {
-            late.set(late.get() + 1);
-            LingerGuard(self.clone())
+            late.set(late.get() + requests);
+            LingerGuard { shard: self.clone(), requests }
         })
     }
 
@@ -136,12 +136,15 @@ impl Drop for InFlightGuard {
     }
 }
 
-/// Counts a task that continues after the client has its response, until it is dropped.
-pub(crate) struct LingerGuard(Shard);
+/// Counts requests that continue after their clients have the responses, until it is dropped.
+pub(crate) struct LingerGuard {
+    shard: Shard,
+    requests: usize,
+}
 
 impl Drop for LingerGuard {
     fn drop(&mut self) {
-        self.0.tasks.late.set(self.0.tasks.late.get() - 1);
+        self.shard.tasks.late.update(|late| late - self.requests);
     }
 }
 

@@ -83,7 +83,7 @@ struct WriteBatch {
 enum Cause {
     /// A home's outcome holds for all writes.
     Outcome(NodeId, PeerOutcome),
-    /// A deadline has passed, or too many batches linger. Only the writes that a client still waits for are sent again.
+    /// A deadline has passed, or too many writes linger. Only the writes that a client still waits for are sent again.
     GivenUp,
     Other,
 }
@@ -121,7 +121,7 @@ impl WriteBatch {
                 return assert!(!has_clients, "a write that all its homes have has its quorum");
             }
             if !has_clients && permit.is_none() {
-                permit = node.linger();
+                permit = node.linger(self.writes.len());
                 if permit.is_none() {
                     return self.dissolve(Cause::GivenUp);
                 }

@@ -22,7 +22,7 @@ impl Reading {
             return self.repair();
         }
         self.gather.watch_silence(false);
-        let Some(permit) = self.node.linger() else { return self.repair() };
+        let Some(permit) = self.node.linger(1) else { return self.repair() };
         self.node.clone().spawn("late answers of a get", async move |_| {
             let _permit = permit;
             while let Step::Outcome(peer, reply) = self.gather.next(self.gather.deadline()).await {

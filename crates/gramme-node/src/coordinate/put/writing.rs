@@ -121,7 +121,7 @@ impl Writing {
     pub(in crate::coordinate) async fn collect_late(&mut self) {
         self.spread.replied_to_client = true;
         self.spread.gather.watch_silence(false);
-        let Some(_permit) = self.spread.node.linger() else {
+        let Some(_permit) = self.spread.node.linger(1) else {
             self.spread.seats.give_up_homes(self.spread.node.env.now());
             return self.spread.fill_seats();
         };
