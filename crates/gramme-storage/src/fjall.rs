@@ -31,7 +31,7 @@ use crate::fjall::rows::open_rows;
 use crate::fjall::space::Space;
 use crate::fjall::suspicion::{clear_suspicion, is_suspect, mark_suspect};
 use crate::fjall::writer::Writer;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
@@ -122,9 +122,11 @@ fn run_beside_collector(
         let collecting =
             thread::Builder::new().name(COLLECTOR_THREAD.to_owned()).spawn_scoped(scope, collect);
         let collecting = collecting.map_err(|e| Fault(format!("no thread could be started: {e}")))?;
-        let result = compact();
+        // The scope waits for the collector, also after a panic.
+        let result = catch_unwind(AssertUnwindSafe(compact));
         compaction.close();
         collecting.thread().unpark();
-        result.and(collecting.join().expect("panics are caught"))
+        let collected = collecting.join().expect("panics are caught");
+        result.unwrap_or_else(|panic| resume_unwind(panic)).and(collected)
     })
 }
