@@ -44,7 +44,8 @@ pub(super) async fn round(
     waits_for
 }
 
-/// Returns the reports of all nodes of this region, or else the nodes whose reports are missing.
+/// Returns the reports of all nodes of this region that may accept writes, or else the nodes whose reports are missing. A node with
+/// different live layouts refuses the request, because it may know a member that is not being asked.
 pub(super) async fn survey(
     node: &Healer,
     partition: PartitionId,
@@ -52,7 +53,8 @@ pub(super) async fn survey(
 ) -> Result<Vec<Report>, BTreeSet<NodeId>> {
     let layout_version = node.live().layout_version();
     let survey = PeerRequest::Survey { about: about.to_vec(), layout_version };
-    let replies = ask_all(node, partition, &required_nodes(node), survey).await;
+    let writers = node.live().possible_writers();
+    let replies = ask_all(node, partition, &writers, survey).await;
     let reports: Vec<Report> = replies.into_iter().filter_map(|(from, body)| report(from, body)).collect();
     let waits_for = missing_reports(node, partition, &reports);
     if !waits_for.is_empty() {
@@ -117,7 +119,7 @@ pub(super) async fn freeze(
     incarnation: Incarnation,
     set: &SeenRow,
 ) -> (BTreeSet<NodeId>, Option<SeenRow>) {
-    let asked = required_nodes(node);
+    let asked = node.live().possible_writers();
     let mut silent: BTreeSet<NodeId> = asked.iter().copied().collect();
     let mut more: Option<SeenRow> = None;
     let layout_version = node.live().layout_version();
@@ -202,11 +204,5 @@ fn missing_reports(node: &Healer, partition: PartitionId, reports: &[Report]) ->
         None => !is_home(report.node),
     };
     let heard: BTreeSet<NodeId> = reports.iter().filter(is_usable).map(|report| report.node).collect();
-    required_nodes(node).into_iter().filter(|member| !heard.contains(member)).collect()
-}
-
-/// The nodes that must reply before anything is closed. A node with different live layouts refuses the request, because it may know a
-/// member that is not being asked. Closing without a node that accepts writes would make those writes void.
-fn required_nodes(node: &Healer) -> Vec<NodeId> {
-    node.live().possible_writers()
+    live.possible_writers().into_iter().filter(|member| !heard.contains(member)).collect()
 }
