@@ -11,15 +11,14 @@
 //! Invariant: a compaction stops before free space falls below `floor_bytes` of [`Space`].
 
 mod backlog;
+mod guard;
 
 use crate::committer::Fault;
 use crate::fjall::compaction::backlog::pull_down_while_draining;
 pub(crate) use crate::fjall::compaction::backlog::write_delay;
+pub(crate) use crate::fjall::compaction::guard::Guard;
 use crate::fjall::rows::Rows;
 use crate::fjall::space::Space;
-use ::fjall::compaction::filter::{
-    CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
-};
 use ::fjall::{AbstractTree, LsmError};
 use rustix::io::Errno;
 use std::io::{self, ErrorKind};
@@ -27,7 +26,6 @@ use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant};
 
 /// The state that the compaction thread shares with the committer and the database.
@@ -336,42 +334,6 @@ pub(crate) fn is_out_of_files(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
-/// Watches the free space during compactions: the database passes each row to this filter before writing it.
-pub(crate) struct Guard(pub(crate) Arc<Compaction>);
-
-impl Factory for Guard {
-    fn name(&self) -> &'static str {
-        "room"
-    }
-
-    fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        // Watch only compactions on our own thread. If one of the database's compactions got an error from the filter, the database would
-        // refuse all further work.
-        let is_ours = thread::current().name() == Some(COMPACTION_THREAD);
-        Box::new(SpaceFilter { compaction: is_ours.then(|| self.0.clone()), bytes: SPACE_CHECK_BYTES })
-    }
-}
-
-struct SpaceFilter {
-    compaction: Option<Arc<Compaction>>,
-    /// Bytes written since the free space was last checked.
-    bytes: usize,
-}
-
-impl CompactionFilter for SpaceFilter {
-    fn filter_item(&mut self, row: ItemAccessor<'_>, _: &Context) -> CompactionFilterResult {
-        let Some(compaction) = &self.compaction else { return Ok(Verdict::Keep) };
-        self.bytes += row.key().len() + row.value()?.len();
-        if self.bytes >= SPACE_CHECK_BYTES {
-            self.bytes = 0;
-            if let Some(kind) = compaction.stop_reason() {
-                return Err(io::Error::new(kind, COMPACTION_DEFERRED).into());
-            }
-        }
-        Ok(Verdict::Keep)
-    }
-}
-
 /// The error text of a deferred compaction. fjall logs it, and our logger uses it to tell a deferral from a failure.
 pub const COMPACTION_DEFERRED: &str = "compaction is postponed";
 pub(crate) const COMPACTION_THREAD: &str = "gramme-merge";
@@ -385,8 +347,6 @@ const L0_TABLES_MAX: usize = 20;
 pub(crate) const TABLE_BYTES: u64 = 16 << 20;
 /// How often the thread checks for tables to compact or files to remove, even without a notification.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How many bytes a compaction writes between checks of the free space.
-const SPACE_CHECK_BYTES: usize = 4 << 20;
 /// A compaction that ran out of space is retried once this much more is free.
 const RETRY_FREE_BYTES: u64 = 16 << 20;
 /// An attempt to free space succeeds if it shrinks the tables by this much.

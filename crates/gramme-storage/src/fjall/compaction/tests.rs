@@ -6,6 +6,7 @@ use super::*;
 use crate::fjall::FjallOptions;
 use crate::fjall::rows::open_rows;
 use std::path::Path;
+use std::thread;
 
 /// Returns a compactor for a store with this many level 0 tables, all with the same keys.
 fn store(path: &Path, space: Space, tables: u8) -> Compactor {
