@@ -289,8 +289,11 @@ pub(super) fn receive_entry(node: &Membership, name: Name, entry: Entry) {
 /// a second, because two nodes with the same id would otherwise overwrite each other in a tight loop.
 fn republish_if_superseded(node: &Membership) {
     let gossip = &node.cluster;
-    if let Some((outdone, theirs)) = gossip.progress_superseded.take() {
+    if let Some((outdone, mut theirs)) = gossip.progress_superseded.take() {
         let mine = steps::own_progress(node, &gossip.known());
+        // If a removed node's disk has gone back, it may have data again, and must hand that over before it says so.
+        let is_removed = node.chain.borrow().removed_at(node.id()).is_some();
+        theirs.emptied = if is_removed { mine.emptied } else { theirs.emptied };
         let (name, entry) = mine.join(theirs).entry(node.id(), node.stamp_after(outdone), gossip.boot);
         gossip.enqueue(name, entry);
     }
