@@ -172,13 +172,16 @@ impl Shard {
         self.update_clocks(|clocks| clocks.recompute(&others, self.env.wall_ms(), self.env.now()));
     }
 
-    /// Changes cluster time. If that replaces a guess which was ahead, the hybrid clock steps back too.
+    /// Changes cluster time. If that replaces a guess which was ahead, the hybrid clock steps back too. A guess that was behind is the only
+    /// sign of a pause before the first reports of the peers.
     pub(super) fn update_clocks(&self, update: impl FnOnce(&mut Clocks)) {
         let guess_ms = self.env.time_in_doubt().map(|_| self.env.time_ms());
         update(&mut self.env.clocks());
         let time_ms = self.env.time_ms();
         if guess_ms.is_some_and(|guess_ms| guess_ms > time_ms + TOLERANCE_MS as u64) {
             self.hlc.borrow_mut().step_back(time_ms);
+        } else if guess_ms.is_some_and(|guess_ms| guess_ms + FREEZE_MS < time_ms) {
+            self.thaw(self.env.now());
         }
     }
 
