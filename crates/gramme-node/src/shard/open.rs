@@ -109,6 +109,7 @@ impl Shard {
         let strict_buckets = RefCell::new(Rc::new(live.strict_buckets().clone()));
         let reach = RefCell::new(Reach::new(env.now(), options.timeouts));
         let pulse = RefCell::new(Pulse::new(env.now(), options.timeouts.freeze()));
+        let clock_polls = super::time::ClockPolls::new(env.now());
         let inner = Inner {
             directory: Cell::new(options.directory),
             env,
@@ -138,7 +139,7 @@ impl Shard {
             admission,
             tasks: Default::default(),
             intake: Default::default(),
-            clock_polls: Default::default(),
+            clock_polls,
             sharing: Default::default(),
             fetches: Default::default(),
         };

@@ -11,6 +11,7 @@ use crate::probe::Probe;
 use crate::request::{ClockStatus, Health};
 use crate::shard::Shard;
 use crate::signal::Signal;
+use crate::timeouts::REDIAL;
 use gramme_core::limits::{
     CLOCK_POLL_MS, CLOCK_WAIT_MS, CLOCKS_AGREE_MS, FREEZE_MS, PING_MS, SMALL_CLUSTER_PEERS_MAX,
 };
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 #[derive(Default)]
 pub(super) struct ClockPolls {
+    started_at: Mono,
     /// When this shard asks the peers that it monitors for their clocks again.
     next_at: Cell<Mono>,
     count: Cell<u64>,
@@ -35,6 +37,10 @@ pub(super) struct ClockPolls {
 }
 
 impl ClockPolls {
+    pub(super) fn new(started_at: Mono) -> ClockPolls {
+        ClockPolls { started_at, ..ClockPolls::default() }
+    }
+
     pub(super) fn ask_all_at(&self, now: Mono) {
         self.next_at.set(now);
         self.takes_turns.set(false);
@@ -173,15 +179,16 @@ impl Shard {
     }
 
     /// Changes cluster time. If that replaces a guess which was ahead, the hybrid clock steps back too. A guess that was behind is the only
-    /// sign of a pause before the first reports of the peers.
+    /// sign of a pause before the first reports of the peers. If those come at the first attempt, a slow clock is far more likely.
     pub(super) fn update_clocks(&self, update: impl FnOnce(&mut Clocks)) {
         let guess_ms = self.env.time_in_doubt().map(|_| self.env.time_ms());
         update(&mut self.env.clocks());
-        let time_ms = self.env.time_ms();
+        let (time_ms, now) = (self.env.time_ms(), self.env.now());
+        let was_isolated = now.since(self.clock_polls.started_at) > 2 * REDIAL;
         if guess_ms.is_some_and(|guess_ms| guess_ms > time_ms + TOLERANCE_MS as u64) {
             self.hlc.borrow_mut().step_back(time_ms);
-        } else if guess_ms.is_some_and(|guess_ms| guess_ms + FREEZE_MS < time_ms) {
-            self.thaw(self.env.now());
+        } else if was_isolated && guess_ms.is_some_and(|guess_ms| guess_ms + FREEZE_MS < time_ms) {
+            self.thaw(now);
         }
     }
 
