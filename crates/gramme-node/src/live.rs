@@ -46,22 +46,25 @@ type FallbackCache = OnceLock<Box<[OnceLock<Box<[NodeId]>>]>>;
 impl LiveLayouts {
     /// Returns a `LiveLayouts` with this layout alone.
     pub(crate) fn single(decree: Decree, layout: Arc<Layout>) -> LiveLayouts {
-        let members: BTreeSet<NodeId> = layout.members().iter().map(|member| member.id).collect();
-        let (lost, participants, strict) =
-            (BTreeSet::new(), members.clone(), layout.strict_buckets().clone());
-        let (layouts, fenced_out, fallbacks) = (vec![(decree, layout)], BTreeSet::new(), OnceLock::new());
+        LiveLayouts::new(vec![(decree, layout)])
+    }
+
+    /// Reads use the first layout, and no member is lost.
+    fn new(layouts: Vec<(Decree, Arc<Layout>)>) -> LiveLayouts {
+        let members = layouts.iter().flat_map(|(_, layout)| layout.members()).map(|member| member.id);
+        let members: BTreeSet<NodeId> = members.collect();
         LiveLayouts {
-            layouts,
             ancestors: Vec::new(),
             reads: 0,
-            lost,
-            adopted: decree,
-            participants,
+            lost: BTreeSet::new(),
+            adopted: layouts[0].0,
+            participants: members.clone(),
             presumed_lost: BTreeSet::new(),
             members,
-            fenced_out,
-            fallbacks,
-            strict,
+            fenced_out: BTreeSet::new(),
+            fallbacks: OnceLock::new(),
+            strict: layouts[0].1.strict_buckets().clone(),
+            layouts,
         }
     }
 
@@ -77,24 +80,15 @@ impl LiveLayouts {
         let layouts: Vec<(Decree, Arc<Layout>)> =
             live.iter().filter_map(|&decree| Some((decree, chain.layout(decree)?.clone()))).collect();
         let reads = layouts.iter().position(|(decree, _)| *decree == reads)?;
-        let members = layouts.iter().flat_map(|(_, layout)| layout.members()).map(|member| member.id);
-        let members: BTreeSet<NodeId> = members.collect();
-        let participants = leaving.into_iter().collect();
-        let (lost, fenced_out, fallbacks) = (chain.lost_nodes(), BTreeSet::new(), OnceLock::new());
-        let strict = chain.head().1.strict_buckets().clone();
         let ancestors = chain.line().filter(|(decree, _)| *decree < layouts[0].0);
         let mut live = LiveLayouts {
             ancestors: ancestors.map(|(decree, layout)| (decree, layout.clone())).collect(),
-            layouts,
             reads,
-            lost,
+            lost: chain.lost_nodes(),
             adopted,
-            participants,
-            presumed_lost: BTreeSet::new(),
-            members,
-            fenced_out,
-            fallbacks,
-            strict,
+            participants: leaving.into_iter().collect(),
+            strict: chain.head().1.strict_buckets().clone(),
+            ..LiveLayouts::new(layouts)
         };
         let by_newest = live.newest().lost().clone();
         if live.newest_decree().lineage > 0 {

@@ -149,18 +149,7 @@ impl LocalPut {
     pub(super) fn done(&mut self, coordinator: NodeId) -> Done {
         let homes = 1 + self.acknowledged();
         assert!(homes >= self.need, "a write succeeds only once W distinct homes have it");
-        self.minted.announcement = None;
-        Done {
-            dot: self.minted.dot,
-            context: std::mem::take(&mut self.minted.context),
-            acks: Acks { homes: homes as u8, fallbacks: 0 },
-            buffered: self.buffered,
-            siblings: self.minted.siblings as u32,
-            coordinator,
-            explain: Vec::new(),
-            number: None,
-            regions: 0,
-        }
+        self.minted.done(Acks { homes: homes as u8, fallbacks: 0 }, self.buffered, coordinator)
     }
 }
 

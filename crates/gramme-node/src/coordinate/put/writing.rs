@@ -10,8 +10,8 @@ use crate::peers::{PendingReplies, merge_reply};
 use crate::replica::StoredWrite;
 use crate::shard::local;
 use crate::store::LimitCheck;
-use gramme_core::{Key, Outcome, PartitionId, Verdict};
-use gramme_wire::{Done, Failure, PeerReply, Reason};
+use gramme_core::{Key, NodeId, Outcome, PartitionId, Verdict};
+use gramme_wire::{Acks, Done, Failure, PeerReply, Reason};
 
 /// A put whose record is in the local store and has been sent to the other homes.
 pub(in crate::coordinate) struct Writing {
@@ -141,18 +141,8 @@ impl Writing {
     }
 
     fn done(&mut self) -> Done {
-        self.minted.announcement = None;
-        Done {
-            dot: self.minted.dot,
-            context: self.minted.context.clone(),
-            acks: self.spread.quorum.acks(),
-            buffered: self.spread.buffered,
-            siblings: self.minted.siblings as u32,
-            coordinator: self.spread.node.id(),
-            explain: self.spread.explain.take(),
-            number: self.minted.number,
-            regions: 0,
-        }
+        let (acks, explain) = (self.spread.quorum.acks(), self.spread.explain.take());
+        Done { explain, ..self.minted.done(acks, self.spread.buffered, self.spread.node.id()) }
     }
 
     fn failure(&mut self) -> Failure {
@@ -169,5 +159,15 @@ impl Writing {
         let explain = self.spread.explain.take();
         let acks = self.spread.quorum.acks();
         Failure { reason, outcome: Outcome::MaybeApplied, acks, needed, explain }
+    }
+}
+
+impl StoredWrite {
+    /// Publishes the notifications, and builds the client's reply. Call this only once.
+    pub(in crate::coordinate) fn done(&mut self, acks: Acks, buffered: bool, coordinator: NodeId) -> Done {
+        self.announcement = None;
+        let (dot, siblings, number) = (self.dot, self.siblings as u32, self.number);
+        let (context, explain) = (std::mem::take(&mut self.context), Vec::new());
+        Done { dot, context, acks, buffered, siblings, coordinator, explain, number, regions: 0 }
     }
 }
