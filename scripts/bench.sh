@@ -4,7 +4,8 @@
 #   scripts/bench.sh all        the bare cluster (crates/gramme-bench/examples/floor), one redis, a Redis Cluster whose writes wait for a
 #                               replica, and gramme with each engine and with buffered writes; with and without PIPELINE (16).
 #                               All of them run, and take turns: with ROUNDS=10 TIME=2 a machine that changes its speed changes little
-#                               PROGRAMS may also name redis-synced: a master and two replicas that sync each write (Redis 7.2)
+#                               PROGRAMS may also name redis-synced: a master and two replicas that sync each write (Redis 7.2),
+#                               and other: the program OTHER with its log
 #   scripts/bench.sh memory     the bare cluster, and gramme with engine = memory
 #   scripts/bench.sh durable    gramme with each engine that keeps rows on disk, and redis with appendfsync always
 #   scripts/bench.sh etcd       three nodes of etcd (scripts/beside-etcd.py)
@@ -145,7 +146,10 @@ together() { # engines; "buffered" is the log with buffered writes
     else
       port=$((port + 200))
       node=http://127.0.0.1:$port
-      start "$name" "$GRAMME" "${name/buffered/log}"
+      case $name in
+        other) start "$name" "$OTHER" log ;;
+        *) start "$name" "$GRAMME" "${name/buffered/log}" ;;
+      esac
       [ "$name" != buffered ] || buffer
       ways[$name]="--node $node"
     fi

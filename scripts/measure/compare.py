@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 """Compares three nodes with a Redis that has two replicas, all of which sync every write.
 
-It prints a table for YCSB A, B and F and an application's mix. With --svg it also draws p99.9 against throughput. The two stores take
-turns. It needs redis-server 7.2 or later, for WAITAOF.
+It prints a table for YCSB A, B and F and an application's mix. With --svg it also draws p99.9 against throughput. The stores take
+turns, and --other adds a second build. It needs Linux, and redis-server 7.2 or later for WAITAOF.
 """
 
 import argparse
 import contextlib
+import itertools
 import json
 import math
 import statistics
@@ -66,21 +67,39 @@ def prompting_replicas(port: int) -> Iterator[None]:
         thread.join()
 
 
+def thread_times(pid: int) -> dict[Path, int]:
+    """Returns how many nanoseconds each thread of a process and of its children has run."""
+    times: dict[Path, int] = {}
+    for thread in Path(f"/proc/{pid}/task").glob("*"):
+        with contextlib.suppress(OSError):  # it has ended
+            times[thread] = int((thread / "schedstat").read_text().split()[0])
+            for child in (thread / "children").read_text().split():
+                times |= thread_times(int(child))
+    return times
+
+
 class Store:
     def __init__(self, cluster: Local, flags: str, options: argparse.Namespace) -> None:
         self.cluster, self.flags, self.seconds = cluster, f"{flags} --keys {options.keys} --json", options.seconds
 
+    def thread_times(self) -> dict[Path, int]:
+        pids = [int(pid) for flag, pid in itertools.pairwise(self.flags.split()) if flag == "--pid"]
+        return {thread: ran for pid in pids for thread, ran in thread_times(pid).items()}
+
     def bench(self, flags: str, clients: int = 33, seconds: int | None = None) -> Report:
         words = f"bench {self.flags} {flags} --clients {clients} --seconds {seconds or self.seconds}".split()
+        before = self.thread_times()
         if "--redis" in words:
             with prompting_replicas(int(words[words.index("--redis") + 1].rpartition(":")[2])):
                 output = run(self.cluster.gramme, words)
         else:
             output = self.cluster.order(*words)
+        used = [ran - before.get(thread, 0) for thread, ran in self.thread_times().items()]
         report = json.loads(output)
         result: Report = report[0] if isinstance(report, list) else report
         latencies = [result[kind] for kind in ("latency", "reads", "writes") if kind in result]
-        return {**result, "p999_ms": max(latency["p999_us"] for latency in latencies) / 1000}
+        busiest_us = result["cpu_us"] and result["cpu_us"] * max(used) / sum(used)
+        return {**result, "busiest_us": busiest_us, "p999_ms": max(latency["p999_us"] for latency in latencies) / 1000}
 
 
 def run(program: str, words: list[str]) -> str:
@@ -130,19 +149,27 @@ def main() -> None:
     for name, default in {"rounds": 5, "seconds": 2, "keys": 20_000}.items():
         parser.add_argument(f"--{name}", type=int, default=default, help=f"(default: {default})")
     parser.add_argument("--svg", type=Path, help="where to write the chart")
+    parser.add_argument("--other", type=Path, help="another build, such as the packaged one; the chart leaves it out")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="gramme-compare-") as name, Local() as cluster, synced_redis(Path(name)) as redis:
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(Local())
+        redis = stack.enter_context(synced_redis(Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gramme-compare-")))))
         stores = {"Gramme": Store(cluster, f"--pid {cluster.running.pid}", options), "Redis": Store(cluster, redis, options)}
+        if options.other:
+            other = Local()
+            other.gramme = str(options.other.resolve())
+            stores["other"] = Store(stack.enter_context(other), f"--pid {other.running.pid}", options)
         for store in stores.values():
             store.bench("--ycsb A", seconds=1)
-        print(f"{'':<20}{'per second':>11}{'p99.9, ms':>11}{'CPU, us':>9}")
+        print(f"{'':<20}{'per second':>11}{'p99.9, ms':>11}{'CPU, us':>9}{'busiest thread':>16}")
         peaks: dict[str, float] = {}
         for workload, flags in WORKLOADS.items():
             for name, reports in take_turns(stores, dict.fromkeys(stores, flags), options.rounds).items():
-                per_second, p999_ms, cpu_us = medians(reports, "done_per_second", "p999_ms", "cpu_us")
+                per_second, p999_ms, cpu_us, busiest_us = medians(reports, "done_per_second", "p999_ms", "cpu_us", "busiest_us")
                 peaks.setdefault(name, per_second)
-                print(f"{workload:<13}{name:<7}{per_second:>11.0f}{p999_ms:>11.1f}{cpu_us:>9.0f}", flush=True)
+                print(f"{workload:<13}{name:<7}{per_second:>11.0f}{p999_ms:>11.1f}{cpu_us:>9.0f}{busiest_us:>16.0f}", flush=True)
         if options.svg:
+            stores.pop("other", None)
             curves: dict[str, list[list[float]]] = {name: [] for name in stores}
             for load in LOADS:
                 rates = {name: f"{WORKLOADS['YCSB A']} --rate {load * peak:.0f}" for name, peak in peaks.items()}
