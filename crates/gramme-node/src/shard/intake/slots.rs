@@ -158,8 +158,8 @@ const LIMIT_MIN: usize = 4;
 /// How long requests in progress may wait for each other. With more, peers look slow.
 const QUEUEING: Duration = Duration::from_millis(50);
 /// The same two while buckets share the shard.
-const CONTENDED_FLOOR: usize = 32;
-const CONTENDED_QUEUEING: Duration = Duration::from_millis(5);
+const CONTENDED_FLOOR: usize = 24;
+const CONTENDED_QUEUEING: Duration = Duration::from_millis(1);
 const WINDOW_MIN: Duration = Duration::from_millis(25);
 const WINDOW_REQUESTS_MIN: u32 = 4;
 /// A request keeps its slot for one to two periods.
