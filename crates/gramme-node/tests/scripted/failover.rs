@@ -140,19 +140,18 @@ fn a_primary_starts_a_new_series_of_ids_once_another_may_have_used_one() {
     assert!(!series_continues_after(|owner| Transact::Abandon { owner }));
 }
 
-/// A door accepts a proposal, loses its executor, and gets this vote from the other door. Returns what it sends next.
-fn after_vote(vote: Vote, memory_ms: u64) -> Vec<Sent> {
-    let harness = Harness::at_fallback();
+/// The door accepts a proposal whose other voter is the last node. Returns the client's pending reply.
+fn accept_proposal(harness: &Harness) -> Pending {
     harness.pass_ms(100);
     let (executor, other_door) = (harness.list[0], harness.list[4]);
-    let _reply = harness.request(Request::Run(Box::new(run(&["APPEND", "k", "v"]))));
+    let reply = harness.request(Request::Run(Box::new(run(&["APPEND", "k", "v"]))));
     let (_, id) =
         find(
             &harness.take_sent(),
             |message| if let Transact::Run { id, .. } = message { Some(id) } else { None },
         )
         .unwrap();
-    let Transact::Commit(mut commit) = commit(&harness, executor, Stamp::from_ms(wall_ms(&harness))) else {
+    let Transact::Commit(mut commit) = commit(harness, executor, Stamp::from_ms(wall_ms(harness))) else {
         unreachable!()
     };
     commit.owner.executor.node = executor;
@@ -161,8 +160,15 @@ fn after_vote(vote: Vote, memory_ms: u64) -> Vec<Sent> {
         .into();
     let proposal = Arc::new(Proposal { commit, voters, unsynced_reads: Vec::new(), publishers: Vec::new() });
     let runs = vec![(Claim { id, ticket: 1, taken: None }, Ran::new(vec![Reply::Integer(1)], End::Complete))];
-    exchange(&harness, executor, Transact::Propose { proposal, runs });
-    harness.lose(&[executor]);
+    exchange(harness, executor, Transact::Propose { proposal, runs });
+    reply
+}
+
+/// A door accepts a proposal, loses its executor, and gets this vote from the other door. Returns what it sends next.
+fn after_vote(vote: Vote, memory_ms: u64) -> Vec<Sent> {
+    let harness = Harness::at_fallback();
+    let (_reply, other_door) = (accept_proposal(&harness), harness.list[4]);
+    harness.lose(&harness.list[..1]);
     harness.pass_ms(100);
     let (_, poll) =
         find(
@@ -188,6 +194,20 @@ fn a_door_finishes_a_proposal_or_resends_its_run_as_the_voters_decide() {
         (false, false),
         "that voter has restarted since"
     );
+}
+
+#[test]
+fn a_door_on_the_majority_side_of_a_partition_does_not_wait_for_lost_voters() {
+    let has_replied_without = |lost: &[usize]| {
+        let harness = Harness::at_fallback();
+        let reply = accept_proposal(&harness);
+        harness.lose(&lost.iter().map(|&position| harness.list[position]).collect::<Vec<_>>());
+        harness.pass_ms(100);
+        !reply.is_pending()
+    };
+    assert!(has_replied_without(&[0, 4]));
+    assert!(!has_replied_without(&[0, 1]), "the voter may still reply");
+    assert!(!has_replied_without(&[0, 1, 4]), "it is the door that is cut off");
 }
 
 #[test]

@@ -40,12 +40,18 @@ pub(in crate::transact) async fn poll(
                 break Some(vote);
             }
         }
-        if env.now().since(began) >= node.timeouts().vote() {
+        if env.now().since(began) >= node.timeouts().vote() || are_cut_off(node, &awaited) {
             break None;
         }
     };
     node.mailboxes.borrow_mut().remove(&poll);
     decision
+}
+
+/// Whether these voters are lost, and the majority goes on without them. If this node is the one that is cut off, waiting delays nobody else.
+fn are_cut_off(node: &Transactor, voters: &[Voter]) -> bool {
+    let (reached, lost): (Vec<_>, Vec<_>) = node.peers().partition(|&peer| node.reaches(peer));
+    reached.len() >= lost.len() && voters.iter().all(|voter| lost.contains(&voter.address.node))
 }
 
 pub(in crate::transact) fn handle_poll(
