@@ -58,7 +58,7 @@ use crate::env::Env;
 use crate::live::LiveLayouts;
 use crate::peers::{Detector, Pulse, Reach, Routes, SlowDisks};
 use crate::replica::{EndedByPartition, HintStores, Replica, Trees};
-use crate::shard::state::{Capacities, ClusterGossip, Eviction, Fetches, FormerHome, Locks, RegionLinks};
+use crate::shard::state::{Capacities, ClusterGossip, Eviction, FormerHome, Locks, RegionLinks};
 use crate::store::Store;
 use crate::timeouts::Timeouts;
 use crate::transit::Transit;
@@ -117,7 +117,6 @@ pub struct Inner {
     intake: intake::Intake,
     clock_polls: time::ClockPolls,
     sharing: sharing::Sharing,
-    fetches: Fetches,
 }
 
 impl Shard {

@@ -185,19 +185,9 @@ impl Spread {
     pub(super) fn merge(&self, hint_for: Option<NodeId>, sender_frontier: Frontier) -> PeerRequest {
         // A hint is never buffered. It must survive a crash, because only its row records which homes it is for.
         let buffered = self.buffered && hint_for.is_none();
-        let (key, layout_version) = (self.key.clone(), self.live.layout_version());
-        let Sent { record, after, changes } = self.sent.clone();
-        let after = after.filter(|_| !changes.is_empty());
-        PeerRequest::Merge {
-            key,
-            record,
-            hint_for,
-            sender_frontier,
-            buffered,
-            layout_version,
-            after,
-            changes,
-        }
+        let sent =
+            Sent { after: self.sent.after.filter(|_| !self.sent.changes.is_empty()), ..self.sent.clone() };
+        sent.into_merge(self.key.clone(), hint_for, sender_frontier, buffered, self.live.layout_version())
     }
 
     /// Returns the time at which a fallback takes the place of node `id` if it has not replied. If that node is down, the time is now.

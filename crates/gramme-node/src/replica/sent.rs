@@ -5,6 +5,8 @@ use bytes::Bytes;
 use gramme_core::codec::{Mark, Writer, mark_of};
 use gramme_core::collection::{Changes, Elements};
 use gramme_core::limits::{BULK_FROM, COLLECTION_SENT_BYTES_MAX};
+use gramme_core::{Frontier, Key, NodeId};
+use gramme_wire::PeerRequest;
 use std::sync::Arc;
 
 /// A write in the form in which it is replicated.
@@ -40,6 +42,28 @@ impl Sent {
         let changes =
             if changes.len() > COLLECTION_SENT_BYTES_MAX { Bytes::new() } else { changes.into_bytes() };
         Sent { record: stored.encoded.clone(), after: None, changes }
+    }
+
+    /// Returns the request to merge the record, for a home or for the fallback that takes the place of `hint_for`.
+    pub(crate) fn into_merge(
+        self,
+        key: Key,
+        hint_for: Option<NodeId>,
+        sender_frontier: Frontier,
+        buffered: bool,
+        layout_version: u64,
+    ) -> PeerRequest {
+        let Sent { record, after, changes } = self;
+        PeerRequest::Merge {
+            key,
+            record,
+            hint_for,
+            sender_frontier,
+            buffered,
+            layout_version,
+            after,
+            changes,
+        }
     }
 
     /// Sends the record without a delta, so that it does not depend on what the other homes hold.

@@ -68,7 +68,7 @@ pub(crate) async fn complete(
         return Ok(());
     }
     let from = from.into();
-    let queue = node.fetches.queue(&row, from.clone());
+    let queue = node.tasks.fetches.queue(&row, from.clone());
     let failures = queue.failures.get();
     let _guard = queue.mutex.lock().await;
     while let Some(summary) = lacking(record) {

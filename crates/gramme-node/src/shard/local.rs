@@ -2,7 +2,7 @@
 
 use crate::peers::{merge_reply, refused};
 use crate::probe::Probe;
-use crate::replica::{Merged, Replica};
+use crate::replica::{Merged, Replica, Sent};
 use crate::shard::{Shard, fetch, now_or_later};
 use crate::store::large::has_summary;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
@@ -131,20 +131,8 @@ async fn merge(
 ) {
     let (request, standing) = match request {
         PeerRequest::MergeCommitted { key, record, hint_for, sender_frontier, layout_version, changes } => {
-            let (buffered, after) = (false, None);
-            (
-                PeerRequest::Merge {
-                    key,
-                    record,
-                    hint_for,
-                    sender_frontier,
-                    buffered,
-                    layout_version,
-                    after,
-                    changes,
-                },
-                LimitCheck::Committed,
-            )
+            let sent = Sent { record, after: None, changes };
+            (sent.into_merge(key, hint_for, sender_frontier, false, layout_version), LimitCheck::Committed)
         }
         request => (request, LimitCheck::Requested),
     };
@@ -289,16 +277,7 @@ async fn keep_hint(
 /// would miss the write until the next handoff.
 fn forward_hint(node: &Shard, partition: PartitionId, home: NodeId, key: &Key, record: Bytes) {
     if node.reaches(home) && !node.is_silent(home) && !node.is_overloaded() {
-        let request = PeerRequest::Merge {
-            key: key.clone(),
-            record,
-            hint_for: None,
-            sender_frontier: Frontier::none(),
-            buffered: false,
-            layout_version: 0,
-            after: None,
-            changes: Bytes::new(),
-        };
+        let request = Sent::without_delta(record).into_merge(key.clone(), None, Frontier::none(), false, 0);
         node.routes.send(home, partition, request, node.env.now() + Duration::from_millis(HANDOFF_MS));
     }
 }

@@ -141,7 +141,6 @@ impl Shard {
             intake: Default::default(),
             clock_polls,
             sharing: Default::default(),
-            fetches: Default::default(),
         };
         Ok((Shard(Rc::new(inner)), acceptor))
     }

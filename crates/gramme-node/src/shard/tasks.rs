@@ -4,6 +4,7 @@ use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::probe::{Operation, Probe};
 use crate::shard::Shard;
+use crate::shard::state::Fetches;
 use crate::signal::Signal;
 use gramme_core::limits::IN_FLIGHT_MAX;
 use gramme_core::{Content, Record};
@@ -22,6 +23,7 @@ pub(super) struct Tasks {
     /// The requests of peers that wait for the disk.
     pub(super) served: Cell<usize>,
     pub(super) draining: Cell<bool>,
+    pub(super) fetches: Fetches,
     idle: Signal,
 }
 

@@ -7,7 +7,7 @@ use crate::coordinate::Coordinator;
 use crate::coordinate::put::{Origin, PendingPut, builds_on, check};
 use crate::env::Mono;
 use crate::live::LiveLayouts;
-use crate::replica::{Replica, Sent, StoredWrite};
+use crate::replica::{Replica, StoredWrite};
 use crate::shard::local;
 use futures_util::FutureExt;
 use gramme_core::bucket::{BucketSettings, Level};
@@ -132,17 +132,8 @@ impl LocalPut {
 
     /// The message for a put that travels alone.
     pub(super) fn merge_request(&self) -> PeerRequest {
-        let Sent { record, after, changes } = self.minted.sent.clone();
-        PeerRequest::Merge {
-            key: self.key.clone(),
-            record,
-            hint_for: None,
-            sender_frontier: self.sender_frontier.clone(),
-            buffered: self.buffered,
-            layout_version: self.live.layout_version(),
-            after,
-            changes,
-        }
+        let (key, frontier) = (self.key.clone(), self.sender_frontier.clone());
+        self.minted.sent.clone().into_merge(key, None, frontier, self.buffered, self.live.layout_version())
     }
 
     /// Builds the client's reply. Call this only once.
