@@ -108,7 +108,7 @@ async fn build_tree(node: &Healer, partition: PartitionId, work: Work) -> Result
     }
     let keys = trees.with(partition, |watched| watched.keys_scanned()).unwrap_or(0);
     let depth = trees.depth_for(keys);
-    let now = node.env.now();
+    let (now, is_first) = (node.env.now(), trees.tree(partition, |_| ()).is_none());
     let differed = trees.with(partition, |watched| {
         watched.corrupt = scanned.findings.corrupt;
         watched.end_scan(depth, now, is_intact)
@@ -118,6 +118,8 @@ async fn build_tree(node: &Healer, partition: PartitionId, work: Work) -> Result
         // The old tree was wrong, so the results of all audits that used it are dropped.
         node.env.probe(Probe::TreeMismatch);
         trees.with(partition, |watched| watched.audits.clear());
+    }
+    if is_first || differed == Some(true) {
         // The cache may have rows that the disk has lost. Another home's audit would read them, and find nothing to repair.
         node.store.forget_all_cached(&rows::row(partition.0, KIND_DATA, &[]));
     }
