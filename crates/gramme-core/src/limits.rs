@@ -168,6 +168,8 @@ pub const READ_ATTEMPTS_MAX: usize = 4;
 
 /// The request timeout, in milliseconds, unless the client sets another.
 pub const REQUEST_MS: u64 = 1000;
+/// For how long a node tries to take a snapshot. That outlasts the wait after a node has failed.
+pub const SNAPSHOT_MS: u64 = 8_000;
 /// The longest timeout that a client may set, in milliseconds.
 pub const REQUEST_MS_MAX: u64 = 30_000;
 /// How long a client waits for one node before it tries another.

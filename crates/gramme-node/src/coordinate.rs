@@ -4,6 +4,7 @@
 //! [`put`](put::put) writes locally and to all homes. [`list`](list::list) merges pages from R replicas. None of them retries on behalf of
 //! a client: only clients retry, once, with the same request id.
 
+mod barrier;
 mod batch;
 mod choose;
 mod condition;
@@ -36,7 +37,7 @@ pub(crate) use create::{create, create_here};
 pub(crate) use fast_path::{confirmed_record, get, get_string, on_peer_lost, on_reply, timeout_loop};
 pub(crate) use flush::{delete_below, flush, flush_below, flush_bound, flush_here};
 pub(crate) use latest::{ask_latest, latest, latest_in};
-pub(crate) use list::list;
+pub(crate) use list::{MergedPages, RecordPage, list};
 pub(crate) use locate::locate;
 pub(crate) use primary::{
     PendingWrite, begin_as_primary, can_reach_w, read_into_own_copy, responsive_homes,
@@ -49,6 +50,7 @@ pub(crate) use watch::{watch, watch_here};
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::shard::{Layer, Shard, layer};
+use barrier::Barrier;
 use fast_path::OpenBatch;
 use fast_path::state::FastPath;
 use gramme_core::limits::FALLBACK_AFTER_MS_MAX;
@@ -69,6 +71,7 @@ layer! {
         /// The budget for hedged reads.
         hedges: Cell<u64>,
         repairs: RefCell<Repairs>,
+        pub(crate) barrier: Rc<Barrier>,
     });
 }
 
@@ -76,6 +79,7 @@ impl Coordinator {
     pub(crate) fn new(below: Shard) -> Coordinator {
         let fast_path = FastPath::new(below.options.shard, below.env.random());
         Coordinator(Rc::new(CoordinatorState {
+            barrier: Barrier::new(below.env.clone()),
             below,
             fast_path,
             open_batch: RefCell::default(),

@@ -42,6 +42,7 @@ use crate::ring::{
     upgrade, users, votes,
 };
 use crate::shard::{Layer, Options, Shard, layer};
+use crate::snapshot::Snapshots;
 use crate::strict::Strict;
 use crate::transact::{self, Popped, Transactor};
 use gramme_storage::EngineError;
@@ -72,7 +73,7 @@ impl Node {
         Box::pin(async move {
             let (shard, acceptor) = Shard::open_shard(env, options).await?;
             let strict = Strict::new(Transactor::new(Coordinator::new(shard)));
-            let below = Membership::new(Healer::new(strict), acceptor);
+            let below = Membership::new(Healer::new(Snapshots::new(strict)), acceptor);
             let node = Node(Rc::new(NodeState { below, once: RefCell::default() }));
             if node.options.shard == 0 {
                 if node.options.directory == DataState::Refilling {

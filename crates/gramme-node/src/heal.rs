@@ -33,7 +33,7 @@ pub(crate) mod trees;
 
 use crate::request::Verify;
 use crate::shard::layer;
-use crate::strict::Strict;
+use crate::snapshot::Snapshots;
 use closing::holes::Holes;
 use exchange::state::Exchange;
 use exchange::transfers::Transfers;
@@ -46,7 +46,7 @@ use trees::queue::Audits;
 layer! {
     /// A shard that repairs and cleans up in the background.
     pub struct Healer(HealerState {
-        below: Strict,
+        below: Snapshots,
         pub(crate) exchange: Exchange,
         /// The partitions that wait to be compared with peers.
         audits: Audits,
@@ -66,7 +66,7 @@ impl Healer {
         Feature::Journals.is_allowed_at(self.env.level()) && !self.env.engine().is_volatile()
     }
 
-    pub(crate) fn new(below: Strict) -> Healer {
+    pub(crate) fn new(below: Snapshots) -> Healer {
         let (exchange, audits, verify, holes, outcomes, transfers, opens_homes) = Default::default();
         Healer(Rc::new(HealerState {
             below,

@@ -4,6 +4,7 @@
 //! front       opens a shard, and dispatches client calls and peer requests
 //! ring        ring changes, and gossip about nodes and bucket settings
 //! heal        background repair and cleanup
+//! snapshot    snapshots of the cluster, for backups
 //! strict      strict buckets, on Raft
 //! transact    runs Redis commands in rounds, with locks
 //! coordinate  runs a get, put or listing across the replicas
@@ -14,7 +15,7 @@
 //! ```
 //!
 //! From `shard` upwards, a layer has a handle with its own state, which dereferences to the handle below: [`Node`], `Membership`,
-//! `Healer`, `Strict`, `Transactor`, `Coordinator` and `Shard`.
+//! `Healer`, `Snapshots`, `Strict`, `Transactor`, `Coordinator` and `Shard`.
 //!
 //! The other modules are basic types and clocks, which every layer may use.
 //!
@@ -45,6 +46,7 @@ mod ring;
 pub mod saved;
 mod shard;
 mod signal;
+mod snapshot;
 mod store;
 mod strict;
 mod timeouts;

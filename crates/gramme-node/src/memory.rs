@@ -124,6 +124,16 @@ impl MemoryLimits {
         (self.limit_bytes / 64 / shards as u64).clamp(256 << 10, 16 << 20) as usize
     }
 
+    /// The memory in which a shard's view of a snapshot keeps old values. Further ones go to the disk.
+    pub(crate) fn view_bytes(&self, shards: usize) -> usize {
+        usize::try_from(self.limit_bytes / 32 / shards as u64).unwrap_or(usize::MAX)
+    }
+
+    /// The memory for the keys that a shard has changed since the last restore point.
+    pub(crate) fn changed_rows_bytes(&self, shards: usize) -> u64 {
+        self.limit_bytes / 8 / shards as u64
+    }
+
     pub(crate) fn percent(&self, percent: u64) -> u64 {
         self.limit_bytes / 100 * percent
     }

@@ -332,6 +332,14 @@ pub enum Probe {
     StrictOpened,
     /// This node, as the leader, has aborted a conversion because the bucket has keys and the cluster has other regions.
     StrictNotEmpty,
+    /// This node has taken a snapshot of the cluster.
+    SnapshotTaken,
+    /// Its attempt to take one has failed.
+    SnapshotRetried,
+    /// A shard has written old values of a snapshot to the disk.
+    ViewSpilled,
+    /// A shard has dropped its view of a snapshot, so that clients need not suffer for it.
+    ViewLost,
 }
 
 /// The kind of request that a coordinator runs.

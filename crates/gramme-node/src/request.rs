@@ -10,6 +10,7 @@ mod repair;
 mod restore;
 mod ring;
 mod sizes;
+mod snapshot;
 mod status;
 mod strict;
 
@@ -26,6 +27,7 @@ pub use ring::{
     StagedItem, TransfersStatus, Votes,
 };
 pub use sizes::{BucketSize, PartitionSizes};
+pub use snapshot::{Snapshot, SnapshotCall};
 pub use status::{
     AdmissionStatus, AuditsStatus, BucketConflicts, BusyCollection, ClockStatus, Health, HintsStatus, Lag,
     OverloadStatus, PeerStatus, Refilling, Status,
@@ -84,6 +86,8 @@ pub enum Request {
     Feed(Box<FeedCall>),
     /// Read one page of everything in one partition, for a backup.
     Copy(CopyPage),
+    /// Take, read or close a snapshot of the cluster.
+    Snapshot(Box<SnapshotCall>),
     /// Have the homes of a partition remove the keys of a bucket that they all have. The caller deletes the others one by one.
     Flush(PartitionId, String),
     /// Store puts whose keys have no record at any home. Their partitions must belong to one shard.
@@ -121,6 +125,11 @@ impl Request {
             Request::Confirm(receipt, _) => Some(receipt.partition),
             Request::List(page) => Some(page.partition),
             Request::Copy(page) => Some(page.partition),
+            Request::Snapshot(call) => match &**call {
+                SnapshotCall::Copy(_, page) | SnapshotCall::CopyChanges(_, page) => Some(page.partition),
+                SnapshotCall::List(_, page) => Some(page.partition),
+                SnapshotCall::Take(_) | SnapshotCall::Close(_) => None,
+            },
             Request::Feed(call) => Some(call.partition),
             Request::Sizes(partition) | Request::Flush(partition, _) | Request::RandomKey(partition, _) => {
                 Some(*partition)
@@ -162,6 +171,10 @@ pub enum Response {
     Fed(Box<Fed>),
     /// For `Copy`.
     Copied(Copied),
+    /// For [`SnapshotCall::Take`].
+    Snapshot(Snapshot),
+    /// For [`SnapshotCall::Close`].
+    SnapshotClosed,
     /// For `Flush`; `None` if nothing was removed, because not all homes could take part.
     Flushed(Option<Flushed>),
     /// For `Create`, with one item per put. The caller sends the puts that were not applied one by one.

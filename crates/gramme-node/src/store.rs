@@ -19,6 +19,7 @@
 mod cache;
 mod cached;
 mod capacity;
+mod changed_rows;
 mod commit;
 mod conflicts;
 mod damage;
@@ -32,10 +33,12 @@ mod pages;
 mod recent;
 pub mod rows;
 mod stored_record;
+mod view;
 mod watched;
 
 use cache::{ByRow, Cache};
 pub(crate) use capacity::{LimitCheck, shortage_reason};
+use changed_rows::ChangedRows;
 pub(crate) use conflicts::Conflicts;
 use disk_pulse::DiskPulse;
 pub(crate) use due_entries::DueEntry;
@@ -45,6 +48,7 @@ pub(crate) use outline::{Detail, open_outline};
 pub(crate) use pages::{Pages, page_cost};
 pub(crate) use recent::Recent;
 pub(crate) use stored_record::{RowLock, StoredRecord, element_bytes, is_hint};
+pub(crate) use view::View;
 use watched::Watched;
 
 use crate::admission::Admission;
@@ -57,7 +61,7 @@ use gramme_core::limits::{COLLECTION_STATES_BYTES_MIN, READ_ATTEMPTS_MAX};
 use gramme_core::{PartitionId, Record};
 use gramme_storage::{Batch, EngineError};
 use gramme_wire::Reason;
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
@@ -80,6 +84,9 @@ pub(crate) struct Store {
     recent: RefCell<Recent>,
     conflicts: RefCell<Conflicts>,
     watched: RefCell<Watched>,
+    views: RefCell<Vec<Rc<View>>>,
+    has_closed_views: Cell<bool>,
+    changed_rows: RefCell<ChangedRows>,
     /// Held while the elements of a large collection are read from the engine.
     loading: tokio::sync::Mutex<()>,
     /// Each read that waits for the engine holds a clone.
@@ -164,6 +171,9 @@ impl Store {
             recent: RefCell::new(recent),
             conflicts: RefCell::default(),
             watched: RefCell::default(),
+            views: RefCell::default(),
+            has_closed_views: Cell::new(false),
+            changed_rows: RefCell::default(),
             loading: tokio::sync::Mutex::default(),
             reading: Rc::default(),
         })

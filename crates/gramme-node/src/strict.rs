@@ -21,6 +21,7 @@
 //! as a replica  replica        creates, runs and deletes the node's replica
 //!               found          creates the first replicas of a group
 //!               serve          serves the requests of other nodes
+//!               snapshot       offers its rows to a snapshot of the cluster
 //!               startup        guards against an old copy of the disk
 //!               copy           copies all rows to a replica that is far behind
 //!               repair         replaces damaged rows (`ranges`: the pages of both)
@@ -61,6 +62,7 @@ mod restore;
 mod scripts;
 mod serve;
 mod sessions;
+mod snapshot;
 mod startup;
 mod state_machine;
 mod status;
@@ -76,13 +78,14 @@ pub(crate) use draft::being_converted;
 pub(crate) use feed::feed_page;
 pub(crate) use found::{prepare_founder, unconfirmed_by};
 pub(crate) use gauges::{gauges, usage_at_leader};
-pub(crate) use pages::{copy, list};
+pub(crate) use pages::{KeyRange, copy, copy_in_order, list, seen_with};
 pub(crate) use remote::serve_region;
 pub(crate) use restore::{closed_groups, mark_recovery, mark_restored, restore, surviving_index};
 pub(crate) use scripts::kill_script;
+pub(crate) use snapshot::{confirm_replicas, stored_prefix};
 pub(crate) use status::{best_survivor, locate, own_replica, statuses};
 
-use crate::env::{Fact, Mono, ShardTask};
+use crate::env::Mono;
 use crate::peers::refused;
 use crate::request::Findings;
 use crate::shard::{Layer, layer, now_or_later};
@@ -101,7 +104,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::Mutex;
 
 layer! {
     /// A shard that serves strict buckets.
@@ -116,28 +119,6 @@ layer! {
 impl Strict {
     pub(crate) fn new(below: Transactor) -> Strict {
         Strict(Rc::new(StrictState { opened_at: below.env.now(), below, groups: RefCell::default() }))
-    }
-
-    /// Runs work on a shard of this node, which may be this one. Returns `None` if that shard stops first.
-    async fn on_shard<T: Send + 'static>(
-        &self,
-        shard: usize,
-        work: impl AsyncFnOnce(Strict) -> T + Send + 'static,
-    ) -> Option<T> {
-        if shard == self.options.shard {
-            return Some(work(self.clone()).await);
-        }
-        let (sender, receiver) = oneshot::channel();
-        let start = |node: &Strict| {
-            now_or_later(node, "for another shard", async |node| _ = sender.send(work(node).await))
-        };
-        self.env.notify_shard(shard, Fact::Task(ShardTask::new(start)));
-        receiver.await.ok()
-    }
-
-    /// Starts the work that another shard has passed to [`Strict::on_shard`].
-    pub(crate) fn start_task(&self, task: &ShardTask) {
-        task.start(self);
     }
 }
 

@@ -62,6 +62,11 @@ impl Timeouts {
         self.scale_ms(SILENCE_MS)
     }
 
+    /// The longest that a snapshot delays writes.
+    pub(crate) fn hold(self) -> Duration {
+        self.silence() / 2
+    }
+
     /// After a longer stall of its event loop, a node refuses the writes that have waited.
     pub(crate) fn freeze(self) -> Duration {
         self.scale_ms(FREEZE_MS)
@@ -77,6 +82,7 @@ impl Timeouts {
         assert!(self.hearsay() < self.search_after(), "the direct link gets a chance before a relay");
         assert!(2 * self.search_after() < silence, "a relay can answer before the peer is lost");
         assert!(self.takeover_gap() < silence, "a stalled primary resigns before it is replaced");
+        assert!(self.hold() < silence, "a node replies to a hold that fails, before it is given up on");
         assert!(self.claim() < silence, "a silent door delays the other runs of its round only briefly");
         assert!(Duration::from_millis(PING_MS) < self.missed_ping(), "an idle peer does not look quiet");
         assert!(self.missed_ping() < self.suspect_after(), "relays are tried before a peer is suspected");

@@ -14,6 +14,7 @@ fn no_import_points_upward() {
         "transact",
         "strict",
         "feed",
+        "snapshot",
         "heal",
         "ring",
         "front",

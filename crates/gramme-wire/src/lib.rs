@@ -15,6 +15,7 @@ pub mod peer;
 pub mod pubsub;
 pub mod refusal;
 pub mod resp;
+pub mod snapshot;
 pub mod strict;
 pub mod transact;
 

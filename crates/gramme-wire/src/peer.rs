@@ -14,6 +14,7 @@ mod read;
 mod reconcile;
 mod region;
 mod relay;
+mod snapshot;
 mod source;
 mod strict;
 mod tags;

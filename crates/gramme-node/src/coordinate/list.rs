@@ -34,7 +34,7 @@ pub(crate) async fn list(node: &Coordinator, page: ListPage, deadline: Mono) -> 
 }
 
 /// Records by key, and the key after which the next page starts.
-type RecordPage = (BTreeMap<Bytes, Record>, Option<Bytes>);
+pub(crate) type RecordPage = (BTreeMap<Bytes, Record>, Option<Bytes>);
 
 /// Returns a page, and [`Listed::stored_keys`].
 async fn list_page(
@@ -145,13 +145,10 @@ fn best_homes(node: &Coordinator, live: &LiveLayouts, partition: PartitionId) ->
 
 /// The pages of several homes, to be merged into one.
 #[derive(Default)]
-pub(super) struct MergedPages {
+pub(crate) struct MergedPages {
     /// The time up to which expired values count as deleted.
     pub(super) past_ms: u64,
-    /// The records in each reply, with the home that sent it and its frontier.
-    pages: Vec<(BTreeMap<Bytes, Record>, NodeId, Frontier)>,
-    /// For a backup: the cache frontiers of the homes that have any.
-    caches: BTreeMap<NodeId, CacheFrontiers>,
+    pages: Vec<HomePage>,
     /// The smallest last key of all truncated pages; `None` if none was truncated.
     horizon: Option<Bytes>,
     /// The largest count of keys from a complete replica.
@@ -166,56 +163,68 @@ pub(super) struct MergedPages {
     incomplete: u32,
 }
 
+/// The records in one reply.
+struct HomePage {
+    records: BTreeMap<Bytes, Record>,
+    home: NodeId,
+    frontier: Frontier,
+    /// Empty except for a backup.
+    caches: CacheFrontiers,
+}
+
 impl MergedPages {
     fn take(&mut self, quorum: &mut Quorum, from: NodeId, reply: PeerOutcome) {
-        let (complete, entries, more, frontier) = match reply {
-            PeerOutcome::Replied(PeerReply::List { complete, entries, more, frontier, stored_keys }) => {
+        let is_complete = match reply {
+            PeerOutcome::Replied(reply) => self.add(from, reply),
+            PeerOutcome::Lost | PeerOutcome::Unsent => None,
+        };
+        self.incomplete += u32::from(is_complete == Some(false));
+        if is_complete == Some(true) { quorum.ack(from, true) } else { quorum.fail(from) }
+    }
+
+    /// Adds a reply. Returns whether its replica is complete, or `None` if it has no page.
+    pub(crate) fn add(&mut self, home: NodeId, reply: PeerReply) -> Option<bool> {
+        let (complete, entries, more, frontier, caches) = match reply {
+            PeerReply::List { complete, entries, more, frontier, stored_keys } => {
                 self.stored_keys = self.stored_keys.max(stored_keys.filter(|_| complete));
-                (complete, entries, more, frontier)
+                (complete, entries, more, frontier, CacheFrontiers::default())
             }
-            PeerOutcome::Replied(PeerReply::Copy { complete, entries, more, frontier, seen, caches }) => {
+            PeerReply::Copy { complete, entries, more, frontier, seen, caches } => {
                 self.seen.push(seen);
-                self.caches.extend((complete && !caches.is_empty()).then_some((from, caches)));
-                (complete, entries, more, frontier)
+                (complete, entries, more, frontier, caches)
             }
-            PeerOutcome::Replied(PeerReply::Refused { failure }) => {
+            PeerReply::Refused { failure } => {
                 self.damaged |= failure.reason == Reason::Damaged;
                 self.is_refused |= failure.reason == Reason::StaleLayout;
-                return quorum.fail(from);
+                return None;
             }
-            _ => return quorum.fail(from),
+            _ => return None,
         };
-        let frontier = if complete { frontier } else { Frontier::none() };
+        let (frontier, caches) = if complete { (frontier, caches) } else { Default::default() };
         let last = entries.last().map(|entry| entry.key.clone());
-        let page =
+        let records =
             entries.into_iter().map(|entry| decode_record(&entry.record).map(|record| (entry.key, record)));
-        let Ok(page) = page.collect::<Result<_, _>>() else { return quorum.fail(from) };
-        self.pages.push((page, from, frontier));
+        let records = records.collect::<Result<_, _>>().ok()?;
+        self.pages.push(HomePage { records, home, frontier, caches });
         self.horizon = self.horizon.take().into_iter().chain(last.filter(|_| more)).min();
-        if complete {
-            quorum.ack(from, true);
-        } else {
-            self.incomplete += 1;
-            quorum.fail(from);
-        }
+        Some(complete)
     }
 
     /// Returns the hash of the writes that the homes had seen, if all replies agree on it.
-    pub(super) fn seen(&self) -> Option<u64> {
+    pub(crate) fn seen(&self) -> Option<u64> {
         let first = *self.seen.first()?;
         self.seen.iter().all(|&seen| seen == first).then_some(first)
     }
 
     /// Merges the pages' records of one key. The key must not be past the end of a truncated page.
     fn merge_key(&self, node: &Coordinator, key: &Bytes) -> Record {
-        let frontier_of = |(_, home, frontier): &(_, NodeId, Frontier)| {
-            let in_cache =
-                self.caches.get(home).and_then(|caches| Some((caches, Key::from_joined(key).ok()?)));
-            let Some((caches, key)) = in_cache else { return frontier.clone() };
+        let frontier_of = |HomePage { frontier, caches, .. }: &HomePage| {
+            let key = (!caches.is_empty()).then(|| Key::from_joined(key).ok()).flatten();
+            let Some(key) = key else { return frontier.clone() };
             caches.joined_with(key.bucket(), frontier, || node.settings(key.bucket()).evict)
         };
         let (nothing, frontiers) = (Record::new(), Vec::from_iter(self.pages.iter().map(frontier_of)));
-        let records = self.pages.iter().map(|(page, ..)| page.get(key).unwrap_or(&nothing));
+        let records = self.pages.iter().map(|page| page.records.get(key).unwrap_or(&nothing));
         let replies =
             Vec::from_iter(records.zip(&frontiers).map(|(record, frontier)| Reply { record, frontier }));
         fill(&replies, self.past_ms).record
@@ -223,14 +232,14 @@ impl MergedPages {
 
     /// Returns at most `keys_max` keys with their records, and the key after which the next page starts. The elements of large collections
     /// are fetched without a deadline. That work is bounded, since a home's page holds little more than one such collection.
-    pub(super) async fn finish(
+    pub(crate) async fn finish(
         mut self,
         node: &Coordinator,
         partition: PartitionId,
         keys_max: usize,
         key_of: impl Fn(&Bytes) -> Result<Key, BadKey>,
     ) -> Result<RecordPage, Failure> {
-        let mut keys: BTreeSet<&Bytes> = self.pages.iter().flat_map(|(page, ..)| page.keys()).collect();
+        let mut keys: BTreeSet<&Bytes> = self.pages.iter().flat_map(|page| page.records.keys()).collect();
         // Pages with different keys may together have more than `keys_max` keys. Then the joined page ends earlier.
         let last = keys.iter().nth(keys_max - 1).filter(|_| keys.len() > keys_max).map(|&key| key.clone());
         self.horizon = self.horizon.take().into_iter().chain(last).min();
@@ -242,7 +251,7 @@ impl MergedPages {
             let mut record = self.merge_key(node, name);
             if record.summaries().next().is_some() {
                 let key = key_of(name).map_err(Failure::invalid)?;
-                let replies = self.pages.iter().filter_map(|(page, home, _)| Some((*home, page.get(name)?)));
+                let replies = self.pages.iter().filter_map(|page| Some((page.home, page.records.get(name)?)));
                 let completed = fetch::complete_joined(node, partition, &key, &mut record, replies).await;
                 completed.map_err(Failure::not_applied)?;
             }

@@ -136,6 +136,8 @@ pub(super) async fn begin(
         } else {
             None
         };
+        // A round has passed the barrier at its executor.
+        let _write = if is_from_client { Some(node.barrier.enter(deadline).await) } else { None };
         own.replica
             .put(put, found, &settings, &own.hint_for, origin.decided(), || origin.in_time(node, deadline))
             .await

@@ -5,21 +5,29 @@ use std::fmt;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// However often it is cloned, it starts once. The type of its shard belongs to a higher layer.
+/// However often it is cloned, it starts once. The type of its handle belongs to a higher layer.
 #[derive(Clone)]
 pub struct ShardTask(Arc<Mutex<Option<Start>>>);
 
-type Start = Box<dyn FnOnce(&dyn Any) + Send>;
+type Start = Box<dyn FnOnce(&[&dyn Any]) + Send>;
 
 impl ShardTask {
     pub(crate) fn new<Shard: Any>(start: impl FnOnce(&Shard) + Send + 'static) -> ShardTask {
-        let start = |shard: &dyn Any| start(shard.downcast_ref().expect("all shards have one type"));
+        let start = |layers: &[&dyn Any]| {
+            start(
+                layers
+                    .iter()
+                    .find_map(|layer| layer.downcast_ref())
+                    .expect("all shards have the same layers"),
+            )
+        };
         ShardTask(Arc::new(Mutex::new(Some(Box::new(start)))))
     }
 
-    pub(crate) fn start(&self, shard: &dyn Any) {
+    /// `layers` are the handles of the shard that may have made it.
+    pub(crate) fn start(&self, layers: &[&dyn Any]) {
         if let Some(start) = self.0.try_lock().ok().and_then(|mut start| start.take()) {
-            start(shard);
+            start(layers);
         }
     }
 }

@@ -74,6 +74,7 @@ impl Node {
                 });
                 Response::Copied(copied.await?)
             }
+            Request::Snapshot(call) => Box::pin(crate::snapshot::call(self, *call, deadline)).await?,
             Request::Flush(partition, bucket) => {
                 let flush =
                     async move |node: &Node| coordinate::flush(node, partition, &bucket, arrival).await;

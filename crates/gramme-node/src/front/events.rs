@@ -6,6 +6,8 @@ use crate::front::{Node, regions, relay, serve};
 use crate::heal::exchange::{self, refill};
 use crate::heal::{evict, handoff, trees};
 use crate::ring::{bucket_gossip, cluster_gossip, install, startup, steps, votes};
+use crate::snapshot::{self, Snapshots};
+use crate::strict::Strict;
 use crate::{coordinate, transact};
 use gramme_core::NodeId;
 use gramme_core::limits::FREEZE_MS;
@@ -47,7 +49,7 @@ impl Node {
             Event::Fact(Fact::Regions(contacts)) => self.regions.set_contacts(contacts),
             Event::Fact(Fact::Usage(shard, usage)) => _ = self.env.quotas().of_shards.insert(shard, usage),
             Event::Fact(Fact::UsageTotals(totals)) => self.env.quotas().totals = totals,
-            Event::Fact(Fact::Task(task)) => self.start_task(&task),
+            Event::Fact(Fact::Task(task)) => task.start(&[self as &Strict, self as &Snapshots]),
             Event::Fact(Fact::Removed) => {
                 self.cluster.rejected.set(!self.sees_majority());
             }
@@ -142,6 +144,7 @@ impl Node {
             evict::start_if_needed(&self);
             regions::start_if_needed(&self);
             install::report(&self);
+            snapshot::expire(&self);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Says for every request how a node must treat it. The matches have no wildcard, so a new request does not compile until it has a row.
 
-use crate::request::{AdminRequest, Request};
+use crate::request::{AdminRequest, Request, SnapshotCall};
 use gramme_commands::script::Query;
 use gramme_core::Key;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
@@ -76,6 +76,10 @@ impl<'r> Properties<'r> {
             Request::List(page) => (DATA | QUEUED | BULK, Scope::Bucket(&page.bucket)),
             Request::Feed(call) => (DATA | LONG_POLL, Scope::Bucket(&call.page.bucket)),
             Request::Copy(_) => (DATA | QUEUED | BULK, Scope::AllBuckets),
+            Request::Snapshot(call) => match **call {
+                SnapshotCall::Take(_) | SnapshotCall::Close(_) => (DATA | LONG_POLL, Scope::Nothing),
+                _ => (DATA | QUEUED | BULK, Scope::Nothing),
+            },
             Request::Flush(_, bucket) => (DATA | QUEUED | BULK, Scope::Bucket(bucket)),
             Request::Create(puts) => (DATA | QUEUED | BULK, Scope::Puts(puts)),
             Request::Watch(key, _) => (DATA | LONG_POLL, Scope::Key(key)),
@@ -117,6 +121,7 @@ impl<'r> Properties<'r> {
             PeerRequest::Create { puts } => (ONCE | EXPIRES, Scope::Puts(puts), 0),
             PeerRequest::List { bucket, .. } => (READS | EXPIRES, Scope::Bucket(bucket), 0),
             PeerRequest::Copy { .. } => (READS | EXPIRES, Scope::Nothing, 0),
+            PeerRequest::Snapshot(_) => (ONCE | EXPIRES, Scope::Nothing, 0),
             PeerRequest::Evict { .. } | PeerRequest::Flush { .. } => (EXPIRES, Scope::Nothing, 0),
             PeerRequest::Transact { message, .. } => match &**message {
                 Transact::Run { run, .. } => (FOR_PRIMARY | ONCE, Scope::Run(run), 0),

@@ -121,6 +121,9 @@ pub(crate) fn serve(
             let reply = crate::feed::serve(&node, partition, *request).await;
             respond(reply.map_or_else(refused, |reply| PeerReply::Feed(Box::new(reply))));
         }),
+        PeerRequest::Snapshot(request) => now_or_later(node, "snapshot", async move |node| {
+            respond(crate::snapshot::serve(&node, partition, *request).await)
+        }),
         PeerRequest::Watch { key, tag } => node.spawn("watch", async move |node| {
             let tag = watch_here(&node, partition, &key, tag, deadline).await;
             respond(tag.map_or_else(|| refused(Reason::WrongNode), |tag| PeerReply::Watched { tag }));

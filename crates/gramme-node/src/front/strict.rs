@@ -58,6 +58,7 @@ pub(super) async fn dispatch(
         Request::Sizes(partition) => Response::Sizes(sizes(node, partition).await),
         Request::Run(_)
         | Request::Replicate(..)
+        | Request::Snapshot(_)
         | Request::RestoreStrict(_)
         | Request::MarkRestored(..)
         | Request::Bucket(_)

@@ -327,6 +327,13 @@ impl Detector {
         self.peers.get(&peer).map_or(Duration::ZERO, |state| now.since(state.heard_at))
     }
 
+    /// Whether this process has heard from a peer within this span.
+    pub(crate) fn was_heard_within(&self, peer: NodeId, span: Duration, now: Mono) -> bool {
+        self.peers
+            .get(&peer)
+            .is_some_and(|state| state.heard_at > Mono(0) && now.since(state.heard_at) < span)
+    }
+
     pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
         self.peers.get(&peer).is_some_and(|state| state.connected)
     }

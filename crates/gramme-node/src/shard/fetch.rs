@@ -167,7 +167,7 @@ pub(crate) async fn serve_fetch(
         .map_err(|_| Reason::Invalid("the collection has no such range".to_string()))
 }
 
-/// Returns the collection state with this checksum, from memory or disk. As a side effect, the state on disk is cached even if it does not
+/// Returns the collection state with this checksum, from memory, disk or a snapshot. As a side effect, the state on disk is cached even if it does not
 /// match, so that a fetch can build on it.
 async fn local_state(
     node: &Shard,
@@ -188,5 +188,5 @@ async fn local_state(
             return Some(elements.clone());
         }
     }
-    None
+    Box::pin(node.store.state_in_views(&rows::key_row(partition, KIND_DATA, key), checksum)).await
 }

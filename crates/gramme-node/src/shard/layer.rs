@@ -1,6 +1,7 @@
 //! The handles of a shard's layers. Each has private state, and dereferences to the handle below it. So a layer can use all those below,
 //! and none above.
 
+use crate::env::{Fact, ShardTask};
 use crate::shard::Shard;
 use gramme_wire::{Failure, Reason};
 use std::task::{Context, Waker};
@@ -67,6 +68,23 @@ pub(crate) trait Layer: Clone + 'static {
             node.shard().leave();
         });
         receiver.await.unwrap_or_else(|_| Err(Failure::not_applied(Reason::Unavailable)))
+    }
+
+    /// Runs work on a shard of this node, which may be this one. Returns `None` if that shard stops first.
+    async fn on_shard<T: Send + 'static>(
+        &self,
+        shard: usize,
+        work: impl AsyncFnOnce(Self) -> T + Send + 'static,
+    ) -> Option<T> {
+        if shard == self.shard().options.shard {
+            return Some(work(self.clone()).await);
+        }
+        let (sender, receiver) = oneshot::channel();
+        let start = |node: &Self| {
+            now_or_later(node, "for another shard", async |node| _ = sender.send(work(node).await))
+        };
+        self.shard().env.notify_shard(shard, Fact::Task(ShardTask::new(start)));
+        receiver.await.ok()
     }
 }
 

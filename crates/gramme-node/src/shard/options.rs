@@ -81,6 +81,8 @@ pub struct Upkeep {
     pub strict_session_ms: u64,
     /// A leader hands over to the bucket's preferred one once that has been ready for about this long.
     pub strict_rebalance_ms: u64,
+    /// The most bytes of old values that a shard's view of a snapshot keeps in memory.
+    pub view_bytes_max: usize,
 }
 
 impl Default for Upkeep {
@@ -98,6 +100,7 @@ impl Default for Upkeep {
             strict_log_bytes: 64 << 20,
             strict_session_ms: 600_000,
             strict_rebalance_ms: 15_000,
+            view_bytes_max: 64 << 20,
         }
     }
 }

@@ -26,10 +26,14 @@ impl Store {
                 self.env.sleep_until(not_before).await;
             }
             let (id, batch) = self.work.wait_for(|| self.state.borrow_mut().take_batch()).await;
+            let bulk = self.state.borrow_mut().bulk.remove(&id);
+            self.track_changes(id, &batch);
+            let has_views = !self.views.borrow().is_empty();
+            let spills = if has_views { self.preserve(id, &batch, bulk.as_ref()).await } else { Vec::new() };
             let began = self.env.now();
             self.disk.borrow_mut().begin(began);
-            let bulk = self.state.borrow_mut().bulk.remove(&id);
             let result = self.commit(&batch, bulk.as_ref()).await;
+            self.finish_spills(spills).await;
             if let Some(bulk) = bulk {
                 self.state.borrow_mut().unsynced_bytes -= bulk.bytes;
                 self.env.discard(bulk);

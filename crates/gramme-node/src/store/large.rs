@@ -13,6 +13,7 @@ mod prepared;
 mod push_bases;
 mod transient;
 
+pub(super) use element_rows::element_pages;
 pub(crate) use element_rows::{changed_elements, differ_in, may_have_elements};
 pub(super) use prepared::BulkRows;
 pub(crate) use prepared::Prepared;
@@ -170,7 +171,7 @@ impl Large {
     }
 }
 
-fn hint_row(row: &Bytes) -> Bytes {
+pub(super) fn hint_row(row: &Bytes) -> Bytes {
     assert_eq!(row[2], KIND_DATA);
     [&row[..2], &[KIND_HINT], &row[3..]].concat().into()
 }

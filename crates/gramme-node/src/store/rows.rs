@@ -84,6 +84,8 @@ pub const KIND_TREE_LINK: u8 = 0x2a;
 pub const KIND_TREE_JOURNAL: u8 = 0x2b;
 /// Keys that another node may have missed; node-wide. `rest` = the partition as u16, and a number as u32, both big-endian.
 pub const KIND_MISSED: u8 = 0x2c;
+/// The value that a row had in a snapshot; node-wide. `rest` = the shard as u16 and the snapshot's id as u64, both big-endian, and that row.
+pub const KIND_PRESERVED: u8 = 0x2d;
 
 // The partition of a strict bucket has the kinds below, and also `KIND_DATA`, `KIND_ELEMENT`, `KIND_DUE` and `KIND_LOSS_NOTED`.
 

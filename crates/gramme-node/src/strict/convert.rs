@@ -21,6 +21,7 @@ use crate::coordinate::{self, CopyFor};
 use crate::probe::Probe;
 use crate::replica::overwrite_alone;
 use crate::request::{Copied, CopyPage};
+use crate::shard::Layer;
 use crate::shard::load::progress_of;
 use crate::store::large::changed_elements;
 use crate::store::rows::{self, KIND_STRICT_BUCKET};

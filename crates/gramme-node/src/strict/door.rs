@@ -14,6 +14,7 @@ use super::{Group, ask, is_home, is_responsive, pops, scripts, status};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::peers::Arrival;
+use crate::shard::Layer;
 use crate::shard::state::Source;
 use crate::strict::Strict;
 use crate::transact::Delivery;

@@ -205,6 +205,10 @@ impl<'l> Leader<'l> {
         let has_succeeded = if removed_prefixes.is_empty() && records.is_empty() && other_rows.is_empty() {
             self.is_confirmed_by_doors(base, jobs) || consensus.read_index().await == Some(base)
         } else {
+            // Nobody waits for a job whose deadline has passed.
+            let deadlines = jobs.iter().map(|job| job.deadline).filter(|&deadline| deadline > node.env.now());
+            let deadline = deadlines.min().unwrap_or(Mono(u64::MAX));
+            let _write = node.barrier.enter(deadline).await;
             let (rows, records): (Vec<Bytes>, Vec<_>) = records.into_iter().unzip();
             match node.settings(&self.replica.bucket.name).feed_s {
                 0 => self.recent = RecentRows::new(base + 1),

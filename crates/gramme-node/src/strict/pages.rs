@@ -12,7 +12,7 @@ use futures_util::future::try_join_all;
 use gramme_core::bucket::Mode;
 use gramme_core::record::tag_of;
 use gramme_core::strict::StrictBuckets;
-use gramme_core::{Dot, Incarnation, Key};
+use gramme_core::{Dot, Incarnation, Key, Record};
 use gramme_wire::Failure;
 use gramme_wire::strict::{Listing, Output, Work};
 
@@ -39,35 +39,56 @@ pub(crate) async fn list(node: &Strict, page: ListPage, deadline: Mono) -> Resul
     })
 }
 
-/// Reads one page of a partition for a backup. A page has the keys of ordinary buckets, or those of one strict bucket.
-pub(crate) async fn copy(node: &Strict, mut page: CopyPage, deadline: Mono) -> Result<Copied, Failure> {
-    let strict = node.strict_buckets();
-    let mut ranges: Vec<KeyRange<'_>> =
-        strict.all().iter().map(|bucket| KeyRange::new(&bucket.name)).collect();
+/// Reads one page of a partition for a backup.
+pub(crate) async fn copy(node: &Strict, page: CopyPage, deadline: Mono) -> Result<Copied, Failure> {
+    let (strict, CopyPage { partition, after, keys_max }) = (node.strict_buckets(), page);
+    let is_first = after.is_none() && keys_max > 0;
+    let versions = if is_first { Some(versions(node, &strict, deadline).await?) } else { None };
+    let read_ordinary = async |after| {
+        coordinate::copy(node, CopyPage { partition, after, keys_max }, CopyFor::Backup, deadline).await
+    };
+    let read_strict = async |bucket: &str, after| {
+        let (bucket, prefix) = (bucket.to_owned(), Bytes::new());
+        let listing = ListPage { partition, bucket, prefix, after, keys_max, values: keys_max > 0, r: None };
+        list(node, listing, deadline).await.map(|listed| (listed.entries, listed.next_after))
+    };
+    let buckets = strict.all().iter().map(|bucket| &*bucket.name);
+    let copied = copy_in_order(buckets, after, read_ordinary, read_strict).await?;
+    let seen = versions.zip(copied.seen).map(|(versions, seen)| seen_with(versions.into_iter(), seen));
+    Ok(Copied { seen, ..copied })
+}
+
+/// Reads the page that follows a key, from the ordinary buckets or from the strict one that comes next in the order of all keys.
+pub(crate) async fn copy_in_order<'b>(
+    strict_buckets: impl Iterator<Item = &'b str>,
+    mut after: Option<Bytes>,
+    read_ordinary: impl AsyncFn(Option<Bytes>) -> Result<Copied, Failure>,
+    read_strict: impl AsyncFn(&str, Option<Bytes>) -> Result<(Vec<(Bytes, Record)>, Option<Bytes>), Failure>,
+) -> Result<Copied, Failure> {
+    let (mut ranges, mut first_seen) = (Vec::from_iter(strict_buckets.map(KeyRange::new)), None);
     ranges.sort_by(|one, other| one.start.cmp(&other.start));
-    let is_first = page.after.is_none() && page.keys_max > 0;
-    let (mut versions, mut seen) =
-        (if is_first { Some(versions(node, &strict, deadline).await?) } else { None }, None);
     loop {
-        let next = ranges.iter().find(|range| page.after.as_ref() < Some(&range.end));
+        let next = ranges.iter().find(|range| after.as_ref() < Some(&range.end));
         let copied = match next {
-            Some(range) if page.after.as_ref() >= Some(&range.start) => {
-                copy_strict(node, range, &page, deadline).await?
-            }
-            _ => before(next, coordinate::copy(node, page.clone(), CopyFor::Backup, deadline).await?),
+            Some(range) if after.as_ref() >= Some(&range.start) => range.page(
+                read_strict(range.bucket, after.map(|after| after.slice(range.start.len()..))).await?,
+            )?,
+            _ => before(next, read_ordinary(after).await?),
         };
-        if let Some((versions, ordinary)) = versions.take().zip(copied.seen) {
-            seen =
-                Some(tag_of(versions.into_iter().chain([Dot { incarnation: Incarnation(0), n: ordinary }])));
-        }
+        let seen = *first_seen.get_or_insert(copied.seen);
         let is_at_boundary = next.is_some_and(|range| {
             [&range.start, &range.end].into_iter().any(|bound| copied.next_after.as_ref() == Some(bound))
         });
         if !copied.entries.is_empty() || !is_at_boundary {
             return Ok(Copied { seen, ..copied });
         }
-        page.after = copied.next_after;
+        after = copied.next_after;
     }
+}
+
+/// Extends the hash of what a partition's homes have seen by the last entries of the strict buckets, if there are any.
+pub(crate) fn seen_with(versions: impl ExactSizeIterator<Item = Dot>, ordinary: u64) -> u64 {
+    if versions.len() == 0 { ordinary } else { tag_of(versions.chain([Dot::new(Incarnation(0), ordinary)])) }
 }
 
 /// The last entry of each strict bucket's log.
@@ -89,41 +110,32 @@ fn before(next: Option<&KeyRange<'_>>, mut copied: Copied) -> Copied {
     copied
 }
 
-async fn copy_strict(
-    node: &Strict,
-    range: &KeyRange<'_>,
-    page: &CopyPage,
-    deadline: Mono,
-) -> Result<Copied, Failure> {
-    let listing = ListPage {
-        partition: page.partition,
-        bucket: range.bucket.to_owned(),
-        prefix: Bytes::new(),
-        after: page.after.as_ref().map(|after| after.slice(range.start.len()..)),
-        keys_max: page.keys_max,
-        values: page.keys_max > 0,
-        r: None,
-    };
-    let Listed { entries, next_after, .. } = list(node, listing, deadline).await?;
-    let entries = entries
-        .into_iter()
-        .map(|(key, record)| Ok((Key::new(range.bucket, &key).map_err(|_| wrong_output())?, record)));
-    let next_after = next_after.map_or(range.end.clone(), |after| [&range.start[..], &after].concat().into());
-    Ok(Copied { entries: entries.collect::<Result<_, Failure>>()?, next_after: Some(next_after), seen: None })
-}
-
 /// A bucket's place among the keys of all buckets. Its keys lie between `start` and `end`, and those of no other bucket do.
-pub(super) struct KeyRange<'b> {
+pub(crate) struct KeyRange<'b> {
     bucket: &'b str,
-    pub(super) start: Bytes,
+    pub(crate) start: Bytes,
     end: Bytes,
 }
 
 impl KeyRange<'_> {
-    pub(super) fn new(bucket: &str) -> KeyRange<'_> {
+    pub(crate) fn new(bucket: &str) -> KeyRange<'_> {
         let start = [&[bucket.len() as u8], bucket.as_bytes()].concat();
         let mut end = start.clone();
         end[bucket.len()] += 1;
         KeyRange { bucket, start: start.into(), end: end.into() }
+    }
+
+    /// Turns a page of the bucket into one of all buckets.
+    fn page(&self, (entries, next_after): (Vec<(Bytes, Record)>, Option<Bytes>)) -> Result<Copied, Failure> {
+        let entries = entries
+            .into_iter()
+            .map(|(key, record)| Ok((Key::new(self.bucket, &key).map_err(|_| wrong_output())?, record)));
+        let next_after =
+            next_after.map_or(self.end.clone(), |after| [&self.start[..], &after].concat().into());
+        Ok(Copied {
+            entries: entries.collect::<Result<_, Failure>>()?,
+            next_after: Some(next_after),
+            seen: None,
+        })
     }
 }

@@ -34,7 +34,7 @@ pub(super) struct Job {
     pub(super) kill_switch: Option<KillSwitch>,
     /// Whether it puts back what the pop with its ticket has taken.
     pub(super) is_put_back: bool,
-    deadline: Mono,
+    pub(super) deadline: Mono,
     pub(super) reply: oneshot::Sender<Served>,
 }
 

@@ -175,6 +175,7 @@ pub enum PeerReply {
     /// Reply to a request from another region.
     Region(Box<super::RegionReply>),
     Feed(Box<crate::feed::FeedReply>),
+    Snapshot(Box<crate::snapshot::SnapshotReply>),
     Strict(Box<crate::strict::StrictReply>),
     /// Wraps a reply to a read or merge, until the requester has confirmed [`Deposed`](crate::transact::Transact::Deposed). So a deposed
     /// primary cannot count the reply without learning of its successor.

@@ -227,6 +227,8 @@ pub enum PeerRequest {
     Acceptor,
     /// The node of a feed's consumer asks a home. Needs format level 4.
     Feed(Box<crate::feed::FeedRequest>),
+    /// Takes or reads a snapshot. Needs format level 5.
+    Snapshot(Box<crate::snapshot::SnapshotRequest>),
     /// A request about a strict bucket. The message names the partition of its group.
     Strict(Box<crate::strict::StrictCall>),
     /// A request from another region. Only `IsFilled` and `Overwritten` arrive on a connection within the cluster.

@@ -65,6 +65,8 @@ pub(super) const FEED: u8 = 92;
 pub(super) const FEED_REPLY: u8 = 93;
 pub(super) const ACCEPTOR: u8 = 94;
 pub(super) const ACCEPTOR_REPLY: u8 = 95;
+pub(super) const SNAPSHOT: u8 = 96;
+pub(super) const SNAPSHOT_REPLY: u8 = 97;
 pub(super) const COPY: u8 = 40;
 pub(super) const COPY_REPLY: u8 = 41;
 

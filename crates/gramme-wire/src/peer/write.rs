@@ -64,6 +64,7 @@ fn tag_of_request(request: &PeerRequest) -> u8 {
         PeerRequest::Paxos(_) => PAXOS,
         PeerRequest::Acceptor => ACCEPTOR,
         PeerRequest::Feed(_) => FEED,
+        PeerRequest::Snapshot(_) => SNAPSHOT,
         PeerRequest::Strict(_) => STRICT,
         PeerRequest::Region(_) => REGION,
     }
@@ -102,6 +103,7 @@ fn tag_of_reply(reply: &PeerReply) -> u8 {
         PeerReply::Paxos(_) => PAXOS_REPLY,
         PeerReply::Acceptor(_) => ACCEPTOR_REPLY,
         PeerReply::Feed(_) => FEED_REPLY,
+        PeerReply::Snapshot(_) => SNAPSHOT_REPLY,
         PeerReply::Strict(_) => STRICT_REPLY,
         PeerReply::Region(_) => REGION_REPLY,
     }
@@ -272,6 +274,7 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
         }
         PeerRequest::Ends { ends } => w.core(|w| write_closed(w, ends)),
         PeerRequest::Feed(request) => request.write(w),
+        PeerRequest::Snapshot(request) => request.write(w),
         PeerRequest::Strict(request) => request.write(w),
         PeerRequest::Region(call) => call.write(w),
         PeerRequest::Paxos(request) => w.core(|w| write_request(w, request)),
@@ -400,6 +403,7 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
         }
         PeerReply::Acceptor(acceptor) => w.slice(&acceptor.encode()),
         PeerReply::Feed(reply) => reply.write(w),
+        PeerReply::Snapshot(reply) => reply.write(w),
         PeerReply::Strict(reply) => reply.write(w),
         PeerReply::Region(reply) => reply.write(w),
         PeerReply::Paxos(reply) => w.core(|w| write_reply(w, reply)),

@@ -20,4 +20,5 @@ mod quotas;
 mod regions;
 mod resp;
 mod rounds;
+mod snapshots;
 mod strict;

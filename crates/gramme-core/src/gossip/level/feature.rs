@@ -87,6 +87,8 @@ features! {
         "[compression](storage.md#compression) on disk and in backups";
     Journals: 5, "keep no journals of changes",
         "[restarts, catching up, listings and compaction](storage.md#what-events-cost) that do not read all data";
+    Snapshots: 5, "take no snapshots",
+        "backups and exports [of one moment](backups.md#create), and [restore points](backups.md#restore-points)";
 }
 
 impl Feature {

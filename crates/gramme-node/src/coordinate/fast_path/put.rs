@@ -74,7 +74,7 @@ fn store(
     let need = check(node, put, &settings).ok()?.max(put.pw.into());
     let replica = node.home(partition)?;
     let asked = other_homes(node, homes, now)?;
-    if is_from_client && !node.is_certain_of_time(now) {
+    if is_from_client && (!node.is_certain_of_time(now) || node.barrier.is_holding()) {
         return None;
     }
     let (minted, is_large) =

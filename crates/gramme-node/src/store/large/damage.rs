@@ -1,6 +1,6 @@
 //! Finds damage among the element rows of a large collection, and replaces the damaged elements with those of another copy.
 
-use super::element_rows::{changed_elements, pages_of};
+use super::element_rows::{changed_elements, element_pages};
 use crate::probe::Work;
 use crate::store::rows::{decode_element, element_row};
 use crate::store::{Pages, Store, StoredRecord, page_cost};
@@ -56,7 +56,7 @@ impl Store {
     pub(crate) async fn salvage(&self, row: &Bytes, record: &Record, donor: &Record) -> Option<Record> {
         let mut spare: BTreeMap<Bytes, Option<Bytes>> =
             changed_elements(row, &StoredRecord::default(), donor).into_iter().collect();
-        let (mut pages, mut elements, mut damaged) = (pages_of(row), Vec::new(), Vec::new());
+        let (mut pages, mut elements, mut damaged) = (element_pages(row), Vec::new(), Vec::new());
         while let Some(page) = pages.next(|scan| self.env.engine().scan(scan)).await.ok()? {
             damaged.extend(page.damaged_keys);
             for (element, value) in page.rows {

@@ -34,7 +34,7 @@ impl Store {
         }
         self.check_load(stored.record().summaries().map(|(_, summary)| &**summary))?;
         let (mut all, mut is_intact) = (Vec::new(), true);
-        let mut pages = pages_of(row);
+        let mut pages = element_pages(row);
         while let Some(page) = pages.next(|scan| self.env.engine().scan(scan)).await? {
             for (row, value) in &page.rows {
                 let element = decode_element(row, value);
@@ -64,7 +64,11 @@ impl Store {
 
     /// Builds a record's collections from their rows. For many rows it does so on a thread: a shard that is silent for so long would lose
     /// the lead of its strict buckets, and each successor would load the same collection.
-    pub(super) async fn fill(&self, record: &Record, rows: Vec<(Bytes, Row)>) -> Result<Record, BadBytes> {
+    pub(in crate::store) async fn fill(
+        &self,
+        record: &Record,
+        rows: Vec<(Bytes, Row)>,
+    ) -> Result<Record, BadBytes> {
         if rows.len() < BULK_FROM {
             return collection::rows::filled(record, rows);
         }
@@ -77,7 +81,7 @@ impl Store {
         &self,
         row: &Bytes,
     ) -> Result<Vec<(Bytes, Option<Bytes>)>, EngineError> {
-        let (mut pages, mut all) = (pages_of(row), Vec::new());
+        let (mut pages, mut all) = (element_pages(row), Vec::new());
         while let Some(page) = pages.next(|scan| self.env.engine().scan(scan)).await? {
             let rows = page.rows.into_iter().map(|(row, _)| row).chain(page.damaged_keys);
             all.extend(rows.map(|row| (row, None)));
@@ -86,7 +90,7 @@ impl Store {
     }
 }
 
-pub(super) fn pages_of(row: &Bytes) -> Pages {
+pub(in crate::store) fn element_pages(row: &Bytes) -> Pages {
     Pages::new(element_row(row, &[]), PAGE_ROWS, 1 << 20)
 }
 

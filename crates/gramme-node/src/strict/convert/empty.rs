@@ -2,6 +2,7 @@
 //! empty one.
 
 use super::{is_adopted_by_all, read_ordinary};
+use crate::shard::Layer;
 use crate::strict::Strict;
 use crate::strict::pages::KeyRange;
 use crate::strict::remote::ask_remote;

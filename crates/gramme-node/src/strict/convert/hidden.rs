@@ -5,6 +5,7 @@ use super::clean::newest_values;
 use super::read_ordinary;
 use crate::coordinate::delete_below;
 use crate::request::{ListPage, Listed};
+use crate::shard::Layer;
 use crate::strict::pages::KeyRange;
 use crate::strict::{Strict, inspect};
 use gramme_core::PartitionId;

@@ -5,6 +5,7 @@ use super::marker;
 use crate::env::Mono;
 use crate::request::StrictRestore;
 use crate::saved::{dots_of, valid_dot};
+use crate::shard::Layer;
 use crate::strict::Strict;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};

@@ -20,6 +20,7 @@ pub(in crate::transact) fn start(node: &Transactor, run: &Submitted) -> bool {
     let (proposal, made_after) = (accepted.proposal.clone(), run.arrival.at);
     let owner = proposal.commit.owner;
     if mailbox_number(node, owner).is_none() {
+        node.barrier.note_failover();
         let (number, mailbox) = node.open_mailbox();
         node.door.finishing.borrow_mut().insert(owner, number);
         node.spawn("finish a proposal", async move |node| {

@@ -271,6 +271,9 @@ impl Committer {
         let (to, insist) = self.avoided.choose_primary(&self.node, sent.change.partition);
         sent.is_fresh &= is_refused;
         self.may_be_applied |= !sent.is_fresh;
+        if !sent.is_fresh {
+            self.node.barrier.note_failover();
+        }
         let is_safe = sent.is_fresh || change_id::may_resend(&self.node, &sent.change);
         let may_retry = retry != Retry::Never && sent.attempts < ATTEMPTS_MAX && is_safe;
         if may_retry && self.resend(&sent.change, to, insist.max(TakeoverPolicy::IfFit)) {
@@ -286,6 +289,7 @@ impl Committer {
     }
 
     fn resend(&self, change: &Arc<Change>, to: NodeId, insist: TakeoverPolicy) -> bool {
+        self.node.barrier.note_failover();
         let again = Commit { changes: vec![change.clone()], again: Some(insist), ..self.template };
         self.node.env.probe(Probe::ChangeSentAgain);
         send_to_partition(

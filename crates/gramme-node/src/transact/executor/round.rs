@@ -148,11 +148,19 @@ impl Round {
                 return self.dissolve();
             }
             self.await_slot().await;
+            if node.barrier.is_holding() && self.jobs.iter().any(|job| job.program.writes()) {
+                Box::pin(node.barrier.wait(self.deadline())).await;
+            }
             if !self.drop_overdue_jobs() {
                 return;
             }
             match self.prepare().await {
+                // It waits without its locks, so that reads go on and its values cannot expire meanwhile.
+                Ok((executed, _)) if node.barrier.is_holding() && !executed.changes.is_empty() => {
+                    self.restart()
+                }
                 Ok((mut executed, now_ms)) => {
+                    let _write = if executed.changes.is_empty() { None } else { node.barrier.try_enter() };
                     if let [(None, ..)] = self.queues[..] {
                         node.executor.contention.note(self.conflict(), node.env.now());
                     }
@@ -160,7 +168,10 @@ impl Round {
                     match self.propose(&executed, &plan).await {
                         Decision::Commit => return self.commit(executed, plan).await,
                         Decision::Restart => self.restart(),
-                        Decision::InDoubt => return self.leave_to_doors(),
+                        Decision::InDoubt => {
+                            node.barrier.note_failover();
+                            return self.leave_to_doors();
+                        }
                     }
                 }
                 Err(Abort::Retry) => self.restart(),

@@ -34,6 +34,7 @@ pub(in crate::transact) fn finish(node: &Transactor, lost: NodeId) {
         node.failover.kept.borrow_mut().iter_mut().filter(|((executor, _), _)| executor.node == lost)
     {
         for change in std::mem::take(&mut commit.changes) {
+            node.barrier.note_failover();
             let first = Some(change.primary.node).filter(|&primary| primary != lost && node.reaches(primary));
             let next = || {
                 node.first_reachable(change.partition, &[lost])

@@ -42,6 +42,7 @@ pub fn kind_of(body: &Body) -> &'static str {
         Body::Request(PeerRequest::Flush { .. }) => "flush",
         Body::Reply(PeerReply::Flushed { .. }) => "flushed reply",
         Body::Request(PeerRequest::Strict(_)) | Body::Reply(PeerReply::Strict(_)) => "strict",
+        Body::Request(PeerRequest::Snapshot(_)) | Body::Reply(PeerReply::Snapshot(_)) => "snapshot",
         Body::Request(PeerRequest::Feed(_)) | Body::Reply(PeerReply::Feed(_)) => "feed",
         Body::Request(PeerRequest::Create { .. }) => "create",
         Body::Reply(PeerReply::Created { .. }) => "created reply",

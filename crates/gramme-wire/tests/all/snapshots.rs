@@ -1,0 +1,82 @@
+//! Tests the encoding of the messages of snapshots.
+
+use crate::common::{framed, golden};
+use bytes::Bytes;
+use gramme_core::{Incarnation, NodeId, PartitionId};
+use gramme_damage::Samples;
+use gramme_wire::frame::HEADER_BYTES;
+use gramme_wire::snapshot::{
+    Cluster, Follow, Plan, Report, Role, SnapshotReply, SnapshotRequest, Step, StrictSource, ViewRange,
+};
+use gramme_wire::{Body, Message, PeerReply, PeerRequest, peer};
+use std::sync::Arc;
+
+fn messages() -> Vec<(&'static str, Message)> {
+    let request = |request| Body::from(PeerRequest::Snapshot(Box::new(request)));
+    let reply = |reply| Body::from(PeerReply::Snapshot(Box::new(reply)));
+    let step = |step| request(SnapshotRequest::Step(300, step));
+    let (nodes, incarnation) = (vec![NodeId(1), NodeId(2)], Incarnation(6));
+    let cluster = Arc::new(Cluster { nodes: nodes.clone(), groups: vec![incarnation] });
+    let strict = StrictSource {
+        bucket: "bank".into(),
+        partition: PartitionId(0xf000),
+        incarnation,
+        node: nodes[1],
+        index: 9,
+    };
+    let sources = vec![vec![(nodes[0], Role::CompleteHome), (nodes[1], Role::PartialHome)]];
+    let plan = Plan { nodes, time_ms: 1_000, has_changes: true, sources, strict: vec![strict] };
+    let range = ViewRange {
+        snapshot: 300,
+        role: Role::Fallback,
+        prefix: "p".into(),
+        after: Some("pa".into()),
+        keys_max: 512,
+    };
+    let report = Report {
+        partitions: vec![(PartitionId(3), Role::Fallback)],
+        groups: vec![(incarnation, 9)],
+        has_changes: true,
+    };
+    let bodies = [
+        ("prepare", step(Step::Prepare(cluster.clone()))),
+        ("hold", step(Step::Hold(cluster))),
+        ("freeze", step(Step::Freeze(None))),
+        ("freeze_for_follower", step(Step::Freeze(Some(Follow { follower: 5, since: Some(200) })))),
+        ("release", step(Step::Release)),
+        ("open", step(Step::Open(Arc::new(plan)))),
+        ("renew", step(Step::Renew)),
+        ("close", step(Step::Close)),
+        ("records", request(SnapshotRequest::Records(range.clone(), None))),
+        ("records_of_keys", request(SnapshotRequest::Records(range.clone(), Some(vec!["pb".into()])))),
+        ("changed_keys", request(SnapshotRequest::ChangedKeys(range))),
+        ("done", reply(SnapshotReply::Done(report))),
+        ("declined", reply(SnapshotReply::Declined("is busy".into()))),
+        ("keys", reply(SnapshotReply::Keys(vec!["pb".into()], true))),
+    ];
+    let message =
+        |body| Message { correlation: 7, partition: PartitionId(3), remaining_us: 1000, sent_ns: 9, body };
+    bodies.map(|(name, body)| (name, message(body))).into()
+}
+
+#[test]
+fn every_message_of_snapshots_keeps_its_bytes() {
+    let current =
+        Vec::from_iter(messages().iter().map(|(name, message)| (name.to_string(), framed(message).to_vec())));
+    for ((name, bytes), (_, message)) in golden("snapshots.txt", &current).into_iter().zip(messages()) {
+        assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)), Ok(message), "{name}");
+    }
+}
+
+#[test]
+fn damaged_messages_of_snapshots() {
+    let body = |message: &Message| framed(message)[HEADER_BYTES..].to_vec();
+    let valid = Vec::from_iter(messages().iter().map(|(_, message)| body(message)));
+    Samples { allocated: |work| allocation_counter::measure(work).bytes_total, ..Samples::new(&valid) }
+        .damage(|input| {
+            let Ok(message) = peer::decode(Bytes::copy_from_slice(input)) else { return false };
+            let written = body(&message);
+            assert_eq!(peer::decode(written.clone().into()).as_ref().map(body), Ok(written));
+            true
+        });
+}
