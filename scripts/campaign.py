@@ -97,6 +97,7 @@ def parts(first, scale):
         "machines": [["scripts/package"], ["sh", "-c", 'scripts/three-machines "$(ls -t target/package/*.deb | head -n 1)"']],
         "libraries": [build, ["scripts/works-with/run"], ["scripts/redis-clients.py"]],
         "feed": [[SIM, "scenario", "feed", "--first", str(first), "--seeds", runs(1200)], build, ["scripts/feed.py"], ["scripts/feed.py", "--strict"]],
+        "snapshots": [[SIM, "scenario", "snapshot", "--first", str(first), "--seeds", runs(1000)]],
         "move-back": [build, ["scripts/move-back.py", "--keys", runs(1_000_000)]],
     }
 

@@ -19,6 +19,7 @@ mod redis;
 mod regions;
 mod ring;
 mod rot;
+mod snapshots;
 mod votes;
 
 use crate::check::evidence::{Evidence, Violation};
@@ -129,7 +130,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 166] = [
+pub const ALL: [Scenario; 177] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -479,6 +480,17 @@ pub const ALL: [Scenario; 166] = [
     feed::REGIONS,
     feed::STRICT,
     feed::CONVERT,
+    snapshots::HEALTHY,
+    snapshots::STRINGS,
+    snapshots::RING,
+    snapshots::RESTART,
+    snapshots::LINK,
+    snapshots::DEATH,
+    snapshots::DOWN,
+    snapshots::SLOW,
+    snapshots::FAULTS,
+    snapshots::STRICT,
+    snapshots::STRICT_FAULTS,
     redis::sessions::RACE,
     redis::sessions::MOVE,
     redis::sessions::CRASH,

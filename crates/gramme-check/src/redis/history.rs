@@ -41,7 +41,8 @@ impl Request {
         }
     }
 
-    fn group(&self) -> &str {
+    /// Returns the group of its keys.
+    pub fn group(&self) -> &str {
         let key = match (self, self.commands().first()) {
             (Request::Watch(keys), _) => keys.first(),
             (_, Some(words)) if Script::called_by(words).is_some() => words.get(3),

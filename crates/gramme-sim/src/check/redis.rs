@@ -6,6 +6,7 @@
 mod available;
 mod missed;
 mod reach;
+mod snapshots;
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::check::exemption::{Excuses, Exemption};
@@ -33,7 +34,8 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let unknown_error_us = if history.has_strict_bucket { u64::from(u32::MAX) } else { 0 };
     healthy.extend(history.since_opening.operations.iter().cloned());
     healthy.extend(history.destroyed_us.into_iter().flat_map(|at_us| before(&work.operations, at_us)));
-    let strict = check_strict(&healthy, history.lease_error_us.unwrap_or(unknown_error_us));
+    let lease_error_us = history.lease_error_us.unwrap_or(unknown_error_us);
+    let strict = check_strict(&healthy, lease_error_us);
     let mut violations = Vec::new();
     let mut report = |rule, text: String| violations.push(Violation::new(rule, text));
     missed::check(history, excuses).into_iter().for_each(|text| report("redis missed", text));
@@ -42,6 +44,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         .undecided
         .iter()
         .for_each(|group| report("effort", format!("the search for an order of {group} gave up")));
+    snapshots::check(history, lease_error_us).into_iter().for_each(|(rule, text)| report(rule, text));
     let clock_error = history.clock_error_us.unwrap_or(u64::MAX);
     let Verdict { anomalies, torn, excused, .. } =
         check_with_faults(&work.operations, &final_reads.operations, clock_error);

@@ -212,6 +212,9 @@ impl Cluster {
                         _ => REGION_AUDIT_MS,
                     },
                     region_bytes_per_s: 0,
+                    view_bytes_max: (self.0.options.redis.as_ref())
+                        .and_then(|redis| redis.snapshots)
+                        .map_or(usize::MAX, |snapshots| snapshots.view_bytes_max),
                     page_records_max: self
                         .0
                         .options

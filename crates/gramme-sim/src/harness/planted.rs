@@ -172,6 +172,10 @@ pub const ALL: &[Planted] = &[
     within(Bug::RecoveryUnconfirmed, "strict-regions-rivals", 100),
     within(Bug::PopAbandoned, "strict-jobs", 100),
     within(Bug::ExpiredNotCopied, "strict-convert-events", 100),
+    within(Bug::ReleasedEarly, "snapshot-healthy", 300),
+    within(Bug::RoundPassesBarrier, "snapshot-healthy", 100),
+    within(Bug::ViewHasCurrentFrontier, "snapshot-slow", 100),
+    within(Bug::ChangeUntracked, "snapshot-healthy", 100),
 ];
 
 const fn of(bug: Bug, budget: u64) -> Planted {

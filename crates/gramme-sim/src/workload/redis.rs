@@ -4,6 +4,7 @@
 mod client;
 mod clocks;
 pub(crate) mod phases;
+pub mod snapshots;
 pub mod tracer;
 
 use crate::world::rng::Rng;
@@ -11,6 +12,7 @@ use crate::world::truth::GroundTruth;
 use gramme_check::redis::{Mix, Operation};
 use gramme_core::Key;
 use serde::{Deserialize, Serialize};
+use snapshots::{ReadSnapshot, SnapshotOptions};
 use std::collections::BTreeSet;
 use tracer::TracedCommand;
 
@@ -56,6 +58,9 @@ pub struct RedisOptions {
     /// If set, the clients use a strict bucket.
     #[serde(default)]
     pub strict: Option<StrictOptions>,
+    /// If set, another client takes snapshots.
+    #[serde(default)]
+    pub snapshots: Option<SnapshotOptions>,
 }
 
 /// The limits of a strict bucket, which are low so that short runs reach them.
@@ -123,6 +128,7 @@ impl RedisOptions {
             avoided_hosts: Vec::new(),
             notifies: false,
             strict: None,
+            snapshots: None,
         }
     }
 
@@ -182,6 +188,7 @@ pub struct RedisHistory {
     pub converted_us: Option<std::ops::RangeInclusive<u64>>,
     /// How the replicas of the strict bucket differ at the end, if they do.
     pub strict_difference: Option<String>,
+    pub snapshots: Vec<ReadSnapshot>,
 }
 
 impl RedisHistory {

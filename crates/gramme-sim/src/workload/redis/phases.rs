@@ -2,6 +2,7 @@
 
 use super::client::{RedisClient, Shared};
 use super::clocks::{clock_error_us, lease_error_us, stamp_skew_us};
+use super::snapshots::{ReadSnapshot, SnapshotClient};
 use super::tracer::{Tracers, add_planned_outages};
 use super::{HEALTHY_REQUEST_MS, Phase, Promise, RedisHistory, RedisOptions};
 use crate::harness::cluster::Cluster;
@@ -29,6 +30,7 @@ pub(crate) struct Phases<'a> {
     work: Rc<Shared>,
     since_opening: Rc<Shared>,
     tracers: Rc<Tracers>,
+    snapshots: Rc<RefCell<Vec<ReadSnapshot>>>,
     clock_error_us: Option<u64>,
     locks_left: RefCell<Vec<String>>,
 }
@@ -53,6 +55,7 @@ impl<'a> Phases<'a> {
             work: shared(),
             since_opening: shared(),
             tracers: Rc::new(Tracers::new(plan, options, cluster.first_layout(0))),
+            snapshots: Rc::default(),
             clock_error_us: clock_error_us(plan),
             locks_left: RefCell::default(),
         })
@@ -68,6 +71,13 @@ impl<'a> Phases<'a> {
         clients.extend(self.clients_since_opening());
         if self.options.promises.contains(&Promise::Events) {
             clients.push(Box::pin(self.abandon_leases()));
+        }
+        if let Some(options) = self.options.snapshots {
+            let (shared, results) = (self.work.clone(), self.snapshots.clone());
+            let (partitions, rng) =
+                (cluster.first_layout(0).partitions(), Rng::stream(self.plan.seed, "snapshots", 0));
+            let client = SnapshotClient { shared, options, partitions, rng, results };
+            clients.push(Box::pin(client.run(self.options.clone())));
         }
         clients
     }
@@ -193,6 +203,7 @@ impl<'a> Phases<'a> {
                 .filter(|strict| strict.begins_ordinary)
                 .map(|_| cluster.world().strict_opened_us.get().map_or(0..=u64::MAX, |at| at..=at)),
             strict_difference: cluster.strict_difference(layouts),
+            snapshots: self.snapshots.take(),
         }
     }
 
