@@ -95,6 +95,7 @@ pub mod restore;
 pub mod ring;
 pub mod settings;
 pub mod sizes;
+pub mod snapshot;
 pub mod status;
 pub mod strict;
 pub mod text_file;

@@ -1,8 +1,8 @@
 //! Keeps the schemas in `openapi.json` equal to the types of this crate. The rest of that file is edited directly.
 
 use crate::{
-    feed, layout, overview, plan, problem, repair, requests, restore, ring, settings, sizes, status, strict,
-    traffic, transfers,
+    feed, layout, overview, plan, problem, repair, requests, restore, ring, settings, sizes, snapshot,
+    status, strict, traffic, transfers,
 };
 use schemars::Schema;
 use schemars::generate::SchemaSettings;
@@ -17,7 +17,9 @@ fn schemas() -> Value {
     let mut generator = settings.into_generator();
     generator.subschema_for::<(layout::Committed, layout::History, layout::Layouts, plan::Plan)>();
     generator.subschema_for::<(overview::Overview, status::Status, status::Addresses, problem::Problem)>();
-    generator.subschema_for::<(repair::Repair, restore::RestoreReport, transfers::Transfers)>();
+    generator
+        .subschema_for::<(repair::Repair, restore::RestoreReport, snapshot::Snapshot, transfers::Transfers)>(
+        );
     generator.subschema_for::<(ring::Ring, ring::Placement, sizes::Sizes, sizes::NodeSizes)>();
     generator.subschema_for::<(traffic::ClusterLatency, traffic::LatencyHistory, traffic::Load)>();
     generator.subschema_for::<(settings::Buckets, settings::BucketNames, settings::RemovedKeys)>();

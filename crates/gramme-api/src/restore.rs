@@ -27,6 +27,9 @@ pub struct RestoreReport {
     /// All keys that do not have their row's value now. Omitted if none, and with `?overwrite=own`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub skipped_keys: Vec<SkippedKey>,
+    /// The first keys that would change. Only with `?overwrite=look`, and omitted if none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub changed_keys: Vec<KeyName>,
 }
 
 fn is_zero(count: &u64) -> bool {

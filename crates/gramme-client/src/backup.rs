@@ -6,7 +6,7 @@ use crate::problem::refusal;
 use crate::request::{IDEMPOTENCY_KEY, NodeRequest, fresh_request_id};
 use bytes::Bytes;
 use gramme_core::RequestId;
-use gramme_core::limits::restore_ms;
+use gramme_core::limits::{SNAPSHOT_MS, restore_ms};
 use hyper::Method;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -23,6 +23,26 @@ pub struct Records {
     /// A hash of the writes that the partition's homes have merged. If a later page has the same hash, the partition was not written in
     /// between. `None` if the homes have not merged the same writes.
     pub seen: Option<String>,
+}
+
+/// Which records to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordsSource {
+    /// Each as it is when its page is read.
+    Live,
+    /// Those of the snapshot with this id.
+    Snapshot(u64),
+    /// Those of this snapshot that may have changed since [`Follower::since`]. A key that is gone has a record of no bytes.
+    Changes(u64),
+}
+
+/// Makes the nodes track which keys change from one snapshot to the next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Follower {
+    /// A random number, which the follower keeps.
+    pub id: u64,
+    /// The last snapshot that it has stored.
+    pub since: Option<u64>,
 }
 
 /// The restore mode.
@@ -46,20 +66,26 @@ pub enum Back {
 pub struct Restoring {
     back: Back,
     run: RequestId,
+    is_exact: bool,
 }
 
 impl Restoring {
     /// Begins a run.
     pub fn begin(back: Back) -> Result<Restoring, Error> {
-        Ok(Restoring { back, run: fresh_request_id()? })
+        Ok(Restoring { back, run: fresh_request_id()?, is_exact: false })
     }
-}
 
-impl Restoring {
+    /// With [`Back::Over`] or [`Back::Look`], lets a row without a value delete its key.
+    #[must_use]
+    pub fn exact(self) -> Restoring {
+        Restoring { is_exact: true, ..self }
+    }
+
     /// Begins a run of [`Back::Own`] for the store with this id. A later run for the same store may overwrite what this one wrote.
     pub fn of(store: u64) -> Result<Restoring, Error> {
         let run = fresh_request_id()?;
-        Ok(Restoring { back: Back::Own, run: RequestId(u128::from(store) << 64 | u128::from(run.0 as u64)) })
+        let run = RequestId(u128::from(store) << 64 | u128::from(run.0 as u64));
+        Ok(Restoring { back: Back::Own, run, is_exact: false })
     }
 }
 
@@ -87,9 +113,44 @@ impl RowOrigin {
 }
 
 impl Client {
+    /// Takes a snapshot of the cluster; see docs/http-operators.md. The nodes drop it if nobody reads it for two minutes.
+    pub async fn take_snapshot(&self, follower: Option<Follower>) -> Result<Json, Error> {
+        let query = match follower {
+            None => String::new(),
+            Some(Follower { id, since: None }) => format!("?follower={id:016x}"),
+            Some(Follower { id, since: Some(since) }) => format!("?follower={id:016x}&since={since:016x}"),
+        };
+        let mut request = NodeRequest::new(Method::POST, format!("{SNAPSHOT}{query}"));
+        request.timeout = Some(Duration::from_millis(SNAPSHOT_MS));
+        self.json(&request).await
+    }
+
+    /// Lets the nodes drop a snapshot.
+    pub async fn close_snapshot(&self, id: u64) -> Result<(), Error> {
+        let response =
+            self.exchange.call(&NodeRequest::new(Method::DELETE, format!("{SNAPSHOT}?id={id:016x}"))).await?;
+        if response.status.is_success() { Ok(()) } else { Err(refusal(&response)) }
+    }
+
     /// Returns a page of one partition's complete records, for a backup. `after` is the previous page's [`Records::next`].
     pub async fn records(&self, partition: u16, after: Option<&str>) -> Result<Records, Error> {
-        let mut path = format!("{RECORDS}?partition={partition}");
+        self.records_from(RecordsSource::Live, partition, after).await
+    }
+
+    /// Like [`Client::records`], from a snapshot if `source` names one.
+    pub async fn records_from(
+        &self,
+        source: RecordsSource,
+        partition: u16,
+        after: Option<&str>,
+    ) -> Result<Records, Error> {
+        let mut path = match source {
+            RecordsSource::Live => format!("{RECORDS}?partition={partition}"),
+            RecordsSource::Snapshot(id) => format!("{RECORDS}?partition={partition}&snapshot={id:016x}"),
+            RecordsSource::Changes(id) => {
+                format!("{RECORDS}?partition={partition}&snapshot={id:016x}&changes=1")
+            }
+        };
         if let Some(after) = after {
             path.push_str(&format!("&after={after}"));
         }
@@ -140,7 +201,8 @@ impl Client {
             Back::Look => "overwrite=look",
             Back::Own => "overwrite=own",
         };
-        let mut request = NodeRequest::new(Method::POST, format!("{RECORDS}?{query}{origin}"))
+        let exact = if restoring.is_exact { "&exact=1" } else { "" };
+        let mut request = NodeRequest::new(Method::POST, format!("{RECORDS}?{query}{exact}{origin}"))
             .header(IDEMPOTENCY_KEY, &restoring.run.to_string())?;
         request.timeout = Some(RECORDS_TIMEOUT + Duration::from_millis(restore_ms(rows.len())));
         request.body = rows;
@@ -151,3 +213,4 @@ impl Client {
 /// How long a node may take for a page of records, since it may have to read them from disk.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(5);
 const RECORDS: &str = "/v1/cluster/records";
+const SNAPSHOT: &str = "/v1/cluster/snapshot";

@@ -64,7 +64,7 @@ mod typed;
 mod users;
 mod value;
 
-pub use backup::{Back, Records, Restoring, RowOrigin};
+pub use backup::{Back, Follower, Records, RecordsSource, Restoring, RowOrigin};
 pub use builder::Builder;
 pub use client::{Client, Options};
 pub use error::{Error, Kind};

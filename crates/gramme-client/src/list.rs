@@ -89,6 +89,12 @@ impl List {
         List { path: format!("{}&hidden=1", self.path), ..self }
     }
 
+    /// Lists the keys as they are in a snapshot; see [`Client::take_snapshot`](crate::Client::take_snapshot). Call it before [`List::next`].
+    #[must_use]
+    pub fn in_snapshot(self, id: u64) -> List {
+        List { path: format!("{}&snapshot={id:016x}", self.path), ..self }
+    }
+
     /// Returns how often the stream broke and continued at another node.
     pub fn resumed(&self) -> u64 {
         self.resumed

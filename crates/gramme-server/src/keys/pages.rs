@@ -42,7 +42,7 @@ impl<'b> Listing<'b> {
     /// Like [`Listing::page`], with another kind of request.
     pub(crate) async fn page_by(
         &self,
-        request: fn(ListPage) -> Request,
+        request: impl FnOnce(ListPage) -> Request,
         service: &Service,
         partition: PartitionId,
         after: Option<Bytes>,

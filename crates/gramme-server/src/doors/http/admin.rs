@@ -13,6 +13,7 @@ pub(crate) mod records;
 pub(crate) mod repair;
 pub(crate) mod restore;
 pub(crate) mod ring;
+pub(crate) mod snapshot;
 pub(crate) mod transfers;
 pub(crate) mod ui;
 pub(crate) mod upgrade;

@@ -97,6 +97,13 @@ fn decoded(raw: &str, in_query: bool) -> Result<Vec<u8>, Problem> {
     Ok(bytes)
 }
 
+/// Parses a parameter that is the id of a snapshot, or of its follower.
+pub(super) fn hex_id(name: &str, value: &[u8]) -> Result<u64, Problem> {
+    let text = String::from_utf8_lossy(value);
+    let id = u64::from_str_radix(&text, 16).ok().filter(|_| text.len() == 16);
+    id.ok_or_else(|| Problem::bad_request(format!("{name} is {text:?}: write 16 hexadecimal digits")))
+}
+
 /// Returns the query parameters. Each must be in `known`, and may appear only once.
 pub(super) fn query(uri: &Uri, known: &[&str]) -> Result<Parameters, Problem> {
     let mut params = Parameters::new();

@@ -16,7 +16,7 @@ use gramme_core::PartitionId;
 use gramme_core::backup::write_row;
 use gramme_core::codec::{Writer, encode_record};
 use gramme_core::limits::{LIST_PAGE_KEYS_MAX, REQUEST_MS, VALUE_BYTES_DEFAULT_MAX};
-use gramme_node::request::{self, Call, CopyPage};
+use gramme_node::request::{self, Call, CopyPage, SnapshotCall};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -25,13 +25,13 @@ pub(crate) async fn get(
     State(service): State<Arc<Service>>,
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
-    let page = parse_page(&parts)?;
+    let (request, only_changes) = parse_request(&parts)?;
     let who = admit::authenticate(&service, &parts.headers);
     let who = who.as_ref().map_or("nobody", Principal::name);
     if service.backups.note_read(who, Instant::now()) {
         audit::log(who, Caller, "GET /v1/cluster/records", "begun");
     }
-    let call = Call::new(COPY_MS, request::Request::Copy(page));
+    let call = Call::new(COPY_MS, request);
     let copied = match service.shards.call(call).await {
         request::Response::Copied(copied) => copied,
         other => return Err(failed(other)),
@@ -40,7 +40,10 @@ pub(crate) async fn get(
     let is_large = entries.iter().any(|(_, record)| record.content_bytes() > VALUE_BYTES_DEFAULT_MAX);
     let mut encode = move || {
         let mut rows = Writer::new();
-        entries.drain(..).for_each(|(key, record)| write_row(&mut rows, &key, &encode_record(&record)));
+        for (key, record) in entries.drain(..) {
+            let is_gone = only_changes && record.is_empty();
+            write_row(&mut rows, &key, &if is_gone { Bytes::new() } else { encode_record(&record) });
+        }
         rows.into_bytes()
     };
     // Encoding a large collection here would stall this shard's clients.
@@ -60,16 +63,20 @@ pub(crate) async fn get(
     Ok(response)
 }
 
-fn parse_page(parts: &Parts) -> Result<CopyPage, Problem> {
-    let mut partition = None;
+/// Also returns whether the request asks only for changes.
+fn parse_request(parts: &Parts) -> Result<(request::Request, bool), Problem> {
+    let (mut partition, mut snapshot, mut only_changes) = (None, None, false);
     let mut page = CopyPage { partition: PartitionId(0), after: None, keys_max: LIST_PAGE_KEYS_MAX as u32 };
-    for (name, value) in input::query(&parts.uri, &["after", "limit", "partition"])? {
+    for (name, value) in input::query(&parts.uri, &["after", "changes", "limit", "partition", "snapshot"])? {
         let text = String::from_utf8_lossy(&value);
         let invalid = |advice: &str| Problem::bad_request(format!("{name} is {text:?}: {advice}"));
         match &*name {
             "partition" => {
                 partition = Some(text.parse().map_err(|_| invalid("write the number of a partition"))?);
             }
+            "snapshot" => snapshot = Some(input::hex_id(&name, &value)?),
+            "changes" if matches!(&*text, "0" | "1") => only_changes = text == "1",
+            "changes" => return Err(invalid("write 1 or 0")),
             "after" => {
                 page.after = Some(unhex(&text).ok_or_else(|| invalid("send back what Gramme-Next said"))?);
             }
@@ -82,7 +89,13 @@ fn parse_page(parts: &Parts) -> Result<CopyPage, Problem> {
     page.partition = PartitionId(
         partition.ok_or_else(|| Problem::bad_request("partition is missing: write ?partition=NUMBER"))?,
     );
-    Ok(page)
+    let request = match (snapshot, only_changes) {
+        (None, false) => request::Request::Copy(page),
+        (None, true) => return Err(Problem::bad_request("changes needs snapshot: send both")),
+        (Some(id), false) => SnapshotCall::Copy(id, page).into(),
+        (Some(id), true) => SnapshotCall::CopyChanges(id, page).into(),
+    };
+    Ok((request, only_changes))
 }
 
 fn unhex(text: &str) -> Option<Bytes> {

@@ -3,7 +3,8 @@
 //! * **join**: the homes merge the records with their own, but treat them as untrusted. Values that were overwritten or
 //!   deleted after the backup do not come back. See [`join`].
 //! * **anew**: writes the values as new versions, but only to keys that have no value.
-//! * **overwrite**: reads each key, and replaces its values with the row's. Concurrent writes survive as siblings.
+//! * **overwrite**: reads each key, and replaces its values with the row's. Concurrent writes survive as siblings. With
+//!   `exact`, a row without a value deletes its key.
 //! * **follow**: the rows come repeatedly from another store. Each key is set to its row's value, or deleted, unless
 //!   someone else has written it since. To recognise its own writes, this mode relies on their request ids, which share
 //!   their first 64 bits with all run ids of the same source store.
@@ -48,6 +49,8 @@ struct Row {
     id: Option<RowId>,
     /// The dot that replaces the record's own.
     dot: Option<Dot>,
+    /// Whether it deletes its key if it has no value.
+    is_exact: bool,
 }
 
 type Written = (Key, Result<RowResult, Problem>);
@@ -68,14 +71,17 @@ pub(crate) async fn post(
     request: Request,
 ) -> Result<Json<RestoreReport>, Problem> {
     let (parts, body) = request.into_parts();
-    let query = input::query(&parts.uri, &[&["anew", "overwrite"][..], &origin::PARAMETERS].concat())?;
+    let query =
+        input::query(&parts.uri, &[&["anew", "exact", "overwrite"][..], &origin::PARAMETERS].concat())?;
     let (mode, run) = (parse_mode(&query)?, input::request_id(&parts.headers)?);
+    let is_exact = parse_exact(&query, mode)?;
     let (body, _permit) = input::body_up_to(RESTORE_BYTES_MAX, &service, &parts.headers, body).await?;
     let rows: Vec<(Key, Bytes)> = Rows::new(body)
         .collect::<Result<_, _>>()
         .map_err(|bad| Problem::bad_request(format!("the row at byte {}: {}", bad.at, bad.error)))?;
     let origin = Origin::parse(&query, rows.len())?;
-    let numbered = |(position, (key, record))| Row { key, record, id: origin.id_of(position), dot: None };
+    let numbered =
+        |(position, (key, record))| Row { key, record, id: origin.id_of(position), dot: None, is_exact };
     let rows = rows.into_iter().enumerate().map(numbered).collect();
     let written = match mode {
         RestoreMode::Join => join::restore(&service, rows, &origin).await?,
@@ -125,7 +131,7 @@ fn parse_mode(query: &[(String, Vec<u8>)]) -> Result<RestoreMode, Problem> {
     let mut mode = RestoreMode::Join;
     for (name, value) in query {
         let wanted = match (&**name, &value[..]) {
-            (name, _) if origin::PARAMETERS.contains(&name) => continue,
+            (name, _) if name == "exact" || origin::PARAMETERS.contains(&name) => continue,
             (_, b"0") => continue,
             ("anew", b"1") => RestoreMode::Anew,
             ("overwrite", b"1") => RestoreMode::Overwrite,
@@ -144,6 +150,14 @@ fn parse_mode(query: &[(String, Vec<u8>)]) -> Result<RestoreMode, Problem> {
         mode = wanted;
     }
     Ok(mode)
+}
+
+fn parse_exact(query: &[(String, Vec<u8>)], mode: RestoreMode) -> Result<bool, Problem> {
+    match query.iter().find(|(name, _)| name == "exact").map(|(_, value)| &value[..]) {
+        None | Some(b"0") => Ok(false),
+        Some(b"1") if matches!(mode, RestoreMode::Overwrite | RestoreMode::DryRun) => Ok(true),
+        Some(_) => Err(Problem::bad_request("exact is 0, or 1 with overwrite=1 or overwrite=look")),
+    }
 }
 
 /// Writes a row's visible values as new versions, if the key has no value. Skips tombstones and expired values.
@@ -167,18 +181,19 @@ async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<RowR
     Ok(if values.is_empty() { RowResult::Empty } else { RowResult::Changed })
 }
 
-/// Replaces a key's values with a row's visible values, if they differ. If the row has none, the key is left unchanged.
+/// Replaces a key's values with a row's visible values, if they differ. If the row has none, only an exact restore deletes the key.
 async fn overwrite(service: &Service, row: Row, run: RequestId, writes: bool) -> Result<RowResult, Problem> {
     let row = &row;
     let mut record = decoded(service, row).await?;
     let VisibleRecord { record: current, mode, now_ms } = peek(service, &row.key, timeout_for(row)).await?;
     record.resolve(now_ms);
     let (then, now) = (visible_values(&record, mode, now_ms), visible_values(&current, mode, now_ms));
-    if then.is_empty() {
+    if then.is_empty() && (now.is_empty() || !row.is_exact) {
         return Ok(if now.is_empty() { RowResult::Empty } else { RowResult::Kept });
     }
     // If one row of a request fails, the client sends the whole request again, so this row may already be written.
-    let is_done = then.iter().all(|s| current.sibling_of(request_of(s.dot, run)).is_some());
+    let is_done =
+        !then.is_empty() && then.iter().all(|s| current.sibling_of(request_of(s.dot, run)).is_some());
     if is_done {
         return Ok(RowResult::Changed);
     }
@@ -191,6 +206,12 @@ async fn overwrite(service: &Service, row: Row, run: RequestId, writes: bool) ->
     // The first value replaces everything that the key holds, and the others are added as siblings.
     let get = Get { r: Some(Level::Quorum), ..Get::new(row.key.clone()) };
     let mut context = keys::get(service, timeout_for(row), get).await?.context;
+    if then.is_empty() {
+        let delete = Put::new(row.key.clone(), Content::Tombstone, run);
+        let delete = Put { context: Some(context), retry: true, ..delete };
+        keys::put(service, timeout_for(row), delete).await?;
+        return Ok(RowResult::Changed);
+    }
     for sibling in then {
         let put = Put { context: Some(context), ..build_put(service, &row.key, sibling, run) };
         keys::put(service, timeout_for(row), put).await?;

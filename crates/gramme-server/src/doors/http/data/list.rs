@@ -20,7 +20,7 @@ use gramme_core::bucket::Mode;
 use gramme_core::collection::elements_of;
 use gramme_core::limits::{LIST_PAGE_BYTES_MAX, REQUEST_MS};
 use gramme_core::{Context, Key, PartitionId, Record, ring};
-use gramme_node::request::{AdminRequest, Listed, Request};
+use gramme_node::request::{AdminRequest, Listed, Request, SnapshotCall};
 use gramme_text::time;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -72,6 +72,8 @@ struct ListOptions {
     conflicts: bool,
     /// Whether to list the ordinary values under a strict bucket's name.
     hidden: bool,
+    /// The snapshot to read instead of the current values.
+    snapshot: Option<u64>,
     consistency: Consistency,
 }
 
@@ -89,12 +91,14 @@ impl ListOptions {
             exact: exact::is_requested(&parts.headers)?,
             conflicts: false,
             hidden: false,
+            snapshot: None,
             consistency: input::consistency(service, &parts.headers)?,
         };
         for (name, value) in input::query(&parts.uri, &PARAMETERS)? {
             let text = String::from_utf8_lossy(&value);
             match &*name {
                 "prefix" => options.prefix = value.into(),
+                "snapshot" => options.snapshot = Some(input::hex_id(&name, &value)?),
                 "after" => {
                     let key = Key::new(&options.bucket, &value)?;
                     options.first = ring::partition_of(&key, service.partitions());
@@ -123,6 +127,11 @@ impl ListOptions {
                 }
             }
         }
+        if options.hidden && options.snapshot.is_some() {
+            return Err(Problem::bad_request(
+                "a snapshot has no hidden values: leave out hidden or snapshot",
+            ));
+        }
         Ok(options)
     }
 
@@ -142,14 +151,12 @@ impl ListOptions {
             r: self.consistency.r,
             timeout_ms: self.consistency.timeout_ms,
         };
-        Ok(listing
-            .page_by(
-                if self.hidden { |page| AdminRequest::ListHidden(page).into() } else { Request::List },
-                service,
-                partition,
-                after,
-            )
-            .await?)
+        let request = |page| match self.snapshot {
+            Some(id) => SnapshotCall::List(id, page).into(),
+            None if self.hidden => AdminRequest::ListHidden(page).into(),
+            None => Request::List(page),
+        };
+        Ok(listing.page_by(request, service, partition, after).await?)
     }
 
     /// Returns up to `limit` lines of a page, and their number.
@@ -294,8 +301,8 @@ impl ListWriter {
     }
 }
 
-pub(crate) const PARAMETERS: [&str; 7] =
-    ["after", "conflicts", "details", "limit", "prefix", "values", "hidden"];
+pub(crate) const PARAMETERS: [&str; 8] =
+    ["after", "conflicts", "details", "limit", "prefix", "values", "hidden", "snapshot"];
 /// How many partitions are read ahead: there are many, and most are small.
 const PARTITIONS_AHEAD: usize = 8;
 /// A listing in the exact form sends an empty line as a heartbeat after this much silence, since a large collection takes seconds to read.

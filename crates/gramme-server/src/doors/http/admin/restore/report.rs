@@ -22,6 +22,10 @@ pub(super) fn report(written: Vec<Written>, mode: RestoreMode) -> RestoreReport 
                 report.stored += 1;
                 report.empty += u64::from(result == RowResult::Empty);
                 changed += u64::from(result == RowResult::Changed);
+                let is_listed = result == RowResult::Changed
+                    && mode == RestoreMode::DryRun
+                    && changed <= LISTED_MAX as u64;
+                report.changed_keys.extend(is_listed.then(|| key_name(&key)));
             }
             Err(problem) => {
                 report.failures += 1;
@@ -60,5 +64,5 @@ fn refuse_conflict(result: RowResult) -> Result<RowResult, Problem> {
     }
 }
 
-/// The maximum number of failures, and of kept keys, that a response lists.
+/// The maximum number of failures, of kept keys and of changed keys that a response lists.
 const LISTED_MAX: usize = 100;

@@ -1,0 +1,47 @@
+//! Handles `/v1/cluster/snapshot`, which takes and closes snapshots. [`super::records`] and listings read them.
+
+use crate::doors::http::problem::Problem;
+use crate::doors::http::{failed, input};
+use crate::service::Service;
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use gramme_api::snapshot::Snapshot;
+use gramme_core::limits::{REQUEST_MS, SNAPSHOT_MS};
+use gramme_node::request::{Response, SnapshotCall};
+use gramme_wire::snapshot::Follow;
+use std::sync::Arc;
+
+/// `POST /v1/cluster/snapshot[?follower=ID[&since=ID]]`.
+pub(crate) async fn take(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Json<Snapshot>, Problem> {
+    let query = input::query(&parts.uri, &["follower", "since"])?;
+    let id = |wanted| query.iter().find(|(name, _)| name == wanted).map(|(name, id)| input::hex_id(name, id));
+    let follow = match (id("follower").transpose()?, id("since").transpose()?) {
+        (None, Some(_)) => return Err(Problem::bad_request("since needs follower: send both")),
+        (follower, since) => follower.map(|follower| Follow { follower, since }),
+    };
+    match service.call(SNAPSHOT_MS, SnapshotCall::Take(follow).into()).await {
+        Response::Snapshot(snapshot) => Ok(Json(Snapshot {
+            id: format!("{:016x}", snapshot.id),
+            time: gramme_text::time::iso(snapshot.time_ms),
+            hold_ms: snapshot.hold.as_micros() as f64 / 1000.0,
+            has_changes: snapshot.has_changes,
+        })),
+        other => Err(failed(other)),
+    }
+}
+
+/// `DELETE /v1/cluster/snapshot?id=ID`.
+pub(crate) async fn close(State(service): State<Arc<Service>>, parts: Parts) -> Result<StatusCode, Problem> {
+    let (name, id) = input::query(&parts.uri, &["id"])?
+        .pop()
+        .ok_or_else(|| Problem::bad_request("id is missing: write ?id= and the snapshot's id"))?;
+    match service.call(REQUEST_MS, SnapshotCall::Close(input::hex_id(&name, &id)?).into()).await {
+        Response::SnapshotClosed => Ok(StatusCode::NO_CONTENT),
+        other => Err(failed(other)),
+    }
+}
