@@ -17,5 +17,6 @@ pub mod progress;
 pub mod put;
 pub mod resp_client;
 pub mod ring_change;
+pub mod snapshot;
 pub mod tls;
 pub mod wrap;

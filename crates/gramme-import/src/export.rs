@@ -6,6 +6,7 @@
 
 mod redis;
 mod sink;
+mod source;
 mod to_server;
 
 use crate::import::reject_duplicate_columns;
@@ -17,14 +18,15 @@ use gramme_cli::keys::readable;
 use gramme_cli::nodes::Nodes;
 use gramme_cli::output::{counted, grouped, remark, stdout};
 use gramme_cli::progress::{Progress, rate};
-use gramme_client::{Client, Entry, Listing};
+use gramme_cli::snapshot::SnapshotFlags;
+use gramme_client::{Client, Entry};
 use gramme_rdb::FileWriter;
 use serde_json::json;
 use sink::{Outcome, Sink};
+use source::Source;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{BufWriter, Write};
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 #[derive(Args)]
@@ -50,10 +52,10 @@ pub struct Export {
     #[arg(long)]
     verbatim: bool,
     /// Export the hidden values of a strict bucket, which `gramme status` reports, instead of its keys
-    #[arg(long, conflicts_with = "to")]
+    #[arg(long, conflicts_with_all = ["to", "snapshot"])]
     hidden: bool,
     /// Copy the keys to this Redis server instead of a file, and verify the copy. The bucket needs a change feed
-    #[arg(long, value_name = "redis://HOST:PORT", conflicts_with_all = ["format", "out", "prefix", "columns", "verbatim"])]
+    #[arg(long, value_name = "redis://HOST:PORT", conflicts_with_all = ["format", "out", "prefix", "columns", "verbatim", "snapshot"])]
     to: Option<String>,
     /// With --to, keep the server current until Ctrl-C, and verify the copy then
     #[arg(long, short, requires = "to")]
@@ -67,6 +69,8 @@ pub struct Export {
     /// With --to or --format rdb, accept that Redis keeps no content types and metadata
     #[arg(long)]
     drop_metadata: bool,
+    #[command(flatten)]
+    moment: SnapshotFlags,
     /// Print the totals as JSON on stderr, and no progress
     #[arg(long)]
     json: bool,
@@ -122,6 +126,9 @@ struct Totals {
     reasons: Vec<String>,
     /// Requested columns that no row has.
     missing_columns: Vec<String>,
+    /// The time of the snapshot, if all keys have come from it.
+    snapshot_ms: Option<u64>,
+    warning: Option<String>,
 }
 
 impl Export {
@@ -224,22 +231,19 @@ impl Export {
         totals: &mut Totals,
         progress: &mut Progress,
     ) -> Result<(), Failure> {
-        let prefix = self.prefix.clone().map(OsString::into_vec).unwrap_or_default();
-        let list =
-            client.list_exact(&self.bucket, Listing { prefix: prefix.into(), after: None, values: true })?;
-        let mut list = if self.hidden { list.hidden() } else { list };
-        let mut resumed = 0;
-        while let Some(entry) = list.next().await? {
-            totals.keys += 1;
-            totals.bytes += entry.line.len() as u64;
-            progress.at(totals.keys, totals.bytes);
-            if list.resumed() > resumed && !self.json {
-                progress.remark("a node became unreachable; the export continues on another node");
-                resumed = list.resumed();
+        let mut source = Source::open(self, client).await?;
+        let copied = async {
+            while let Some(entry) = source.next(progress).await? {
+                totals.keys += 1;
+                totals.bytes += entry.line.len() as u64;
+                progress.at(totals.keys, totals.bytes);
+                totals.add(&entry, sink.write_entry(&entry)?);
             }
-            totals.add(&entry, sink.write_entry(&entry)?);
-        }
-        Ok(())
+            Ok(())
+        };
+        let copied = copied.await;
+        (totals.snapshot_ms, totals.warning) = source.close().await;
+        copied
     }
 
     fn report(&self, totals: &Totals, elapsed: std::time::Duration) {
@@ -249,6 +253,7 @@ impl Export {
                 "bare": totals.lost_attributes, "collections": totals.collections, "formulas": totals.formulas,
                 "bare_keys": totals.bare_keys, "field_ttls": totals.field_ttls, "field_ttl_keys": totals.field_ttl_keys,
                 "disputed_keys": totals.disputed_keys, "reasons": totals.reasons, "unseen_columns": totals.missing_columns, "seconds": elapsed.as_secs_f64(),
+                "snapshot": totals.snapshot_ms.map(gramme_text::time::iso), "warning": totals.warning,
             });
             remark(&report.to_string());
             return;
@@ -267,7 +272,7 @@ impl Export {
             elapsed.as_secs_f64(),
             grouped(totals.skipped())
         ));
-        totals.reasons.iter().for_each(|reason| remark(reason));
+        totals.warning.iter().chain(&totals.reasons).for_each(|line| remark(line));
         if totals.skipped() > totals.reasons.len() as u64 {
             remark(&format!("... and {} more", grouped(totals.skipped() - totals.reasons.len() as u64)));
         }
