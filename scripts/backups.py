@@ -3,7 +3,7 @@
 
 Between backups, 3 % of the keys change and 1 % are deleted. The command and the S3 server are killed in the middle of a backup, and the
 chain is pruned. From 100,000 keys on, a backup's uncompressed size includes its manifest. Further checks cover encryption, multipart uploads, HTTPS,
-concurrent commands, and the command lines of the systemd service and the CronJob.
+concurrent commands, and the command lines of the systemd services and the CronJob.
 
 The server is SeaweedFS, whose `weed` must be on PATH; conda-forge has it as the package seaweedfs. Its certificate needs `openssl`.
 """
@@ -253,9 +253,36 @@ def check_schedules(cluster: Local, place: str) -> None:
             command = [cluster.gramme if program == "gramme" else program, *words]
             subprocess.run(command, cwd=cluster.directory, env=environment, check=True, stdout=subprocess.DEVNULL)
         require(len(json.loads(cluster.order("backup", "list", place, "--json"))) == count, f"{place}: {name} makes a backup")
-    metric, seconds = (cluster.directory / "gramme-backup.prom").read_text().split()
+    seconds, is_snapshot = read_metrics(cluster.directory / "gramme-backup.prom")
+    require(abs(time.time() - seconds) < 3600 and is_snapshot == 1, "the service writes the metrics that the alerts read")
+
+
+def read_metrics(file: Path) -> list[int]:
+    """Returns the values of the gauges that an alert reads."""
     alerts = (ROOT / "deploy/prometheus/backup-alerts.yml").read_text()
-    require(metric in alerts and abs(time.time() - int(seconds)) < 3600, "the service writes the metric that the alert reads")
+    return [int(value) for name, value in map(str.split, file.read_text().splitlines()) if name in alerts]
+
+
+def check_points(cluster: Local, place: str) -> None:
+    """Runs the follower's service, which is killed after each change, and goes back to each of its points."""
+    unit = (ROOT / "deploy/systemd/gramme-backup-follow.service").read_text()
+    variables = dict(re.findall(r"(FOLLOW_\w+)=(\S+)", unit), FOLLOW_LOCATION=place)
+    words = re.findall(r"^ExecStart=gramme (.*)", re.sub(r"\$\{(\w+)\}", lambda match: variables[match[1]], unit), re.MULTILINE)[0]
+    metrics, points = cluster.directory / "gramme-backup-follow.prom", []
+    for value in ("first", "second", "third"):
+        cluster.order("put", "points", "key", value, "--replace")
+        metrics.unlink(missing_ok=True)
+        with begin(cluster, *words.split(), "--identity", IDENTITY) as follower:
+            wait_until(metrics.exists, "the follower has stored a point")
+            follower.kill()
+        (backup,) = json.loads(cluster.order("backup", "list", place, "--json"))
+        points.append((value, [backup["snapshot"], *backup["points"]][-1]))
+    require(read_metrics(metrics)[1:] == [60] and len(backup["points"]) == 2, f"{place}: a killed follower continues its backup")
+    cluster.order("backup", "verify", place, "--identity", IDENTITY)
+    for value, at in points:
+        cluster.order("restore", place, "--identity", IDENTITY, "--at", at, "--bucket", "points", "--yes")
+        require(cluster.order("get", "points", "key").strip() == value, f"{place}: the {value} point is restored")
+    cluster.order("bucket", "rm", "points", "--yes")
 
 
 def check_multipart(cluster: Local) -> None:
@@ -302,6 +329,7 @@ def main() -> None:
         with Local(options.nodes) as cluster:
             check_encryption(cluster, server)
             check_chain(cluster, server, options.keys, options.quick)
+            check_points(cluster, "s3://shop/points")
             check_refusals(cluster)
         if options.quick:
             return

@@ -1,4 +1,4 @@
-# Alerts for daily backups. Nodes know nothing of backups, so the time of the last one comes from the node exporter's textfile
+# Alerts for daily backups and restore points. Nodes know nothing of backups, so the time of the last one comes from the node exporter's textfile
 # collector (gramme-backup.service), or from kube-state-metrics (the CronJob).
 groups:
   - name: gramme-backup
@@ -30,3 +30,18 @@ groups:
           description: >-
             Enable gramme-backup.timer or the CronJob, and check that Prometheus scrapes the node exporter or
             kube-state-metrics.
+
+      - alert: GrammeBackupNotSnapshot
+        expr: gramme_backup_is_snapshot == 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "The last backup is not a snapshot, so it may have only part of a transaction"
+          description: "Its warning in `journalctl -u gramme-backup` has the reason. After an upgrade, run `gramme cluster upgrade`."
+
+      - alert: GrammeRestorePointsLag
+        expr: time() - gramme_backup_last_point_timestamp_seconds > 3 * gramme_backup_point_interval_seconds
+        for: 10m
+        labels: { severity: page }
+        annotations:
+          summary: "No restore point has been stored for more than ten minutes"
+          description: "Read `journalctl -u gramme-backup-follow`. It also takes no points while it makes a new backup."

@@ -32,3 +32,27 @@ tests:
               description: >-
                 Enable gramme-backup.timer or the CronJob, and check that Prometheus scrapes the node exporter or
                 kube-state-metrics.
+
+  - name: a follower that stops fires an alert, and so does a backup without a snapshot
+    interval: 1m
+    input_series:
+      - { series: gramme_backup_last_point_timestamp_seconds, values: "0+60x30 1800x30" }
+      - { series: gramme_backup_point_interval_seconds, values: "60x61" }
+      - { series: gramme_backup_is_snapshot, values: "1x30 0x30" }
+    alert_rule_test:
+      - { eval_time: 29m, alertname: GrammeBackupNotSnapshot }
+      - { eval_time: 40m, alertname: GrammeRestorePointsLag }
+      - eval_time: 50m
+        alertname: GrammeRestorePointsLag
+        exp_alerts:
+          - exp_labels: { severity: page }
+            exp_annotations:
+              summary: "No restore point has been stored for more than ten minutes"
+              description: "Read `journalctl -u gramme-backup-follow`. It also takes no points while it makes a new backup."
+      - eval_time: 50m
+        alertname: GrammeBackupNotSnapshot
+        exp_alerts:
+          - exp_labels: { severity: ticket }
+            exp_annotations:
+              summary: "The last backup is not a snapshot, so it may have only part of a transaction"
+              description: "Its warning in `journalctl -u gramme-backup` has the reason. After an upgrade, run `gramme cluster upgrade`."

@@ -146,6 +146,31 @@ def undo_mistake(cluster: Cluster, dice: random.Random) -> None:
     cluster.expect(saved)
 
 
+def go_back_in_time(cluster: Cluster, dice: random.Random) -> None:
+    """Keys with a prefix are changed, deleted and added between restore points, and then go back to the middle one."""
+    region, bucket, prefix = cluster.home, dice.choice(LASTING), PREFIXES[0]
+    directory = cluster.site.directory / "points"
+    items = [Item(bucket, f"{prefix}{number}") for number in dice.sample(range(150), 20)]
+    stray = Item(bucket, f"{prefix}stray")
+
+    def store_point() -> str:
+        return str(json.loads(region.run("backup", "follow", directory, "--once", "--keep-for", "1h", "--json"))["time"])
+
+    def write(values: dict[Item, str]) -> None:
+        cluster.write(bucket, dict(values), "MSET", *(word for item, value in values.items() for word in (item.key, value)))
+
+    store_point()
+    saved = {item: f"saved-{dice.randrange(10**6)}" for item in items}
+    write(saved)
+    at = store_point()
+    write(dict.fromkeys([*items[:10], stray], "mistake"))
+    cluster.write(bucket, dict.fromkeys(items[10:]), "DEL", *(item.key for item in items[10:]))
+    store_point()
+    region.run("backup", "verify", directory)
+    region.run("restore", directory, "--at", at, "--exact", "--bucket", bucket, "--prefix", prefix, "--yes")
+    cluster.expect({**saved, stray: None})
+
+
 def interrupt_restore(cluster: Cluster, dice: random.Random) -> None:
     """Starts a restore, and ends it once the audit log shows that it has sent a few requests."""
     region, directory = cluster.home, cluster.backup_directory

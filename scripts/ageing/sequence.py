@@ -45,6 +45,7 @@ STEPS: dict[str, Callable[[Cluster, random.Random], None]] = {
     "prune": data_steps.prune,
     "restore-needlessly": data_steps.restore_needlessly,
     "undo-mistake": data_steps.undo_mistake,
+    "go-back-in-time": data_steps.go_back_in_time,
     "renew-certificates": credential_steps.renew_certificates,
     "rotate-secret": credential_steps.rotate_secret,
     "node-theft": credential_steps.recover_from_node_theft,

@@ -58,9 +58,9 @@ impl BackupDir {
     /// Returns a cluster's newest backup, skipping those whose manifests are damaged.
     pub(super) fn newest_readable_of(&self, cluster: &str) -> Result<Option<Manifest>, Failure> {
         for name in names(&self.storage.list()?).into_iter().rev() {
-            let bytes = self.storage.read(&format!("{name}/{MANIFEST}"))?;
-            let manifest = bytes.and_then(|bytes| Manifest::read(&bytes).ok());
-            if let Some(manifest) = manifest.filter(|manifest| manifest.cluster == cluster) {
+            if let Some(manifest) =
+                self.manifest_unless_damaged(name)?.filter(|manifest| manifest.cluster == cluster)
+            {
                 return Ok(Some(manifest));
             }
         }
@@ -91,6 +91,11 @@ impl BackupDir {
         Manifest::read(&bytes)
             .map(Some)
             .map_err(|problem| Failure::failed(format!("{} {problem}", self.path(&file))))
+    }
+
+    pub(super) fn manifest_unless_damaged(&self, name: &str) -> Result<Option<Manifest>, Failure> {
+        let bytes = self.storage.read(&format!("{name}/{MANIFEST}"))?;
+        Ok(bytes.and_then(|bytes| Manifest::read(&bytes).ok()))
     }
 
     /// Says how many files of a backup are missing or have the wrong size, if any.

@@ -5,6 +5,8 @@
 //! Records are complete, with siblings, clocks and tombstones, so a restore merges them and never replaces newer data. A backup also has
 //! the bucket settings, and the users with the hashes of their tokens.
 //!
+//! A backup is read from a snapshot if the cluster can take one. `gramme backup follow` then adds restore points to it.
+//!
 //! If the cluster's format level allows it, the files of records are compressed with gzip.
 //! An encrypted backup has the same files in the age format, and a public manifest that is enough to list and prune it.
 //!
@@ -13,14 +15,18 @@
 
 mod create;
 mod dir;
+mod follow;
 mod gzip;
+mod job;
 mod keys;
 mod list;
 mod local;
 mod location;
 mod manifest;
+mod metrics;
 mod notice;
 mod open;
+mod points;
 mod prune;
 #[cfg(test)]
 mod races;
@@ -28,7 +34,9 @@ mod read;
 mod restore;
 mod s3;
 mod save;
+mod source;
 mod storage;
+mod times;
 mod upload;
 mod users;
 mod verify;
@@ -64,15 +72,20 @@ enum Action {
         after_help = "Examples:\n  gramme backup create /backups/shop\n  gramme backup create s3://backups/shop --identity backup.key\n\nA later backup stores only the records that changed, and the deletes. Delete old backups with `gramme backup prune`. With --identity or --recipient, the backup is encrypted. For S3, set AWS_REGION or AWS_ENDPOINT_URL, and use a role, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
     )]
     Create(create::Create),
-    /// Show the backups in a directory, and which of them lack files
+    /// Store a restore point every minute, until it is stopped
+    #[command(
+        after_help = "Examples:\n  gramme backup follow /backups/shop --keep-for 7d\n  gramme backup follow s3://backups/shop --every 30s --identity backup.key\n\nIt begins with a backup, and then stores only what has changed. After a restart it continues where it was. Go back to a point with `gramme restore --at`."
+    )]
+    Follow(follow::Follow),
+    /// Show the backups and restore points in a directory, and which of them lack files
     #[command(after_help = "Example:\n  gramme backup list /backups/shop")]
     List(list::List),
-    /// Read a whole backup, and report damaged parts
+    /// Read a whole backup with its restore points, and report damaged parts
     #[command(after_help = "Example:\n  gramme backup verify /backups/shop --backup 20261122T080000Z")]
     Verify(verify::Verify),
     /// Delete all but the newest backups
     #[command(
-        after_help = "Examples:\n  gramme backup prune /backups/shop --keep 30 --dry-run\n  gramme backup prune /backups/shop --keep 30\n\nFiles that the remaining backups need are kept. It is safe to interrupt and repeat, and to run during a backup."
+        after_help = "Examples:\n  gramme backup prune /backups/shop --keep 30 --dry-run\n  gramme backup prune /backups/shop --keep 30\n  gramme backup prune /backups/shop --keep-for 7d\n\nFiles that the remaining backups need are kept. It is safe to interrupt and repeat, and to run during a backup."
     )]
     Prune(prune::Prune),
 }
@@ -81,6 +94,7 @@ impl Backup {
     pub fn run(self) -> Result<(), Failure> {
         match self.action {
             Action::Create(create) => create.run(),
+            Action::Follow(follow) => follow.run(),
             Action::List(list) => list.run(),
             Action::Verify(verify) => verify.run(),
             Action::Prune(prune) => prune.run(),
@@ -102,13 +116,9 @@ struct BackupSelector {
 }
 
 impl BackupSelector {
-    fn open(&self) -> Result<OpenBackup, Failure> {
-        self.open_preferring(|_| true)
-    }
-
-    fn open_preferring(&self, is_own: impl Fn(&Manifest) -> bool) -> Result<OpenBackup, Failure> {
+    /// Opens a backup with the user's identity.
+    fn unlock(&self, backup_dir: BackupDir, manifest: Manifest) -> Result<OpenBackup, Failure> {
         let identity = self.identity.load()?;
-        let (backup_dir, manifest) = self.find_preferring(is_own)?;
         if identity.is_some() && manifest.encryption.is_none() {
             remark(&format!("Backup {} is not encrypted.", manifest.name));
         }

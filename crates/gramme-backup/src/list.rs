@@ -1,13 +1,15 @@
-//! `gramme backup list`: shows the backups in a directory, and which of them lack files. It checks only file sizes; `gramme backup verify`
-//! reads the contents.
+//! `gramme backup list`: shows the backups and restore points in a directory, and which of them lack files. It checks only file sizes;
+//! `gramme backup verify` reads the contents.
 
 use super::dir::{BackupDir, names};
 use super::location::Location;
 use super::manifest::Manifest;
 use super::no_backup_in;
+use super::points::Points;
 use clap::Args;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::{grouped, lines_hiding, print_json, print_line, remark, table};
+use gramme_text::time::iso;
 use serde_json::json;
 
 #[derive(Args)]
@@ -28,9 +30,18 @@ impl List {
         if names.is_empty() && !self.json {
             return Err(no_backup_in(&backup_dir));
         }
-        let mut rows =
-            table(["NAME", "RECORDS", "BYTES", "PARTITIONS", "REUSED", "CLUSTER", "ENCRYPTED", "STATE"]);
-        let (mut all, mut problems) = (Vec::new(), Vec::new());
+        let mut rows = table([
+            "NAME",
+            "RECORDS",
+            "BYTES",
+            "PARTITIONS",
+            "REUSED",
+            "CLUSTER",
+            "ENCRYPTED",
+            "SNAPSHOT",
+            "STATE",
+        ]);
+        let (mut all, mut problems, mut ranges) = (Vec::new(), Vec::new(), Vec::new());
         for name in names {
             let Some(manifest) = backup_dir.manifest_unless_pruned(name).transpose() else { continue };
             let problem = match &manifest {
@@ -39,6 +50,16 @@ impl List {
             };
             let manifest = manifest.as_ref().ok();
             let state = if problem.is_some() { "broken" } else { "complete" };
+            let points = manifest.map(|manifest| Points::find(&listing, manifest)).unwrap_or_default();
+            let snapshot =
+                manifest.and_then(|manifest| manifest.snapshot).map(|snapshot| iso(snapshot.time_ms));
+            let times = Vec::from_iter(points.restorable.iter().map(|point| iso(point.snapshot.time_ms)));
+            if let (Some(first), Some(last), None) = (&snapshot, times.last(), &problem) {
+                ranges.push(format!(
+                    "{} restore points from {first} to {last}",
+                    grouped(1 + times.len() as u64)
+                ));
+            }
             let column = |text: fn(&Manifest) -> String| manifest.map_or("-".to_string(), text);
             rows.add_row([
                 name.to_string(),
@@ -48,6 +69,7 @@ impl List {
                 column(|manifest| manifest.reused().to_string()),
                 column(|manifest| manifest.cluster.clone()),
                 column(|manifest| if manifest.encryption.is_some() { "yes" } else { "no" }.to_owned()),
+                column(|manifest| if manifest.snapshot.is_some() { "yes" } else { "no" }.to_owned()),
                 state.to_string(),
             ]);
             all.push(json!({
@@ -58,15 +80,20 @@ impl List {
                 "reused": manifest.map(Manifest::reused),
                 "cluster": manifest.map(|manifest| &manifest.cluster),
                 "recipients": manifest.map(Manifest::recipients),
+                "snapshot": snapshot,
+                "points": times,
+                "points_problem": points.problem(),
                 "state": state,
                 "problem": problem,
             }));
             problems.extend(problem.map(|problem| format!("backup {name} cannot be restored: {problem}")));
+            problems.extend(points.problem().map(|problem| format!("backup {name}: {problem}")));
         }
         if self.json {
             return print_json(&all.into());
         }
         print_line(&lines_hiding(&rows, &["PARTITIONS", "REUSED", "CLUSTER", "ENCRYPTED"]))?;
+        ranges.iter().try_for_each(|range| print_line(range))?;
         problems.iter().for_each(|problem| remark(problem));
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Stores backups in a local directory. A backup is written to `NAME.partial`, and renamed when it is complete.
 
+use super::points::is_point_file;
 use super::storage::{Listing, MANIFEST, PARTIAL, PRUNED, Storage, Upload};
 use bytes::Bytes;
 use gramme_cli::failure::Failure;
@@ -173,18 +174,24 @@ impl Storage for Local {
 struct NewFile {
     file: fs::File,
     path: PathBuf,
+    /// The path that a restore point gets once it is whole.
+    final_path: Option<PathBuf>,
     /// The full name, until the file is finished.
     name: Option<String>,
 }
 
 impl NewFile {
     fn create(local: &Local, backup: &str, name: &str) -> Result<NewFile, Failure> {
-        let path = local.partial(backup).join(name);
+        let final_path = is_point_file(name).then(|| local.dir.join(backup).join(name));
+        let path = match final_path {
+            Some(_) => local.dir.join(backup).join(format!("{name}{PARTIAL}")),
+            None => local.partial(backup).join(name),
+        };
         // The name may be a link to an earlier backup's file, which must not be overwritten.
         drop(fs::remove_file(&path));
         let file = fs::File::options().write(true).create_new(true).mode(0o600).open(&path);
         let file = file.map_err(|e| Failure::io("cannot write", &path, &e))?;
-        Ok(NewFile { file, path, name: Some(format!("{backup}/{name}")) })
+        Ok(NewFile { file, path, final_path, name: Some(format!("{backup}/{name}")) })
     }
 }
 
@@ -195,6 +202,10 @@ impl Upload for NewFile {
 
     fn finish(&mut self) -> Result<String, Failure> {
         self.file.sync_all().map_err(|e| Failure::io("cannot write", &self.path, &e))?;
+        if let Some(path) = &self.final_path {
+            fs::rename(&self.path, path).map_err(|e| Failure::io("cannot name", path, &e))?;
+            path.parent().into_iter().try_for_each(sync_dir)?;
+        }
         Ok(self.name.take().expect("a file is finished once"))
     }
 }

@@ -27,11 +27,50 @@ pub(super) struct Manifest {
     /// The users file. `None` if the CLI or the node that made the backup was too old to save users.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) users: Option<UsersFile>,
+    /// The snapshot that all records come from, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) snapshot: Option<Moment>,
+    /// Why there is none. Releases before 0.4.0 give no reason, and neither does a public manifest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) no_snapshot: Option<String>,
+    /// Marks a backup that `gramme backup follow` has made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) followed: Option<Followed>,
     /// The parts, in the order of the partitions; partitions without records have one too.
     pub(super) parts: Vec<Part>,
     /// Marks the public manifest of an encrypted backup, which has no buckets, users or parts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) encryption: Option<Encryption>,
+}
+
+/// Identifies a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Moment {
+    #[serde(with = "hex")]
+    pub(super) id: u64,
+    pub(super) time_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Followed {
+    #[serde(with = "hex")]
+    pub(super) follower: u64,
+    /// A checksum of the buckets' settings and of the users, by which the follower notices that they have changed.
+    #[serde(with = "hex")]
+    pub(super) settings: u64,
+}
+
+/// Many JSON tools would round a number of 64 bits.
+mod hex {
+    use serde::{Deserialize, Deserializer, Serializer, de};
+
+    pub(super) fn serialize<S: Serializer>(number: &u64, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&format_args!("{number:016x}"))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+        u64::from_str_radix(&String::deserialize(deserializer)?, 16).map_err(de::Error::custom)
+    }
 }
 
 /// What `list` and `prune` need to know of an encrypted backup, since they have no key.
@@ -217,6 +256,9 @@ impl Manifest {
             parts: Vec::new(),
             groups: BTreeMap::new(),
             users: None,
+            snapshot: self.snapshot,
+            no_snapshot: None,
+            followed: self.followed,
             encryption: Some(Encryption {
                 recipients,
                 files,
@@ -226,6 +268,13 @@ impl Manifest {
                 reused: self.reused(),
             }),
         }
+    }
+
+    /// Returns the time of its snapshot, or else the time in its name. It is 0 if somebody has chosen another name.
+    pub(super) fn time_ms(&self) -> u64 {
+        let named = || super::dir::age(&self.name)?.0.parse::<jiff::Timestamp>().ok();
+        let began_ms = || named().and_then(|at| at.as_millisecond().try_into().ok()).unwrap_or(0);
+        self.snapshot.map_or_else(began_ms, |snapshot| snapshot.time_ms)
     }
 
     /// Returns the public keys that the backup is encrypted to, which are none if it is unencrypted.
@@ -278,73 +327,4 @@ const FORMAT_ENCRYPTED: u32 = 3;
 pub(super) const FORMAT_COMPRESSED: u32 = 4;
 
 #[cfg(test)]
-pub(super) mod tests {
-    use super::*;
-    use gramme_damage::Samples;
-
-    pub(crate) fn manifest(name: &str) -> Manifest {
-        let part = |partition, file: Option<String>| Part {
-            partition,
-            records: u64::from(file.is_some()),
-            bytes: 0,
-            compressed_bytes: None,
-            checksum: "00".to_string(),
-            seen: None,
-            reused: false,
-            changes: None,
-            file,
-        };
-        let parts = vec![
-            part(0, Some("20250101T000000Z/p0000.rows".to_string())),
-            part(1, Some(format!("{name}/p0001.rows"))),
-            part(2, None),
-        ];
-        Manifest {
-            format: FORMAT,
-            name: name.to_string(),
-            cluster: "c".to_string(),
-            region: None,
-            partitions: 3,
-            buckets: Vec::new(),
-            groups: BTreeMap::new(),
-            users: None,
-            parts,
-            encryption: None,
-        }
-    }
-
-    #[test]
-    fn a_manifest_that_lacks_a_part_or_names_a_file_elsewhere_is_refused() {
-        let read = |change: &dyn Fn(&mut Manifest)| {
-            let mut changed = manifest("a");
-            change(&mut changed);
-            Manifest::read(&serde_json::to_vec(&changed).unwrap())
-        };
-        assert_eq!(read(&|_| {}), Ok(manifest("a")));
-        let short = read(&|manifest| _ = manifest.parts.pop()).unwrap_err();
-        assert!(short.contains("does not name each of 3 partitions once"), "{short}");
-        for file in ["/etc/hostname", "../a/p0001.rows"] {
-            let elsewhere = read(&|manifest| manifest.parts[1].file = Some(file.to_string()));
-            assert!(elsewhere.is_err_and(|problem| problem.contains(file)), "{file}");
-        }
-        let huge = read(&|manifest| manifest.parts.iter_mut().for_each(|part| part.records = u64::MAX));
-        assert_eq!(huge.unwrap().records(), u64::MAX);
-    }
-
-    #[test]
-    fn damaged_manifests_are_refused_or_can_be_shown() {
-        let users = UsersFile { file: "a/users.json".to_string(), users: 2, checksum: "00".to_string() };
-        let with_users = Manifest { users: Some(users), ..manifest("a") };
-        let public = with_users.public(["age1a".to_owned()].into(), &Listing::new());
-        let valid = [manifest("20260101T000000Z"), with_users, public]
-            .map(|saved| serde_json::to_vec_pretty(&saved).unwrap());
-        let words: [&[u8]; 8] = [b"null", b"{", b"[", b"\"", b",", b"18446744073709551615", b"65535", b"-1"];
-        Samples { words: &words, ..Samples::new(&valid) }.damage(|input| {
-            let read = Manifest::read(input);
-            read.is_ok_and(|manifest| {
-                _ = (manifest.records(), manifest.bytes(), manifest.reused(), manifest.part(7));
-                true
-            })
-        });
-    }
-}
+pub(super) mod tests;

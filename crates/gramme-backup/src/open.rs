@@ -101,16 +101,12 @@ impl OpenBackup {
     }
 
     /// Begins to read a file, which is fetched from the storage in chunks of this size.
-    pub(super) fn reader<'b>(
-        &'b self,
-        file: &'b str,
-        chunk_bytes: usize,
-    ) -> Result<FileReader<'b>, Unusable> {
+    pub(super) fn reader<'b>(&'b self, file: &str, chunk_bytes: usize) -> Result<FileReader<'b>, Unusable> {
         let mut input = self.decrypted(file, chunk_bytes)?;
         if file.ends_with(COMPRESSED) {
             input = Box::new(Decoder::new(input));
         }
-        Ok(FileReader { backup: self, file, input, at: 0 })
+        Ok(FileReader { backup: self, file: file.to_owned(), input, at: 0 })
     }
 
     fn decrypted(&self, file: &str, chunk_bytes: usize) -> Result<Box<dyn Read + Send + '_>, Unusable> {
@@ -144,7 +140,7 @@ impl OpenBackup {
 /// Reads the unencrypted and uncompressed contents of a file from start to end.
 pub(super) struct FileReader<'b> {
     backup: &'b OpenBackup,
-    file: &'b str,
+    file: String,
     input: Box<dyn Read + Send + 'b>,
     at: u64,
 }
@@ -155,11 +151,11 @@ impl FileReader<'_> {
         let before = buffer.len();
         let result = Read::take(&mut self.input, len as u64).read_to_end(buffer);
         self.at += (buffer.len() - before) as u64;
-        result.map(drop).map_err(|e| self.backup.unusable(self.file, e, self.at))
+        result.map(drop).map_err(|e| self.backup.unusable(&self.file, e, self.at))
     }
 
     pub(super) fn damaged(&self, problem: impl Display) -> Unusable {
-        self.backup.damaged(self.file, problem)
+        self.backup.damaged(&self.file, problem)
     }
 }
 

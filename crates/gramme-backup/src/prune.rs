@@ -8,13 +8,17 @@ use super::location::Location;
 use super::manifest::Manifest;
 use super::no_backup_in;
 use super::notice::{self, Notices};
+use super::points::is_point_file;
 use super::storage::{COMPRESSED, ENCRYPTED, MANIFEST, STARTED};
+use super::times::parse_duration;
 use clap::Args;
+use gramme_cli::clock::now_ms;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::{counted, print_json, print_text};
 use gramme_cli::progress::Steps;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 #[derive(Args)]
 pub(super) struct Prune {
@@ -22,14 +26,38 @@ pub(super) struct Prune {
     #[arg(value_parser = Location::parser())]
     dir: Location,
     /// How many complete backups of each cluster to keep
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    keep: u32,
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), required_unless_present = "keep_for")]
+    keep: Option<u32>,
+    /// Keep what is needed to restore any time that is at most this long ago, such as 7d
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    keep_for: Option<Duration>,
     /// Only print what would be deleted
     #[arg(long)]
     dry_run: bool,
     /// Print the result as JSON, and no progress
     #[arg(long)]
     json: bool,
+}
+
+/// Which backups stay. It applies to each cluster, and separately to the backups that a follower has made, since there may be many.
+pub(super) struct Retention {
+    /// How many of the newest.
+    count: u32,
+    /// All from this time on, and the one before, whose restore points may reach it.
+    since_ms: u64,
+    /// Whether the backups of `gramme backup create` stay in any case.
+    only_followed: bool,
+}
+
+impl Retention {
+    pub(super) fn new(count: u32, window: Option<Duration>) -> Retention {
+        let since_ms = window.map_or(u64::MAX, |window| now_ms().saturating_sub(window.as_millis() as u64));
+        Retention { count, since_ms, only_followed: false }
+    }
+
+    pub(super) fn followed(window: Duration) -> Retention {
+        Retention { only_followed: true, ..Retention::new(1, Some(window)) }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -47,7 +75,7 @@ pub(super) struct Plan {
 impl Prune {
     pub(super) fn run(self) -> Result<(), Failure> {
         let backup_dir = BackupDir::open(&self.dir)?;
-        let mut plan = Plan::make(&backup_dir, self.keep)?;
+        let mut plan = Plan::make(&backup_dir, &Retention::new(self.keep.unwrap_or(1), self.keep_for))?;
         if plan.kept.is_empty() {
             return Err(no_backup_in(&backup_dir));
         }
@@ -74,9 +102,9 @@ impl Prune {
 }
 
 impl Plan {
-    /// Decides what to delete. Backups that lack files, or are about to, do not count towards `keep`. Those that somebody has renamed always
+    /// Decides what to delete. Backups that lack files, or are about to, do not count as kept. Those that somebody has renamed always
     /// stay.
-    pub(super) fn make(backup_dir: &BackupDir, keep: u32) -> Result<Plan, Failure> {
+    pub(super) fn make(backup_dir: &BackupDir, retention: &Retention) -> Result<Plan, Failure> {
         // As in `BackupDir::complete`, a backup is safe only by the notices and then the files that are seen after its manifest.
         let listing = backup_dir.storage.list()?;
         let notices = Notices::read(backup_dir)?;
@@ -85,20 +113,24 @@ impl Plan {
         lasting.retain(|file, _| !notices.contain(file));
 
         let mut needed = BTreeSet::new();
-        let mut complete = BTreeMap::<String, u32>::new();
+        // For each kind of backup, how many complete ones stay, and whether those are enough.
+        let mut complete = BTreeMap::<(String, bool), (u32, bool)>::new();
         // An unfinished backup may still be running. Its files stay until it is too old to be kept anyway.
         let mut cutoff = None;
         for name in names(&listing).into_iter().rev() {
             let Some(manifest) = read_manifest(backup_dir, name)? else { continue };
-            if age(name).is_some() {
-                let newer = complete.entry(manifest.cluster.clone()).or_default();
-                if *newer == keep {
+            let is_followed = manifest.followed.is_some();
+            if age(name).is_some() && (is_followed || !retention.only_followed) {
+                let (newer, are_enough) =
+                    complete.entry((manifest.cluster.clone(), is_followed)).or_default();
+                if *are_enough {
                     plan.removed.push(name.to_string());
                     continue;
                 }
-                *newer += u32::from(backup_dir.missing_files(&lasting, &manifest).is_none());
-                if *newer == keep {
-                    cutoff = cutoff.or(age(name));
+                if backup_dir.missing_files(&lasting, &manifest).is_none() {
+                    *newer += 1;
+                    *are_enough = *newer >= retention.count && manifest.time_ms() <= retention.since_ms;
+                    cutoff = cutoff.or(age(name).filter(|_| *are_enough));
                 }
             }
             plan.kept.push(name.to_string());
@@ -155,8 +187,11 @@ fn read_manifest(backup_dir: &BackupDir, name: &str) -> Result<Option<Manifest>,
     })
 }
 
-/// Whether `gramme backup create` writes files with this name.
+/// Whether `gramme backup` writes files with this name.
 fn is_backup_file(file: &str) -> bool {
+    if is_point_file(file) {
+        return true;
+    }
     let file = file.strip_suffix(ENCRYPTED).unwrap_or(file);
     let file = file.strip_suffix(COMPRESSED).unwrap_or(file);
     let is_partition = file.starts_with('p')
@@ -195,7 +230,7 @@ mod tests {
             for name in names(&listing) {
                 assert_eq!(backup_dir.missing_files(&listing, &backup_dir.manifest(name).unwrap()), None);
             }
-            match Plan::make(&backup_dir, 1).unwrap().files.first() {
+            match Plan::make(&backup_dir, &Retention::new(1, None)).unwrap().files.first() {
                 Some(file) => backup_dir.storage.remove(file).unwrap(),
                 None => break listing.into_keys().collect::<Vec<_>>(),
             }
@@ -214,6 +249,18 @@ mod tests {
     }
 
     #[test]
+    fn a_window_keeps_the_last_backup_before_it_and_a_follower_prunes_only_its_own() {
+        let (_dir, backup_dir) = four_backups();
+        let since_ms = backup_dir.manifest(NAMES[2]).unwrap().time_ms() + 1;
+        let window = Retention { count: 1, since_ms, only_followed: false };
+        assert_eq!(Plan::make(&backup_dir, &window).unwrap().kept, [NAMES[3], NAMES[2]]);
+        assert_eq!(Plan::make(&backup_dir, &Retention { count: 3, ..window }).unwrap().removed, [NAMES[0]]);
+        assert!(
+            Plan::make(&backup_dir, &Retention { only_followed: true, ..window }).unwrap().files.is_empty()
+        );
+    }
+
+    #[test]
     fn compressed_files_are_pruned_too() {
         for file in ["p0000.rows.gz", "p0000.1.changes.gz", "p0000.rows.gz.age"] {
             assert!(is_backup_file(file), "{file}");
@@ -226,14 +273,14 @@ mod tests {
         let (_dir, backup_dir) = four_backups();
         backup_dir.storage.remove("20260104T000000Z/p0001.rows").unwrap();
         store(&backup_dir, "20260105T000000Z", "other");
-        assert_eq!(Plan::make(&backup_dir, 1).unwrap().removed, [NAMES[1], NAMES[0]]);
+        assert_eq!(Plan::make(&backup_dir, &Retention::new(1, None)).unwrap().removed, [NAMES[1], NAMES[0]]);
     }
 
     #[test]
     fn nothing_is_deleted_while_a_manifest_cannot_be_read() {
         let (dir, backup_dir) = four_backups();
         std::fs::write(dir.path().join(NAMES[3]).join(MANIFEST), "{").unwrap();
-        let refusal = Plan::make(&backup_dir, 1).unwrap_err();
+        let refusal = Plan::make(&backup_dir, &Retention::new(1, None)).unwrap_err();
         assert!(refusal.message().contains(NAMES[3]), "{}", refusal.message());
     }
 }

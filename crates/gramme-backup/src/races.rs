@@ -3,7 +3,7 @@
 use super::dir::{BackupDir, names};
 use super::keys::Keys;
 use super::open::OpenBackup;
-use super::prune::Plan;
+use super::prune::{Plan, Retention};
 use super::read::PartitionRows;
 use super::save::Target;
 use super::storage::{Listing, MANIFEST, STARTED, Storage, Upload, range_of};
@@ -164,7 +164,9 @@ impl Bucket {
     }
 
     fn prune(&self) -> Command {
-        self.start(|backup_dir| Plan::make(&backup_dir, 1)?.carry_out(&backup_dir, |_| {}))
+        self.start(|backup_dir| {
+            Plan::make(&backup_dir, &Retention::new(1, None))?.carry_out(&backup_dir, |_| {})
+        })
     }
 
     /// Checks that a reported backup can be restored, unless it was pruned in favour of a newer one that can.

@@ -29,9 +29,8 @@ impl<'b> PartitionRows<'b> {
         let chunk_bytes = BUFFERED_BYTES / (1 + part.change_files().len());
         let mut rows = PartitionRows { files: Vec::new(), result: None };
         for (name, expected) in base.chain(changes) {
-            let (has_changes, unread, tally) = (!rows.files.is_empty(), Bytes::new(), Tally::default());
-            let reader = backup.reader(name, chunk_bytes)?;
-            let mut file = FileRows { reader, expected, has_changes, unread, at: 0, is_at_end: false, tally };
+            let reader = RowReader::open(backup, name, chunk_bytes)?;
+            let mut file = FileRows { reader, expected, has_changes: !rows.files.is_empty() };
             let head = file.read_head(&backup.manifest, part)?;
             rows.result = part.changes.as_ref().map(|changes| (Tally::new(&head), &changes.result));
             let first = file.next()?;
@@ -62,6 +61,7 @@ impl<'b> PartitionRows<'b> {
         match self.result.take() {
             Some((tally, expected)) if tally.summary() != *expected => Err(self.files[0]
                 .0
+                .reader
                 .damaged("with its changes applied, it does not have the checksum that the manifest says")),
             _ => Ok(None),
         }
@@ -76,21 +76,75 @@ impl Iterator for PartitionRows<'_> {
     }
 }
 
+/// A file that the manifest describes.
 struct FileRows<'b> {
-    reader: FileReader<'b>,
+    reader: RowReader<'b>,
     expected: Summary,
     has_changes: bool,
+}
+
+impl FileRows<'_> {
+    fn read_head(&mut self, manifest: &Manifest, part: &Part) -> Result<Bytes, Unusable> {
+        let bytes = self.reader.take_header(HEAD_BYTES)?;
+        let head = decode_head(&bytes).map_err(|bad| self.reader.damaged(format_args!("its head: {bad}")))?;
+        if head.partition.0 != part.partition || head.cluster.to_string() != manifest.cluster {
+            return Err(self.reader.damaged(format_args!(
+                "it is partition {} of cluster {}, not the one that the manifest names",
+                head.partition, head.cluster
+            )));
+        }
+        Ok(bytes)
+    }
+
+    fn next(&mut self) -> Result<Option<Row>, Unusable> {
+        let Some(row) = self.reader.next(self.has_changes)? else {
+            return self.check_summary().map(|()| None);
+        };
+        // A restore keeps a partition in memory if the manifest says that it is small.
+        if self.reader.at > self.expected.bytes {
+            return Err(self.reader.damaged(format_args!(
+                "it has more than the {} bytes that the manifest says",
+                self.expected.bytes
+            )));
+        }
+        Ok(Some(row))
+    }
+
+    fn check_summary(&self) -> Result<(), Unusable> {
+        let (found, expected) = (self.reader.tally.summary(), &self.expected);
+        if (found.records, &found.checksum) == (expected.records, &expected.checksum) {
+            return Ok(());
+        }
+        Err(self.reader.damaged(format_args!(
+            "it has {} records and checksum {}, but the manifest says {} and {}",
+            found.records, found.checksum, expected.records, expected.checksum
+        )))
+    }
+}
+
+/// Reads a header and then rows from a file.
+pub(super) struct RowReader<'b> {
+    file: FileReader<'b>,
     unread: Bytes,
     /// The offset of `unread` in the file.
     at: u64,
     /// Whether `unread` reaches the end of the file.
     is_at_end: bool,
-    tally: Tally,
+    pub(super) tally: Tally,
 }
 
-impl FileRows<'_> {
-    fn damaged(&self, problem: impl std::fmt::Display) -> Unusable {
-        self.reader.damaged(problem)
+impl<'b> RowReader<'b> {
+    pub(super) fn open(
+        backup: &'b OpenBackup,
+        name: &str,
+        chunk_bytes: usize,
+    ) -> Result<RowReader<'b>, Unusable> {
+        let file = backup.reader(name, chunk_bytes)?;
+        Ok(RowReader { file, unread: Bytes::new(), at: 0, is_at_end: false, tally: Tally::default() })
+    }
+
+    pub(super) fn damaged(&self, problem: impl std::fmt::Display) -> Unusable {
+        self.file.damaged(problem)
     }
 
     /// Reads until `len` bytes are unread, or the file ends.
@@ -101,52 +155,44 @@ impl FileRows<'_> {
         let wanted = STEP_BYTES.max(len - self.unread.len());
         let mut bytes = Vec::with_capacity(self.unread.len() + wanted);
         bytes.extend_from_slice(&self.unread);
-        self.reader.read(&mut bytes, wanted)?;
+        self.file.read(&mut bytes, wanted)?;
         self.is_at_end = bytes.len() < self.unread.len() + wanted;
         self.unread = bytes.into();
         Ok(())
     }
 
+    /// Returns the next byte without taking it.
+    pub(super) fn peek(&mut self) -> Result<Option<u8>, Unusable> {
+        self.fill(1).map(|()| self.unread.first().copied())
+    }
+
     /// Takes up to `len` bytes.
-    fn take(&mut self, len: usize) -> Result<Bytes, Unusable> {
+    pub(super) fn take(&mut self, len: usize) -> Result<Bytes, Unusable> {
         self.fill(len)?;
         let bytes = self.unread.split_to(len.min(self.unread.len()));
         self.at += bytes.len() as u64;
         Ok(bytes)
     }
 
-    fn read_head(&mut self, manifest: &Manifest, part: &Part) -> Result<Bytes, Unusable> {
-        let bytes = self.take(HEAD_BYTES)?;
-        if bytes.len() < HEAD_BYTES {
+    pub(super) fn take_header(&mut self, len: usize) -> Result<Bytes, Unusable> {
+        let bytes = self.take(len)?;
+        if bytes.len() < len {
             return Err(self.damaged(format_args!("it has {} bytes, fewer than its head", bytes.len())));
-        }
-        let head = decode_head(&bytes).map_err(|bad| self.damaged(format_args!("its head: {bad}")))?;
-        if head.partition.0 != part.partition || head.cluster.to_string() != manifest.cluster {
-            return Err(self.damaged(format_args!(
-                "it is partition {} of cluster {}, not the one that the manifest names",
-                head.partition, head.cluster
-            )));
         }
         self.tally = Tally::new(&bytes);
         Ok(bytes)
     }
 
-    fn next(&mut self) -> Result<Option<Row>, Unusable> {
+    /// Returns the next row, or `None` at the end of the file. Only a file of changes may have empty records.
+    pub(super) fn next(&mut self, has_changes: bool) -> Result<Option<Row>, Unusable> {
         self.fill(LENGTHS_BYTES_MAX)?;
         let at = self.at;
         // If the lengths are damaged, the row's parser reports that.
         let bytes = self.take(row_len(&self.unread).unwrap_or(LENGTHS_BYTES_MAX))?;
-        let Some(row) = Rows::new(bytes.clone()).next() else { return self.check_summary().map(|()| None) };
+        let Some(row) = Rows::new(bytes.clone()).next() else { return Ok(None) };
         let (key, encoded) = row.map_err(|bad| self.damaged(format_args!("byte {at}: {}", bad.error)))?;
-        // A restore keeps a partition in memory if the manifest says that it is small.
-        if self.at > self.expected.bytes {
-            return Err(self.damaged(format_args!(
-                "it has more than the {} bytes that the manifest says",
-                self.expected.bytes
-            )));
-        }
         self.tally.add_encoded(&bytes);
-        if !(self.has_changes && encoded.is_empty()) {
+        if !(has_changes && encoded.is_empty()) {
             let record = decode_record(&encoded)
                 .map_err(|bad| self.damaged(format_args!("the record at byte {at}: {bad}")))?;
             if let Some(broken) = record.siblings().iter().find(|sibling| !sibling.verifies()) {
@@ -156,17 +202,6 @@ impl FileRows<'_> {
             }
         }
         Ok(Some((key, encoded)))
-    }
-
-    fn check_summary(&self) -> Result<(), Unusable> {
-        let (found, expected) = (self.tally.summary(), &self.expected);
-        if (found.records, &found.checksum) == (expected.records, &expected.checksum) {
-            return Ok(());
-        }
-        Err(self.damaged(format_args!(
-            "it has {} records and checksum {}, but the manifest says {} and {}",
-            found.records, found.checksum, expected.records, expected.checksum
-        )))
     }
 }
 

@@ -74,6 +74,9 @@ impl Target {
             buckets: Vec::new(),
             groups: Default::default(),
             users: None,
+            snapshot: None,
+            no_snapshot: None,
+            followed: None,
             parts,
             encryption: None,
         }
@@ -174,7 +177,7 @@ impl Target {
         FileWriter::new(
             &self.backup,
             &format!("p{partition:04}.{suffix}"),
-            &self.head(partition),
+            encode_head(&self.head(partition)),
             self.compresses,
         )
     }

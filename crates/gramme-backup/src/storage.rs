@@ -32,7 +32,8 @@ pub(super) trait Storage: Send + Sync {
     /// Reserves a name for a new backup. Returns false if it is taken.
     fn claim(&self, backup: &str) -> Result<bool, Failure>;
 
-    /// Durably adds a file to a claimed backup, and returns its full name.
+    /// Durably adds a file to a claimed backup, and returns its full name. A restore point is added to a complete backup, and gets its name
+    /// only once it is whole.
     fn write(&self, backup: &str, file: &str, bytes: Bytes) -> Result<String, Failure>;
 
     /// Begins to add a file that is too large for [`Storage::write`].

@@ -34,8 +34,14 @@ struct Sender {
 }
 
 impl Upload {
-    pub(super) fn begin(client: &Client, mode: Back, is_quiet: bool) -> Result<Upload, Failure> {
-        let sender = Sender { client: client.clone(), restoring: Restoring::begin(mode)?, mode, is_quiet };
+    pub(super) fn begin(
+        client: &Client,
+        mode: Back,
+        is_exact: bool,
+        is_quiet: bool,
+    ) -> Result<Upload, Failure> {
+        let restoring = if is_exact { Restoring::begin(mode)?.exact() } else { Restoring::begin(mode)? };
+        let sender = Sender { client: client.clone(), restoring, mode, is_quiet };
         Ok(Upload { sender, in_flight: JoinSet::new(), bytes: 0 })
     }
 

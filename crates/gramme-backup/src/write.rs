@@ -9,7 +9,7 @@ use age::stream::StreamWriter;
 use bytes::Bytes;
 use gramme_cli::failure::Failure;
 use gramme_core::Key;
-use gramme_core::backup::{Head, encode_head, write_row};
+use gramme_core::backup::write_row;
 use gramme_core::codec::Writer;
 use std::io::{self, Write};
 use std::sync::{Mutex, MutexGuard};
@@ -27,6 +27,11 @@ pub(super) struct NewBackup {
 impl NewBackup {
     pub(super) fn begin(backup_dir: BackupDir, time: &str, keys: Keys) -> Result<NewBackup, Failure> {
         Ok(NewBackup { name: backup_dir.begin(time)?, backup_dir, keys, sizes: Mutex::default() })
+    }
+
+    /// Prepares to add a restore point to a complete backup.
+    pub(super) fn reopen(backup_dir: BackupDir, name: &str, keys: Keys) -> NewBackup {
+        NewBackup { name: name.to_owned(), backup_dir, keys, sizes: Mutex::default() }
     }
 
     /// Prepares to share the files of a backup that has the same recipients.
@@ -184,12 +189,12 @@ impl Tally {
         self.add_encoded(&encode_row(key, record));
     }
 
+    pub(super) fn checksum(&self) -> u64 {
+        self.hasher.digest()
+    }
+
     pub(super) fn summary(&self) -> Summary {
-        Summary {
-            records: self.records,
-            bytes: self.bytes,
-            checksum: format!("{:016x}", self.hasher.digest()),
-        }
+        Summary { records: self.records, bytes: self.bytes, checksum: format!("{:016x}", self.checksum()) }
     }
 }
 
@@ -205,13 +210,20 @@ pub(super) struct FileWriter<'b> {
 }
 
 impl<'b> FileWriter<'b> {
-    pub(super) fn new(backup: &'b NewBackup, name: &str, head: &Head, compresses: bool) -> FileWriter<'b> {
+    pub(super) fn new(backup: &'b NewBackup, name: &str, head: Bytes, compresses: bool) -> FileWriter<'b> {
         let name = format!("{name}{}", if compresses { COMPRESSED } else { "" });
-        let (head, encoder) = (encode_head(head), compresses.then(Encoder::default));
+        let encoder = compresses.then(Encoder::default);
         FileWriter { backup, name, tally: Tally::new(&head), head, output: None, encoder }
     }
 
     pub(super) fn add(&mut self, key: &Key, record: &[u8]) -> Result<(), Failure> {
+        let row = encode_row(key, record);
+        self.tally.add_encoded(&row);
+        self.write(&row)
+    }
+
+    /// Appends bytes that the tally does not count.
+    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let mut write = |output: &mut Output<'_>, bytes: &[u8]| match &mut self.encoder {
             Some(encoder) => encoder.write(bytes, |member| output.write(member)),
             None => output.write(bytes),
@@ -224,9 +236,7 @@ impl<'b> FileWriter<'b> {
                 output
             }
         };
-        let row = encode_row(key, record);
-        self.tally.add_encoded(&row);
-        write(output, &row)
+        write(output, bytes)
     }
 
     /// Returns the file's full name, and its size if it is compressed.

@@ -206,7 +206,7 @@ fn omitted(setting: &str) -> Json {
 }
 
 /// The settings of a bucket that has none, or those that SELECT gives it.
-fn defaults(bucket: &str, is_selected: bool) -> Json {
+pub(super) fn defaults(bucket: &str, is_selected: bool) -> Json {
     let settings = BucketSettings::default_for(bucket);
     json!({
         "bucket": bucket,

@@ -7,6 +7,7 @@ use gramme_cli::failure::Failure;
 use gramme_cli::keys::key_name;
 use gramme_cli::output::{counted, grouped, print_json, print_text};
 use gramme_client::Back;
+use gramme_text::time::iso;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 
@@ -20,6 +21,8 @@ pub(super) struct Count {
     empty: u64,
     failed: u64,
     reasons: Vec<String>,
+    /// In a dry run, the first keys that would change.
+    changed_keys: Vec<String>,
     /// For each reason, how many keys were skipped, and the first of them.
     skipped: BTreeMap<String, (u64, Vec<SkippedKey>)>,
 }
@@ -34,10 +37,21 @@ impl Count {
         let reasons =
             report.failed.iter().map(|row| format!("{}: {}", key_name(&row.key), row.problem.detail));
         self.reasons.extend(reasons.take(PRINTED_MAX - self.reasons.len()));
+        self.changed_keys
+            .extend(report.changed_keys.iter().map(key_name).take(PRINTED_MAX - self.changed_keys.len()));
         for key in report.skipped_keys {
             let (count, keys) = self.skipped.entry(key.reason.to_string()).or_default();
             *count += 1;
             keys.extend((keys.len() < LISTED_MAX).then_some(key));
+        }
+    }
+
+    /// Returns the end of a line that names the keys that would change.
+    fn examples(&self) -> String {
+        match &self.changed_keys[..] {
+            [] => String::new(),
+            keys if keys.len() as u64 == self.changed => format!(": {}", keys.join(", ")),
+            keys => format!(", such as {}", keys.join(", ")),
         }
     }
 
@@ -49,25 +63,42 @@ impl Count {
 
 pub(super) struct Summary<'s> {
     pub(super) backup: &'s str,
+    /// The moment of the snapshot, if it is one.
+    pub(super) time_ms: Option<u64>,
+    /// Whether that moment names it better than the backup does.
+    pub(super) is_point: bool,
     pub(super) mode: Back,
     pub(super) count: Count,
+    /// With `--exact`, the keys that have no row.
+    pub(super) deleted: Option<Count>,
     pub(super) settings: RestoredSettings,
     pub(super) users: RestoredUsers,
     pub(super) seconds: f64,
 }
 
 impl Summary<'_> {
+    fn counts(&self) -> impl Iterator<Item = &Count> {
+        [&self.count].into_iter().chain(&self.deleted)
+    }
+
+    fn reasons(&self) -> Vec<&str> {
+        self.counts().flat_map(|count| &count.reasons).map(String::as_str).collect()
+    }
+
     pub(super) fn print_json(&self) -> Result<(), Failure> {
         let Summary { count, settings, users, .. } = self;
         print_json(&json!({
             "backup": self.backup,
+            "snapshot": self.time_ms.map(iso),
             "records": count.read,
             "stored": count.stored,
             "changed": count.changed,
+            "changed_keys": count.changed_keys,
+            "deleted": self.deleted.as_ref().map(|deleted| deleted.changed),
             "written": self.mode != Back::Look,
             "kept": count.kept,
             "empty": count.empty,
-            "failed": count.failed,
+            "failed": self.counts().map(|count| count.failed).sum::<u64>(),
             "skipped": BTreeMap::from_iter(count.skipped.iter().map(|(reason, (count, _))| (reason, count))),
             "skipped_keys": Vec::from_iter(count.skipped.values().flat_map(|(_, keys)| keys)),
             "settings_restored": settings.restored,
@@ -76,21 +107,32 @@ impl Summary<'_> {
             "users_added": users.added,
             "users_kept": users.kept,
             "users_not_selected": users.not_selected,
-            "reasons": count.reasons,
+            "reasons": self.reasons(),
             "seconds": self.seconds,
         }))
     }
 
     pub(super) fn print_text(&self) -> Result<(), Failure> {
         let (count, is_dry_run) = (&self.count, self.mode == Back::Look);
+        let point = self.time_ms.filter(|_| self.is_point).map(iso);
         let mut lines = vec![format!(
-            "backup {}: {} of {} {}, in {:.1} s",
-            self.backup,
+            "{}: {} of {} {}, in {:.1} s",
+            point.as_ref().map_or(format!("backup {}", self.backup), |time| format!("restore point {time}")),
             grouped(count.changed),
             counted(count.read - count.empty, "key", "keys"),
             if is_dry_run { "would change" } else { "changed" },
             self.seconds
         )];
+        if !count.changed_keys.is_empty() {
+            lines.push(format!("{} to overwrite{}", counted(count.changed, "key", "keys"), count.examples()));
+        }
+        lines.extend(self.deleted.iter().map(|deleted| {
+            let (keys, verb) = (
+                counted(deleted.changed, "newer key", "newer keys"),
+                if is_dry_run { "to delete" } else { "deleted" },
+            );
+            format!("{keys} {verb}{}", deleted.examples())
+        }));
         lines.extend(count.skipped.values().filter_map(|(count, keys)| skipped_keys_line(*count, keys)));
         if !self.settings.restored.is_empty() {
             let verb = if is_dry_run { "to restore" } else { "restored" };
@@ -103,8 +145,12 @@ impl Summary<'_> {
                 .map(skipped_settings_line),
         );
         lines.extend(self.users.lines());
-        if is_dry_run && count.changed != 0 {
-            lines.push("Nothing was written: add --yes to overwrite them.".to_owned());
+        if is_dry_run && self.counts().any(|count| count.changed != 0) {
+            lines.push(match point {
+                // A relative time, or none, may lead to another point by then.
+                Some(time) => format!("Nothing was written: to go back, repeat this with --at {time} --yes"),
+                None => "Nothing was written: add --yes to overwrite them.".to_owned(),
+            });
         } else if self.mode == Back::Joined
             && count.skipped.keys().any(|reason| cause_of(&reason[..].into()).is_some())
         {
@@ -123,11 +169,11 @@ impl Summary<'_> {
                 refused.bucket, refused.reason
             )
         }));
-        if !self.count.reasons.is_empty() {
+        if !self.reasons().is_empty() {
             problems.push(format!(
                 "{} could not be restored; it is safe to run the restore again:\n  {}",
-                counted(self.count.failed, "record", "records"),
-                self.count.reasons.join("\n  ")
+                counted(self.counts().map(|count| count.failed).sum(), "record", "records"),
+                self.reasons().join("\n  ")
             ));
         }
         problems.extend(self.settings.no_longer_strict().filter(|_| self.mode != Back::Look).map(|bucket| {
