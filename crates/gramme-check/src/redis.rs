@@ -9,6 +9,7 @@
 
 mod durable;
 mod effects;
+mod exits;
 mod faults;
 mod history;
 mod model;

@@ -1,6 +1,7 @@
 //! The checker of strict serializability. It searches depth-first for an order of the operations that respects real time, and in which the
 //! model gives the recorded replies. Each combination of a model state and remaining steps is visited only once.
 
+use super::exits::Exits;
 use super::history::{Anomaly, AnomalyKind, Operation, Reply, Request, Verdict, Words, by_group};
 use super::model::{Execution, Interval, Model};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,13 +21,25 @@ const SHOWN: usize = 6;
 pub fn check_strict(history: &[Operation], clock_error: u64) -> Verdict {
     let mut verdict = Verdict::default();
     for (group, operations) in by_group(history) {
-        let search = Search { steps: steps(&operations), clock_error };
-        // An order without some optional steps is valid too, but the lack of one proves nothing.
-        let likely = Search { steps: steps(&without_unseen_writes(&operations)), clock_error };
+        let search = Search { steps: steps(&operations), clock_error, exits: Exits::default() };
+        // An order without some optional steps, or in which lists are queues, is valid too. But the lack of one proves nothing.
+        let likely = Search {
+            steps: steps(&without_unseen_writes(&operations)),
+            clock_error,
+            exits: Exits::default(),
+        };
+        let as_queues = Search {
+            steps: steps(&without_unseen_writes(&operations)),
+            clock_error,
+            exits: Exits::new(&operations),
+        };
         let run = |positions_max| {
-            let is_ordered = || matches!(likely.try_penalties(positions_max), Some(Outcome::Ordered));
+            let is_ordered =
+                |search: &Search<'_>| matches!(search.try_penalties(positions_max), Some(Outcome::Ordered));
             search.try_penalties(positions_max).or_else(|| {
-                (likely.steps.len() < search.steps.len() && is_ordered()).then_some(Outcome::Ordered)
+                let has_order =
+                    likely.steps.len() < search.steps.len() && is_ordered(&likely) || is_ordered(&as_queues);
+                has_order.then_some(Outcome::Ordered)
             })
         };
         match MAX_POSITIONS.into_iter().find_map(run) {
@@ -178,6 +191,8 @@ struct Search<'a> {
     /// The steps, in the order of their invocation.
     steps: Vec<Step<'a>>,
     clock_error: u64,
+    /// Unless it is empty, elements are pushed only in the order in which they leave their list.
+    exits: Exits<'a>,
 }
 
 impl Search<'_> {
@@ -245,6 +260,15 @@ impl Search<'_> {
         let mut candidates = position.pending.clone();
         candidates
             .retain(|&index| self.steps[index].after.is_none_or(|after| !position.pending.contains(&after)));
+        let command =
+            |index: usize| self.steps[index].operation.request.commands().get(self.steps[index].part);
+        let must_wait = |index| {
+            let required = position.pending.iter().filter(|&&other| !self.steps[other].is_optional());
+            required
+                .filter_map(|&other| command(other).zip(command(index)))
+                .any(|(one, other)| self.exits.is_before(one, other))
+        };
+        candidates.retain(|&index| !must_wait(index));
         candidates.sort_by_key(|&index| (self.steps[index].deadline(), self.steps[index].rank));
         candidates
     }
