@@ -2,8 +2,8 @@
 """Uses the dashboard's data as a person does, in a real browser without a window, at a cluster on this machine.
 
     scripts/ui.py                     all parts
-    scripts/ui.py mend                only some: mend, live, hostile, rights, journey, edit, collections, cluster
-    scripts/ui.py --quick             what the gate runs: journey and cluster
+    scripts/ui.py mend                only some: mend, live, hostile, rights, journey, edit, collections, cluster, console
+    scripts/ui.py --quick             what the gate runs: journey, cluster and console
     scripts/ui.py --sources           with the page's files as they are in the sources, not those in the program
 
 mend makes conflicts through two nodes and resolves them on the page, with the mouse, the keyboard, and on a narrow screen.
@@ -14,6 +14,7 @@ journey creates a key, edits it, makes a conflict, merges it and deletes it, wit
 edit changes strings, counters and expiries while other clients write, and lists keys.
 collections pages, searches and edits every type of collection, while other clients change it.
 cluster makes requests fail and kills a zone, and reads the first screen.
+console types Redis commands, and reads the list of the slowest ones.
 
 The browser is Chromium: the path in CHROMIUM, or chromium or google-chrome on PATH. playwright-core, which drives it, comes from the
 npm registry into target/ui. If the browser, node, npm or redis-cli is missing, the script says so and tries nothing. GRAMME names the
@@ -32,8 +33,8 @@ from local import ROOT, Local
 FROM = ROOT / "scripts/ui"
 MADE = ROOT / "target/ui"
 PAGE = ROOT / "crates/gramme-server/src/doors/http/admin/ui"
-PARTS = ["mend", "live", "hostile", "rights", "journey", "edit", "collections", "cluster"]
-QUICK = ["journey", "cluster"]
+PARTS = ["mend", "live", "hostile", "rights", "journey", "edit", "collections", "cluster", "console"]
+QUICK = ["journey", "cluster", "console"]
 
 
 def browser():

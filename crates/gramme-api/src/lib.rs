@@ -88,6 +88,7 @@ pub mod overview;
 pub mod pem;
 pub mod plan;
 pub mod problem;
+pub mod redis;
 pub mod regions;
 pub mod repair;
 pub mod requests;

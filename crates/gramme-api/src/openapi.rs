@@ -1,7 +1,7 @@
 //! Keeps the schemas in `openapi.json` equal to the types of this crate. The rest of that file is edited directly.
 
 use crate::{
-    feed, layout, overview, plan, problem, repair, requests, restore, ring, settings, sizes, snapshot,
+    feed, layout, overview, plan, problem, redis, repair, requests, restore, ring, settings, sizes, snapshot,
     status, strict, traffic, transfers,
 };
 use schemars::Schema;
@@ -17,9 +17,8 @@ fn schemas() -> Value {
     let mut generator = settings.into_generator();
     generator.subschema_for::<(layout::Committed, layout::History, layout::Layouts, plan::Plan)>();
     generator.subschema_for::<(overview::Overview, status::Status, status::Addresses, problem::Problem)>();
-    generator
-        .subschema_for::<(repair::Repair, restore::RestoreReport, snapshot::Snapshot, transfers::Transfers)>(
-        );
+    generator.subschema_for::<(repair::Repair, restore::RestoreReport, transfers::Transfers)>();
+    generator.subschema_for::<(redis::SlowCommands, snapshot::Snapshot)>();
     generator.subschema_for::<(ring::Ring, ring::Placement, sizes::Sizes, sizes::NodeSizes)>();
     generator.subschema_for::<(traffic::ClusterLatency, traffic::LatencyHistory, traffic::Load)>();
     generator.subschema_for::<(settings::Buckets, settings::BucketNames, settings::RemovedKeys)>();

@@ -152,6 +152,9 @@ pub struct ZoneSpread {
 pub struct Node {
     pub id: String,
     pub name: String,
+    /// The zone in its settings, if they have one. The ring may have it in another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
     pub standing: Standing,
     pub trust: Trust,
     /// The store id, which identifies the node's data directory.

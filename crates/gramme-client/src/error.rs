@@ -54,6 +54,11 @@ impl Error {
         self.status
     }
 
+    /// Returns the type of problem that the node reported, such as `unsuitable`. It is empty if no node responded.
+    pub fn problem_type(&self) -> &str {
+        &self.problem
+    }
+
     /// Returns whether the same call may succeed later.
     pub fn is_retryable(&self) -> bool {
         matches!(self.kind, Kind::Unreachable | Kind::Unavailable)

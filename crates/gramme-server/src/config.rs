@@ -3,6 +3,7 @@
 pub mod cluster_file;
 pub mod identity;
 pub mod partitions;
+pub mod seed_file;
 pub mod settings;
 pub(crate) mod store;
 pub(crate) mod strict_file;

@@ -41,7 +41,7 @@ mod shard;
 mod telemetry;
 mod users;
 
-pub use config::{cluster_file, identity, partitions, settings};
+pub use config::{cluster_file, identity, partitions, seed_file, settings};
 pub use gramme_storage::delay_syncs;
 pub use os::panics::exit_on_shard_panic;
 pub use telemetry::{load, logs};

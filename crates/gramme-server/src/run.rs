@@ -12,12 +12,15 @@
 mod error;
 mod opening;
 mod place;
+mod removal;
 mod signals;
 mod sockets;
 
+pub use crate::doors::http::WAITING;
 pub use crate::net::Addresses;
 pub use crate::telemetry::memory::Heap;
 pub use error::RunError;
+pub use opening::Opening;
 pub use sockets::Sockets;
 
 use crate::config::cluster_file::ClusterFile;
@@ -27,6 +30,7 @@ use crate::config::store::Store;
 use crate::config::strict_file::StrictFile;
 use crate::config::tls::Tls;
 use crate::doors::Doors;
+use crate::doors::http::Startup;
 use crate::net::{ConnectionLimit, Door, Phase};
 use crate::os::files;
 use crate::peers::{ClusterState, Presence};
@@ -39,7 +43,6 @@ use crate::telemetry::metrics::Metrics;
 use gramme_core::NodeId;
 use gramme_node::Upkeep;
 use gramme_wire::hello::{FEATURES, Hello, PROTOCOL_MAX, PROTOCOL_MIN};
-use opening::Opening;
 use place::{address_warning, advertised, http, name, place};
 use signals::Signals;
 use sockets::{accept_loop, warn_about_client_limit};
@@ -76,6 +79,7 @@ pub fn run(
     let sockets = Sockets::bind(&settings)?;
     let directory = settings.data_dir.clone();
     let notice = Duration::from_secs(settings.drain_seconds.into());
+    let stops_when_removed = settings.seed_file.is_some();
     let server = Server::start_on(heap, settings, sockets)?;
     ready(server.addresses());
     let failed = runtime.block_on(async {
@@ -88,19 +92,20 @@ pub fn run(
         };
         tokio::select! {
             () = leave => None,
-            fault = server.store.failure() => Some(fault),
+            () = removal::wait(&server.shards), if stops_when_removed => Some(RunError::Removed),
+            fault = server.store.failure() => Some(RunError::StoreFailed(directory, fault)),
         }
     });
     match failed {
-        None => {
-            server.stop();
-            Ok(())
-        }
-        Some(fault) => {
+        Some(RunError::StoreFailed(directory, fault)) => {
             tracing::error!(directory = %directory.display(), fault, "the store has failed: the node stops accepting writes and exits");
             force_exit_soon(RunError::StoreFailed(directory.clone(), fault.clone()));
             server.abort();
             Err(RunError::StoreFailed(directory, fault))
+        }
+        other => {
+            server.stop();
+            other.map_or(Ok(()), Err)
         }
     }
 }
@@ -151,7 +156,7 @@ impl Server {
         if !may_start && (settings.engine == EngineKind::Memory || !settings.data_dir.exists()) {
             return Err(not_a_member());
         }
-        let opening = Opening::begin(&sockets, tls.as_ref(), files_max)?;
+        let opening = Opening::begin(&sockets, tls.as_ref(), files_max, Startup::Opening)?;
         let memory = MemoryGauge::new(&settings, heap);
         let store = Store::open(&settings, files_max, memory.budget.cache_bytes).map_err(RunError::Store)?;
         let members: Vec<NodeId> = file.layout.members().iter().map(|member| member.id).collect();

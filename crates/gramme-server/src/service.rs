@@ -59,7 +59,12 @@ pub(crate) struct Location {
     pub(crate) address: String,
     /// The node's failure domain.
     pub(crate) zone: String,
+    /// Whether the zone comes from the settings.
+    pub(crate) is_zone_set: bool,
 }
+
+/// The zone of a node that was given none.
+pub(crate) const DEFAULT_ZONE: &str = "default";
 
 /// The state that all client connections share, at both doors.
 pub(crate) struct Service {
@@ -133,6 +138,13 @@ impl Service {
             backups: Backups::default(),
             feeds: Arc::new(tokio::sync::Semaphore::new(FEEDS_MAX)),
         })
+    }
+
+    /// Returns the zone in which the ring has this node, or else that of its settings. `None` if it was given none.
+    pub(crate) fn availability_zone(&self) -> Option<String> {
+        let layout = self.layout();
+        let zone = layout.member(self.node()).map_or(&self.location.zone, |member| &member.zone);
+        (zone != DEFAULT_ZONE).then(|| zone.clone())
     }
 
     /// Returns the layout that is used for reads.

@@ -149,7 +149,8 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
     if index == 0 {
         spawn_local(resp::follow_changes(shard.clone(), doors.redis.clone()));
     }
-    let router = http::router(service.clone(), doors.overview)
+    let console = resp::console::Console::start(shard.clone(), doors.redis.clone());
+    let router = http::router(service.clone(), doors.overview, console)
         .layer(map_response_with_state(service.clone(), close_if_stopping));
     let receiver = Receiver {
         start,

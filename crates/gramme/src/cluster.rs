@@ -1,7 +1,7 @@
 //! `gramme cluster`: decides which nodes are members and what each stores. `init` does so once, before the first node
 //! starts. Later changes are staged, planned and committed.
 
-mod cert;
+pub(crate) mod cert;
 mod commit;
 mod follow;
 mod history;
@@ -9,7 +9,9 @@ mod init;
 mod plan;
 mod region;
 mod rekey;
+mod resize;
 mod secret;
+mod seed;
 mod show;
 mod stage;
 mod upgrade;
@@ -23,7 +25,9 @@ use init::Init;
 use plan::Plan;
 use region::Region;
 use rekey::Rekey;
+use resize::Resize;
 use secret::Secret;
+use seed::Seed;
 use show::Show;
 use stage::{Abort, Clear, Copies, Join, Leave, Replace, Weight, Zone};
 use upgrade::Upgrade;
@@ -41,6 +45,8 @@ pub(crate) struct Cluster {
 enum Action {
     /// Create a cluster: its id, its secret, its members and what each stores
     Init(Init),
+    /// Write the files from which nodes form a cluster by themselves
+    Seed(Seed),
     /// Create and renew the certificates of nodes, and show when they expire
     Cert(Cert),
     /// Rotate the cluster secret while the nodes run
@@ -69,6 +75,8 @@ enum Action {
     Plan(Plan),
     /// Commit the plan with this hash
     Commit(Commit),
+    /// Stage and commit what turns the members into a list of names
+    Resize(Resize),
     /// Abort the change in progress, and return to the layout that nodes read from
     Abort(Abort),
     /// Show all layouts so far
@@ -83,6 +91,8 @@ impl Cluster {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self.action {
             Action::Init(init) => init.run(),
+            Action::Seed(seed) => seed.run(),
+            Action::Resize(resize) => resize.run(),
             Action::Cert(cert) => cert.run(),
             Action::Secret(secret) => secret.run(),
             Action::Rekey(rekey) => rekey.run(),

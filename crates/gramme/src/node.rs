@@ -2,4 +2,5 @@
 
 pub(crate) mod config;
 pub(crate) mod convert;
+pub(crate) mod seeded;
 pub(crate) mod server;

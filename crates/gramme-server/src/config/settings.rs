@@ -50,6 +50,8 @@ pub struct Settings {
     /// This node's zone (failure domain). If `None`, it comes from the cluster file.
     pub node_zone: Option<String>,
     pub cluster_file: PathBuf,
+    /// If set, the node derives its cluster file from this one, and finds its id by its name. Until then, `node_id` is 0.
+    pub seed_file: Option<PathBuf>,
     /// Where the node notes the strict buckets.
     pub strict_file: PathBuf,
     /// Peer addresses (`host:port`) that this node dials while some peer is not connected.
@@ -169,7 +171,7 @@ impl Token {
 
 impl Token {
     /// Returns the secret itself, which this node presents to other nodes of the cluster.
-    pub(crate) fn reveal(&self) -> &str {
+    pub fn reveal(&self) -> &str {
         &self.0
     }
 }

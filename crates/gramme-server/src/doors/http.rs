@@ -14,6 +14,7 @@ mod problem;
 mod routes;
 
 use crate::config::tls::Negotiated;
+use crate::doors::resp::console::Console;
 use crate::net::memory_limit::STALL_TIMEOUT;
 use crate::net::{ConnectionPermit, Door, Phase, connection_limit};
 use crate::service::{Service, failure_of};
@@ -56,6 +57,7 @@ enum ResponseKind {
 struct RouterState {
     service: Arc<Service>,
     overview: Arc<Overview>,
+    console: Console,
 }
 
 impl FromRef<RouterState> for Arc<Service> {
@@ -70,8 +72,14 @@ impl FromRef<RouterState> for Arc<Overview> {
     }
 }
 
+impl FromRef<RouterState> for Console {
+    fn from_ref(state: &RouterState) -> Self {
+        state.console.clone()
+    }
+}
+
 /// Builds the router from [`routes`].
-pub(crate) fn router(service: Arc<Service>, overview: Arc<Overview>) -> Router {
+pub(crate) fn router(service: Arc<Service>, overview: Arc<Overview>, console: Console) -> Router {
     let add = |router: Router<RouterState>, route: &'static routes::Route| {
         let handler = (route.handler)();
         let handler = match route.audit {
@@ -85,7 +93,7 @@ pub(crate) fn router(service: Arc<Service>, overview: Arc<Overview>) -> Router {
         .fold(Router::new(), add)
         .fallback(async || Problem::unknown_path())
         .method_not_allowed_fallback(methods::refuse)
-        .with_state(RouterState { service: service.clone(), overview })
+        .with_state(RouterState { service: service.clone(), overview, console })
 }
 
 /// Serves one client until it disconnects, or until this node drains and the current request is done. A plaintext client that must use TLS
@@ -168,13 +176,28 @@ pub(crate) fn too_many_clients() -> Vec<u8> {
     Problem::too_many_clients().to_raw_response()
 }
 
+/// What a node is doing before it serves.
+#[derive(Clone, Copy)]
+pub(crate) enum Startup {
+    Opening,
+    /// It has no data, and looks for its cluster.
+    Waiting,
+}
+
+/// The type of problem by which a node says that it has no data, and looks for its cluster.
+pub const WAITING: &str = "waiting";
+
 /// Returns the raw response for a client that connects while the store is opening. Liveness checks succeed, and everything else gets an
 /// error.
-pub(crate) fn while_opening(request: &[u8]) -> Vec<u8> {
+pub(crate) fn while_opening(request: &[u8], startup: Startup) -> Vec<u8> {
     if request.starts_with(b"GET /livez") || request.starts_with(b"HEAD /livez") {
         return b"HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\nconnection: close\r\ncontent-length: 3\r\n\r\nok\n".to_vec();
     }
-    Problem::opening().to_raw_response()
+    match startup {
+        Startup::Opening => Problem::opening(),
+        Startup::Waiting => Problem::waiting(),
+    }
+    .to_raw_response()
 }
 
 /// Returns whether a path is a health check. Load balancers and supervisors may request these without a token or TLS, as the responses

@@ -5,6 +5,7 @@
 
 pub(crate) mod commands;
 pub(crate) mod conn;
+pub(crate) mod console;
 pub(crate) mod dispatch;
 mod session;
 mod state;

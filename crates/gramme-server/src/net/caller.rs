@@ -13,6 +13,10 @@ pub(crate) fn serve<F: Future>(address: SocketAddr, connection: F) -> impl Futur
     ADDRESS.scope(canonical_address(address), connection)
 }
 
+pub(crate) fn address() -> Option<SocketAddr> {
+    ADDRESS.try_with(|address| *address).ok()
+}
+
 /// Passes the current client's address on to work that runs in another task.
 pub(crate) fn inherit<F: Future>(work: F) -> impl Future<Output = F::Output> {
     let address = ADDRESS.try_with(|address| *address);

@@ -37,12 +37,15 @@ pub enum RunError {
     Start(String),
     /// A write or a sync of the running store failed. Starting the node again may help.
     StoreFailed(PathBuf, String),
+    /// A node with a seed file has stopped, because it was removed and has handed over its data.
+    Removed,
 }
 
 impl fmt::Display for RunError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             RunError::Settings(e) => write!(f, "{e}"),
+            RunError::Removed => write!(f, "this node was removed from its cluster"),
             RunError::ClusterFile(e) => write!(f, "{e}"),
             RunError::NotAMember { node, file } => write!(
                 f,

@@ -2,8 +2,9 @@
 //! on to another node.
 
 use super::{RunError, Sockets, runtime};
+use crate::config::settings::Settings;
 use crate::config::tls::Tls;
-use crate::doors::http::while_opening;
+use crate::doors::http::{Startup, while_opening};
 use crate::net::{ConnectionLimit, Door};
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -12,14 +13,27 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// Replies to clients until it is dropped.
-pub(super) struct Opening {
+pub struct Opening {
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Opening {
+    /// Starts replying while a node looks for its id. Without data, it tells the other nodes so.
+    pub fn before_start(settings: &Settings, has_data: bool) -> Result<Opening, RunError> {
+        let tls = settings.tls.as_ref().map(Tls::load).transpose().map_err(RunError::Tls)?;
+        let files_max = crate::os::files::raise().map_err(RunError::Start)?;
+        let startup = if has_data { Startup::Opening } else { Startup::Waiting };
+        Opening::begin(&Sockets::bind(settings)?, tls.as_ref(), files_max, startup)
+    }
+
     /// Starts replying to the clients of these sockets.
-    pub(super) fn begin(sockets: &Sockets, tls: Option<&Tls>, files_max: usize) -> Result<Opening, RunError> {
+    pub(super) fn begin(
+        sockets: &Sockets,
+        tls: Option<&Tls>,
+        files_max: usize,
+        startup: Startup,
+    ) -> Result<Opening, RunError> {
         let failed = |e: std::io::Error| RunError::Start(format!("clients cannot be served: {e}"));
         let doors = sockets.for_clients().map_err(failed)?;
         let tls = tls.and_then(|tls| tls.for_clients(sockets.client_tls()));
@@ -27,7 +41,8 @@ impl Opening {
         let (stop, stopped) = oneshot::channel();
         let serve = async move {
             let limit = ConnectionLimit::new(files_max);
-            let [http, resp] = doors.map(|(door, listener)| refuse_all(&limit, door, listener, tls.as_ref()));
+            let [http, resp] =
+                doors.map(|(door, listener)| refuse_all(&limit, door, listener, tls.as_ref(), startup));
             tokio::select! {
                 _ = async { tokio::join!(http, resp) } => {}
                 _ = stopped => {}
@@ -49,7 +64,13 @@ impl Drop for Opening {
     }
 }
 
-async fn refuse_all(limit: &Arc<ConnectionLimit>, door: Door, listener: TcpListener, tls: Option<&Arc<Tls>>) {
+async fn refuse_all(
+    limit: &Arc<ConnectionLimit>,
+    door: Door,
+    listener: TcpListener,
+    tls: Option<&Arc<Tls>>,
+    startup: Startup,
+) {
     let listener = match tokio::net::TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(e) => return tracing::warn!("clients get no response while the store opens: {e}"),
@@ -57,7 +78,7 @@ async fn refuse_all(limit: &Arc<ConnectionLimit>, door: Door, listener: TcpListe
     loop {
         match listener.accept().await {
             Ok((socket, _)) => limit.dismiss(door, tls, socket, move |request| match door {
-                Door::Http => while_opening(request),
+                Door::Http => while_opening(request, startup),
                 Door::Resp => LOADING.to_vec(),
             }),
             // Most likely the process is out of file descriptors. Retrying immediately would only spin.
@@ -72,7 +93,6 @@ const LOADING: &[u8] =
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::settings::Settings;
     use std::io::{Read, Write};
     use std::net::TcpStream;
 
@@ -82,7 +102,7 @@ mod tests {
             .map(|key| (key, if key == "node.id" { "00c0ffee00c0ffee" } else { "127.0.0.1:0" }.to_owned()));
         let sockets = Sockets::bind(&Settings::load(None, [], &flags).unwrap()).unwrap();
         let at = sockets.addresses();
-        let opening = Opening::begin(&sockets, None, 1024).unwrap();
+        let opening = Opening::begin(&sockets, None, 1024, Startup::Opening).unwrap();
         let send = |at, request: &str| {
             let mut socket = TcpStream::connect(at).unwrap();
             socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();

@@ -2,7 +2,7 @@
 
 use super::RunError;
 use crate::config::settings::Settings;
-use crate::service::Location;
+use crate::service::{DEFAULT_ZONE, Location};
 use gramme_core::Member;
 use std::net::{IpAddr, SocketAddr};
 
@@ -33,7 +33,8 @@ pub(super) fn place(
             format!("{host}:{}", door.port())
         }
     };
-    Ok(Location { address, zone: zone.unwrap_or_else(|| "default".to_owned()) })
+    let zone = zone.unwrap_or_else(|| DEFAULT_ZONE.to_owned());
+    Ok(Location { address, zone, is_zone_set: settings.node_zone.is_some() })
 }
 
 /// Returns whether a node has moved since the cluster file was written. That is the case if the node listens on one specific address, and
@@ -170,7 +171,8 @@ mod tests {
 
     #[test]
     fn the_http_door_of_a_node_that_moved_is_where_the_node_is() {
-        let at = |address: &str| Location { address: address.to_owned(), zone: String::new() };
+        let at =
+            |address: &str| Location { address: address.to_owned(), zone: String::new(), is_zone_set: false };
         let everywhere = door("0.0.0.0:7400");
         assert_eq!(http(Some(&member()), &at("n1:7402"), everywhere), "n1.example:80");
         assert_eq!(http(Some(&member()), &at("n9:7402"), everywhere), "n9:7400");

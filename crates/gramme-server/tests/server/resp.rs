@@ -316,7 +316,7 @@ fn clients_shake_hands_in_either_protocol() {
     let mut redis = Redis::connect(cluster.resp(0));
     let hello = redis.call("HELLO 3 SETNAME me");
     assert!(hello.starts_with("[server gramme version 7.2.5 proto :3 id :"), "{hello}");
-    assert!(hello.ends_with("mode standalone role master modules []]"), "{hello}");
+    assert!(hello.ends_with("mode standalone role master modules [] availability_zone z]"), "{hello}");
     transcript(
         &mut redis,
         &[

@@ -3,7 +3,7 @@
 
 mod authority;
 pub(super) mod directory;
-pub(super) mod files;
+pub(crate) mod files;
 mod info;
 mod list;
 pub(super) mod sync;

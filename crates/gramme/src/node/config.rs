@@ -83,8 +83,12 @@ fn problems(file: &std::path::Path) -> Result<Vec<String>, Vec<String>> {
         let is_member = cluster.layout.member(settings.node_id).is_some();
         is_member || !settings.seeds.is_empty() || settings.data_dir.exists()
     };
-    match ClusterFile::read(&settings.cluster_file) {
-        Err(error) => errors.push(error.to_string()),
+    let cluster = match &settings.seed_file {
+        Some(seed_file) => super::seeded::read_cluster(seed_file).map(|(cluster, _)| cluster),
+        None => ClusterFile::read(&settings.cluster_file).map_err(|error| error.to_string()),
+    };
+    match cluster {
+        Err(error) => errors.push(error),
         Ok(cluster) if !may_start(&cluster) => errors.push(format!(
             "node.id {} is not among the members in {}: copy the settings that `gramme cluster init` wrote, or name members in cluster.seeds to ask to join",
             settings.node_id,

@@ -15,9 +15,9 @@ use std::sync::Arc;
     after_help = "Examples:\n  gramme server --config shop/n1/gramme.toml\n  gramme server --config n1.toml --set storage.engine=memory\n  gramme server --config n4.toml --join 10.0.0.1:7402\n\nEvery setting can also be given with --set, or as an environment variable such as GRAMME_LISTEN__HTTP. docs/settings.md explains them."
 )]
 pub(crate) struct Server {
-    /// The settings file
-    #[arg(long, short, value_name = "FILE")]
-    config: PathBuf,
+    /// The settings file; needed unless GRAMME_CLUSTER__SEED_FILE is set
+    #[arg(long, short, value_name = "FILE", required = std::env::var_os("GRAMME_CLUSTER__SEED_FILE").is_none())]
+    config: Option<PathBuf>,
     /// Where to listen for HTTP clients
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
@@ -83,8 +83,17 @@ impl Server {
             stop_with_parent()?;
         }
         gramme_server::logs::start(&settings).map_err(Failure::usage)?;
+        let settings = match &settings.seed_file {
+            Some(seed_file) => super::seeded::prepare(&settings, seed_file)?,
+            None => Some(settings),
+        };
+        let Some(settings) = settings else { return Ok(()) };
         gramme_server::exit_on_shard_panic();
-        gramme_server::run::run(settings, Some(Arc::new(Allocator)), |_| {}).map_err(|e| match e {
+        let ended = gramme_server::run::run(settings.clone(), Some(Arc::new(Allocator)), |_| {});
+        if let Err(RunError::Removed) = ended {
+            return super::seeded::retire(&settings);
+        }
+        ended.map_err(|e| match e {
             RunError::StoreFailed(..) => {
                 Failure::with_exit_code(gramme_server::run::STORE_FAILED_EXIT as u8, e.to_string())
             }
@@ -94,25 +103,26 @@ impl Server {
 
     /// Loads the settings. A joining node that has no id yet gets one.
     fn settings(&self, mut flags: Vec<(&str, String)>) -> Result<Settings, SettingsError> {
-        if self.join.is_empty() {
-            return Settings::load(Some(&self.config), environment(), &flags);
-        }
-        flags.push(("cluster.seeds", self.join.join(",")));
-        let (settings, new_id) = Settings::load_to_join(&self.config, environment(), &flags)?;
+        flags.extend((!self.join.is_empty()).then(|| ("cluster.seeds", self.join.join(","))));
+        let Some(config) = self.config.as_deref().filter(|_| !self.join.is_empty()) else {
+            return Settings::load(self.config.as_deref(), environment(), &flags);
+        };
+        let (settings, new_id) = Settings::load_to_join(config, environment(), &flags)?;
         if let Some(id) = new_id {
             remark(&format!(
                 "gramme: this node's id is now {id}: node.id was written into {}, and must stay there",
-                self.config.display()
+                config.display()
             ));
         }
         Ok(settings)
     }
 }
 
-/// Returns the environment variables that are valid UTF-8, as all settings are.
+/// Returns the environment variables that are valid UTF-8, as all settings are. Kubernetes sets an empty zone if a pod has none.
 pub(crate) fn environment() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .filter(|(name, value)| name != "GRAMME_NODE__ZONE" || !value.is_empty())
 }
 
 const LINE_BYTES_MAX: u64 = 64;

@@ -51,6 +51,7 @@ pub const KEYS: &[Key] = &[
     key("node.name", Kind::Text, |d, v| put_text(&mut d.node_name, v)),
     key("node.zone", Kind::Text, |d, v| put_zone(&mut d.node_zone, v)),
     key("cluster.file", Kind::Text, |d, v| put_path(d, v, |d| &mut d.cluster_file)),
+    key("cluster.seed_file", Kind::Text, |d, v| put_path(d, v, |d| &mut d.seed_file)),
     key("cluster.strict_file", Kind::Text, |d, v| put_path(d, v, |d| &mut d.strict_file)),
     key("cluster.seeds", Kind::List, |d, v| put_addresses(&mut d.seeds, v)),
     key("storage.data_dir", Kind::Text, |d, v| put_path(d, v, |d| &mut d.data_dir)),
@@ -148,6 +149,7 @@ pub(super) struct Draft {
     node_name: Option<String>,
     node_zone: Option<String>,
     cluster_file: Option<PathBuf>,
+    seed_file: Option<PathBuf>,
     strict_file: Option<PathBuf>,
     seeds: Option<Vec<String>>,
     data_dir: Option<PathBuf>,
@@ -197,6 +199,7 @@ impl Draft {
             node_name: None,
             node_zone: None,
             cluster_file: None,
+            seed_file: None,
             strict_file: None,
             seeds: None,
             data_dir: None,
@@ -239,7 +242,7 @@ impl Draft {
 
     /// Returns whether `node.id` is missing.
     pub(super) fn lacks_id(&self) -> bool {
-        self.node_id.is_none()
+        self.node_id.is_none() && self.seed_file.is_none()
     }
 
     /// Sets `node.id`.
@@ -286,7 +289,12 @@ impl Draft {
                 "storage.memory_mb is too low for the memtables of the fjall engine: use {fjall_mb_min} or more"
             ));
         }
-        let Some(node_id) = self.node_id else {
+        if self.seed_file.is_some()
+            && (self.node_id.is_some() || self.node_name.is_none() || self.seeds.is_none())
+        {
+            problems.push("with cluster.seed_file, a node finds its id by itself: set node.name and cluster.seeds, and no node.id".into());
+        }
+        let Some(node_id) = self.node_id.or(self.seed_file.as_ref().map(|_| NodeId(0))) else {
             let is_reported =
                 |problem: &String| problem.contains("node.id") || problem.contains(read::NO_TOML);
             if !problems.iter().any(is_reported) {
@@ -302,7 +310,12 @@ impl Draft {
             0 => cores().min(SHARDS_MAX as usize),
             shards => shards as usize,
         };
-        let cluster_file = self.cluster_file.unwrap_or_else(|| self.settings_dir.join("cluster.gramme"));
+        let data_dir = self.data_dir.unwrap_or_else(|| self.settings_dir.join("data"));
+        // A node writes the file that it derives, and its settings may be read-only.
+        let cluster_file = self.cluster_file.unwrap_or_else(|| match self.seed_file {
+            Some(_) => data_dir.with_file_name("cluster.gramme"),
+            None => self.settings_dir.join("cluster.gramme"),
+        });
         Some(Settings {
             node_id,
             node_name: self.node_name.unwrap_or_default(),
@@ -310,7 +323,8 @@ impl Draft {
             strict_file: self.strict_file.unwrap_or_else(|| cluster_file.with_extension("strict")),
             cluster_file,
             seeds: self.seeds.unwrap_or_default(),
-            data_dir: self.data_dir.unwrap_or_else(|| self.settings_dir.join("data")),
+            seed_file: self.seed_file,
+            data_dir,
             engine: self.engine.unwrap_or(EngineKind::Log),
             memory_mb: self.memory_mb,
             nodes_on_machine: 1,

@@ -10,6 +10,7 @@ pub(crate) mod names;
 pub(crate) mod overview;
 pub(crate) mod plan;
 pub(crate) mod records;
+pub(crate) mod redis;
 pub(crate) mod repair;
 pub(crate) mod restore;
 pub(crate) mod ring;

@@ -97,6 +97,11 @@ impl Problem {
         }
     }
 
+    pub(crate) fn waiting() -> Problem {
+        let detail = "this node has no data yet, and waits for the other nodes: its log says for which";
+        Problem { kind: super::WAITING, detail: detail.to_owned(), ..Problem::opening() }
+    }
+
     /// Returns a complete raw HTTP response, for a client whose request is not read.
     pub(crate) fn to_raw_response(&self) -> Vec<u8> {
         let body = format!("{:#}\n", self.json());

@@ -2,8 +2,8 @@
 //! permission before the handler runs.
 
 use super::admin::{
-    buckets, changes, cluster, overview, plan, records, repair, restore, ring, snapshot, transfers, ui,
-    upgrade, users,
+    buckets, changes, cluster, overview, plan, records, redis, repair, restore, ring, snapshot, transfers,
+    ui, upgrade, users,
 };
 use super::data::{elements, feed, fields, kv, list};
 use super::{RouterState, input};
@@ -140,6 +140,9 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::DELETE, "/v1/cluster/snapshot", OrBackup(Admin), Some(Audit::Path), || delete(snapshot::close)),
     row(Method::GET, "/v1/cluster/records", OrBackup(Admin), None, || get(records::get)),
     row(Method::POST, "/v1/cluster/records", All(Admin), Some(Audit::Path), || post(restore::post)),
+
+    row(Method::POST, "/v1/redis", User, None, || post(redis::run)),
+    row(Method::GET, "/v1/redis/slow", All(Admin), None, || get(redis::slowest)),
 
     row(Method::GET, "/v1/whoami", User, None, || get(users::whoami)),
     row(Method::GET, "/v1/users", OrBackup(Admin), None, || get(users::all)),

@@ -2,7 +2,7 @@
 //! router's own table, so a new route without a permission check fails here.
 
 use super::routes::{Needs, ROUTES, Route};
-use crate::doors::tests::{http, node, without};
+use crate::doors::tests::{ADMIN, http, node, without};
 use gramme_core::gossip::user::Right::{Admin, Read};
 
 /// Returns the users who each lack just one of a route's permissions.
@@ -39,7 +39,9 @@ fn every_route_is_closed_to_those_who_lack_its_right() {
         }
         let is_for_backups = matches!(route.needs, Needs::User | Needs::OrBackup(_));
         assert_eq!(status(Some(&node.tokens["archivist"])) != 403, is_for_backups, "{label}");
-        let changes_nothing = route.method.is_safe() || route.path == "/v1/cluster/snapshot";
+        // The console checks each command.
+        let changes_nothing =
+            route.method.is_safe() || ["/v1/cluster/snapshot", "/v1/redis"].contains(&route.path);
         assert!(!is_for_backups || changes_nothing, "{label}");
         for user in node.tokens.keys().filter(|user| {
             !["shopkeeper", "archivist"].contains(*user)
@@ -50,4 +52,28 @@ fn every_route_is_closed_to_those_who_lack_its_right() {
             assert_eq!(status(Some(&node.tokens[user])) != 403, is_enough, "{label} by {user}");
         }
     }
+}
+
+#[test]
+fn the_console_runs_commands_within_the_users_permissions_and_never_waits() {
+    let node = node();
+    let run = |token: &str, commands: &str| {
+        let (status, response) = http(node.addresses.http, "POST", "/v1/redis", Some(token), commands);
+        assert_eq!(status, 200, "{response}");
+        response.split_once("\r\n\r\n").unwrap().1.to_owned()
+    };
+    assert_eq!(
+        run(ADMIN, "MULTI\nRPUSH jobs 'a b' c\nEXEC\nLPOP jobs"),
+        "+OK\r\n+QUEUED\r\n*1\r\n:2\r\n$3\r\na b\r\n"
+    );
+    assert_eq!(run(&node.tokens["no-writer"], "LLEN jobs"), ":1\r\n");
+    for (user, command) in
+        [("no-writer", "DEL jobs"), ("archivist", "LLEN jobs"), ("no-administrator", "SLOWLOG GET")]
+    {
+        assert!(run(&node.tokens[user], command).starts_with("-NOPERM"), "{command}");
+    }
+    assert!(run(ADMIN, "BLPOP nothing 0\nDEL jobs").contains("does not wait"));
+    assert!(run(ADMIN, "MULTI\nDEL jobs").contains("was discarded"));
+    assert_eq!(run(ADMIN, "BLPOP jobs 0\nLLEN jobs"), "*2\r\n$4\r\njobs\r\n$1\r\nc\r\n:0\r\n");
+    assert_eq!(run(ADMIN, "LLEN jobs"), ":0\r\n");
 }

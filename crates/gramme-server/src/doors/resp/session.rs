@@ -156,7 +156,7 @@ impl Session {
     }
 
     /// Records the authenticated user.
-    fn admit(&mut self, who: Principal) {
+    pub(super) fn admit(&mut self, who: Principal) {
         self.client_entry.client().state().user = who.name().to_owned();
         self.set_who(Some(who));
     }

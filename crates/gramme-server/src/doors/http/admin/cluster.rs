@@ -121,6 +121,7 @@ async fn node_status(service: &Service, shards: &[Status]) -> api::Node {
     api::Node {
         id: service.node().to_string(),
         name: service.name.clone(),
+        zone: service.location.is_zone_set.then(|| service.location.zone.clone()),
         standing: Standing::new(shards.iter().all(|shard| shard.complete)),
         trust: trust.into(),
         store: store.to_string(),

@@ -93,6 +93,8 @@ const FILES: &[(&str, &str)] = &[
     ("session.js", include_str!("ui/session.js")),
     ("address.js", include_str!("ui/address.js")),
     ("attributes.js", include_str!("ui/attributes.js")),
+    ("commands.js", include_str!("ui/commands.js")),
+    ("replies.js", include_str!("ui/replies.js")),
     ("data.js", include_str!("ui/data.js")),
     ("differ.js", include_str!("ui/differ.js")),
     ("editor.js", include_str!("ui/editor.js")),

@@ -94,7 +94,7 @@ impl Session {
         let pair = |name: &str, value: Reply| (Reply::Text(name.into()), value);
         let text = |text: &str| Reply::Text(text.into());
         let (server, release) = shard.service.redis_role.product();
-        Reply::Map(vec![
+        let mut fields = vec![
             pair("server", text(server)),
             pair("version", text(release)),
             pair("proto", Reply::Integer(version.number())),
@@ -102,7 +102,9 @@ impl Session {
             pair("mode", text(shard.service.redis_role.mode())),
             pair("role", text("master")),
             pair("modules", Reply::Array(Vec::new())),
-        ])
+        ];
+        fields.extend(shard.service.availability_zone().map(|zone| pair("availability_zone", text(&zone))));
+        Reply::Map(fields)
     }
 }
 

@@ -97,6 +97,7 @@ async fn sections(shard: &RespShard, scope: Scope, may_need_cluster: bool) -> Ve
                 ("tcp_port", port.to_string()),
                 ("uptime_in_seconds", uptime.to_string()),
                 ("uptime_in_days", (uptime / 86_400).to_string()),
+                ("availability_zone", service.availability_zone().unwrap_or_default()),
             ],
         ),
         (

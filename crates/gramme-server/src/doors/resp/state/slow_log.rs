@@ -49,6 +49,20 @@ impl SlowLog {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the slowest commands, for the dashboard.
+    pub(crate) fn slowest(&self) -> Vec<gramme_api::redis::SlowCommand> {
+        let slow = self.lock();
+        let mut commands = Vec::from_iter(&slow.commands);
+        commands.sort_by_key(|command| std::cmp::Reverse(command.took));
+        let listed = commands.into_iter().take(SLOWEST_MAX).map(|command| gramme_api::redis::SlowCommand {
+            time: gramme_text::time::iso(command.at_ms),
+            took_us: command.took.as_micros() as u64,
+            words: command.args.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect(),
+            client: command.address.clone(),
+        });
+        listed.collect()
+    }
+
     /// `SLOWLOG GET [count] | LEN | RESET`.
     pub(crate) fn slowlog(&self, args: &[Bytes]) -> Reply {
         match (&*word(&args[1]), &args[2..]) {
@@ -172,6 +186,7 @@ fn short(arg: &Bytes) -> Bytes {
 }
 
 pub(crate) const SLOW: Duration = Duration::from_millis(SLOW_COMMAND_MS);
+const SLOWEST_MAX: usize = 10;
 const EVENT: &str = "command";
 const ARGS_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;

@@ -9,6 +9,7 @@ import * as latency from './latency.js';
 import * as requests from './requests.js';
 import * as ring from './ring.js';
 import { showChange, showHistory, showPlan } from './changing.js';
+import { showSlowest } from './commands.js';
 import { showNodes } from './nodes.js';
 import { showFigures, showIdentity, showProblems, showVerdict } from './panels.js';
 import { showRegions } from './regions.js';
@@ -51,6 +52,7 @@ async function show() {
   showStrictBuckets(overview);
   showFeeds(overview);
   showQuotas(overview);
+  showSlowest();
   showFigures(overview);
   showNodes(byId('nodes'), overview);
   showChange(overview);

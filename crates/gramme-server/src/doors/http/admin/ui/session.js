@@ -90,6 +90,10 @@ export const send = (path, options) => exchange(path, options, async (response) 
 export const letters = (path, accept) => exchange(path, { headers: { accept } }, async (response) => (
   lettersOf(new Uint8Array(await response.arrayBuffer()))));
 
+/** Posts a text, and returns the bytes of the response. */
+export const postBytes = (path, body) => exchange(path, { method: 'POST', body }, async (response) => (
+  new Uint8Array(await response.arrayBuffer())));
+
 /** Reads a list of JSON objects, one a line, and calls `each` with every one as soon as it has come. */
 export const lines = (path, signal, each) => exchange(path, { signal, isLong: true }, async (response) => {
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();

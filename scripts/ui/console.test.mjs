@@ -1,0 +1,44 @@
+// Types commands into the console, and reads the list of the slowest ones.
+
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { gramme, open, press, redis, see, start } from './browser.mjs';
+
+const MARKUP = '<img src=x onerror=trouble(1)>';
+let browser;
+before(async () => { browser = await start(); });
+after(() => browser.close());
+
+async function type(page, commands, reply) {
+  await page.locator('#console-input').fill(commands);
+  await page.keyboard.press('Enter');
+  await see(page, '#console-log > div:last-child > pre:last-child', reply);
+}
+
+test('replies and slow commands are shown as text', async () => {
+  const { page, troubles } = await open(browser, '#data');
+  await page.getByText('Redis console').click();
+  await page.locator('#console-database').fill('2');
+  await type(page, `MULTI\nRPUSH jobs '${MARKUP}' "\\xff"\nEXEC`, '1) (integer) 2');
+  await type(page, 'LRANGE jobs 0 -1', `1) "${MARKUP}"\n2) "\\xff"`);
+  assert.equal(redis('-n', '2', 'LLEN', 'jobs'), '2');
+  await page.keyboard.press('ArrowUp');
+  assert.equal(await page.locator('#console-input').inputValue(), 'LRANGE jobs 0 -1');
+  await type(page, 'EVAL "return string.rep(ARGV[1], 2e6)" 0 x', 'the rest is missing');
+  await type(page, `EVAL "for i = 1, 1e8 do end return 1" 0 '${MARKUP}'`, /integer|error/);
+  await page.getByRole('link', { name: 'Cluster' }).click();
+  await see(page, '#slow td', MARKUP);
+  assert.equal(await page.locator('#slow img, #console img').count(), 0);
+  assert.deepEqual(troubles, []);
+});
+
+test('the console has only the permissions of its user', async () => {
+  const add = (...words) => JSON.parse(gramme(0, 'user', 'add', ...words, '--json')).token;
+  const token = add('reader', 'read', '--token', add('ada', 'admin'));
+  const { page } = await open(browser, '#data');
+  await page.locator('#token').fill(token);
+  await press(page, 'Go on');
+  await page.getByText('Redis console').click();
+  await type(page, 'GET nothing', '(nil)');
+  await type(page, 'FLUSHALL', '(error) NOPERM');
+});
