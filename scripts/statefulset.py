@@ -1,210 +1,230 @@
 #!/usr/bin/env python3
-"""Plays Kubernetes for deploy/kubernetes/gramme.yaml, where there is none.
+"""Plays the Helm chart with a real API server, real controllers and real nodes, where there is no Kubernetes.
 
-Three processes get the manifest's settings, names and probes, each in a network namespace of its own. They are started
-one after the other, each once the one before is ready, as the manifest of the first releases wants it. That is harder than
-starting all at once. Then they are restarted in the manifest's way while clients read and
-write through the nodes that are ready, with TLS and by the name of the Service. It succeeds if every node came up and no
-request failed.
-Needs Linux, root, iproute2 and Python 3.9.
+    sudo scripts/statefulset.py            install, resize, lose volumes, upgrade, uninstall and install again
+    sudo scripts/statefulset.py --adopt    begin with deploy/kubernetes/gramme.yaml, and adopt the chart
 
-  sudo GRAMME=target/release/gramme scripts/statefulset.py
+Meanwhile plain Redis clients write through the Service, and none of their acknowledged writes may be lost. No container runs: the script
+starts the pods as processes. It needs iproute2, openssl, curl and redis-cli, and conda-forge's etcd, kubernetes-server, kubernetes-client and
+kubernetes-helm.
 """
 
-import http.client
+import argparse
+import base64
+import json
 import os
-import random
-import re
+import shutil
 import signal
-import ssl
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from pathlib import Path
+from typing import Any
 
-MANIFEST = (Path(__file__).parent / "../deploy/kubernetes/gramme.yaml").read_text()
-GRAMME = str(Path(os.environ.get("GRAMME", Path(__file__).parent / "../target/release/gramme")).resolve())
-PODS = [f"gramme-{i}" for i in range(3)]
-ADDRESS = {pod: f"10.74.0.{i + 1}" for i, pod in enumerate(PODS)}
-HUB = "gramme-hub"
-SERVICE = re.search(r"kind: Service\nmetadata:\n  name: (\S+)", MANIFEST)[1]
+import local
+from pods import network
+from pods.control_plane import ControlPlane, Json, wait_until
+from pods.kubelet import API, Kubelet
 
-
-def number(name):
-    """A number of the manifest; of the readiness probe, if several probes have one of this name."""
-    return int(re.search(rf"{name}: (\d+)", MANIFEST[MANIFEST.index("readinessProbe") :] + MANIFEST)[1])
+CHART = local.ROOT / "deploy/helm/gramme"
+VALUES = "partitions=64,minReadySeconds=3,settings.server.drain_seconds=3"
+Redis: Any = local.Redis
 
 
-def run(*command):
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+def require(holds: bool, claim: str) -> None:
+    if not holds:
+        sys.exit(f"not true: {claim}")
+    print(f"{time.strftime('%T')} {claim}", flush=True)
 
 
-def in_hub(*command):
-    run("ip", "netns", "exec", HUB, *command)
+class Writers:
+    """Clients that know only the Service, and reconnect after any error."""
 
+    def __init__(self, token: str) -> None:
+        self.token, self.is_done, self.errors = token, False, 0
+        self.acknowledged: list[str] = []
+        self.threads = [network.in_background(self.write) for _ in range(3)]
 
-def make_network():
-    run("ip", "netns", "add", HUB)
-    in_hub("ip", "link", "add", "pods", "type", "bridge")
-    in_hub("ip", "address", "add", "10.74.0.254/24", "dev", "pods")
-    in_hub("ip", "link", "set", "pods", "up")
-    for pod in PODS:
-        run("ip", "netns", "add", pod)
-        in_hub("ip", "link", "add", pod, "type", "veth", "peer", "name", "eth0", "netns", pod)
-        in_hub("ip", "link", "set", pod, "master", "pods", "up")
-        for change in (["address", "add", f"{ADDRESS[pod]}/24", "dev", "eth0"], ["link", "set", "eth0", "up"]):
-            run("ip", "-n", pod, *change)
+    def connect(self) -> Any:
+        redis = Redis(7401, timeout=10)
+        redis.ask("AUTH", self.token)
+        return redis
 
-
-def remove_network():
-    for namespace in [*PODS, HUB]:
-        subprocess.run(["ip", "netns", "delete", namespace], stderr=subprocess.DEVNULL)
-
-
-class Client(http.client.HTTPConnection):
-    """A connection to a pod, made by the name of the Service: the pod's certificate must be valid for it."""
-
-    def __init__(self, pod, context):
-        super().__init__(ADDRESS[pod], 7400, timeout=10)
-        self.context = context
-
-    def connect(self):
-        super().connect()
-        self.sock = self.context.wrap_socket(self.sock, server_hostname=SERVICE)
-
-
-class Cluster:
-    """The processes, and the nodes that a Service would send clients to."""
-
-    def __init__(self, work):
-        self.work = work
-        self.processes = {}
-        self.ready = set()
-        self.is_over = False
-        self.done = 0
-        self.failures = []
-        nodes = [f'[[node]]\nname = "{pod}"\naddress = "{pod}.gramme-peers:7402"\nhttp = "{pod}.gramme-peers:7400"\n' for pod in PODS]
-        (work / "nodes.toml").write_text("".join(nodes))
-        shop = work / "shop"
-        run(GRAMME, "cluster", "init", "--nodes", str(work / "nodes.toml"), "--host", SERVICE, "--out", str(shop))
-        token = (shop / "operator/token").read_text().strip()
-        self.headers = {"Gramme-Consistency": "timeout=5s", "Authorization": f"Bearer {token}"}
-        self.context = ssl.create_default_context(cafile=shop / "operator/ca.pem")
-        (work / "hosts").write_text("127.0.0.1 localhost\n")
-        # A name that is not in the file does not exist, as for a DNS server that knows all pods.
-        (work / "nsswitch.conf").write_text("hosts: files\n")
-
-    def start(self, pod):
-        names = (self.work / "hosts").read_text()
-        if pod not in names:
-            with open(self.work / "hosts", "a") as hosts:
-                hosts.write(f"{ADDRESS[pod]} {pod}.gramme-peers {pod}\n")
-        settings = dict(re.findall(r'- name: (GRAMME_\w+)\n +value: "(.*)"', MANIFEST))
-        settings["GRAMME_STORAGE__DATA_DIR"] = str(self.work / pod)
-        mounts = " && ".join(f"mount --bind {self.work}/{name} /etc/{name}" for name in ("hosts", "nsswitch.conf"))
-        config = f"{self.work}/shop/{pod}/gramme.toml"
-        command = ["ip", "netns", "exec", pod, "sh", "-c", f'{mounts} && exec "$0" server --config {config}', GRAMME]
-        log = open(self.work / f"{pod}.log", "a")
-        self.processes[pod] = subprocess.Popen(command, env={**os.environ, **settings}, stderr=log)
-
-    def probe_for_ever(self, pod):
-        """The readiness probe."""
-        misses = 0
-        while not self.is_over:
+    def write(self) -> None:
+        redis = None
+        while not self.is_done:
+            key = os.urandom(8).hex()
             try:
-                asked = http.client.HTTPConnection(ADDRESS[pod], 7400, timeout=number("timeoutSeconds"))
-                asked.request("GET", "/readyz")
-                is_ready = asked.getresponse().status == 200
-            except OSError:
-                is_ready = False
-            misses = 0 if is_ready else misses + 1
-            if is_ready:
-                self.ready.add(pod)
-            elif misses >= number("failureThreshold"):
-                self.ready.discard(pod)
-            time.sleep(number("periodSeconds"))
+                redis = redis or self.connect()
+                redis.ask("SET", key, key)
+                self.acknowledged.append(key)
+            except (OSError, local.Refused):
+                redis, self.errors = None, self.errors + 1
+            time.sleep(0.05)
 
-    def wait_ready(self, pod):
-        start = time.monotonic()
-        while pod not in self.ready:
-            if self.processes[pod].poll() is not None or time.monotonic() - start > 120:
-                sys.exit(f"{pod} does not become ready; its log is {self.work / pod}.log")
-            time.sleep(0.1)
-        print(f"{pod} is ready after {time.monotonic() - start:.0f} s")
-
-    def load_for_ever(self, name):
-        """A proxy: it keeps a connection to each node that is ready, and drops those of the others."""
-        kept = {}
-        turn = 0
-        while not self.is_over:
-            ready = sorted(self.ready)
-            kept = {pod: connection for pod, connection in kept.items() if pod in ready}
-            pod = random.choice(ready)
-            connection = kept.setdefault(pod, Client(pod, self.context))
-            turn += 1
-            try:
-                for method, body in (("PUT", f"{turn}"), ("GET", None)):
-                    text = "was frozen"
-                    # A machine with too much to do stops a process for moments. The node then refuses what has waited.
-                    while "was frozen" in text:
-                        connection.request(method, f"/v1/kv/default/{name}-{turn}", body, self.headers)
-                        answer = connection.getresponse()
-                        text = answer.read().decode()
-                    if answer.status not in (200, 204) or method == "GET" and text != f"{turn}":
-                        self.failures.append(f"{method} at {pod}: {answer.status} {text}")
-                    self.done += 1
-            except (OSError, http.client.HTTPException) as e:
-                self.failures.append(f"{pod}: {e!r}")
-                kept.pop(pod).close()
-            time.sleep(0.002)
-
-    def rehearse(self):
-        threads = [threading.Thread(target=self.probe_for_ever, args=[pod]) for pod in PODS]
-        for pod in PODS:
-            self.start(pod)
-            threads[PODS.index(pod)].start()
-            self.wait_ready(pod)
-            time.sleep(number("minReadySeconds"))
-        threads += [threading.Thread(target=self.load_for_ever, args=[f"client{i}"]) for i in range(4)]
-        for client in threads[3:]:
-            client.start()
-        for pod in reversed(PODS):
-            start = time.monotonic()
-            self.processes[pod].send_signal(signal.SIGTERM)
-            exit_code = self.processes[pod].wait(number("terminationGracePeriodSeconds"))
-            print(f"{pod} has stopped after {time.monotonic() - start:.0f} s")
-            if exit_code != 0:
-                self.failures.append(f"{pod} ended with exit code {exit_code}")
-            self.start(pod)
-            self.wait_ready(pod)
-            time.sleep(number("minReadySeconds"))
-        self.is_over = True
-        for thread in threads:
+    def stop(self) -> None:
+        self.is_done = True
+        for thread in self.threads:
             thread.join()
-        print(f"{self.done} requests, {len(self.failures)} failed", *self.failures[:10], sep="\n")
-        return not self.failures
+
+    def check(self) -> None:
+        redis = self.connect()
+        lost = [key for key in self.acknowledged if redis.ask("GET", key) != key.encode()]
+        require(len(self.acknowledged) > 100 and not lost, f"all {len(self.acknowledged)} acknowledged writes are there; {self.errors} others failed")
 
 
-def main():
-    if sys.argv[1:] != ["--in-hub"]:
-        remove_network()
-        make_network()
-        try:
-            return subprocess.run(["ip", "netns", "exec", HUB, sys.executable, __file__, "--in-hub"]).returncode
-        finally:
-            remove_network()
-    work = Path(tempfile.mkdtemp(prefix="gramme-"))
-    cluster = Cluster(work)
+class Play:
+    def __init__(self, plane: ControlPlane, kubelet: Kubelet) -> None:
+        self.plane, self.kubelet, self.admin_token = plane, kubelet, ""
+
+    def helm(self, replicas: int, *flags: str) -> str:
+        waiting = ["--wait=legacy", "--wait-for-jobs", "--timeout=8m"]
+        return self.plane.run("helm", "upgrade", "--install", "gramme", CHART, *waiting, "--set", f"{VALUES},replicas={replicas}", *flags)
+
+    def token(self, secret: str = "gramme") -> str:
+        return base64.b64decode(self.plane.call("GET", f"{API}/secrets/{secret}")["data"]["token"]).decode().strip()
+
+    def ask(self, path: str) -> Json:
+        curl = ["curl", "-sm5", "-H", f"Authorization: Bearer {self.admin_token}", f"http://127.0.0.1:7400{path}"]
+        return dict(json.loads(subprocess.run(curl, check=False, capture_output=True).stdout or "{}"))
+
+    def await_members(self, count: int) -> dict[str, Json]:
+        """Waits until the cluster is healthy with so many nodes, and returns them by name."""
+        pods = sorted(network.ADDRESSES)[:count]
+        wait_until(f"exactly {count} pods run and are ready", lambda: self.kubelet.ready_pods() == pods == sorted(self.kubelet.processes("")))
+        wait_until("the cluster is healthy", lambda: self.ask("/v1/cluster/overview").get("verdict", {}).get("level") == "healthy")
+        members = {member["name"]: member for member in self.ask("/v1/cluster/status")["members"]}
+        require(sorted(members) == pods, f"the cluster is healthy with {count} members")
+        return members
+
+    def delete_volumes(self, *pods: str) -> None:
+        for kind, names in (("pvc", [f"data-{pod}" for pod in pods]), ("pod", list(pods))):
+            self.plane.run("kubectl", "delete", "--wait=false", kind, *names)
+        wait_until("the pods are no longer ready", lambda: not set(pods) & set(self.kubelet.ready_pods()))
+
+    def install(self) -> None:
+        notes = self.helm(3)
+        self.admin_token = self.token()
+        zones = [member["zone"] for _, member in sorted(self.await_members(3).items())]
+        require(zones == ["zone-0", "zone-1", "zone-2"], "the founders are in the zones of their machines")
+        lines = [line for line in notes.splitlines() if line.startswith(("  export", "  redis-cli"))]
+        require(self.plane.run("sh", "-c", "\n".join(lines)).strip() == "1", "the lines in the notes work")
+        require("NOAUTH" in self.plane.run("redis-cli", "-p", "7401", "ping"), "a client needs the token")
+        options = "backup.location=s3://a/b,backup.restorePoints.location=s3://a/c,antiAffinity=preferred"
+        (self.plane.work / "all.yaml").write_text(self.plane.run("helm", "template", "other", CHART, "--set", options))
+        self.plane.run("kubectl", "apply", "--dry-run=server", "-f", self.plane.work / "all.yaml")
+
+    def resize(self) -> None:
+        self.helm(5)
+        first = self.await_members(5)
+        self.helm(3)
+        self.await_members(3)
+        version = self.ask("/v1/cluster/layout")["head"]["version"]
+        growing = network.in_background(lambda: self.helm(5))
+        wait_until("the resize has committed", lambda: self.ask("/v1/cluster/layout").get("head", {}).get("version", 0) > version)
+        jobs = self.kubelet.processes("gramme-resize")
+        for job in jobs.values():
+            job.kill()
+        require(len(jobs) == 1, "the resize is interrupted")
+        growing.join()
+        second = self.await_members(5)
+        require(first["gramme-4"]["id"] != second["gramme-4"]["id"], "a removed pod has joined anew with its old volume")
+        self.delete_volumes("gramme-3")
+        require(self.await_members(5)["gramme-3"]["id"] == second["gramme-3"]["id"], "a pod without its volume has found its id")
+
+    def lose_founders(self) -> None:
+        """Loses data, so it comes last."""
+        before, others = self.await_members(5), [self.kubelet.processes(pod)[pod] for pod in ("gramme-3", "gramme-4")]
+        for process in others:
+            process.send_signal(signal.SIGSTOP)
+        self.delete_volumes("gramme-0", "gramme-1", "gramme-2")
+        logs = [self.plane.work / f"gramme-{number}.log" for number in range(3)]
+        wait_until("the founders wait", lambda: all("gramme-3.gramme-peers.default.svc:7402 does not respond" in log.read_text()[-300:] for log in logs))
+        require(not self.kubelet.ready_pods(), "three empty founders start no cluster while the other pods do not respond")
+        for process in others:
+            process.send_signal(signal.SIGCONT)
+        wait_until("all pods are ready", lambda: len(self.kubelet.ready_pods()) == 5)
+        after = {member["name"]: member["id"] for member in self.ask("/v1/cluster/status")["members"]}
+        require(after == {name: member["id"] for name, member in before.items()}, "they return to the cluster of five")
+
+    def chart(self) -> None:
+        self.install()
+        writers = Writers(self.admin_token)
+        self.resize()
+        pids = {process.pid for process in self.kubelet.processes("").values()}
+        self.helm(5, "--set", "image.tag=next")
+        self.await_members(5)
+        require(pids.isdisjoint(process.pid for process in self.kubelet.processes("").values()), "a new image has restarted all pods")
+        writers.stop()
+        writers.check()
+        self.plane.run("helm", "uninstall", "gramme")
+        wait_until("all pods have stopped", lambda: not self.kubelet.processes(""))
+        self.helm(5)
+        self.await_members(5)
+        writers.check()
+        require(not self.kubelet.killed, "every pod has stopped within its grace period")
+        self.lose_founders()
+
+    def adoption(self) -> None:
+        """Follows docs/kubernetes.md."""
+        work, run, pods = self.plane.work, self.plane.run, sorted(network.ADDRESSES)[:3]
+        nodes = (f'[[node]]\nname = "{pod}"\naddress = "{pod}.gramme-peers:7402"\nhttp = "{pod}.gramme-peers:7400"\n' for pod in pods)
+        (work / "nodes.toml").write_text("".join(nodes))
+        run(self.kubelet.program, "cluster", "init", "--nodes", work / "nodes.toml", "--host", "gramme", "--out", work / "shop")
+        for pod in pods:
+            run("kubectl", "create", "secret", "generic", pod, f"--from-file={work}/shop/{pod}")
+        run("kubectl", "apply", *(f"--filename={local.ROOT}/deploy/kubernetes/{name}.yaml" for name in ("gramme", "network-policy")))
+        self.admin_token = self.token(pods[0])
+        before, writers = self.await_members(3), Writers(self.admin_token)
+        run(self.kubelet.program, "cluster", "seed", "--adopt", work / "shop", "--domain", "gramme-peers.default.svc", "--host", "gramme", "--out", work / "secret")
+        run("kubectl", "create", "secret", "generic", "gramme-secret", f"--from-file={work}/secret")
+        run("kubectl", "delete", "statefulset", "gramme", "--cascade=orphan")
+        self.helm(3, "--set", "existingSecret=gramme-secret", "--take-ownership", "--force-conflicts")
+        require(all(member["id"] == before[name]["id"] for name, member in self.await_members(3).items()), "the chart has the same members")
+        self.helm(4, "--set", "existingSecret=gramme-secret")
+        self.await_members(4)
+        writers.stop()
+        writers.check()
+
+
+def play(options: argparse.Namespace) -> None:
+    plane = ControlPlane(Path(tempfile.mkdtemp(prefix="gramme-")))
+    print(f"logs and data are in {plane.work}", flush=True)
+    kubelet = Kubelet(plane, str(Path(local.program()).resolve()), {name: value for name, value in os.environ.items() if "TIMEOUT_FACTOR" in name})
+    running = None
     try:
-        return 0 if cluster.rehearse() else 1
+        plane.start()
+        running = network.in_background(kubelet.run)
+        network.in_background(lambda: network.serve(7400, kubelet.ready_pods))
+        network.in_background(lambda: network.serve(7401, kubelet.ready_pods))
+        (Play.adoption if options.adopt else Play.chart)(Play(plane, kubelet))
     finally:
-        cluster.is_over = True
-        for process in cluster.processes.values():
-            process.kill()
-            process.wait()
-        print(f"logs and data are in {work}")
+        kubelet.is_stopping = True
+        if running:
+            running.join()
+        plane.stop()
+    shutil.rmtree(plane.work)
 
 
-sys.exit(main())
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--adopt", action="store_true")
+    parser.add_argument("--in-hub", action="store_true", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if options.in_hub:
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+        play(options)
+        return 0
+    network.remove()
+    network.create()
+    try:
+        environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
+        command = ["ip", "netns", "exec", network.HUB, sys.executable, __file__, "--in-hub", *sys.argv[1:]]
+        return subprocess.run(command, env=environment, check=False).returncode
+    finally:
+        network.remove()
+
+
+if __name__ == "__main__":
+    sys.exit(main())

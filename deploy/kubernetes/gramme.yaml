@@ -1,4 +1,4 @@
-# Three nodes on Kubernetes 1.29 or later. docs/operations.md says how to make the image and the Secrets.
+# Three nodes on Kubernetes 1.29 or later. docs/kubernetes.md says how to make the image and the Secrets.
 #
 # The nodes are named gramme-0 to gramme-2, as a StatefulSet names its pods. The Secret of each node holds the directory
 # that `gramme cluster init` wrote for it.

@@ -1,0 +1,88 @@
+{{- $name := printf "%s-backup" (include "gramme.name" .) }}
+{{- $backup := .Values.backup }}
+
+{{- define "gramme.backupPod" -}}
+{{ include "gramme.pod" . }}
+serviceAccountName: {{ include "gramme.name" . }}-backup
+volumes:
+  - name: files
+    projected:
+      defaultMode: 0440
+      sources:
+        - secret: { name: {{ .Values.backup.filesSecret }}, items: [{ key: backup.key, path: backup.key }, { key: s3-ca.pem, path: s3-ca.pem }] }
+        - secret: { name: {{ include "gramme.secret" . }}, items: [{ key: ca.pem, path: ca.pem }] }
+{{- end }}
+
+{{- define "gramme.backupContainer" -}}
+- name: {{ first .args }}
+  {{- include "gramme.container" .root | nindent 2 }}
+  args: {{ prepend .args "backup" | toJson }}
+  envFrom: [{ secretRef: { name: {{ .root.Values.backup.envSecret }} } }]
+  env:
+    {{- include "gramme.client" .root | nindent 4 }}
+    - { name: GRAMME_BACKUP_IDENTITY, value: /etc/gramme/backup.key }
+    # The image has no CA certificates of its own.
+    - { name: AWS_CA_BUNDLE, value: /etc/gramme/s3-ca.pem }
+  resources: {{ toJson .root.Values.backup.resources }}
+  volumeMounts: [{ name: files, mountPath: /etc/gramme, readOnly: true }]
+{{- end }}
+
+{{- if or $backup.location $backup.restorePoints.location }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  labels: {{- include "gramme.labels" . | nindent 4 }}
+  annotations: {{ toJson $backup.serviceAccountAnnotations }}
+{{- end }}
+{{- with $backup.location }}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ $name }}
+  labels: {{- include "gramme.labels" $ | nindent 4 }}
+spec:
+  schedule: {{ quote $backup.schedule }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      activeDeadlineSeconds: 72000
+      template:
+        metadata:
+          labels: { app: {{ $name }} }
+        spec:
+          {{- include "gramme.backupPod" $ | nindent 10 }}
+          restartPolicy: Never
+          # The image has no shell, so each step is a container. Each runs only if the previous one succeeded.
+          initContainers:
+            {{- include "gramme.backupContainer" (dict "root" $ "args" (list "create" .)) | nindent 12 }}
+            {{- include "gramme.backupContainer" (dict "root" $ "args" (list "verify" .)) | nindent 12 }}
+          containers:
+            {{- include "gramme.backupContainer" (dict "root" $ "args" (list "prune" . "--keep" (toJson $backup.keep))) | nindent 12 }}
+{{- end }}
+{{- with $backup.restorePoints }}
+{{- if .location }}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}-follow
+  labels: {{- include "gramme.labels" $ | nindent 4 }}
+spec:
+  replicas: 1
+  strategy: { type: Recreate }
+  selector:
+    matchLabels: { app: {{ $name }}, app.kubernetes.io/component: follow }
+  template:
+    metadata:
+      labels: { app: {{ $name }}, app.kubernetes.io/component: follow }
+    spec:
+      {{- include "gramme.backupPod" $ | nindent 6 }}
+      # It may be killed at any time.
+      terminationGracePeriodSeconds: 1
+      containers:
+        {{- include "gramme.backupContainer" (dict "root" $ "args" (list "follow" .location "--every" .every "--keep-for" .keepFor)) | nindent 8 }}
+{{- end }}
+{{- end }}

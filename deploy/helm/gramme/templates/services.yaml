@@ -1,0 +1,28 @@
+{{- $name := include "gramme.name" . }}
+# Clients connect to this name. Only nodes that are ready are behind it.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {{- include "gramme.labels" . | nindent 4 }}
+spec:
+  selector: { app: {{ $name }} }
+  ports:
+    - { name: http, port: 7400 }
+    - { name: redis, port: 7401 }
+---
+# Gives each node a name of its own. Nodes must find each other before they are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-peers
+  labels:
+    {{- include "gramme.labels" . | nindent 4 }}
+    app.kubernetes.io/component: peers
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: { app: {{ $name }} }
+  ports:
+    - { name: http, port: 7400 }
+    - { name: peer, port: 7402 }

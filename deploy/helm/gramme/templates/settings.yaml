@@ -1,0 +1,32 @@
+{{- $name := include "gramme.name" . }}
+# The list of pods is here and not in their template, so that a resize restarts none of them.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {{- include "gramme.labels" . | nindent 4 }}
+data:
+  gramme.toml: |
+    [cluster]
+    seed_file = "/etc/gramme/seed.toml"
+    seeds = [
+    {{- range until (int .Values.replicas) }}
+      "{{ $name }}-{{ . }}.{{ include "gramme.domain" $ }}:7402",
+    {{- end }}
+    ]
+
+    [storage]
+    data_dir = "/var/lib/gramme/data"
+
+    [listen]
+    http = "[::]:7400"
+    resp = "[::]:7401"
+    peer = "[::]:7402"
+
+    [security]
+    token_file = "/etc/gramme/token"
+
+    [tls]
+    cert = "/etc/gramme/node.pem"
+    key = "/etc/gramme/node.key"
+    ca = "/etc/gramme/ca.pem"

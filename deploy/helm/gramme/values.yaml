@@ -1,0 +1,81 @@
+# The manual's page docs/kubernetes.md explains these.
+
+image:
+  # The name under which you have pushed the image.
+  repository: gramme
+  # By default, the chart's release.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The number of nodes. Change it only with `helm upgrade`, which moves the data first.
+replicas: 3
+
+# These two go into the generated Secret, so they count only at the first installation.
+partitions: 1024
+# More names by which clients reach the Service with TLS.
+extraHosts: []
+# A Secret from `gramme cluster seed`, instead of a generated one. Argo CD and `helm template` need this.
+existingSecret: ""
+
+storage:
+  size: 20Gi
+  # By default, the cluster's default class.
+  className: ""
+
+resources:
+  requests: { cpu: "1", memory: 2Gi }
+  limits: { memory: 2Gi }
+
+# Node settings by section, as in docs/settings.md. A change restarts the pods one at a time.
+settings:
+  server:
+    # Otherwise a node starts a shard for each core of its machine, whatever CPU it requests.
+    shards: 1
+    # Kubernetes needs a few seconds to send clients elsewhere.
+    drain_seconds: 15
+    redis_role: standalone
+
+# A restarted node first gets what it has missed. Only then may the next one stop.
+minReadySeconds: 10
+# `required` gives each node a machine of its own. Use `preferred` to try the chart on fewer machines.
+antiAffinity: required
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+
+networkPolicy:
+  # Admits only the pods of this namespace that have the label RELEASE-client: "true".
+  enabled: true
+  # More rules, such as for other namespaces, load balancers and regions.
+  ingress: []
+  egress: []
+
+backup:
+  # s3://BUCKET/PREFIX for a nightly backup; none if empty.
+  location: ""
+  schedule: "0 3 * * *"
+  keep: 30
+  restorePoints:
+    # Another s3://BUCKET/PREFIX for restore points; none if empty.
+    location: ""
+    every: 1m
+    keepFor: 7d
+  # A Secret with GRAMME_TOKEN and the AWS_* variables.
+  envSecret: gramme-backup
+  # A Secret with the files backup.key and s3-ca.pem.
+  filesSecret: gramme-backup-files
+  # For the role that may use the bucket.
+  serviceAccountAnnotations: {}
+  resources:
+    requests: { cpu: 250m, memory: 1Gi }
+    limits: { memory: 1Gi }
+
+monitoring:
+  # Adds a ServiceMonitor and the alerts, for the Prometheus Operator.
+  enabled: false
+  # A Secret whose key `token` is that of a user with the permission `metrics`.
+  tokenSecret: ""
+  # The labels by which Prometheus selects both.
+  labels: {}
