@@ -26,7 +26,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 SIM = str(ROOT / "target/planted/release/gramme-sim")
 PREVIOUS = "0.3.0"
 # The programs that a part needs. Without them, it is skipped by name.
-NEEDS = {"ageing": ["ip", "unshare"], "large-data": ["root"], "move-back": ["redis-server"], "statefulset": ["ip", "root"], "package": ["dpkg-deb"], "machines": ["dpkg-deb", "debootstrap", "systemd-nspawn", "ip", "root"]}
+NEEDS = {"ageing": ["ip", "unshare"], "large-data": ["root"], "move-back": ["redis-server"], "statefulset": ["ip", "root", "helm", "kubectl", "etcd", "kube-apiserver"], "package": ["dpkg-deb"], "machines": ["dpkg-deb", "debootstrap", "systemd-nspawn", "ip", "root"]}
 STRICT_CHAOS = "--workload strict --round-secs 3 --stop-secs 2 --copy-age-secs 1"
 REGION_CHAOS = "--faults ocean,kill,ocean,wipe,ocean,cut,ocean,old-copy --round-secs 4 --copy-age-secs 3 --cold-keys 30"
 
@@ -92,7 +92,7 @@ def parts(first, scale):
         "regions": [build, ["scripts/region-faults.py", "--rounds", runs(30)]]
         + [["target/release/gramme", "chaos", "--rounds", runs(200), *REGION_CHAOS.split()]],
         "upgrade": [build, ["scripts/build-release", PREVIOUS], ["scripts/rolling.sh", previous], ["scripts/region-upgrade.py", previous]],
-        "statefulset": [build, ["env", "GRAMME=target/release/gramme", "scripts/statefulset.py"]],
+        "statefulset": [build, ["scripts/statefulset.py"], ["scripts/statefulset.py", "--adopt"]],
         "package": [["scripts/package"]],
         "machines": [["scripts/package"], ["sh", "-c", 'scripts/three-machines "$(ls -t target/package/*.deb | head -n 1)"']],
         "libraries": [build, ["scripts/works-with/run"], ["scripts/redis-clients.py"]],
