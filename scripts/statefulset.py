@@ -15,6 +15,7 @@ import json
 import os
 import shutil
 import signal
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -41,13 +42,17 @@ def require(holds: bool, claim: str) -> None:
 class Writers:
     """Clients that know only the Service, and reconnect after any error."""
 
-    def __init__(self, token: str) -> None:
+    def __init__(self, token: str, ca: Path | None = None) -> None:
         self.token, self.is_done, self.errors = token, False, 0
+        self.tls = ssl.create_default_context(cafile=ca) if ca else None
         self.acknowledged: list[str] = []
         self.threads = [network.in_background(self.write) for _ in range(3)]
 
     def connect(self) -> Any:
         redis = Redis(7401, timeout=10)
+        if self.tls:
+            redis.socket = self.tls.wrap_socket(redis.socket, server_hostname="gramme")
+            redis.reader = redis.socket.makefile("rb")
         redis.ask("AUTH", self.token)
         return redis
 
@@ -86,7 +91,7 @@ class Play:
         return base64.b64decode(self.plane.call("GET", f"{API}/secrets/{secret}")["data"]["token"]).decode().strip()
 
     def ask(self, path: str) -> Json:
-        curl = ["curl", "-sm5", "-H", f"Authorization: Bearer {self.admin_token}", f"http://127.0.0.1:7400{path}"]
+        curl = ["curl", "-skm5", "-H", f"Authorization: Bearer {self.admin_token}", f"https://127.0.0.1:7400{path}"]
         return dict(json.loads(subprocess.run(curl, check=False, capture_output=True).stdout or "{}"))
 
     def await_members(self, count: int) -> dict[str, Json]:
@@ -176,13 +181,14 @@ class Play:
             run("kubectl", "create", "secret", "generic", pod, f"--from-file={work}/shop/{pod}")
         run("kubectl", "apply", *(f"--filename={local.ROOT}/deploy/kubernetes/{name}.yaml" for name in ("gramme", "network-policy")))
         self.admin_token = self.token(pods[0])
-        before, writers = self.await_members(3), Writers(self.admin_token)
+        before, writers = self.await_members(3), Writers(self.admin_token, work / "shop/operator/ca.pem")
         run(self.kubelet.program, "cluster", "seed", "--adopt", work / "shop", "--domain", "gramme-peers.default.svc", "--host", "gramme", "--out", work / "secret")
         run("kubectl", "create", "secret", "generic", "gramme-secret", f"--from-file={work}/secret")
         run("kubectl", "delete", "statefulset", "gramme", "--cascade=orphan")
-        self.helm(3, "--set", "existingSecret=gramme-secret", "--take-ownership", "--force-conflicts")
+        values = "existingSecret=gramme-secret,settings.tls.clients=required"
+        self.helm(3, "--set", values, "--take-ownership", "--force-conflicts")
         require(all(member["id"] == before[name]["id"] for name, member in self.await_members(3).items()), "the chart has the same members")
-        self.helm(4, "--set", "existingSecret=gramme-secret")
+        self.helm(4, "--set", values)
         self.await_members(4)
         writers.stop()
         writers.check()

@@ -46,7 +46,7 @@ def measure_holds(cluster: Local, options: argparse.Namespace) -> str:
         report = json.loads(cluster.order(*bench_flags(options, 20)))
         follower.terminate()
         holds = [json.loads(line)["hold_ms"] for line in follower.stdout or ()]
-    return f"{len(holds)} holds: median {statistics.median(holds):.1f} ms, longest {max(holds):.1f} ms; {report['errors']} requests failed"
+    return f"{len(holds)} holds: median {statistics.median(holds):.1f} ms, longest {max(holds):.1f} ms; {report['failed']} requests failed"
 
 
 def main() -> None:
