@@ -54,11 +54,10 @@ impl Primacy {
         matches!(self.role, Role::Candidate(_))
     }
 
-    /// Starts a new term with this node as the candidate.
+    /// Starts a new term with this node as the candidate. Rounds of the last one may still read, so `catch_up_to` stays until it serves.
     pub fn start_term(&mut self, me: NodeId, layout: u64) {
         let term = Term { number: self.term.number + 1, node: me, layout };
-        *self =
-            Primacy { term, role: Role::Candidate(BTreeSet::new()), catch_up_to: BTreeMap::new(), ..*self };
+        (self.term, self.role) = (term, Role::Candidate(BTreeSet::new()));
     }
 
     /// Whether this node is a candidate, and this member has yet to accept its term.
@@ -72,6 +71,7 @@ impl Primacy {
             && term == self.term
         {
             accepted.insert(member);
+            self.catch_up_to.remove(&member);
             self.catch_up_to.extend(seen.map(|seen| (member, seen.clone())));
         }
     }
@@ -79,7 +79,8 @@ impl Primacy {
     /// Makes a candidate the primary if all these members have accepted its term. Returns whether it did.
     pub fn try_to_serve(&mut self, reachable: &[NodeId]) -> bool {
         let is_accepted = self.is_candidate() && !reachable.iter().any(|&member| self.awaits(member));
-        if is_accepted {
+        if let (true, Role::Candidate(accepted)) = (is_accepted, &self.role) {
+            self.catch_up_to.retain(|member, _| accepted.contains(member));
             (self.role, self.served) = (Role::Primary, self.term);
         }
         is_accepted
@@ -194,5 +195,17 @@ mod tests {
         primacy.accepted_by(B, primacy.term(), Some(&theirs));
         assert!(!primacy.has_caught_up(|target| Seen::default().contains(target)));
         assert!(primacy.has_caught_up(|target| theirs.contains(target)));
+    }
+
+    /// Regression test: a round that got its lock just then trusted this node's copy, and missed an acknowledged write.
+    #[test]
+    fn a_primary_that_is_behind_stays_so_while_it_starts_another_term() {
+        let mut primacy = Primacy::default();
+        primacy.start_term(A, 1);
+        primacy.accepted_by(B, primacy.term(), Some(&Seen::default()));
+        primacy.try_to_serve(&[B]);
+        primacy.start_term(A, 1);
+        assert!(!primacy.has_caught_up(|_| false));
+        assert!(primacy.try_to_serve(&[]) && primacy.has_caught_up(|_| false), "B is lost");
     }
 }

@@ -32,12 +32,13 @@ pub(in crate::transact) async fn grant(node: &Transactor, executor: Address, mut
     }
     let mut needs_disk = lock.exclusive;
     loop {
-        if !become_primary(node, &lock, &mut keys, needs_disk, deadline).await
-            || !acquire(node, &lock, &keys, deadline).await
-        {
+        if !become_primary(node, &lock, &mut keys, needs_disk, deadline).await {
             return;
         }
         let resignations = node.locks.resignations.get();
+        if !acquire(node, &lock, &keys, deadline).await {
+            return;
+        }
         let reading = async { read_values(node, &lock, &keys, &read::check(node, &lock, &keys).await).await };
         let Some(messages) = with_heartbeat(node, &lock, pin!(reading)).await else {
             needs_disk = true;
