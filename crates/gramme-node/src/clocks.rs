@@ -163,6 +163,7 @@ impl Clocks {
         let own = wall_ms as i64 - in_ms(now);
         let mut clocks: Vec<i64> = fresh_peers().filter_map(|peer| peer.wall).chain([own]).collect();
         clocks.sort_unstable();
+        let peer_times = Vec::from_iter(fresh_peers().filter_map(|peer| peer.agreed));
         let agreeing = largest_agreeing_group(&clocks);
         let sure = 2 * agreeing.len() > others.len() + 1;
         self.extremes = (clocks.len() > 1).then(|| (clocks[0], clocks[clocks.len() - 1]));
@@ -172,20 +173,19 @@ impl Clocks {
             let is_recent = |peer: &&Peer| peer.answered.is_some_and(|sent_at| now.since(sent_at) <= RECENT);
             let cluster_times = fresh_peers().filter(is_recent).filter_map(|peer| peer.agreed).collect();
             let readings = Readings::new(agreeing, others.len() + 1, cluster_times);
-            let peer_times = Vec::from_iter(fresh_peers().filter_map(|peer| peer.agreed));
             if self.agreed.is_none() && agreeing[agreeing.len() - 1] - agreeing[0] > TOLERANCE_MS {
                 (self.is_provisional, self.new_until) = (true, now + NEW_MAX);
             }
             self.follow(&readings, clocks.len() > others.len(), now);
-            let is_shared = |time: &&i64| self.agreed.is_some_and(|own| (own - **time).abs() <= TOLERANCE_MS);
-            self.is_provisional &= 2 * (1 + peer_times.iter().filter(is_shared).count()) <= others.len() + 1;
         } else if self.agreed.is_none() {
             // With two differing clocks, there is no way to know which is right. With three or more, the median is right as long as most of
             // them are.
             let has_majority = clocks.len() >= 3 && 2 * clocks.len() > others.len() + 1;
             let median = || has_majority.then(|| clocks[(clocks.len() - 1) / 2]);
-            self.agreed = fresh_peers().find_map(|peer| peer.agreed).or_else(median);
+            self.agreed = peer_times.first().copied().or_else(median);
         }
+        let is_shared = |time: &&i64| self.agreed.is_some_and(|own| (own - **time).abs() <= TOLERANCE_MS);
+        self.is_provisional &= 2 * (1 + peer_times.iter().filter(is_shared).count()) <= others.len() + 1;
         self.sure = sure && self.agreed.is_some();
     }
 
@@ -348,6 +348,16 @@ mod tests {
             (clocks.doubt(WALL + 1_000, at(1_000)), clocks.time_ms(0, at(1_000))),
             (None, WALL - 1_990)
         );
+    }
+
+    /// Regression test: a strict bucket refused TTLs for good, because a ring change had removed a node whose clock agreed.
+    #[test]
+    fn a_majority_confirms_a_time_although_their_clocks_no_longer_agree() {
+        let mut clocks = Clocks::default();
+        settled(&mut clocks, &[(OTHERS[0], says(WALL - 3_000)), (OTHERS[1], says(WALL))], WALL, 0);
+        let confirmation = TimeReport { wall_ms: WALL - DAY, agreed_ms: Some(WALL) };
+        settled(&mut clocks, &[(OTHERS[0], confirmation), (OTHERS[1], says(WALL + DAY))], WALL, 0);
+        assert_eq!((clocks.is_sure(), clocks.doubt(WALL, at(0))), (false, None));
     }
 
     /// Regression test: a node stepped to the guess of one peer, just after the other had confirmed its own time by this node's.
