@@ -26,7 +26,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 SIM = str(ROOT / "target/planted/release/gramme-sim")
 PREVIOUS = "0.3.0"
 # The programs that a part needs. Without them, it is skipped by name.
-NEEDS = {"ageing": ["ip", "unshare"], "large-data": ["root"], "move-back": ["redis-server"], "statefulset": ["ip", "root", "helm", "kubectl", "etcd", "kube-apiserver"], "package": ["dpkg-deb"], "machines": ["dpkg-deb", "debootstrap", "systemd-nspawn", "ip", "root"]}
+NEEDS = {"ageing": ["ip", "unshare"], "large-data": ["root"], "move-back": ["redis-server"], "statefulset": ["ip", "root", "helm", "kubectl", "etcd", "kube-apiserver"], "package": ["dpkg-deb"], "release": ["dpkg-deb", "buildah", "helm", "syft", "mdbook", "npm", "go", "redis-cli"], "machines": ["dpkg-deb", "debootstrap", "systemd-nspawn", "ip", "root"]}
 STRICT_CHAOS = "--workload strict --round-secs 3 --stop-secs 2 --copy-age-secs 1"
 REGION_CHAOS = "--faults ocean,kill,ocean,wipe,ocean,cut,ocean,old-copy --round-secs 4 --copy-age-secs 3 --cold-keys 30"
 
@@ -94,6 +94,7 @@ def parts(first, scale):
         "upgrade": [build, ["scripts/build-release", PREVIOUS], ["scripts/rolling.sh", previous], ["scripts/region-upgrade.py", previous]],
         "statefulset": [build, ["scripts/statefulset.py"], ["scripts/statefulset.py", "--adopt"]],
         "package": [["scripts/package"]],
+        "release": [*(["scripts/release", part] for part in ("program", "common", "checksums")), ["scripts/check-release.py"]],
         "machines": [["scripts/package"], ["sh", "-c", 'scripts/three-machines "$(ls -t target/package/*.deb | head -n 1)"']],
         "libraries": [build, ["scripts/works-with/run"], ["scripts/redis-clients.py"]],
         "feed": [[SIM, "scenario", "feed", "--first", str(first), "--seeds", runs(1200)], build, ["scripts/feed.py"], ["scripts/feed.py", "--strict"]],

@@ -30,7 +30,7 @@ def store_point(cluster: Local) -> dict[str, Any]:
 
 
 def measure_point(cluster: Local, options: argparse.Namespace) -> str:
-    """Writes for one interval, and then stores its point while the cluster is idle."""
+    """Writes for one interval, and then stores its point while no client is active."""
     began = cpu_ms(cluster)
     cluster.order(*bench_flags(options, options.every))
     written = cpu_ms(cluster)
@@ -55,13 +55,15 @@ def main() -> None:
     parser.add_argument("--written-keys", type=int, default=100_000, help="how many of them are written (default: 100000)")
     parser.add_argument("--rate", type=int, default=2000, help="writes a second (default: 2000)")
     parser.add_argument("--every", type=int, default=60, help="the seconds between two points (default: 60)")
+    parser.add_argument("--rounds", type=int, default=1, help="how many such points to measure (default: 1)")
     options = parser.parse_args()
     with Local() as cluster:
         for keys in options.keys.split(","):
             cluster.order("bench", "--keys", keys, "--seconds", "1", "--pipeline", "16")
             time.sleep(5)
             store_point(cluster)
-            print(f"{keys} keys: {measure_point(cluster, options)}", flush=True)
+            for _ in range(options.rounds):
+                print(f"{keys} keys: {measure_point(cluster, options)}", flush=True)
             print(f"{keys} keys: {measure_holds(cluster, options)}", flush=True)
 
 
