@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme cluster seed n1 n2 n3 --out secret\n  gramme cluster seed gramme-0 gramme-1 gramme-2 --domain gramme-peers.default.svc --host gramme --out secret\n  gramme cluster seed --adopt shop --domain gramme-peers.default.svc --host gramme --out secret\n\nIt writes a seed, a token and one certificate for all nodes, and changes nothing if they are there. See docs/kubernetes.md."
+    after_help = "Examples:\n  gramme cluster seed n1 n2 n3 --out secret\n  gramme cluster seed db-0 db-1 db-2 --domain db-peers.shop.svc --out secret\n  gramme cluster seed --adopt shop --domain db-peers.shop.svc --out secret\n\nIt writes a seed, a token and one certificate for all nodes, and changes nothing if they are there. See docs/kubernetes.md."
 )]
 pub(super) struct Seed {
     /// The names of the founders, which use ports 7400 to 7402
