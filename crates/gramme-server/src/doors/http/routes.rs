@@ -136,8 +136,8 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::POST, "/v1/cluster/transfers", All(Admin), Some(Audit::Body), || post(transfers::post)),
     row(Method::POST, "/v1/cluster/repair/now", All(Admin), Some(Audit::Path), || post(repair::now)),
     row(Method::POST, "/v1/cluster/repair/verify", All(Admin), Some(Audit::Path), || post(repair::verify)),
-    row(Method::POST, "/v1/cluster/snapshot", OrBackup(Admin), Some(Audit::Path), || post(snapshot::take)),
-    row(Method::DELETE, "/v1/cluster/snapshot", OrBackup(Admin), Some(Audit::Path), || delete(snapshot::close)),
+    row(Method::POST, "/v1/cluster/snapshot", OrBackup(Admin), None, || post(snapshot::take)),
+    row(Method::DELETE, "/v1/cluster/snapshot", OrBackup(Admin), None, || delete(snapshot::close)),
     row(Method::GET, "/v1/cluster/records", OrBackup(Admin), None, || get(records::get)),
     row(Method::POST, "/v1/cluster/records", All(Admin), Some(Audit::Path), || post(restore::post)),
 
