@@ -127,7 +127,7 @@ def running_server(has_tls: bool) -> Iterator[Server]:
 
 def begin(cluster: Local, *words: str) -> subprocess.Popen[str]:
     command = [cluster.gramme, *words, "--node", cluster.nodes[0]]
-    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    return subprocess.Popen(command, cwd=cluster.directory, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
 def write(cluster: Local, keys: list[int]) -> None:
