@@ -1,6 +1,5 @@
 //! `gramme backup create`: makes one backup, from a snapshot if the cluster can take one and keep it until it is read.
 
-use super::dir::BackupDir;
 use super::job::{ClusterInfo, Created, Job};
 use super::keys::{EncryptionFlags, Keys};
 use super::location::Location;
@@ -48,11 +47,7 @@ impl Create {
 
     async fn create(self, client: Client, keys: Keys) -> Result<(), Failure> {
         let cluster = ClusterInfo::read(&client).await?;
-        let job =
-            Job { backup_dir: BackupDir::create(&self.dir)?, keys, is_full: self.full, is_quiet: self.json };
-        if !self.encryption.unencrypted {
-            job.check_keys(cluster.id)?;
-        }
+        let job = Job::open(&self.dir, &self.encryption, keys, cluster.id, self.full, self.json)?;
         let created = match self.create_from_snapshot(&client, &job, &cluster).await? {
             Ok(created) => created,
             Err(reason) => {

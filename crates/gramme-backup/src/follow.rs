@@ -3,7 +3,6 @@
 //!
 //! Invariant: all that a follower needs to continue is in the backup's public manifest, and in the names of its points.
 
-use super::dir::BackupDir;
 use super::job::{ClusterInfo, Job};
 use super::keys::EncryptionFlags;
 use super::location::Location;
@@ -79,11 +78,7 @@ impl Follow {
         let keys = self.encryption.load()?;
         self.nodes.clone().with_client(|client| async move {
             let cluster = ClusterInfo::read(&client).await?;
-            let job =
-                Job { backup_dir: BackupDir::create(&self.dir)?, keys, is_full: false, is_quiet: self.json };
-            if !self.encryption.unencrypted {
-                job.check_keys(cluster.id)?;
-            }
+            let job = Job::open(&self.dir, &self.encryption, keys, cluster.id, false, self.json)?;
             self.follow(&client, &job, Chain::resume(&job, &cluster)?).await
         })
     }

@@ -1,7 +1,8 @@
 //! Makes one backup: copies every partition while the cluster keeps serving requests, and then stores the users and the manifest.
 
 use super::dir::BackupDir;
-use super::keys::Keys;
+use super::keys::{EncryptionFlags, Keys};
+use super::location::Location;
 use super::manifest::{Followed, Manifest, Moment};
 use super::save::{Saved, Target};
 use super::source::{Source, task_ended};
@@ -52,8 +53,8 @@ pub(super) struct Job {
     pub(super) backup_dir: BackupDir,
     pub(super) keys: Keys,
     /// Whether to store every record, instead of the changes since the last backup.
-    pub(super) is_full: bool,
-    pub(super) is_quiet: bool,
+    is_full: bool,
+    is_quiet: bool,
 }
 
 pub(super) struct Created {
@@ -65,8 +66,24 @@ pub(super) struct Created {
 }
 
 impl Job {
+    /// Creates the directory, and checks the keys unless the user has asked for an unencrypted backup.
+    pub(super) fn open(
+        dir: &Location,
+        encryption: &EncryptionFlags,
+        keys: Keys,
+        cluster: ClusterId,
+        is_full: bool,
+        is_quiet: bool,
+    ) -> Result<Job, Failure> {
+        let job = Job { backup_dir: BackupDir::create(dir)?, keys, is_full, is_quiet };
+        if !encryption.unencrypted {
+            job.check_keys(cluster)?;
+        }
+        Ok(job)
+    }
+
     /// Compares the keys with those of the cluster's newest backup, so that a forgotten flag does not expose the data.
-    pub(super) fn check_keys(&self, cluster: ClusterId) -> Result<(), Failure> {
+    fn check_keys(&self, cluster: ClusterId) -> Result<(), Failure> {
         let newest = self.backup_dir.newest_readable_of(&cluster.to_string())?;
         let Some(previous) = newest.filter(|previous| previous.encryption.is_some()) else { return Ok(()) };
         if !self.keys.encrypts() {
