@@ -83,7 +83,8 @@ impl SeedFile {
         let SeedFile { seed, n, partitions, .. } = self;
         let text =
             format!("gramme seed 1\n{purpose}\n{seed}\n{n} {partitions}\n{}", String::from_iter(founders));
-        std::array::from_fn(|at| digest(&SHA256, text.as_bytes()).as_ref()[at])
+        let sha256 = digest(&SHA256, text.as_bytes());
+        std::array::from_fn(|at| sha256.as_ref()[at])
     }
 }
 
