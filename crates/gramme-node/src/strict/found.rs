@@ -6,7 +6,7 @@
 use super::ask;
 use super::disk::Disk;
 use super::log::Log;
-use super::replica::unhandled_loss;
+use super::replica::{Replica, unhandled_loss};
 use crate::store::loss;
 use crate::store::rows::{self, KIND_RAFT_APPLIED, KIND_RAFT_FOUNDER, KIND_RAFT_LOG, KIND_SESSION};
 use crate::strict::Strict;
@@ -17,6 +17,7 @@ use gramme_wire::strict::{
     AppliedRow, FounderRow, LogEntry, LogId, Membership, Payload, ReplicaId, RowValue, StrictReply,
     StrictRequest, Vote,
 };
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -57,6 +58,32 @@ pub(super) async fn create_if_founder(node: &Strict, bucket: &StrictBucket) {
     let loss = unhandled_loss(node, &disk).await.map(|(row, value)| (row, Some(value)));
     let batch = disk.writable().await.write(rows.into_iter().chain(loss).chain([(row, None)]));
     disk.durable(batch).await;
+}
+
+/// Founds the group, if this replica is a founder. One with another id may be empty because it has replaced a lost one. Returns `false` if
+/// the replica has voted, but still has no log. It then needs [`append_missing_first_entry`].
+pub(super) async fn initialize(node: &Strict, replica: &Replica) -> bool {
+    let founders = &replica.bucket.founders;
+    let Some(position) = founders.iter().position(|&founder| founder == replica.id()) else { return true };
+    // The others step in only if the first has failed, since each of them would begin an election.
+    node.env.sleep_until(node.env.now() + FOUNDER_DELAY * position as u32).await;
+    replica.consensus.initialize(founders).await;
+    !lacks_first_entry(&replica.parts.log)
+}
+
+/// The first leader may be lost before it has sent the entry that names the voters, and the Raft library writes that entry only at a replica
+/// that has never voted. It is the same at all founders, so any of them may write it. The library must not be running.
+pub(super) async fn append_missing_first_entry(disk: &Disk, log: &Rc<Log>, bucket: &StrictBucket) {
+    if bucket.founders.contains(&log.replica().id) && lacks_first_entry(log) {
+        let voters = Vec::from_iter(BTreeSet::from_iter(bucket.founders.iter().copied()));
+        let payload = Payload::Membership(Membership { voters: vec![voters], learners: Vec::new() });
+        log.append(vec![LogEntry { id: LogId { term: 0, index: 0 }, payload }], || {}).await;
+        disk.sync().await;
+    }
+}
+
+fn lacks_first_entry(log: &Log) -> bool {
+    log.last().is_none() && log.replica().vote.is_some_and(|vote| vote.term > 0)
 }
 
 /// Returns a linked region that has yet to adopt a recovery. It may have recovered the bucket too. All regions then adopt the same of the
@@ -109,5 +136,6 @@ fn founder_row(group: GroupId, id: ReplicaId) -> Bytes {
     )
 }
 
+const FOUNDER_DELAY: Duration = Duration::from_secs(1);
 const CONFIRMATION_POLL_MS: u64 = 100;
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);

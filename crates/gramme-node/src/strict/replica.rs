@@ -107,8 +107,12 @@ pub(super) async fn run_loop(node: &Strict, group: &Group) -> Option<()> {
     loop {
         let disk = Disk::at(node, bucket.group);
         if let Ok(Some(parts)) = group.unless_retired(open(node, bucket, &disk)).await? {
-            serve(node, group, parts).await;
+            let end = serve(node, group, parts).await;
             disk.close();
+            if end == End::Reopen {
+                group.unless_retired(disk.sync()).await?;
+                continue;
+            }
         }
         group.unless_retired(replace(node, group, disk.has_damaged_log.get())).await?;
     }
@@ -163,11 +167,13 @@ async fn open(node: &Strict, bucket: &StrictBucket, disk: &Rc<Disk>) -> Result<O
         disk.has_damaged_log.set(true);
         return Err(Damaged);
     }
+    let log = Rc::new(log);
+    found::append_missing_first_entry(disk, &log, bucket).await;
     let state_machine = StateMachine::open(disk).await?;
     let voters = state_machine.applied().membership.voters.into_iter().flatten().map(|voter| voter.node);
     let startup =
         Startup::new(voters.chain(node.strict_homes(&bucket.name)).filter(|&peer| peer != node.id()));
-    let (log, state_machine, startup) = (Rc::new(log), Rc::new(state_machine), Rc::new(startup));
+    let (state_machine, startup) = (Rc::new(state_machine), Rc::new(startup));
     let (remote_learners, outgoing_copies, contacts) = Default::default();
     Ok(Some(Parts {
         disk: disk.clone(),
@@ -189,10 +195,19 @@ pub(super) async fn unhandled_loss(node: &Strict, disk: &Disk) -> Option<(Bytes,
     }
 }
 
-/// Runs a replica until the group has removed it or is retired, or its log turns out to be damaged.
-async fn serve(node: &Strict, group: &Group, parts: Parts) {
+/// What becomes of a replica that has stopped.
+#[derive(PartialEq)]
+enum End {
+    /// The group has removed it or is retired, or its log is damaged.
+    Replace,
+    /// It is a founder that lacks the first entry.
+    Reopen,
+}
+
+async fn serve(node: &Strict, group: &Group, parts: Parts) -> End {
     let Some(consensus) = Consensus::start(node, &parts).await else {
-        return assert!(parts.disk.has_damaged_log.get(), "Raft starts on an intact log");
+        assert!(parts.disk.has_damaged_log.get(), "Raft starts on an intact log");
+        return End::Replace;
     };
     // A node that restarts often must reread its rows too.
     let first_reread = Duration::from_millis(node.env.random() % node.options.upkeep.scrub_ms.max(1));
@@ -208,9 +223,14 @@ async fn serve(node: &Strict, group: &Group, parts: Parts) {
         usage: Cell::default(),
     });
     group.replica.replace(Some(replica.clone()));
-    {
+    let end = {
+        let refused = async {
+            if found::initialize(node, &replica).await {
+                std::future::pending().await
+            }
+        };
         let work = join5(
-            join(initialize(node, &replica), startup::check(node, &replica.parts)),
+            startup::check(node, &replica.parts),
             join3(
                 leader::run_loop(node, &replica),
                 replica.consensus.keep_heartbeats_on_time(node),
@@ -230,21 +250,15 @@ async fn serve(node: &Strict, group: &Group, parts: Parts) {
                 );
             }
         };
-        group.unless_retired(select(pin!(work), pin!(end))).await;
-    }
+        match group.unless_retired(select(pin!(refused), select(pin!(work), pin!(end)))).await {
+            Some(Either::Left(_)) => End::Reopen,
+            _ => End::Replace,
+        }
+    };
     group.replica.take();
     replica.queue.clear();
     replica.consensus.stop().await;
-}
-
-/// Founds the group, if this replica is a founder. One with another id may be empty because it has replaced a lost one.
-async fn initialize(node: &Strict, replica: &Replica) {
-    let founders = &replica.bucket.founders;
-    if let Some(position) = founders.iter().position(|&founder| founder == replica.id()) {
-        // The others step in only if the first has failed, since each of them would begin an election.
-        node.env.sleep_until(node.env.now() + FOUNDER_DELAY * position as u32).await;
-        replica.consensus.initialize(founders).await;
-    }
+    end
 }
 
 async fn follow_ring_loop(node: &Strict, replica: &Replica) {
@@ -288,7 +302,6 @@ async fn maintain(node: &Strict, replica: &Replica) {
 /// The time between two checks of the ring and the log, and that time while nothing changes.
 const BUSY_MS: u64 = 200;
 const IDLE_MS: u64 = 1000;
-const FOUNDER_DELAY: Duration = Duration::from_secs(1);
 const SCRUB_RETRY_MS_MAX: u64 = 600_000;
 const LOG_FACTOR_DURING_COPIES: u64 = 16;
 /// One part in this many of the log stays in memory.
