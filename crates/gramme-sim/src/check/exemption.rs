@@ -36,6 +36,8 @@ exemptions! {
     SilentLoss => "silent loss",
     /// The only copy of a row is damaged, and no node knows its key. Repairs and ring changes wait until a client reads it.
     UnknownDamagedKey => "unknown damaged key",
+    /// A former home of a strict bucket cannot remove a damaged row, since its engine cannot read the row's key either.
+    UnremovableRow => "unreadable row at a former home",
     /// A damaged row has a replaced value, which its node cannot read.
     DamagedRow => "replaced value in a damaged row",
     /// One voter of a strict bucket has started on an old copy of its disk while another was down.

@@ -1,6 +1,7 @@
 //! Founds the strict bucket of a run, and compares its replicas.
 
 use super::{Cluster, first_layout};
+use crate::check::exemption::Exemption;
 use crate::workload::options::RunOptions;
 use crate::workload::redis::StrictOptions;
 use crate::world::{World, armed, host_of, name, node_id};
@@ -129,7 +130,11 @@ impl Cluster {
         }
         layouts.iter().flat_map(|layout| layout.members()).filter_map(|member| host_of(member.id)).find_map(
             |host| {
-                let (rows, expected) = (rows_at(host), if homes.contains(&host) { &first[..] } else { &[] });
+                let (mut rows, expected) =
+                    (rows_at(host), if homes.contains(&host) { &first[..] } else { &[] });
+                if !homes.contains(&host) {
+                    rows.retain(|(row, _)| !self.excuse_unremovable(host, row));
+                }
                 (rows != expected).then(|| {
                     format!(
                         "{} has {} rows, which differ from the {} that it should have",
@@ -140,6 +145,20 @@ impl Cluster {
                 })
             },
         )
+    }
+
+    /// `row` is without its partition.
+    fn excuse_unremovable(&self, host: usize, row: &[u8]) -> bool {
+        let is_same = |rotten: &Bytes| {
+            u16::from_be_bytes([rotten[0], rotten[1]]) >= FIRST_STRICT_PARTITION && rotten[2..] == *row
+        };
+        let applies = self
+            .world()
+            .with_disk(host, |disk| !disk.names_damaged_rows() && disk.rotten().iter().any(is_same));
+        if applies {
+            self.world().log.borrow_mut().count(Exemption::UnremovableRow.event());
+        }
+        applies
     }
 }
 
