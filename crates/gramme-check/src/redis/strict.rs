@@ -4,6 +4,7 @@
 use super::exits::Exits;
 use super::history::{Anomaly, AnomalyKind, Operation, Reply, Request, Verdict, Words, by_group};
 use super::model::{Execution, Interval, Model};
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
@@ -23,16 +24,10 @@ pub fn check_strict(history: &[Operation], clock_error: u64) -> Verdict {
     for (group, operations) in by_group(history) {
         let search = Search { steps: steps(&operations), clock_error, exits: Exits::default() };
         // An order without some optional steps, or in which lists are queues, is valid too. But the lack of one proves nothing.
-        let likely = Search {
-            steps: steps(&without_unseen_writes(&operations)),
-            clock_error,
-            exits: Exits::default(),
-        };
-        let as_queues = Search {
-            steps: steps(&without_unseen_writes(&operations)),
-            clock_error,
-            exits: Exits::new(&operations),
-        };
+        let without_unseen =
+            |exits| Search { steps: steps(&without_unseen_writes(&operations)), clock_error, exits };
+        let likely = LazyCell::new(|| without_unseen(Exits::default()));
+        let as_queues = LazyCell::new(|| without_unseen(Exits::new(&operations)));
         let run = |positions_max| {
             let is_ordered =
                 |search: &Search<'_>| matches!(search.try_penalties(positions_max), Some(Outcome::Ordered));
