@@ -80,6 +80,9 @@ impl Source {
 
     /// Runs `work`, and meanwhile keeps the nodes from dropping the snapshot, even if the storage is slow.
     pub(super) async fn keep_open<T>(&self, work: impl Future<Output = T>) -> T {
+        if self.kind == RecordsSource::Live {
+            return work.await;
+        }
         let renew = async {
             loop {
                 tokio::time::sleep(RENEWAL_INTERVAL).await;

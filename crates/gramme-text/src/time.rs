@@ -113,6 +113,10 @@ mod tests {
             assert_eq!(parse_iso(text), None, "{text}");
         }
         assert_eq!([0, 951_782_399_000].map(compact), ["19700101T000000Z", "20000228T235959Z"]);
+        assert_eq!(
+            [951_782_400_000, 1_795_334_400_000].map(compact),
+            ["20000229T000000Z", "20261122T080000Z"]
+        );
         assert_eq!(http_date(784_111_777_000), "Sun, 06 Nov 1994 08:49:37 GMT");
     }
 

@@ -96,7 +96,7 @@ pub struct ViewRange {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum SnapshotReply {
-    /// The step has succeeded. The report is empty except after `Freeze`.
+    /// The step has succeeded. The report is empty except after `Prepare` and `Freeze`.
     Done(Report),
     /// Says why not, as the rest of a sentence that begins with the node's name.
     Declined(String),
