@@ -61,7 +61,7 @@ def parts(first, scale):
         "strict-chaos": [build, ["target/release/gramme", "chaos", "--rounds", runs(100), *STRICT_CHAOS.split()]],
         "huge": [[SIM, "scenario", "huge", "--first", str(first), "--seeds", runs(2)], [SIM, "scale", "--first", str(first)]],
         "overload": [[SIM, "overload"]],
-        "kept": [[SIM, "replay"]],
+        "kept": [[SIM, "replay", "--orders", runs(50)]],
         "walks": [[*walk, "--runs", runs(500_000)], [*walk, "--runs", runs(500_000), "--calm"]]
         + [[SIM, "walk", "--first-seed", str(first), "--runs", runs(200_000), kind] for kind in ["--counts", "--sets"]]
         + [[SIM, "walk", "--first-seed", str(first), "--runs", runs(1_000_000), "--steps", "400", "--regions"]]
