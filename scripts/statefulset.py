@@ -2,7 +2,7 @@
 """Plays the Helm chart with a real API server, real controllers and real nodes, where there is no Kubernetes.
 
     sudo scripts/statefulset.py            install, resize, lose volumes, upgrade, uninstall and install again
-    sudo scripts/statefulset.py --adopt    begin with deploy/kubernetes/gramme.yaml, and adopt the chart
+    sudo scripts/statefulset.py --adopt    begin with deploy/kubernetes/gramme.yaml, restart it, and adopt the chart
 
 Meanwhile plain Redis clients write through the Service, and none of their acknowledged writes may be lost. No container runs: the script
 starts the pods as processes. It needs iproute2, openssl, curl and redis-cli, and conda-forge's etcd, kubernetes-server, kubernetes-client and
@@ -27,6 +27,7 @@ import local
 from pods import network
 from pods.control_plane import ControlPlane, Json, wait_until
 from pods.kubelet import API, Kubelet
+from pods.proxy import Proxies
 
 CHART = local.ROOT / "deploy/helm/gramme"
 VALUES = "partitions=64,minReadySeconds=3,settings.server.drain_seconds=3"
@@ -108,6 +109,20 @@ class Play:
             self.plane.run("kubectl", "delete", "--wait=false", kind, *names)
         wait_until("the pods are no longer ready", lambda: not set(pods) & set(self.kubelet.ready_pods()))
 
+    def require_clean_stops(self) -> None:
+        failed = [name for name in self.kubelet.stopped_badly if name in network.ADDRESSES]
+        require(not failed, "every node has stopped within its grace period, and without an error")
+
+    def restart_under_load(self, ca: Path) -> None:
+        proxies = Proxies(self.kubelet.probed_pods, self.admin_token, ca)
+        self.plane.run("kubectl", "rollout", "restart", "statefulset/gramme")
+        self.plane.run("kubectl", "rollout", "status", "statefulset/gramme", "--timeout=8m")
+        proxies.stop()
+        for failure in proxies.failures[:10]:
+            print(failure)
+        require(proxies.succeeded > 100 and not proxies.failures, f"none of {proxies.succeeded} requests has failed in a rolling restart")
+        self.require_clean_stops()
+
     def install(self) -> None:
         notes = self.helm(3)
         self.admin_token = self.token()
@@ -168,7 +183,7 @@ class Play:
         self.helm(5)
         self.await_members(5)
         writers.check()
-        require(not self.kubelet.killed, "every pod has stopped within its grace period")
+        self.require_clean_stops()
         self.lose_founders()
 
     def adoption(self) -> None:
@@ -179,9 +194,14 @@ class Play:
         run(self.kubelet.program, "cluster", "init", "--nodes", work / "nodes.toml", "--host", "gramme", "--out", work / "shop")
         for pod in pods:
             run("kubectl", "create", "secret", "generic", pod, f"--from-file={work}/shop/{pod}")
-        run("kubectl", "apply", *(f"--filename={local.ROOT}/deploy/kubernetes/{name}.yaml" for name in ("gramme", "network-policy")))
-        self.admin_token = self.token(pods[0])
-        before, writers = self.await_members(3), Writers(self.admin_token, work / "shop/operator/ca.pem")
+        # The manifest of the first releases starts one pod after another, which is harder.
+        manifests = local.ROOT / "deploy/kubernetes"
+        (work / "gramme.yaml").write_text((manifests / "gramme.yaml").read_text().replace("Policy: Parallel", "Policy: OrderedReady"))
+        run("kubectl", "apply", "--filename", work / "gramme.yaml", "--filename", manifests / "network-policy.yaml")
+        self.admin_token, ca = self.token(pods[0]), work / "shop/operator/ca.pem"
+        before = self.await_members(3)
+        self.restart_under_load(ca)
+        writers = Writers(self.admin_token, ca)
         run(self.kubelet.program, "cluster", "seed", "--adopt", work / "shop", "--domain", "gramme-peers.default.svc", "--host", "gramme", "--out", work / "secret")
         run("kubectl", "create", "secret", "generic", "gramme-secret", f"--from-file={work}/secret")
         run("kubectl", "delete", "statefulset", "gramme", "--cascade=orphan")

@@ -36,8 +36,7 @@ class Container:
         for variable in self.spec["env"]:
             field = variable.get("valueFrom", {}).get("fieldRef", {}).get("fieldPath")
             variables[variable["name"]] = fields.get(field, "") if field else expand(variable["value"])
-        (self.root / "etc").mkdir(parents=True, exist_ok=True)
-        (self.root / "etc/hosts").write_text(network.hosts_file())
+        self.kubelet.publish_names()
         (self.root / "etc/nsswitch.conf").write_text("hosts: files\n")
         steps = [f"mount --bind {self.root}/etc /etc", "mount -t tmpfs none /var/lib"]
         for mount in self.spec["volumeMounts"]:
@@ -102,14 +101,16 @@ class Container:
             self.report("Running")
 
     def terminate(self, has_exited: bool) -> None:
-        self.is_ready = False
+        self.probe()
         if has_exited or not self.process:
+            self.is_ready = False
+            if self.kill_at is not None and self.process and self.process.returncode:
+                self.kubelet.stopped_badly.append(self.name)
             self.kubelet.plane.call("DELETE", f"{API}/pods/{self.name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": self.root.name}})
         elif self.kill_at is None:
             self.kill_at = time.monotonic() + self.pod["metadata"]["deletionGracePeriodSeconds"]
             self.process.send_signal(signal.SIGTERM)
         elif time.monotonic() > self.kill_at:
-            self.kubelet.killed.append(self.name)
             self.process.kill()
 
     def report(self, phase: str) -> None:
@@ -123,8 +124,8 @@ class Kubelet:
     def __init__(self, plane: ControlPlane, program: str, variables: dict[str, str]) -> None:
         self.plane, self.program, self.variables = plane, program, variables
         self.containers: dict[str, Container] = {}
-        #: The pods that did not stop within their grace period.
-        self.killed: list[str] = []
+        #: The pods that did not stop with exit code 0 within their grace period.
+        self.stopped_badly: list[str] = []
         self.is_stopping = False
 
     def run(self) -> None:
@@ -147,5 +148,17 @@ class Kubelet:
         containers = (container for container in list(self.containers.values()) if container.name.startswith(prefix))
         return {one.name: one.process for one in containers if one.process and one.process.poll() is None}
 
+    def publish_names(self) -> None:
+        hosts = network.hosts_file({container.name for container in self.containers.values()})
+        for container in self.containers.values():
+            (container.root / "etc").mkdir(parents=True, exist_ok=True)
+            (container.root / "etc/hosts.new").write_text(hosts)
+            (container.root / "etc/hosts.new").replace(container.root / "etc/hosts")
+
     def ready_pods(self) -> list[str]:
-        return sorted(container.name for container in list(self.containers.values()) if container.is_ready)
+        """Returns those behind the Service, which drops a pod as soon as it is deleted."""
+        return sorted(one.name for one in list(self.containers.values()) if one.is_ready and one.kill_at is None)
+
+    def probed_pods(self) -> list[str]:
+        """Returns those that pass their readiness probe."""
+        return sorted(one.name for one in list(self.containers.values()) if one.is_ready)

@@ -33,8 +33,9 @@ def remove() -> None:
         subprocess.run(["ip", "netns", "delete", namespace], check=False, stderr=subprocess.DEVNULL)
 
 
-def hosts_file() -> str:
-    pods = (f"{address} {pod}.gramme-peers.default.svc {pod}.gramme-peers\n" for pod, address in ADDRESSES.items())
+def hosts_file(started: set[str]) -> str:
+    """As in the cluster's DNS, a pod has no name before it has started."""
+    pods = (f"{address} {pod}.gramme-peers.default.svc {pod}.gramme-peers\n" for pod, address in ADDRESSES.items() if pod in started)
     return f"127.0.0.1 localhost\n{SERVICE} gramme\n{''.join(pods)}"
 
 
