@@ -23,7 +23,8 @@ const foreign = (page) => page.evaluate(() => {
     const attributes = [...element.attributes].filter((one) => /^on|^style$|^srcdoc$/.test(one.name)).map((one) => `${name} with ${one.name}`);
     const leads = name === 'a' && !element.getAttribute('href').startsWith('#') ? [`a link to ${element.getAttribute('href')}`] : [];
     const loads = name === 'script' && element.getAttribute('src') !== 'ui/main.js' ? ['another script'] : [];
-    return [...ours.has(name) ? [] : [name], ...attributes, ...leads, ...loads];
+    const isConsole = element.matches('main > #console, main > #console > summary:first-child');
+    return [...ours.has(name) || isConsole ? [] : [name], ...attributes, ...leads, ...loads];
   });
 });
 
