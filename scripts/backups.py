@@ -228,9 +228,10 @@ def check_concurrency(cluster: Local, place: str) -> None:
     creating = [begin(cluster, "backup", "create", place, *flags) for flags in [[], ["--full"]]]
     while any(process.poll() is None for process in creating):
         command = [cluster.gramme, "backup", "prune", place, "--keep", "1"]
-        pruning = [subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) for _ in range(2)]
-        if [process.wait() for process in pruning] != [0, 0]:
-            sys.exit(f"{place}: a concurrent prune failed")
+        pruning = [subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) for _ in range(2)]
+        errors = [process.communicate()[1] for process in pruning]
+        if any(process.returncode for process in pruning):
+            sys.exit(f"{place}: a concurrent prune failed: {errors}")
     cluster.order("backup", "prune", place, "--keep", "1")
     cluster.order("backup", "verify", place)
     require(any(process.returncode == 0 for process in creating), f"{place}: backups and prunes can run at the same time")

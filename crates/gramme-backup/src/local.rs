@@ -108,14 +108,14 @@ impl Storage for Local {
     fn remove(&self, file: &str) -> Result<(), Failure> {
         let path = self.path_to_delete(file)?;
         match fs::remove_file(&path) {
-            Ok(()) => {}
-            Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
-            Err(e) => return Err(Failure::io("cannot delete", &path, &e)),
+            Err(e) if e.kind() != ErrorKind::NotFound => return Err(Failure::io("cannot delete", &path, &e)),
+            _ => {}
         }
         let Some(dir) = path.parent() else { return Ok(()) };
-        // After a power failure, a manifest must not come back without its files.
+        // After a power failure, a manifest must not come back without its files, even if another prune has deleted it. That one may also
+        // have removed the directory by now.
         if path.ends_with(MANIFEST) {
-            sync_dir(dir)?;
+            sync_dir(dir).or_else(|failure| if dir.exists() { Err(failure) } else { Ok(()) })?;
         }
         // This succeeds after the last file.
         drop(fs::remove_dir(dir));

@@ -75,10 +75,11 @@ pub(super) struct Plan {
 impl Prune {
     pub(super) fn run(self) -> Result<(), Failure> {
         let backup_dir = BackupDir::open(&self.dir)?;
-        let mut plan = Plan::make(&backup_dir, &Retention::new(self.keep.unwrap_or(1), self.keep_for))?;
-        if plan.kept.is_empty() {
-            return Err(no_backup_in(&backup_dir));
-        }
+        let retention = Retention::new(self.keep.unwrap_or(1), self.keep_for);
+        // Another prune may delete all the listed backups, in favour of one that was completed after the listing.
+        let mut plans = (0..ATTEMPTS_MAX).map(|_| Plan::make(&backup_dir, &retention));
+        let plan = plans.find(|plan| !plan.as_ref().is_ok_and(|plan| plan.kept.is_empty()));
+        let mut plan = plan.ok_or_else(|| no_backup_in(&backup_dir))??;
         if !self.dry_run {
             let mut steps = Steps::begin(plan.files.len() as u64, self.json);
             plan.carry_out(&backup_dir, |done| steps.at(done, "deleting files"))?;
@@ -200,6 +201,8 @@ fn is_backup_file(file: &str) -> bool {
     is_partition || [MANIFEST, STARTED, "users.json"].contains(&file)
 }
 
+const ATTEMPTS_MAX: usize = 3;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -246,6 +249,22 @@ mod tests {
         ];
         assert_eq!(left, expected);
         assert!(!dir.path().join(NAMES[1]).exists());
+    }
+
+    /// Regression test: one of them synced a directory that the other had just removed, and failed.
+    #[test]
+    fn concurrent_prunes_all_succeed() {
+        for _ in 0..30 {
+            let (_dir, backup_dir) = four_backups();
+            let plans = [(); 4].map(|()| Plan::make(&backup_dir, &Retention::new(1, None)).unwrap());
+            std::thread::scope(|scope| {
+                for mut plan in plans {
+                    let backup_dir = &backup_dir;
+                    scope.spawn(move || plan.carry_out(backup_dir, |_| {}).unwrap());
+                }
+            });
+            assert_eq!(names(&backup_dir.storage.list().unwrap()), [NAMES[3]]);
+        }
     }
 
     #[test]
