@@ -44,6 +44,9 @@ def check_clients() -> None:
     expect("the JavaScript client", run(f"npm init -y; npm install --offline {FILES}/gramme-client-*.tgz; node example.mjs"), "buy ink")
     go = "go mod init example; go mod edit -replace gramme=./gramme-go; go mod tidy; go run example.go"
     expect("the Go client", run(f"tar -xzf {FILES}/gramme-go-*.tar.gz; {go}"), "buy ink <nil>")
+    patches = " ".join(f'--config "patch.crates-io.{name}.path=\\"$(echo $PWD/{name}-*)\\""' for name in ("gramme-api", "gramme-core", "gramme-text"))
+    rust = f"cargo run --quiet {patches} --manifest-path gramme-client-*/Cargo.toml --example cart"
+    expect("the Rust client", run(f"for crate in {FILES}/*.crate; do tar -xzf $crate; done; {rust}"), 'the cart has ["cup"]')
 
 
 def main() -> None:
