@@ -12,10 +12,10 @@ function emptyRow() {
   return made('tr', heading, ...['', 'number', 'number', 'number'].map((className) => Object.assign(made('td'), { className })));
 }
 
-/** @param {{ nodes: { name: string, status?: { feeds?: Feed[] } | null }[] }} overview */
+/** @param {{ nodes: { name: string, says?: { feeds?: Feed[] } | null }[] }} overview */
 export function showFeeds(overview) {
   const feeds = overview.nodes
-    .flatMap(({ name, status }) => (status?.feeds ?? []).map((feed) => ({ ...feed, node: name })))
+    .flatMap(({ name, says }) => (says?.feeds ?? []).map((feed) => ({ ...feed, node: name })))
     .filter(({ consumers }) => consumers > 0)
     .sort((a, b) => b.lag_ms - a.lag_ms);
   const [panel, body] = /** @type {HTMLElement[]} */ ([byId('feeds-panel'), byId('feeds')]);
