@@ -150,6 +150,16 @@ groups:
             `gramme status` names its node. If the cluster is healthy, the consumer is too slow. Once its lag exceeds the
             bucket's `feed` setting, it has to read all keys again.
 
+      - alert: GrammeRestorePointLate
+        expr: min by (job) (gramme_restore_point_age_seconds) > 3 * max by (job) (gramme_restore_point_interval_seconds)
+        for: 10m
+        labels: { severity: page }
+        annotations:
+          summary: "The newest restore point of {{ $labels.job }} is {{ $value | humanizeDuration }} old"
+          description: >-
+            Read the log of `gramme backup follow`. It also takes no points while it makes a new backup. If you have stopped it
+            for good, the nodes forget it after a day.
+
       - alert: GrammeStrictNoLeader
         expr: max by (job, bucket) (gramme_strict_leader) == 0
         for: 1m

@@ -30,6 +30,10 @@ tests:
       - { series: 'gramme_quota_reached{job="g", instance="n1", bucket="carts"}', values: "0x117 1 0x1" }
       # A consumer takes a while for its first copy.
       - { series: 'gramme_feed_lag_seconds{job="g", instance="n1", bucket="carts"}', values: "0x100 60+60x19" }
+      # A follower has moved to another node.
+      - { series: 'gramme_restore_point_age_seconds{job="g", instance="n1"}', values: "0+60x120" }
+      - { series: 'gramme_restore_point_age_seconds{job="g", instance="n2"}', values: "40x120" }
+      - { series: 'gramme_restore_point_interval_seconds{job="g", instance="n2"}', values: "60x120" }
       # The leadership moves, with a moment in which nobody leads.
       - { series: 'gramme_strict_leader{job="g", instance="n1", bucket="bank"}', values: "1x117 0x2" }
       - { series: 'gramme_strict_leader{job="g", instance="n2", bucket="bank"}', values: "0x118 1x1" }
@@ -38,6 +42,7 @@ tests:
       - { series: 'gramme_strict_lag_entries{job="g", instance="n1", bucket="bank"}', values: "4x120" }
     alert_rule_test:
       - { eval_time: 2h, alertname: GrammeRequestsFail }
+      - { eval_time: 2h, alertname: GrammeRestorePointLate }
       - { eval_time: 2h, alertname: GrammeOverloaded }
       - { eval_time: 2h, alertname: GrammeNodeNotReady }
       - { eval_time: 2h, alertname: GrammeMemberDown }
@@ -83,6 +88,8 @@ tests:
       - { series: 'gramme_certificate_lifetime_seconds{job="g", instance="n1", of="clients"}', values: "86400x120" }
       - { series: 'gramme_strict_leader{job="g", instance="n1", bucket="bank"}', values: "0x120" }
       - { series: 'gramme_feed_lag_seconds{job="g", instance="n1", bucket="carts"}', values: "0+30x120" }
+      - { series: 'gramme_restore_point_age_seconds{job="g", instance="n1"}', values: "0+60x120" }
+      - { series: 'gramme_restore_point_interval_seconds{job="g", instance="n1"}', values: "60x120" }
       # A voter that is missing does not also count as lagging.
       - { series: 'gramme_strict_voters{job="g", instance="n1", bucket="locks"}', values: "3x120" }
       - { series: 'gramme_strict_voters_up{job="g", instance="n1", bucket="locks"}', values: "2x120" }
@@ -112,6 +119,7 @@ tests:
           - { labels: '{alertname="GrammeRowsDamaged"}', value: 1 }
           - { labels: '{alertname="GrammeCertificateEnds"}', value: 2 }
           - { labels: '{alertname="GrammeFeedLags"}', value: 1 }
+          - { labels: '{alertname="GrammeRestorePointLate"}', value: 1 }
           - { labels: '{alertname="GrammeStrictNoLeader"}', value: 1 }
           - { labels: '{alertname="GrammeStrictVoterMissing"}', value: 1 }
           - { labels: '{alertname="GrammeStrictLags"}', value: 1 }

@@ -1,4 +1,4 @@
-# Alerts for daily backups and restore points. Nodes know nothing of backups, so the time of the last one comes from the node exporter's textfile
+# Alerts for daily backups and restore points. Nodes keep no record of backups, so the time of the last one comes from the node exporter's textfile
 # collector (gramme-backup.service), or from kube-state-metrics (the CronJob).
 groups:
   - name: gramme-backup

@@ -1,8 +1,8 @@
-// Types commands into the console, and reads the list of the slowest ones.
+// Types commands into the console, and reads the panels of slow commands, feeds and restore points.
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { gramme, open, press, redis, see, start } from './browser.mjs';
+import { gramme, nodes, open, press, redis, see, start } from './browser.mjs';
 
 const MARKUP = '<img src=x onerror=trouble(1)>';
 let browser;
@@ -30,6 +30,23 @@ test('replies and slow commands are shown as text', async () => {
   await see(page, '#slow td', MARKUP);
   assert.equal(await page.locator('#slow img, #console img').count(), 0);
   assert.deepEqual(troubles, []);
+});
+
+test('a change feed is listed while it is read', async () => {
+  gramme(0, 'bucket', 'set', 'orders', 'feed=3600');
+  const reading = new AbortController();
+  await fetch(`${nodes[0]}/v1/feed/orders`, { method: 'POST', body: '{}', signal: reading.signal });
+  const { page } = await open(browser, '#cluster');
+  await see(page, '#feeds th', 'orders');
+  reading.abort();
+  await page.locator('#feeds-panel').waitFor({ state: 'hidden' });
+});
+
+test('a restore point that is late says what to do', async () => {
+  const { page } = await open(browser, '#cluster');
+  const status = await page.evaluate(async () => (await fetch('/v1/cluster/snapshot?id=0000000000000001&age_ms=600000&interval_ms=60000', { method: 'DELETE' })).status);
+  assert.equal(status, 204);
+  await see(page, '#restore-point', 'The newest is 10 min old, and one is due every 1 min. It is late');
 });
 
 test('the console has only the permissions of its user', async () => {

@@ -50,6 +50,19 @@ pub struct Status {
     pub feeds: Vec<Feed>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub quotas: Vec<Quota>,
+    /// The last one that a follower has reported to this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_point: Option<RestorePoint>,
+}
+
+/// A restore point that `gramme backup follow` has stored.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RestorePoint {
+    pub age_ms: u64,
+    /// The time between two points of its follower.
+    pub interval_ms: u64,
 }
 
 /// A bucket with a quota, and what it uses in the whole cluster.

@@ -15,6 +15,7 @@ use super::storage::MANIFEST;
 use super::write::NewBackup;
 use super::{metrics, times};
 use clap::Args;
+use gramme_api::status::RestorePoint;
 use gramme_cli::clock::now_ms;
 use gramme_cli::failure::Failure;
 use gramme_cli::nodes::Nodes;
@@ -117,6 +118,7 @@ impl Follow {
         let cluster = ClusterInfo::read(client).await?;
         let followed = Followed { follower: id, settings: settings_checksum(client).await? };
         let follower = Follower { id, since: chain.as_ref().map(|chain| chain.last.id) };
+        let began = Instant::now();
         let snapshot = snapshot::take(client, Some(follower)).await?.map_err(|reason| {
             Failure::failed(format!("no snapshot can be taken for a restore point: {reason}"))
         })?;
@@ -135,7 +137,12 @@ impl Follow {
             Ok(Stored { is_backup: true, records, bytes })
         };
         let stored: Result<Stored, Failure> = stored.await;
-        snapshot.close(client).await;
+        let point = RestorePoint {
+            age_ms: began.elapsed().as_millis() as u64,
+            interval_ms: self.every.as_millis() as u64,
+        };
+        // After a single point, nobody should wait for the next. The nodes drop a snapshot by themselves if this request fails.
+        _ = client.close_snapshot(snapshot.id, Some(point).filter(|_| stored.is_ok() && !self.once)).await;
         let stored = stored?;
         self.report(chain.as_ref().map_or("", |chain| &chain.backup.name), snapshot, &stored)?;
         match self.keep_for.filter(|_| stored.is_backup) {

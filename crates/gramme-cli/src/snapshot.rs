@@ -74,7 +74,7 @@ pub async fn take(client: &Client, follower: Option<Follower>) -> Result<Result<
 impl Snapshot {
     /// Lets the nodes free it. If that fails, they do so by themselves a little later.
     pub async fn close(self, client: &Client) {
-        _ = client.close_snapshot(self.id).await;
+        _ = client.close_snapshot(self.id, None).await;
     }
 }
 

@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::problem::refusal;
 use crate::request::{IDEMPOTENCY_KEY, NodeRequest, fresh_request_id};
 use bytes::Bytes;
+use gramme_api::status::RestorePoint;
 use gramme_core::RequestId;
 use gramme_core::limits::{SNAPSHOT_MS, restore_ms};
 use hyper::Method;
@@ -125,10 +126,13 @@ impl Client {
         self.json(&request).await
     }
 
-    /// Lets the nodes drop a snapshot.
-    pub async fn close_snapshot(&self, id: u64) -> Result<(), Error> {
-        let response =
-            self.exchange.call(&NodeRequest::new(Method::DELETE, format!("{SNAPSHOT}?id={id:016x}"))).await?;
+    /// Lets the nodes drop a snapshot. A follower that has stored it passes `stored`, for the cluster's status and metrics.
+    pub async fn close_snapshot(&self, id: u64, stored: Option<RestorePoint>) -> Result<(), Error> {
+        let mut path = format!("{SNAPSHOT}?id={id:016x}");
+        path.extend(
+            stored.map(|point| format!("&age_ms={}&interval_ms={}", point.age_ms, point.interval_ms)),
+        );
+        let response = self.exchange.call(&NodeRequest::new(Method::DELETE, path)).await?;
         if response.status.is_success() { Ok(()) } else { Err(refusal(&response)) }
     }
 

@@ -12,4 +12,5 @@ pub(crate) mod metrics;
 pub(crate) mod outage;
 pub(crate) mod recent;
 pub(crate) mod redis;
+pub(crate) mod restore_points;
 pub(crate) mod tally;

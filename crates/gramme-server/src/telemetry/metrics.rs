@@ -22,6 +22,7 @@ pub(crate) use text::Format;
 use crate::net::Door;
 use crate::telemetry::feeds::Feeds;
 use crate::telemetry::recent::Window;
+use crate::telemetry::restore_points::RestorePoints;
 use crate::telemetry::tally::{LatencyHistory, Tally};
 use buckets::BucketMetrics;
 use families::Families;
@@ -59,6 +60,7 @@ pub(crate) struct Metrics {
     pub(crate) strict: Arc<strict::StrictMetrics>,
     pub(crate) quotas: Arc<quotas::QuotaMetrics>,
     pub(crate) feeds: Arc<Feeds>,
+    pub(crate) restore_points: Arc<RestorePoints>,
     pub(crate) latency_history: LatencyHistory,
     pub(crate) recent: Window,
 }
@@ -81,6 +83,8 @@ impl Metrics {
         root.register_collector(Box::new(quotas.clone()));
         let feeds = Arc::<Feeds>::default();
         root.register_collector(Box::new(feeds.clone()));
+        let restore_points = Arc::<RestorePoints>::default();
+        root.register_collector(Box::new(restore_points.clone()));
         let registry = root.sub_registry_with_prefix("gramme");
         let info = Info::new(vec![("version", env!("CARGO_PKG_VERSION")), ("engine", engine)]);
         registry.register("build", "Version and storage engine", info);
@@ -111,6 +115,7 @@ impl Metrics {
             strict,
             quotas,
             feeds,
+            restore_points,
             latency_history: LatencyHistory::default(),
             recent: Window::default(),
         })

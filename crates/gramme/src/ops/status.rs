@@ -4,6 +4,7 @@
 mod feeds;
 pub(crate) mod load;
 mod regions;
+mod restore_points;
 pub(crate) mod revoked;
 mod strict;
 
@@ -194,6 +195,7 @@ fn render(overview: &Overview, ring: &[String]) -> String {
     if let Some(line) = versions(nodes) {
         text.push_str(&format!("\n{line}"));
     }
+    text.extend(restore_points::render(overview).map(|line| format!("\n{line}")));
     text.extend(revoked::summary(overview).map(|line| format!("\n{line}")));
     for (bucket, keys) in conflicts(nodes) {
         let keys = counted(keys, "key has", "keys have");

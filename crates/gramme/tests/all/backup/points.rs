@@ -2,7 +2,7 @@
 
 use super::json;
 use crate::local::{Local, output_text};
-use gramme_testing::Redis;
+use gramme_testing::{Redis, http, until};
 use serde_json::{Value as Json, json};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -94,6 +94,53 @@ fn a_flush_is_undone_exactly_or_beside_the_live_keys() {
     assert_eq!([redis.call("MGET old gone stray"), redis.call("LRANGE jobs 0 -1")], ["[(nil) 2 1]", "[c]"]);
     let too_early = cluster.run(0, &["restore", &backups(&cluster), "--at", "2 days ago"], b"");
     assert!(output_text(&too_early).contains("the oldest is that of"), "{}", output_text(&too_early));
+}
+
+#[test]
+fn a_point_brings_back_a_cache_and_is_refused_by_a_lowered_quota() {
+    let cluster = Local::start(1);
+    cluster.ok(0, &["bucket", "set", "redis-db-1", "evict=lru"], b"");
+    let (mut limited, mut cache) = (cluster.redis(0), select(&cluster, 0, 1));
+    store_point(&cluster);
+    for redis in [&mut limited, &mut cache] {
+        run_all(redis, &["MSET a 1 b 2"]);
+    }
+    let point = store_point(&cluster);
+    for redis in [&mut limited, &mut cache] {
+        run_all(redis, &["DEL a b", "SET other 1"]);
+    }
+    restore_at(&cluster, &point, &["--exact", "--bucket", "redis-db-1", "--yes"]);
+    assert_eq!(cache.call("MGET a b other"), "[1 2 (nil)]");
+
+    cluster.ok(0, &["bucket", "set", "default", "keys_max=1"], b"");
+    until(|| cluster.ok(0, &["status"], b"").contains("keys_max")).unwrap();
+    let (dir, at) = (backups(&cluster), point["time"].as_str().unwrap());
+    let refused = cluster.run(0, &["restore", &dir, "--at", at, "--bucket", "default", "--yes"], b"");
+    assert!(
+        !refused.status.success() && output_text(&refused).contains("quota"),
+        "{}",
+        output_text(&refused)
+    );
+    cluster.ok(0, &["bucket", "set", "default", "keys_max=0"], b"");
+    restore_at(&cluster, &point, &["--exact", "--bucket", "default", "--yes"]);
+    assert_eq!(limited.call("MGET a b other"), "[1 2 (nil)]");
+}
+
+#[test]
+fn the_status_and_the_metrics_show_a_follower_that_has_died() {
+    let cluster = Local::start(1);
+    let status = || cluster.ok(0, &["status"], b"");
+    store_point(&cluster);
+    assert!(!status().contains("restore point"));
+
+    let mut follower = cluster.begin(0, &["backup", "follow", &backups(&cluster), "--every", "1s"]);
+    let is_shown = until(|| status().contains("old, and one is due every 1 s"));
+    follower.kill().unwrap();
+    follower.wait().unwrap();
+    is_shown.unwrap();
+    until(|| status().contains("read the log of `gramme backup follow`")).unwrap();
+    let metrics = http(cluster.address(0).parse().unwrap(), "GET", "/metrics", &[], b"").text();
+    assert!(metrics.contains("\ngramme_restore_point_interval_seconds 1"), "{metrics}");
 }
 
 #[test]

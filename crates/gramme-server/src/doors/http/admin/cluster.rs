@@ -98,6 +98,7 @@ pub(super) async fn local_status(service: &Service) -> api::Status {
         region_id: (!ring.newest.regions().is_empty()).then(|| service.region_id().to_string()),
         regions: regions::status(service, &shards),
         feeds: service.metrics.feeds.status(),
+        restore_point: service.metrics.restore_points.newest(Instant::now()),
         quotas: shards.iter().take(1).flat_map(|shard| &shard.quotas).map(quota).collect(),
         regions_ever_linked: ring.newest.regions().all().iter().map(|region| region.id.to_string()).collect(),
         secret: Some(service.cluster.keyring.status()),

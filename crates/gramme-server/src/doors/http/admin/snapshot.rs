@@ -8,10 +8,12 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use gramme_api::snapshot::Snapshot;
+use gramme_api::status::RestorePoint;
 use gramme_core::limits::{REQUEST_MS, SNAPSHOT_MS};
 use gramme_node::request::{Response, SnapshotCall};
 use gramme_wire::snapshot::Follow;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// `POST /v1/cluster/snapshot[?follower=ID[&since=ID]]`.
 pub(crate) async fn take(
@@ -35,12 +37,26 @@ pub(crate) async fn take(
     }
 }
 
-/// `DELETE /v1/cluster/snapshot?id=ID`.
+/// `DELETE /v1/cluster/snapshot?id=ID[&age_ms=N&interval_ms=N]`.
 pub(crate) async fn close(State(service): State<Arc<Service>>, parts: Parts) -> Result<StatusCode, Problem> {
-    let (name, id) = input::query(&parts.uri, &["id"])?
-        .pop()
-        .ok_or_else(|| Problem::bad_request("id is missing: write ?id= and the snapshot's id"))?;
-    match service.call(REQUEST_MS, SnapshotCall::Close(input::hex_id(&name, &id)?).into()).await {
+    let query = input::query(&parts.uri, &["id", "age_ms", "interval_ms"])?;
+    let find = |wanted| query.iter().find(|(name, _)| name == wanted);
+    let (name, id) =
+        find("id").ok_or_else(|| Problem::bad_request("id is missing: write ?id= and the snapshot's id"))?;
+    let id = input::hex_id(name, id)?;
+    let ms = |wanted| find(wanted).map(|(_, digits)| str::from_utf8(digits).ok()?.parse().ok());
+    match (ms("age_ms"), ms("interval_ms")) {
+        (None, None) => {}
+        (Some(Some(age_ms)), Some(Some(interval_ms))) => {
+            service.metrics.restore_points.report(RestorePoint { age_ms, interval_ms }, Instant::now())
+        }
+        _ => {
+            return Err(Problem::bad_request(
+                "send both age_ms and interval_ms as whole numbers, or neither",
+            ));
+        }
+    }
+    match service.call(REQUEST_MS, SnapshotCall::Close(id).into()).await {
         Response::SnapshotClosed => Ok(StatusCode::NO_CONTENT),
         other => Err(failed(other)),
     }

@@ -99,6 +99,7 @@ const FILES: &[(&str, &str)] = &[
     ("differ.js", include_str!("ui/differ.js")),
     ("editor.js", include_str!("ui/editor.js")),
     ("entry.js", include_str!("ui/entry.js")),
+    ("backups.js", include_str!("ui/backups.js")),
     ("feeds.js", include_str!("ui/feeds.js")),
     ("quotas.js", include_str!("ui/quotas.js")),
     ("follow.js", include_str!("ui/follow.js")),

@@ -14,6 +14,7 @@ import { showNodes } from './nodes.js';
 import { showFigures, showIdentity, showProblems, showVerdict } from './panels.js';
 import { showRegions } from './regions.js';
 import { showFeeds } from './feeds.js';
+import { showRestorePoint } from './backups.js';
 import { showQuotas } from './quotas.js';
 import { showStrictBuckets } from './strict.js';
 import * as user from './user.js';
@@ -51,6 +52,7 @@ async function show() {
   showRegions(overview);
   showStrictBuckets(overview);
   showFeeds(overview);
+  showRestorePoint(overview);
   showQuotas(overview);
   showSlowest();
   showFigures(overview);
