@@ -35,9 +35,10 @@ test('replies and slow commands are shown as text', async () => {
 test('a change feed is listed while it is read', async () => {
   gramme(0, 'bucket', 'set', 'orders', 'feed=3600');
   const reading = new AbortController();
-  await fetch(`${nodes[0]}/v1/feed/orders`, { method: 'POST', body: '{}', signal: reading.signal });
+  const feed = await fetch(`${nodes[0]}/v1/feed/orders`, { method: 'POST', body: '{"follow":true}', signal: reading.signal });
   const { page } = await open(browser, '#cluster');
   await see(page, '#feeds th', 'orders');
+  assert.equal(feed.status, 200);
   reading.abort();
   await page.locator('#feeds-panel').waitFor({ state: 'hidden' });
 });
