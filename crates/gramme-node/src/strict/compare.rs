@@ -243,7 +243,8 @@ async fn differing_rows(parts: &Parts, prefix: &Bytes, page: &RowPage) -> Option
 
 /// Removes the rows that the entries after `index` change. Returns `None` if the log no longer has them all.
 async fn remove_changed(parts: &Parts, mut index: u64, rows: &mut BTreeSet<Bytes>) -> Option<()> {
-    let last = parts.log.last()?.index;
+    // A copy skips entries before the log is purged of them.
+    let last = parts.log.last().filter(|last| last.index >= parts.state_machine.content_index())?.index;
     while index < last && !rows.is_empty() {
         let entries = parts.log.read(index + 1..last + 1, READ_BYTES).await.ok()?;
         entries.first().filter(|first| first.id.index == index + 1)?;
