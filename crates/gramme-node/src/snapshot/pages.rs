@@ -131,7 +131,7 @@ impl<'n> Reader<'n> {
         self.merge(partition, self.sources(partition)?, prefix, after).await
     }
 
-    /// Like a listing of the bucket, it has no tombstones.
+    /// It has no tombstones. Values that seem expired stay, since the snapshot's time may be wrong, and their rows would not change again.
     async fn strict(
         &self,
         source: &StrictSource,
@@ -152,9 +152,7 @@ impl<'n> Reader<'n> {
         });
         let (page, _) = Box::pin(merging).await.ok_or_else(unavailable)??;
         let (mut entries, next_after) = without_start(&start, page);
-        for (_, record) in
-            entries.iter_mut().filter(|(_, record)| !record.has_visible_value(Mode::Lww, self.plan.time_ms))
-        {
+        for (_, record) in entries.iter_mut().filter(|(_, record)| !record.has_visible_value(Mode::Lww, 0)) {
             *record = Record::new();
         }
         entries.retain(|(_, record)| only_changes || !record.is_empty());
