@@ -179,17 +179,26 @@ impl Shard {
     }
 
     /// Changes cluster time. If that replaces a guess which was ahead, the hybrid clock steps back too. A guess that was behind is the only
-    /// sign of a pause before the first reports of the peers. If those come at the first attempt, a slow clock is far more likely.
+    /// sign of a pause before the first reports of the peers. If those come at the first attempt, a slow clock is far more likely, so only the
+    /// writes that have arrived by then are refused.
     pub(super) fn update_clocks(&self, update: impl FnOnce(&mut Clocks)) {
         let guess_ms = self.env.time_in_doubt().map(|_| self.env.time_ms());
         update(&mut self.env.clocks());
         let (time_ms, now) = (self.env.time_ms(), self.env.now());
-        let was_isolated = now.since(self.clock_polls.started_at) > 2 * REDIAL;
+        let has_just_started = now.since(self.clock_polls.started_at) <= 2 * REDIAL;
         if guess_ms.is_some_and(|guess_ms| guess_ms > time_ms + TOLERANCE_MS as u64) {
             self.hlc.borrow_mut().step_back(time_ms);
-        } else if was_isolated && guess_ms.is_some_and(|guess_ms| guess_ms + FREEZE_MS < time_ms) {
-            self.thaw(now);
+        } else if guess_ms.is_some_and(|guess_ms| guess_ms + FREEZE_MS < time_ms) {
+            match has_just_started {
+                true => self.pulse.borrow_mut().refuse_earlier(now),
+                false => self.thaw(now),
+            }
         }
+    }
+
+    /// Whether this shard knows cluster time beyond doubt.
+    pub fn knows_time(&self) -> bool {
+        self.env.time_in_doubt().is_none()
     }
 
     /// Delays a write briefly while this node's time may be wrong. Returns immediately if no peer is reachable. There are two cases:
