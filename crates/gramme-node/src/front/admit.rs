@@ -18,15 +18,13 @@ impl Node {
         properties: Properties<'_>,
     ) -> Result<(Option<Permit>, Arrival, Mono), Reason> {
         let timeout = self.timeouts().scale_request(call.timeout_ms);
-        if properties.has(DATA) {
-            self.wait_for_startup().await;
-        }
+        let waited_since = if properties.has(DATA) { self.wait_for_startup().await } else { None };
         if !properties.has(QUEUED) {
             if properties.has(DATA) {
                 self.admit()?;
             }
             let arrival = Arrival::from_client(self.env.now(), call.client.emptied);
-            return Ok((None, arrival, arrival.at + timeout));
+            return Ok((None, backdated(arrival, waited_since), arrival.at + timeout));
         }
         refuse_forgotten(self, properties.scope)?;
         let has_deadline = properties.has(TIMED);
@@ -44,7 +42,7 @@ impl Node {
         let (permit, arrival) = self.enter_intake(applicant).await?;
         let deadline =
             if has_deadline { arrival.at } else { permit.started_at() + self.extra_time() } + timeout;
-        Ok((Some(permit), arrival, deadline))
+        Ok((Some(permit), backdated(arrival, waited_since), deadline))
     }
 
     pub(super) async fn admit_run(
@@ -52,25 +50,29 @@ impl Node {
         run: &Run,
         client: &ClientState,
     ) -> Result<(Permit, Arrival), Reason> {
-        self.wait_for_startup().await;
+        let waited_since = self.wait_for_startup().await;
         refuse_forgotten(self, Scope::Run(run))?;
         let bucket = run.commands.first().map(|command| command.bucket());
-        self.enter_intake(Applicant {
-            client,
-            bucket,
-            timeout: None,
-            is_bulk: false,
-            run: Some(run),
-            value_bytes: 0,
-        })
-        .await
+        let applicant =
+            Applicant { client, bucket, timeout: None, is_bulk: false, run: Some(run), value_bytes: 0 };
+        let (permit, arrival) = self.enter_intake(applicant).await?;
+        Ok((permit, backdated(arrival, waited_since)))
     }
 
-    async fn wait_for_startup(&self) {
-        if !self.startup.is_over.get() {
-            Box::pin(startup::wait(self)).await;
+    /// Returns when the wait began, if there was one.
+    async fn wait_for_startup(&self) -> Option<Mono> {
+        if self.startup.is_over.get() {
+            return None;
         }
+        let began = self.env.now();
+        Box::pin(startup::wait(self)).await;
+        Some(began)
     }
+}
+
+/// A pause that the node has noticed during its startup concerns the writes that have waited for that, too.
+fn backdated(arrival: Arrival, waited_since: Option<Mono>) -> Arrival {
+    Arrival { picked_up: waited_since.unwrap_or(arrival.picked_up), ..arrival }
 }
 
 fn refuse_forgotten(node: &Node, scope: Scope<'_>) -> Result<(), Reason> {

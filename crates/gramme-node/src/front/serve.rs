@@ -266,7 +266,7 @@ fn is_fenced(node: &Node, from: NodeId, layout_version: u64) -> bool {
 }
 
 fn arrival_from(node: &Node, from: NodeId) -> Arrival {
-    Arrival { at: node.env.now(), sent_after: node.transit.borrow().sent_after(from), ticket: 0 }
+    Arrival { sent_after: node.transit.borrow().sent_after(from), ..Arrival::from_here(node.env.now()) }
 }
 
 fn serve_read(

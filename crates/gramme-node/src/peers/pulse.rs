@@ -20,6 +20,8 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrival {
     /// When the event loop picked up the write.
+    pub(crate) picked_up: Mono,
+    /// When its timeout begins. That is later if it has waited for the node's startup.
     pub(crate) at: Mono,
     /// A lower bound on when the write was sent; zero if none is known.
     pub(crate) sent_after: Mono,
@@ -31,12 +33,17 @@ impl Arrival {
     /// A client's write that was picked up at `at`, from a socket that was last drained at `emptied`. Allows for a short network delay,
     /// since the write may have been sent a little earlier.
     pub(crate) fn from_client(at: Mono, emptied: Option<Mono>) -> Arrival {
-        Arrival { at, sent_after: emptied.unwrap_or_default() - Duration::from_millis(THAW_MS), ticket: 0 }
+        Arrival {
+            picked_up: at,
+            at,
+            sent_after: emptied.unwrap_or_default() - Duration::from_millis(THAW_MS),
+            ticket: 0,
+        }
     }
 
     /// A write that this node itself began at `at`.
     pub(crate) fn from_here(at: Mono) -> Arrival {
-        Arrival { at, sent_after: Mono(0), ticket: 0 }
+        Arrival { picked_up: at, at, sent_after: Mono(0), ticket: 0 }
     }
 }
 
@@ -96,9 +103,9 @@ impl Pulse {
     pub(crate) fn refuses(&self, arrival: Arrival, now: Mono) -> bool {
         let may_still_come =
             |thawed| now.since(thawed) < Duration::from_millis(THAW_MS) || self.ticks < THAW_ROUNDS;
-        arrival.at < self.refused_before
+        arrival.picked_up < self.refused_before
             || self.thawed.is_some_and(|thawed| {
-                arrival.sent_after < thawed && (arrival.at <= thawed || may_still_come(thawed))
+                arrival.sent_after < thawed && (arrival.picked_up <= thawed || may_still_come(thawed))
             })
     }
 }
