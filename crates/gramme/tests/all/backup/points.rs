@@ -99,7 +99,7 @@ fn a_flush_is_undone_exactly_or_beside_the_live_keys() {
 #[test]
 fn a_point_brings_back_a_cache_and_is_refused_by_a_lowered_quota() {
     let cluster = Local::start(1);
-    cluster.ok(0, &["bucket", "set", "redis-db-1", "evict=lru"], b"");
+    cluster.ok(0, &["bucket", "set", "redis-db-1", "mode=lww", "evict=lru"], b"");
     let (mut limited, mut cache) = (cluster.redis(0), select(&cluster, 0, 1));
     store_point(&cluster);
     for redis in [&mut limited, &mut cache] {
