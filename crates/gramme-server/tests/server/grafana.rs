@@ -35,6 +35,8 @@ fn every_metric_of_the_board_and_the_alerts_exists() {
     cluster.put(0, "/v1/buckets/bank", br#"{"consistency": "strict"}"#).is(200);
     cluster.put(0, "/v1/buckets/b", br#"{"feed": 60, "keys_max": 100}"#).is(200);
     until(|| cluster.request(0, "POST", "/v1/feed/b", &[], b"").status == 200).unwrap();
+    let report = "/v1/cluster/snapshot?id=0000000000000001&age_ms=5&interval_ms=60000";
+    cluster.request(0, "DELETE", report, &[], b"").is(204);
     let mut used: BTreeSet<&str> = metrics_in(DASHBOARD).union(&metrics_in(ALERTS)).copied().collect();
     // Only a cluster with regions has these, so the end-to-end test of regions checks them.
     used.retain(|name| !name.starts_with("gramme_region_"));
