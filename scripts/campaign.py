@@ -50,6 +50,7 @@ def parts(first, scale):
             # Alone, a crate has only the features that it asks for.
             ["cargo", "check", "--quiet", "-p", "gramme-core"],
             ["cargo", "check", "--quiet", "-p", "gramme-node"],
+            ["cargo", "check", "--quiet", "-p", "gramme-client"],
             ["cargo", "planted", "clippy", "--quiet", "-p", "gramme-node", "-p", "gramme-sim", "--all-targets", "--", "-D", "warnings"],
         ],
         "seeds": [[SIM, "run", "--first", str(first), "--seeds", runs(30_000)]],
