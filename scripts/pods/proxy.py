@@ -1,4 +1,5 @@
-"""HTTP clients that act like a load balancer: they keep a connection to each pod that passes its readiness probe, and retry nothing."""
+"""HTTP clients that act like a load balancer: they keep a connection to each pod that passes its readiness probe. They retry
+only what a frozen node has refused."""
 
 import http.client
 import random
