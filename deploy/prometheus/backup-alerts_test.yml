@@ -33,6 +33,15 @@ tests:
                 Enable gramme-backup.timer or the CronJob, and check that Prometheus scrapes the node exporter or
                 kube-state-metrics.
 
+  - name: a late follower that the nodes report does not page twice
+    interval: 1m
+    input_series:
+      - { series: gramme_backup_last_point_timestamp_seconds, values: "0x60" }
+      - { series: gramme_backup_point_interval_seconds, values: "60x60" }
+      - { series: 'ALERTS{alertname="GrammeRestorePointLate", alertstate="firing"}', values: "1x60" }
+    alert_rule_test:
+      - { eval_time: 50m, alertname: GrammeRestorePointsLag }
+
   - name: a follower that stops fires an alert, and so does a backup without a snapshot
     interval: 1m
     input_series:
