@@ -110,8 +110,9 @@ class Play:
         wait_until("the pods are no longer ready", lambda: not set(pods) & set(self.kubelet.ready_pods()))
 
     def require_clean_stops(self) -> None:
-        failed = [name for name in self.kubelet.stopped_badly if name in network.ADDRESSES]
-        require(not failed, "every node has stopped within its grace period, and without an error")
+        stops = self.kubelet.exit_codes
+        require(all(code != -signal.SIGKILL for _, code in stops), "every pod has stopped within its grace period")
+        require(all(code == 0 for name, code in stops if name in network.ADDRESSES), "every node has stopped without an error")
 
     def restart_under_load(self, ca: Path) -> None:
         proxies = Proxies(self.kubelet.probed_pods, self.admin_token, ca)

@@ -104,8 +104,8 @@ class Container:
         self.probe()
         if has_exited or not self.process:
             self.is_ready = False
-            if self.kill_at is not None and self.process and self.process.returncode:
-                self.kubelet.stopped_badly.append(self.name)
+            if self.kill_at is not None and self.process:
+                self.kubelet.exit_codes.append((self.name, self.process.returncode))
             self.kubelet.plane.call("DELETE", f"{API}/pods/{self.name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": self.root.name}})
         elif self.kill_at is None:
             self.kill_at = time.monotonic() + self.pod["metadata"]["deletionGracePeriodSeconds"]
@@ -124,8 +124,8 @@ class Kubelet:
     def __init__(self, plane: ControlPlane, program: str, variables: dict[str, str]) -> None:
         self.plane, self.program, self.variables = plane, program, variables
         self.containers: dict[str, Container] = {}
-        #: The pods that did not stop with exit code 0 within their grace period.
-        self.stopped_badly: list[str] = []
+        #: How each pod that was asked to stop has ended. One that outlasts its grace period ends with -SIGKILL.
+        self.exit_codes: list[tuple[str, int]] = []
         self.is_stopping = False
 
     def run(self) -> None:
