@@ -24,6 +24,7 @@ pub mod links;
 pub mod log;
 pub mod memory;
 pub mod net;
+pub mod open_bucket;
 pub mod rng;
 pub mod timer;
 pub mod traffic;

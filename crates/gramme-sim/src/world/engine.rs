@@ -1,9 +1,9 @@
 //! [`SimEngine`] implements the storage trait over a simulated [`Disk`](crate::world::disk::Disk), for the lifetime of one process. After
 //! the process has stopped, it refuses every call and changes nothing.
 
-use crate::world::World;
 use crate::world::executor::Owner;
 use crate::world::timer::Sleep;
+use crate::world::{World, open_bucket};
 use bytes::Bytes;
 use gramme_storage::{Batch, Engine, EngineError, Outliner, Page, Scan, Stats, Values, get_each};
 use std::cell::Cell;
@@ -30,10 +30,11 @@ impl SimEngine {
         !self.world.is_alive(Owner::Host { host: self.host, boot: self.boot })
     }
 
-    fn append(&self, batch: Batch) -> Result<oneshot::Receiver<Result<(), EngineError>>, EngineError> {
+    fn append(&self, mut batch: Batch) -> Result<oneshot::Receiver<Result<(), EngineError>>, EngineError> {
         if self.is_closed() {
             return Err(EngineError::Closed);
         }
+        open_bucket::complete_new_replica(&mut batch);
         self.world.record_truth(|truth, _| truth.record_batch(self.host, &batch));
         let (sender, receiver) = oneshot::channel();
         if let Some(delay) = self.world.with_disk(self.host, |disk| disk.append(batch, sender))? {

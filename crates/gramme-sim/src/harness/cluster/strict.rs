@@ -4,18 +4,15 @@ use super::{Cluster, first_layout};
 use crate::check::exemption::Exemption;
 use crate::workload::options::RunOptions;
 use crate::workload::redis::StrictOptions;
-use crate::world::{World, armed, host_of, name, node_id};
+use crate::world::{World, armed, host_of, name, node_id, open_bucket};
 use bytes::Bytes;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_core::codec::decode_record;
 use gramme_core::ring::partition_of;
 use gramme_core::strict::{FIRST_STRICT_PARTITION, GroupId, RemoteGroup, StrictBucket, StrictBuckets};
-use gramme_core::{Incarnation, Layout, RegionId};
-use gramme_node::rows::{
-    self, KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_RAFT_REPLICA, KIND_SESSION, KIND_STRICT_BUCKET,
-};
-use gramme_wire::strict::{BucketRow, ReplicaId, ReplicaRow, RowValue, Stage};
-use std::collections::BTreeMap;
+use gramme_core::{Layout, RegionId};
+use gramme_node::rows::{KIND_DATA, KIND_DUE, KIND_ELEMENT, KIND_SESSION, KIND_STRICT_BUCKET};
+use gramme_wire::strict::{BucketRow, ReplicaId, RowValue, Stage};
 use std::hash::RandomState;
 use std::sync::Arc;
 
@@ -47,7 +44,7 @@ pub(super) fn found(world: &World, options: &RunOptions, region: usize) -> Layou
         return layout;
     }
     // Each region has another number for the bucket.
-    let (group, mut founders) = (GroupId::new(1 + region as u16, Incarnation(1)), Vec::new());
+    let (group, mut founders) = (GroupId::new(1 + region as u16, open_bucket::INCARNATION), Vec::new());
     if region != limits.region {
         let remote =
             RemoteGroup { region: RegionId(node_id(limits.region).0), number: 1 + limits.region as u16 };
@@ -60,15 +57,7 @@ pub(super) fn found(world: &World, options: &RunOptions, region: usize) -> Layou
     }
     for host in homes_in(&layout) {
         let id = ReplicaId { node: node_id(host), disk: 0 };
-        let replica = ReplicaRow { id, incarnation: group.incarnation, vote: None, purged: None }.encode();
-        let state = BucketRow { stage: Stage::Open, ..BucketRow::default() }.encode();
-        let row = |kind| rows::row(group.partition.0, kind, &[]);
-        world.with_disk(host, |disk| {
-            disk.replace(BTreeMap::from([
-                (row(KIND_RAFT_REPLICA), replica),
-                (row(KIND_STRICT_BUCKET), state),
-            ]))
-        });
+        world.with_disk(host, |disk| disk.replace(open_bucket::founder_rows(group.partition.0, id)));
         founders.push(id);
     }
     layout.with_strict_buckets(StrictBuckets::default().with(StrictBucket::new(
