@@ -36,7 +36,7 @@ use crate::os::files;
 use crate::peers::{ClusterState, Presence};
 use crate::runtime::mailbox::{Envelope, Shards};
 use crate::service::Service;
-use crate::shard::{self, ShardConfig};
+use crate::shard::{self, Readiness, ShardConfig};
 use crate::telemetry::host_report::HostReport;
 use crate::telemetry::memory::MemoryGauge;
 use crate::telemetry::metrics::Metrics;
@@ -255,9 +255,12 @@ impl Server {
             script_ms,
             upkeep,
         };
-        let opened = server.open_shards(&plan).and_then(|()| {
+        let opened = server.open_shards(&plan).and_then(|shards| {
+            let (admit_clients, admission) = oneshot::channel();
+            server.open_doors(service, doors, (sockets, admission), settings.cluster_file.clone())?;
+            shards.into_iter().try_for_each(Readiness::blocking_recv).map_err(|_| shard_exited())?;
             drop(opening);
-            server.open_doors(service, doors, sockets, settings.cluster_file.clone())
+            admit_clients.send(()).map_err(|()| RunError::Start("the listeners closed during startup".into()))
         });
         match opened {
             Ok(()) => {
@@ -337,7 +340,7 @@ impl Server {
         self.end();
     }
 
-    fn open_shards(&mut self, plan: &ShardConfig) -> Result<(), RunError> {
+    fn open_shards(&mut self, plan: &ShardConfig) -> Result<Vec<Readiness>, RunError> {
         let mut waiting = Vec::new();
         for index in 0..self.shards.count() {
             let (opened, is_open) = oneshot::channel();
@@ -347,19 +350,15 @@ impl Server {
             })?;
             waiting.push(is_open);
         }
-        for is_open in waiting {
-            let opened =
-                is_open.blocking_recv().unwrap_or_else(|_| Err("a shard exited during startup".into()));
-            opened.map_err(RunError::Start)?;
-        }
-        Ok(())
+        let opened = waiting.into_iter().map(oneshot::Receiver::blocking_recv);
+        opened.map(|opened| opened.map_err(|_| shard_exited())?.map_err(RunError::Start)).collect()
     }
 
     fn open_doors(
         &mut self,
         service: Arc<Service>,
         doors: Doors,
-        sockets: Sockets,
+        (sockets, admission): (Sockets, oneshot::Receiver<()>),
         cluster_file: PathBuf,
     ) -> Result<(), RunError> {
         service.connection_limit.measure();
@@ -368,7 +367,7 @@ impl Server {
         let (memory, cluster) = (service.memory.clone(), service.cluster.clone());
         let serve = async move {
             tokio::select! {
-                () = accept_loop(service, doors, sockets) => {}
+                () = accept_loop(service, doors, sockets, admission) => {}
                 () = memory.monitor() => {}
                 () = cluster.strict_file.clone().follow(cluster.rings()) => {}
                 () = cluster.keyring.reload_loop(cluster_file, cluster.hello.cluster) => {}
@@ -400,6 +399,10 @@ impl Drop for Server {
             self.end();
         }
     }
+}
+
+fn shard_exited() -> RunError {
+    RunError::Start("a shard exited during startup".into())
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime, RunError> {

@@ -50,7 +50,9 @@ pub(crate) struct ShardConfig {
 }
 
 /// Reports that the shard has opened, or why it could not.
-type Opened = oneshot::Sender<Result<(), String>>;
+type Opened = oneshot::Sender<Result<Readiness, String>>;
+/// Resolves once the shard is ready for clients.
+pub(crate) type Readiness = oneshot::Receiver<()>;
 
 /// Runs a shard on the current thread until the process stops.
 pub(crate) fn main(index: usize, config: ShardConfig, opened: Opened) {
@@ -164,7 +166,7 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
         newcomers: Newcomers::default(),
     };
     let mut phase = service.phase.clone();
-    if opened.send(Ok(())).is_err() {
+    if opened.send(Ok(readiness(receiver.shard.node.clone()))).is_err() {
         return;
     }
     tokio::select! {
@@ -172,6 +174,18 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
         () = receiver.newcomers.run_loop(&receiver.shard.node, |permit, socket| receiver.accept_client(permit, socket)) => {}
         _ = phase.wait_for(|phase| *phase == Phase::Stopped) => {}
     }
+}
+
+fn readiness(node: Node) -> Readiness {
+    let (ready, readiness) = oneshot::channel();
+    spawn_local(async move {
+        while !node.is_ready_for_clients() {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        // Ignores an error: the start has failed.
+        let _ = ready.send(());
+    });
+    readiness
 }
 
 /// Adds `Connection: close` to the response if the node is about to close its doors, so that the client does not send its next request on a

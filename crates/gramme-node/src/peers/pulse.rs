@@ -52,8 +52,6 @@ impl Arrival {
 pub(crate) struct Pulse {
     last: Mono,
     thawed: Option<Mono>,
-    /// The writes that were picked up before this time are refused too.
-    refused_before: Mono,
     /// How often the loop's timer has fired since `thawed`.
     ticks: u32,
     /// A longer gap between two beats is a stall.
@@ -65,7 +63,7 @@ pub(crate) struct Pulse {
 impl Pulse {
     /// Starts with a first beat.
     pub(crate) fn new(now: Mono, gap_max: Duration) -> Pulse {
-        Pulse { last: now, thawed: None, refused_before: Mono(0), ticks: 0, gap_max, disk_stalls: false }
+        Pulse { last: now, thawed: None, ticks: 0, gap_max, disk_stalls: false }
     }
 
     /// Records that the loop is running. Returns whether it had stalled.
@@ -89,11 +87,6 @@ impl Pulse {
         self.ticks = 0;
     }
 
-    /// Refuses the writes that have been picked up so far, but no later ones.
-    pub(crate) fn refuse_earlier(&mut self, now: Mono) {
-        self.refused_before = now;
-    }
-
     /// Notes that the loop's timer has fired.
     pub(crate) fn tick(&mut self) {
         self.ticks = self.ticks.saturating_add(1);
@@ -103,10 +96,9 @@ impl Pulse {
     pub(crate) fn refuses(&self, arrival: Arrival, now: Mono) -> bool {
         let may_still_come =
             |thawed| now.since(thawed) < Duration::from_millis(THAW_MS) || self.ticks < THAW_ROUNDS;
-        arrival.picked_up < self.refused_before
-            || self.thawed.is_some_and(|thawed| {
-                arrival.sent_after < thawed && (arrival.picked_up <= thawed || may_still_come(thawed))
-            })
+        self.thawed.is_some_and(|thawed| {
+            arrival.sent_after < thawed && (arrival.picked_up <= thawed || may_still_come(thawed))
+        })
     }
 }
 
@@ -162,13 +154,6 @@ mod tests {
             pulse.tick();
         }
         assert!(!pulse.refuses(arrival_at(17_000), at(17_000)));
-    }
-
-    #[test]
-    fn refusing_earlier_writes_leaves_later_ones_alone() {
-        let mut pulse = Pulse::new(at(0), Duration::from_millis(FREEZE_MS));
-        pulse.refuse_earlier(at(20));
-        assert_eq!([19, 20].map(|ms| pulse.refuses(arrival_at(ms), at(21))), [true, false]);
     }
 
     /// Otherwise an overloaded node that stalls once a second would refuse all writes.

@@ -6,7 +6,7 @@
 
 use crate::clocks::{Clocks, Schedule, TOLERANCE_MS};
 use crate::env::Mono;
-use crate::peers::RequestKind;
+use crate::peers::{Arrival, RequestKind};
 use crate::probe::Probe;
 use crate::request::{ClockStatus, Health};
 use crate::shard::Shard;
@@ -23,6 +23,7 @@ use std::time::Duration;
 #[derive(Default)]
 pub(super) struct ClockPolls {
     started_at: Mono,
+    is_ready_for_clients: Cell<bool>,
     /// When this shard asks the peers that it monitors for their clocks again.
     next_at: Cell<Mono>,
     count: Cell<u64>,
@@ -65,6 +66,7 @@ impl Shard {
             self.settle_time();
         }
         self.keep_sharing(now);
+        self.check_readiness(now);
         if self.options.shard == 0 {
             self.report_clock();
         }
@@ -179,20 +181,30 @@ impl Shard {
     }
 
     /// Changes cluster time. If that replaces a guess which was ahead, the hybrid clock steps back too. A guess that was behind is the only
-    /// sign of a pause before the first reports of the peers. If those come at the first attempt, a slow clock is far more likely, so only the
-    /// writes that have arrived by then are refused.
+    /// sign of a pause before the first reports of the peers.
     pub(super) fn update_clocks(&self, update: impl FnOnce(&mut Clocks)) {
         let guess_ms = self.env.time_in_doubt().map(|_| self.env.time_ms());
         update(&mut self.env.clocks());
         let (time_ms, now) = (self.env.time_ms(), self.env.now());
-        let has_just_started = now.since(self.clock_polls.started_at) <= 2 * REDIAL;
         if guess_ms.is_some_and(|guess_ms| guess_ms > time_ms + TOLERANCE_MS as u64) {
             self.hlc.borrow_mut().step_back(time_ms);
         } else if guess_ms.is_some_and(|guess_ms| guess_ms + FREEZE_MS < time_ms) {
-            match has_just_started {
-                true => self.pulse.borrow_mut().refuse_earlier(now),
-                false => self.thaw(now),
-            }
+            self.thaw(now);
+        }
+        self.check_readiness(now);
+    }
+
+    /// Whether the client ports may open. A node that has just started cannot tell a slow clock from a pause, and refuses writes after
+    /// either. So it first learns the time, if its peers connect at the first attempt.
+    pub fn is_ready_for_clients(&self) -> bool {
+        self.clock_polls.is_ready_for_clients.get() || self.peers().next().is_none()
+    }
+
+    fn check_readiness(&self, now: Mono) {
+        let uptime = now.since(self.clock_polls.started_at);
+        let takes_writes = || !self.pulse.borrow().refuses(Arrival::from_here(now), now);
+        if uptime >= READY_WITHIN || ((self.knows_time() || uptime >= 2 * REDIAL) && takes_writes()) {
+            self.clock_polls.is_ready_for_clients.set(true);
         }
     }
 
@@ -294,5 +306,7 @@ impl Shard {
     }
 }
 
+/// A node whose event loop keeps stalling still opens its client ports after this long.
+const READY_WITHIN: Duration = Duration::from_secs(1);
 /// The smallest change in this node's offset from cluster time that shard 0 reports, in milliseconds.
 const REPORT_THRESHOLD_MS: u64 = 100;

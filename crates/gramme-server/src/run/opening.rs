@@ -1,5 +1,5 @@
-//! Replies to clients while the store opens, which may take minutes. Redis clients get LOADING and HTTP clients get 503, so that they move
-//! on to another node.
+//! Replies to clients while the store opens, which may take minutes, and until the node has learned the time. Redis clients get LOADING and
+//! HTTP clients get 503, so that they move on to another node.
 
 use super::{RunError, Sockets, runtime};
 use crate::config::settings::Settings;

@@ -16,7 +16,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 /// The listening sockets of a server.
 #[derive(Debug)]
@@ -57,14 +57,27 @@ impl Sockets {
     }
 }
 
-/// Accepts connections and distributes them to the shards until the doors close. Also updates the metrics of the store and of open files.
-pub(super) async fn accept_loop(service: Arc<Service>, doors: Doors, sockets: Sockets) {
+/// Accepts connections and distributes them to the shards until the doors close: peers at once, and clients after `admission`. Also
+/// updates the metrics of the store and of open files.
+pub(super) async fn accept_loop(
+    service: Arc<Service>,
+    doors: Doors,
+    sockets: Sockets,
+    admission: oneshot::Receiver<()>,
+) {
     let mut phase = service.phase.clone();
     let tls = service.cluster.tls.as_ref().and_then(|tls| tls.for_clients(sockets.client_tls));
+    let clients = async {
+        if admission.await.is_ok() {
+            tokio::join!(
+                accept_at_door(&service, sockets.http, Some(Door::Http), tls.as_ref()),
+                accept_at_door(&service, sockets.resp, Some(Door::Resp), tls.as_ref()),
+            );
+        }
+    };
     let serving = async {
         tokio::join!(
-            accept_at_door(&service, sockets.http, Some(Door::Http), tls.as_ref()),
-            accept_at_door(&service, sockets.resp, Some(Door::Resp), tls.as_ref()),
+            clients,
             accept_at_door(&service, sockets.peer, None, None),
             doors.redis.watch_master(&service),
             async {

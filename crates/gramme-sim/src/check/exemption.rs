@@ -38,8 +38,6 @@ exemptions! {
     UnknownDamagedKey => "unknown damaged key",
     /// A former home of a strict bucket cannot remove a damaged row, since its engine cannot read the row's key either.
     UnremovableRow => "unreadable row at a former home",
-    /// A restarted node has refused a write that arrived before its peers' clocks. It cannot tell its slow clock from a pause.
-    SlowClockAtStart => "write before the first clock report",
     /// A damaged row has a replaced value, which its node cannot read.
     DamagedRow => "replaced value in a damaged row",
     /// One voter of a strict bucket has started on an old copy of its disk while another was down.

@@ -33,6 +33,10 @@ impl Cluster {
     ) -> CallResult {
         let world = &self.0.world;
         self.travel(host).await;
+        // The client ports of a starting node reply LOADING, and the client tries again.
+        while world.listens(host) && !self.nodes(host).iter().all(|shard| shard.is_ready_for_clients()) {
+            Sleep::span(world.clone(), LOADING_RETRY_NS).await;
+        }
         let node = self.0.hosts.borrow()[host].nodes[shard].clone();
         let (Some(boot), Some(node), true) = (world.boot_of(host), node, world.listens(host)) else {
             return CallResult::Unreachable;
@@ -73,6 +77,8 @@ impl Cluster {
         Sleep::span(self.0.world.clone(), span).await;
     }
 }
+
+const LOADING_RETRY_NS: u64 = 5_000_000;
 
 /// How a call ended for the client.
 #[derive(Debug)]

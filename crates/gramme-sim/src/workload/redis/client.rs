@@ -1,7 +1,6 @@
 //! One simulated Redis client. It also stands in for the part of the Redis door that turns requests into calls to a node.
 
 use super::Phase;
-use crate::check::exemption::Exemption;
 use crate::harness::cluster::{CallResult, Cluster};
 use crate::world::rng::Rng;
 use crate::world::{name, node_id};
@@ -84,10 +83,6 @@ impl RedisClient {
         let world = self.shared.cluster.world().clone();
         let (host, invoked) = (self.door.0, world.now() / 1000);
         let is_transient = self.shared.transient.contains(&host);
-        let shards = self.shared.cluster.nodes(host);
-        let is_starting =
-            is_transient && (shards.is_empty() || !shards.iter().all(|shard| shard.knows_time()));
-        drop(shards);
         let call = self.call_for(&request);
         let mut reason = None;
         let is_put = matches!(call, Request::Put(_));
@@ -102,10 +97,6 @@ impl RedisClient {
                 reason.take_if(|_| {
                     is_transient && reply == Reply::NotApplied && failure.reason == Reason::WrongNode
                 });
-                if is_starting && reply == Reply::NotApplied && failure.reason == Reason::Frozen {
-                    world.log.borrow_mut().count(Exemption::SlowClockAtStart.event());
-                    reason = None;
-                }
                 request.failed(reply)
             }
             Some(CallResult::Answered(response)) => self.replies(&request, response, &mut reason),
