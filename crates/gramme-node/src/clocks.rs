@@ -97,6 +97,11 @@ impl Clocks {
         before.is_some_and(|before| wall - before > FREEZE_MS as i64)
     }
 
+    /// How far this node's cluster time is behind a peer's, in milliseconds; `None` unless both know one.
+    pub(crate) fn lag_behind(&self, peer: NodeId) -> Option<i64> {
+        Some(self.peers.get(&peer)?.agreed? - self.agreed?)
+    }
+
     /// Takes over the time and the peers' reports from another shard. A peer that has not replied to this shard must still do so.
     pub(crate) fn adopt(&mut self, other: &Clocks) {
         if other.agreed.is_none() {

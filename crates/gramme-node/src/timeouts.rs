@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// The time within which a node redials a peer, and so learns whether its process has exited.
 pub(crate) const REDIAL: Duration = Duration::from_millis(80);
+/// How long a shard that has just started waits for a peer's time and layouts. Connecting and comparing take about five round trips.
+pub(crate) const STARTUP_WAIT: Duration = Duration::from_millis(500);
 /// An overloaded shard lets a peer be silent for so many times longer.
 pub(crate) const OVERLOAD_LENIENCY: u32 = 3;
 /// The reclaim queue rounds its times down to this.

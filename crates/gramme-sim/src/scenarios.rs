@@ -130,7 +130,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 177] = [
+pub const ALL: [Scenario; 178] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -508,6 +508,7 @@ pub const ALL: [Scenario; 177] = [
     redis::strict::ROLLBACK,
     redis::strict::DIVERGE,
     redis::timing::ORDINARY_CLOCK,
+    redis::timing::CLOCK_STEP,
     redis::timing::CLOCK,
     redis::timing::COLD_START,
     redis::timing::SLOW_DISKS,

@@ -12,12 +12,12 @@ use crate::env::Fact;
 use crate::probe::Probe;
 use crate::ring::Membership;
 use crate::signal::Signal;
+use crate::timeouts::STARTUP_WAIT;
 use gramme_core::NodeId;
 use gramme_core::gossip::Line;
 use gramme_core::paxos::Decree;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// What a shard has learned of the layouts since its start.
 #[derive(Default)]
@@ -43,7 +43,7 @@ pub(crate) async fn wait(node: &Membership) {
         let is_current = |newest: Decree| node.live().newest_decree() >= newest;
         (startup.newest.get().is_some_and(is_current) || node.peers().next().is_none()).then_some(())
     };
-    node.wait_until(node.opened_at + WAIT_MAX, &startup.news, has_caught_up).await;
+    node.wait_until(node.opened_at + STARTUP_WAIT, &startup.news, has_caught_up).await;
     startup.is_over.set(true);
 }
 
@@ -107,6 +107,3 @@ pub(crate) fn on_newest_layout(node: &Membership, newest: Decree) {
     node.startup.newest.set(Some(newest));
     node.startup.news.notify();
 }
-
-/// Counted from the start of the shard. Connecting and comparing take about five round trips.
-const WAIT_MAX: Duration = Duration::from_millis(500);

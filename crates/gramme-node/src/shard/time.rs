@@ -11,7 +11,7 @@ use crate::probe::Probe;
 use crate::request::{ClockStatus, Health};
 use crate::shard::Shard;
 use crate::signal::Signal;
-use crate::timeouts::REDIAL;
+use crate::timeouts::STARTUP_WAIT;
 use gramme_core::limits::{
     CLOCK_POLL_MS, CLOCK_WAIT_MS, CLOCKS_AGREE_MS, FREEZE_MS, PING_MS, SMALL_CLUSTER_PEERS_MAX,
 };
@@ -33,6 +33,8 @@ pub(super) struct ClockPolls {
     ahead_ms: Cell<i64>,
     /// Notified when a peer has reported its clock.
     reported: Signal,
+    /// When a peer's clock jumped ahead, while it is open whether this node was paused.
+    pause_suspected_at: Cell<Option<Mono>>,
     /// A peer that was heard from lately, so that a write need not look at all of them.
     recent_peer: Cell<Option<NodeId>>,
 }
@@ -58,6 +60,10 @@ impl Shard {
     /// Recomputes cluster time, and asks the peers for their clocks: the monitored ones every second, the others in turns.
     pub(crate) fn keep_time(&self) {
         let now = self.env.now();
+        let suspected_at = self.clock_polls.pause_suspected_at.get();
+        if suspected_at.is_some_and(|at| now.since(at) >= Duration::from_millis(CLOCK_WAIT_MS)) {
+            self.assume_pause(now);
+        }
         if now >= self.clock_polls.next_at.get() {
             self.clock_polls.next_at.set(now + Duration::from_millis(CLOCK_POLL_MS));
             self.poll_clocks(now);
@@ -156,10 +162,9 @@ impl Shard {
         }
         let jumped = self.env.clocks().update_peer(from, time, took_ns, now);
         if jumped {
-            self.thaw(now);
-            self.settle_time();
-            self.note_pause(now);
+            self.suspect_pause(from, now);
         }
+        self.review_suspected_pause(from, now);
         let is_monitored = self.detector.borrow().is_monitored(from);
         if is_monitored && self.clock_schedule().is_slow() && self.transit.borrow_mut().has_drifted(from) {
             self.clock_polls.takes_turns.set(false);
@@ -172,6 +177,40 @@ impl Shard {
         self.clock_polls.reported.notify();
     }
 
+    /// A peer's clock has jumped ahead. Either this node was paused, or that clock was set, perhaps while its node was down. Cluster time does
+    /// not follow one clock, so any peer's cluster time tells which. If this peer has none yet, others are asked.
+    fn suspect_pause(&self, peer: NodeId, now: Mono) {
+        let lag_ms = self.env.clocks().lag_behind(peer);
+        let witnesses = self.peers().filter(|&other| other != peer && self.is_reachable(other));
+        let witnesses = Vec::from_iter(witnesses.take(WITNESSES_MAX));
+        match lag_ms {
+            Some(lag_ms) if lag_ms <= FREEZE_MS as i64 => {}
+            None if !witnesses.is_empty() => {
+                self.clock_polls.pause_suspected_at.set(Some(now));
+                witnesses.into_iter().for_each(|witness| self.ask_clock(witness));
+            }
+            _ => self.assume_pause(now),
+        }
+    }
+
+    fn review_suspected_pause(&self, witness: NodeId, now: Mono) {
+        let Some(suspected_at) = self.clock_polls.pause_suspected_at.get() else { return };
+        let is_fresh = self.env.clocks().has_replied(witness, suspected_at);
+        let lag_ms = self.env.clocks().lag_behind(witness).filter(|_| is_fresh);
+        match lag_ms {
+            Some(lag_ms) if lag_ms > FREEZE_MS as i64 => self.assume_pause(now),
+            Some(_) => self.clock_polls.pause_suspected_at.set(None),
+            None => {}
+        }
+    }
+
+    fn assume_pause(&self, now: Mono) {
+        self.clock_polls.pause_suspected_at.set(None);
+        self.thaw(now);
+        self.settle_time();
+        self.note_pause(now);
+    }
+
     fn settle_time(&self) {
         let live = self.live();
         let me = self.id();
@@ -180,22 +219,22 @@ impl Shard {
         self.update_clocks(|clocks| clocks.recompute(&others, self.env.wall_ms(), self.env.now()));
     }
 
-    /// Changes cluster time. If that replaces a guess which was ahead, the hybrid clock steps back too. A guess that was behind is the only
-    /// sign of a pause before the first reports of the peers.
+    /// Changes cluster time. If that replaces a guess which was ahead, the hybrid clock steps back too. A step forward counts as a pause,
+    /// since the writes that have waited would otherwise get new timestamps. Before the first reports of the peers, it is the only sign of one.
     pub(super) fn update_clocks(&self, update: impl FnOnce(&mut Clocks)) {
-        let guess_ms = self.env.time_in_doubt().map(|_| self.env.time_ms());
+        let (before_ms, was_guess) = (self.env.time_ms(), !self.knows_time());
         update(&mut self.env.clocks());
         let (time_ms, now) = (self.env.time_ms(), self.env.now());
-        if guess_ms.is_some_and(|guess_ms| guess_ms > time_ms + TOLERANCE_MS as u64) {
+        if was_guess && before_ms > time_ms + TOLERANCE_MS as u64 {
             self.hlc.borrow_mut().step_back(time_ms);
-        } else if guess_ms.is_some_and(|guess_ms| guess_ms + FREEZE_MS < time_ms) {
+        } else if before_ms + FREEZE_MS < time_ms && self.peers().next().is_some() {
             self.thaw(now);
         }
         self.check_readiness(now);
     }
 
     /// Whether the client ports may open. A node that has just started cannot tell a slow clock from a pause, and refuses writes after
-    /// either. So it first learns the time, if its peers connect at the first attempt.
+    /// either. So it first learns the time, unless no peer connects soon.
     pub fn is_ready_for_clients(&self) -> bool {
         self.clock_polls.is_ready_for_clients.get() || self.peers().next().is_none()
     }
@@ -203,7 +242,7 @@ impl Shard {
     fn check_readiness(&self, now: Mono) {
         let uptime = now.since(self.clock_polls.started_at);
         let takes_writes = || !self.pulse.borrow().refuses(Arrival::from_here(now), now);
-        if uptime >= READY_WITHIN || ((self.knows_time() || uptime >= 2 * REDIAL) && takes_writes()) {
+        if uptime >= READY_WITHIN || ((self.knows_time() || uptime >= STARTUP_WAIT) && takes_writes()) {
             self.clock_polls.is_ready_for_clients.set(true);
         }
     }
@@ -213,11 +252,12 @@ impl Shard {
         self.env.time_in_doubt().is_none()
     }
 
-    /// Delays a write briefly while this node's time may be wrong. Returns immediately if no peer is reachable. There are two cases:
+    /// Delays a write briefly while this node's time may be wrong. Returns immediately if no peer is reachable. There are three cases:
     ///
     /// - All peers have been quiet, so this node may have been paused without its own clocks showing a gap. It waits for one peer to reply
     ///   to a new request.
     /// - Some peer has never reported its time. This node waits until every peer has replied at least once.
+    /// - A peer's clock has jumped. This node waits until another peer has shown whether it was paused, and otherwise assumes so.
     pub(crate) async fn confirm_time(&self, deadline: Mono) {
         let env = &self.env;
         let start = env.now();
@@ -240,9 +280,16 @@ impl Shard {
             let mut peers = reachable.iter().filter(|&&peer| self.is_reachable(peer)).peekable();
             let enough = peers.peek().is_none()
                 || if all_quiet { peers.any(has_replied) } else { peers.all(has_replied) };
-            enough.then_some(())
+            (enough && !self.suspects_pause()).then_some(())
         };
         self.wait_until(until, &self.clock_polls.reported, is_certain).await;
+        if self.suspects_pause() {
+            self.assume_pause(env.now());
+        }
+    }
+
+    fn suspects_pause(&self) -> bool {
+        self.clock_polls.pause_suspected_at.get().is_some()
     }
 
     /// Whether [`Self::confirm_time`] would return immediately.
@@ -251,10 +298,10 @@ impl Shard {
         all_heard && (!all_quiet || !self.peers().any(|peer| self.is_reachable(peer)))
     }
 
-    /// Returns whether all reachable peers have been quiet lately, and whether all of them have ever reported their time.
+    /// Returns whether all reachable peers have been quiet lately, and whether no report of their time is outstanding.
     fn heard_of_peers(&self, now: Mono) -> (bool, bool) {
         let all_heard = !self.env.clocks().unreported().any(|peer| self.is_reachable_participant(peer));
-        (!self.has_heard_lately(now), all_heard)
+        (!self.has_heard_lately(now), all_heard && !self.suspects_pause())
     }
 
     /// Whether some reachable peer has been heard from lately. Looks at all peers only if the one that it found last has become quiet.
@@ -306,6 +353,8 @@ impl Shard {
     }
 }
 
+/// How many peers are asked whether this node was paused.
+const WITNESSES_MAX: usize = 3;
 /// A node whose event loop keeps stalling still opens its client ports after this long.
 const READY_WITHIN: Duration = Duration::from_secs(1);
 /// The smallest change in this node's offset from cluster time that shard 0 reports, in milliseconds.

@@ -25,6 +25,22 @@ pub(crate) const ORDINARY_CLOCK: Scenario = Scenario {
     })
 };
 
+pub(crate) const CLOCK_STEP: Scenario = Scenario {
+    set: |options, rng| {
+        healthy(options, rng, 5_000, 600);
+        (options.hosts, options.n, options.r, options.w) = (3, 3, 0, 0);
+        with_right_clocks(options);
+    },
+    ..scenario("redis-clock-step", "one clock is set ahead, while its node runs or restarts", |s| {
+        let (host, at) = (s.host(), FAULT_MS + s.rng.below(1_500));
+        if s.rng.chance(500) {
+            s.at(at, Fault::Drain { host });
+        }
+        let by_ms = s.rng.pick(&[700, 3_000, 60_000]);
+        s.at(at + 1, Fault::ClockJump { host, by_ms });
+    })
+};
+
 pub(crate) const CLOCK: Scenario = Scenario {
     set: |options, rng| {
         steady(options, rng, 3, 7_000, &[]);
