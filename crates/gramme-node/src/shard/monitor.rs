@@ -24,8 +24,13 @@ impl Shard {
     /// blame its peers for the silence. It also asks for their clocks immediately: any message that arrives after such a reply must have
     /// been sent after the stall.
     pub(crate) fn thaw(&self, now: Mono) {
-        self.pulse.borrow_mut().thaw(now);
         self.env.probe(Probe::Thawed);
+        self.extend_thaw(now);
+    }
+
+    /// Like [`Self::thaw`], for another sign of a pause that is already counted.
+    pub(super) fn extend_thaw(&self, now: Mono) {
+        self.pulse.borrow_mut().thaw(now);
         self.detector.borrow_mut().thawed(now);
         self.locks.thawed();
         self.clock_polls.ask_all_at(now);

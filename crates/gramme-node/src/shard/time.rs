@@ -228,9 +228,13 @@ impl Shard {
         if was_guess && before_ms > time_ms + TOLERANCE_MS as u64 {
             self.hlc.borrow_mut().step_back(time_ms);
         } else if before_ms + FREEZE_MS < time_ms && self.peers().next().is_some() {
-            self.thaw(now);
+            if self.is_thawing(now) { self.extend_thaw(now) } else { self.thaw(now) }
         }
         self.check_readiness(now);
+    }
+
+    fn is_thawing(&self, now: Mono) -> bool {
+        self.pulse.borrow().refuses(Arrival::from_here(now), now)
     }
 
     /// Whether the client ports may open. A node that has just started cannot tell a slow clock from a pause, and refuses writes after
@@ -241,8 +245,8 @@ impl Shard {
 
     fn check_readiness(&self, now: Mono) {
         let uptime = now.since(self.clock_polls.started_at);
-        let takes_writes = || !self.pulse.borrow().refuses(Arrival::from_here(now), now);
-        if uptime >= READY_WITHIN || ((self.knows_time() || uptime >= STARTUP_WAIT) && takes_writes()) {
+        if uptime >= READY_WITHIN || ((self.knows_time() || uptime >= STARTUP_WAIT) && !self.is_thawing(now))
+        {
             self.clock_polls.is_ready_for_clients.set(true);
         }
     }
