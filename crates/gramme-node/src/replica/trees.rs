@@ -146,12 +146,15 @@ impl Trees {
         (merkle::DEPTH_MIN..=wanted).rev().find(fits).unwrap_or(merkle::DEPTH_MIN)
     }
 
-    /// Returns the rows of a partition's new checkpoint, if one is due. The caller must add them to the current batch immediately.
+    /// Adds a partition's new checkpoint to the current batch, if one is due. Returns its size in bytes.
     pub(crate) fn checkpoint(
         &self,
+        store: &Store,
         partition: PartitionId,
         due: CheckpointDue,
-    ) -> Vec<(Bytes, Option<Bytes>)> {
+    ) -> Result<usize, EngineError> {
+        // The tree counts a checkpoint as stored once it has made it.
+        store.check()?;
         let row = |kind| rows::row(partition.0, kind, &[]);
         let new_rows = self.with(partition, |watched| {
             let (tree, sizes) = watched.take_checkpoint(due)?;
@@ -159,9 +162,12 @@ impl Trees {
             let sizes = sizes.map(|sizes| (row(KIND_SIZES), Some(rows::encode_sizes(tree.root(), sizes))));
             let tree = (row(KIND_TREE), Some(rows::encode_tree(tree)));
             let link = std::mem::take(&mut watched.has_link).then(|| (row(KIND_TREE_LINK), None));
-            Some(sizes.into_iter().chain([tree]).chain(link).collect())
+            Some(Vec::from_iter(sizes.into_iter().chain([tree]).chain(link)))
         });
-        new_rows.flatten().unwrap_or_default()
+        let Some(new_rows) = new_rows.flatten() else { return Ok(0) };
+        let bytes = new_rows.iter().filter_map(|(_, value)| Some(value.as_ref()?.len())).sum();
+        store.change_raw(new_rows).expect("the store was just checked");
+        Ok(bytes)
     }
 
     pub(crate) fn has_journal(&self) -> bool {

@@ -9,13 +9,10 @@ use std::time::Duration;
 
 /// Checkpoints all trees on a clean shutdown, so that the next start reads no journal.
 pub(crate) fn checkpoint_all(node: &Healer) {
-    let rows = node
-        .trees
-        .partitions()
-        .into_iter()
-        .flat_map(|partition| node.trees.checkpoint(partition, CheckpointDue::All));
-    // If the store refuses, the next start has the older checkpoints.
-    let _ = node.store.change_raw(Vec::from_iter(rows));
+    for partition in node.trees.partitions() {
+        // If the store refuses, the next start has the older checkpoint, and its journal.
+        let _ = node.trees.checkpoint(&node.store, partition, CheckpointDue::All);
+    }
 }
 
 pub(super) async fn run_loop(node: Healer) {
@@ -47,13 +44,7 @@ async fn checkpoint(node: &Healer, checks_idle: bool) -> Result<(), EngineError>
     }
     let mut unsynced_bytes = 0;
     for partition in trees.partitions() {
-        // A tree counts its checkpoint as stored once it has returned the rows.
-        store.check()?;
-        let rows = trees.checkpoint(partition, due);
-        unsynced_bytes += rows.iter().filter_map(|(_, value)| Some(value.as_ref()?.len())).sum::<usize>();
-        if !rows.is_empty() {
-            store.change_raw(rows)?;
-        }
+        unsynced_bytes += trees.checkpoint(store, partition, due)?;
         if unsynced_bytes >= BATCH_BYTES {
             unsynced_bytes = 0;
             store.wait_all().await?;
