@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Looks for faults that the gate has no time for. Run it before a release, and after work on what it tests: a few hours on two
+"""Looks for faults that the gate has no time for. Run it before a release, and after work on what it tests. Allow a day on two
 idle cores.
 
     scripts/campaign.py                       all parts
