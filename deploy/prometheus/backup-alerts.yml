@@ -38,11 +38,12 @@ groups:
           summary: "The last backup is not a snapshot, so it may have only part of a transaction"
           description: "Its warning in `journalctl -u gramme-backup` has the reason. After an upgrade, run `gramme cluster upgrade`."
 
-      # For a follower that the nodes do not know, as after their restart. One that they know fires GrammeRestorePointLate.
+      # For a follower that the nodes do not know, as after their restart. One that they know fires GrammeRestorePointLate. No label ties
+      # a follower to its cluster, so that alert replaces this one only if there is a single cluster.
       - alert: GrammeRestorePointsLag
         expr: |
           time() - gramme_backup_last_point_timestamp_seconds > 3 * gramme_backup_point_interval_seconds
-            unless on () ALERTS{alertname="GrammeRestorePointLate"}
+            unless on () (ALERTS{alertname="GrammeRestorePointLate"} and on () count(count by (job) (gramme_ready)) == 1)
         for: 10m
         labels: { severity: page }
         annotations:

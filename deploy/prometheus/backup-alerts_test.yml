@@ -39,8 +39,27 @@ tests:
       - { series: gramme_backup_last_point_timestamp_seconds, values: "0x60" }
       - { series: gramme_backup_point_interval_seconds, values: "60x60" }
       - { series: 'ALERTS{alertname="GrammeRestorePointLate", alertstate="firing"}', values: "1x60" }
+      - { series: 'gramme_ready{job="a", instance="n1"}', values: "1x60" }
+      - { series: 'gramme_ready{job="a", instance="n2"}', values: "1x60" }
     alert_rule_test:
       - { eval_time: 50m, alertname: GrammeRestorePointsLag }
+
+  - name: the late follower of another cluster silences nothing
+    interval: 1m
+    input_series:
+      - { series: gramme_backup_last_point_timestamp_seconds, values: "0x60" }
+      - { series: gramme_backup_point_interval_seconds, values: "60x60" }
+      - { series: 'ALERTS{alertname="GrammeRestorePointLate", alertstate="firing", job="b"}', values: "1x60" }
+      - { series: 'gramme_ready{job="a"}', values: "1x60" }
+      - { series: 'gramme_ready{job="b"}', values: "1x60" }
+    alert_rule_test:
+      - eval_time: 50m
+        alertname: GrammeRestorePointsLag
+        exp_alerts:
+          - exp_labels: { severity: page }
+            exp_annotations:
+              summary: "No restore point has been stored for more than ten minutes"
+              description: "Read `journalctl -u gramme-backup-follow`. It also takes no points while it makes a new backup."
 
   - name: a follower that stops fires an alert, and so does a backup without a snapshot
     interval: 1m
