@@ -144,6 +144,13 @@ impl ConnectionLimit {
         });
     }
 
+    /// Waits until the clients that are being dismissed have had time for their reply.
+    pub(crate) async fn finish_dismissals(&self) {
+        if self.dismissing.load(Relaxed) > 0 {
+            tokio::time::sleep(CLOSE_TIMEOUT).await;
+        }
+    }
+
     /// Logs how many clients were refused: immediately, and then once a minute.
     pub(crate) fn report(&self, last: &mut Option<Instant>) {
         if self.refused.load(Relaxed) == 0 || last.is_some_and(|last| last.elapsed() < REPORT_INTERVAL) {

@@ -85,10 +85,9 @@ impl Problem {
         Problem { detail: detail.to_owned(), ..Problem::overloaded() }
     }
 
-    /// The store is still opening.
+    /// The store is still opening, or the node has yet to learn the time.
     pub(crate) fn opening() -> Problem {
-        let detail =
-            "this node has just started and is opening its store: try again soon, or use another node";
+        let detail = "this node has just started and is opening its store or looking for its peers: try again soon, or use another node";
         Problem {
             status: StatusCode::SERVICE_UNAVAILABLE,
             kind: "opening",
