@@ -15,6 +15,8 @@ mod place;
 mod removal;
 mod signals;
 mod sockets;
+#[cfg(test)]
+mod tests;
 
 pub use crate::doors::http::WAITING;
 pub use crate::net::Addresses;

@@ -62,6 +62,7 @@ pub(crate) async fn serve(
     // How many of the unread bytes are pub/sub messages. They do not count toward the limits on unread replies, since all subscribers of a
     // channel share their memory.
     let mut message_bytes = 0;
+    let mut may_be_retransmitted = permit.may_be_retransmitted();
     loop {
         if connection.confirm_deliveries().await.is_err() || !session.may_keep_subscriptions(&shard.service) {
             return connection.end().await;
@@ -78,6 +79,7 @@ pub(crate) async fn serve(
             if parser.missing(&buf) == 0 {
                 memory.begin(buf.len()).await;
             }
+            session.is_abandoned |= std::mem::take(&mut may_be_retransmitted) && connection.has_hung_up();
             taken = connection
                 .run(async |out| {
                     take_commands(&shard, &mut session, &mut parser, &mut buf, &mut batch, out).await

@@ -2,12 +2,13 @@
 //! A client over the limit gets an error in its door's protocol, and is disconnected.
 
 use crate::config::tls::{ClientStream, Negotiated, Tls};
+use crate::net::throttling::Throttling;
 use crate::net::{Door, Phase};
 use crate::os::files;
 use gramme_core::limits::{CLIENTS_MAX, REFUSED_MAX};
-use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -29,8 +30,7 @@ pub(crate) struct ConnectionLimit {
     refused_total: AtomicUsize,
     /// How many refused clients are still being sent the error.
     dismissing: AtomicUsize,
-    /// For each door, whether clients were timing out when a shard last took one of its connections.
-    is_throttled: [AtomicBool; 2],
+    throttling: [Mutex<Throttling>; 2],
 }
 
 impl ConnectionLimit {
@@ -44,7 +44,7 @@ impl ConnectionLimit {
             refused: AtomicUsize::new(0),
             refused_total: AtomicUsize::new(0),
             dismissing: AtomicUsize::new(0),
-            is_throttled: Default::default(),
+            throttling: Default::default(),
         };
         limit.measure();
         Arc::new(limit)
@@ -72,7 +72,11 @@ impl ConnectionLimit {
 
     /// Whether the shards may hold back this door's new connections, because their clients time out.
     pub(crate) fn is_throttled(&self, door: Door) -> bool {
-        self.is_throttled[door as usize].load(Relaxed)
+        self.throttling(door).is_active()
+    }
+
+    fn throttling(&self, door: Door) -> MutexGuard<'_, Throttling> {
+        self.throttling[door as usize].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns how many clients were refused since the start.
@@ -221,8 +225,13 @@ impl ConnectionPermit {
     }
 
     pub(crate) fn note_started(&mut self, are_clients_timing_out: bool) {
-        self.limit.is_throttled[self.door as usize].store(are_clients_timing_out, Relaxed);
+        self.limit.throttling(self.door).update(are_clients_timing_out, Instant::now());
         self.unstarted = None;
+    }
+
+    /// Whether the first request of this new connection may have been sent long ago, during an overload.
+    pub(crate) fn may_be_retransmitted(&self) -> bool {
+        self.limit.throttling(self.door).expects_retransmissions(Instant::now())
     }
 
     /// Returns the door through which the client came.

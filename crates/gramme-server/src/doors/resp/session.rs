@@ -75,6 +75,8 @@ pub(crate) struct Session {
     /// During EXEC, the lines for monitors. WATCH may yet abort their commands.
     deferred_lines: Option<Vec<Arc<str>>>,
     is_closing: bool,
+    /// Whether the client has probably given up on its commands long ago, so that its writes could undo newer ones.
+    pub(super) is_abandoned: bool,
 }
 
 /// The result of checking a command.
@@ -111,6 +113,7 @@ impl Session {
             monitoring: None,
             deferred_lines: None,
             is_closing: false,
+            is_abandoned: false,
         };
         session.set_who(service.cluster.users.anonymous(service.token.as_ref()));
         session
@@ -180,6 +183,7 @@ impl Session {
     fn permitted(&mut self, service: &Service, args: &[Bytes]) -> Result<&'static Entry, Reply> {
         self.refresh_permissions(service);
         table_entry(args).and_then(|entry| match &self.who {
+            _ if self.is_abandoned && entry.writes() => Err(Reply::Error(ABANDONED.into())),
             None if !entry.needs_no_auth() => Err(Reply::Error("NOAUTH Authentication required.".into())),
             Some(who) => {
                 let address = self.client_entry.client().address;
@@ -474,5 +478,6 @@ fn unknown_command(args: &[Bytes]) -> Reply {
     Reply::err(format_args!("unknown command '{name}', with args beginning with: {beginning}{instead}"))
 }
 
+const ABANDONED: &str = "TRYAGAIN this node was overloaded a moment ago, and the client has already closed its side of the connection: keep it open until the reply arrives (outcome=not_applied)";
 /// The name prefix of all Gramme-specific commands.
 const GRAMME_PREFIX: &str = "gramme.";

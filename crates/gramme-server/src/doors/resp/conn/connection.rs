@@ -75,6 +75,11 @@ impl Connection {
         select(pin!(watch), commands).await.factor_first().0
     }
 
+    /// Whether the client has closed the connection, or at least its sending half.
+    pub(crate) fn has_hung_up(&self) -> bool {
+        self.socket.has_hung_up()
+    }
+
     /// Takes over the deliveries for the replies that are about to be sent.
     pub(crate) fn deliver(&mut self, deliveries: &mut Vec<Delivery>) {
         if !deliveries.is_empty() && self.reader == Reader::Connected && self.socket.has_hung_up() {
