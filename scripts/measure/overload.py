@@ -3,6 +3,8 @@
 
 The nodes share the first core, and the clients have the last. One Redis with `appendfsync always` gets the same test, if it is installed.
 Build the clients first: cargo build --release -p gramme-bench --example impatient
+
+A shared machine's speed can halve within a run. To compare two builds, use --beside, which runs both at the same time on the same cores.
 """
 
 import argparse
@@ -16,10 +18,12 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import urllib.request
 from collections.abc import Iterator
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -60,8 +64,11 @@ CORES = sorted(os.sched_getaffinity(0))
 COLOURS = ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#666666"]
 
 
-def measure(workload: str, ports: list[int], options: argparse.Namespace) -> Result:
+def measure(workload: str, ports: list[int], options: argparse.Namespace, barrier: threading.Barrier) -> Result:
+    """The `barrier` keeps this in step with the measurements that run beside it."""
+
     def run(clients: int, stages: list[str]) -> list[dict[str, int]]:
+        barrier.wait(timeout=120)
         command = ["taskset", "-c", str(CORES[-1]), options.generator, workload, str(clients), ",".join(map(str, ports)), *stages]
         return [json.loads(line) for line in subprocess.check_output(command, text=True).splitlines()]
 
@@ -69,7 +76,11 @@ def measure(workload: str, ports: list[int], options: argparse.Namespace) -> Res
         return statistics.mean(line["successes"] for line in run(clients, ["0:4:10000"])[1:-1])
 
     first_peak, best_clients = max((closed_loop(clients), clients) for clients in PEAK_CLIENTS)
-    *lines, last = run(options.clients, [f"{round(first_peak * stage.offered)}:{options.seconds}:{stage.timeout_ms}" for stage in STAGES])
+    stages = [f"{round(first_peak * stage.offered)}:{options.seconds}:{stage.timeout_ms}" for stage in STAGES]
+    # The kernel retransmits the writes of clients that have left. Under load, newer writes would hide those.
+    quiet = f"1:{options.quiet_seconds}:500"
+    *lines, last = run(options.clients // barrier.parties, [*stages, quiet])
+    lines = lines[: len(STAGES) * options.seconds]
     if options.verbose:
         print(*lines, sep="\n", file=sys.stderr)
     # A machine's speed drifts, so the overload lies between two measurements of the peak.
@@ -80,20 +91,31 @@ def measure(workload: str, ports: list[int], options: argparse.Namespace) -> Res
     return Result(peak, [percentages[first : first + options.seconds] for first in range(0, len(lines), options.seconds)], last["stale"], last["unread"])
 
 
-def measure_gramme(workload: str, options: argparse.Namespace) -> tuple[Result, dict[str, int]]:
+def measure_builds(workload: str, options: argparse.Namespace) -> list[tuple[Result, dict[str, int]]]:
+    """Measures this build, and the other one at the same time."""
+    with ExitStack() as stack, ThreadPoolExecutor() as pool:
+        clusters = [Local()]
+        if options.beside:
+            clusters.append(Local())
+            clusters[-1].gramme = str(options.beside.resolve())
+        for cluster in clusters:
+            stack.enter_context(cluster).order("bucket", "set", "default", "mode=lww")
+            if workload == "strict":
+                cluster.make_strict()
+        barrier = threading.Barrier(len(clusters))
+        return list(pool.map(lambda cluster: measure_cluster(cluster, workload, options, barrier), clusters))
+
+
+def measure_cluster(cluster: Local, workload: str, options: argparse.Namespace, barrier: threading.Barrier) -> tuple[Result, dict[str, int]]:
     """Also returns how often the nodes have counted each event, and their peak memory."""
-    with Local() as cluster:
-        cluster.order("bucket", "set", "default", "mode=lww")
-        if workload == "strict":
-            cluster.make_strict()
-        ports = [int(node.rpartition(":")[2]) for node in cluster.nodes] if workload == "http" else cluster.redis
-        result, events = measure("set" if workload == "strict" else workload, ports, options), dict[str, int]()
-        events[MEMORY] = peak_memory_percent(cluster)
-        for node in cluster.nodes:
-            with urllib.request.urlopen(f"{node}/metrics", timeout=10) as response:
-                for name, count in re.findall(r'^gramme_events_total\{.*event="(\w+)".* (\d+)$', response.read().decode(), re.MULTILINE):
-                    events[name] = events.get(name, 0) + int(count)
-        return result, events
+    ports = [int(node.rpartition(":")[2]) for node in cluster.nodes] if workload == "http" else cluster.redis
+    result, events = measure("set" if workload == "strict" else workload, ports, options, barrier), dict[str, int]()
+    events[MEMORY] = peak_memory_percent(cluster)
+    for node in cluster.nodes:
+        with urllib.request.urlopen(f"{node}/metrics", timeout=10) as response:
+            for name, count in re.findall(r'^gramme_events_total\{.*event="(\w+)".* (\d+)$', response.read().decode(), re.MULTILINE):
+                events[name] = events.get(name, 0) + int(count)
+    return result, events
 
 
 def peak_memory_percent(cluster: Local) -> int:
@@ -163,7 +185,9 @@ def main() -> int:
     parser.add_argument("--workload", action="append", choices=[*WORKLOADS, "redis"], help="default: all")
     parser.add_argument("--clients", type=int, default=8000)
     parser.add_argument("--seconds", type=int, default=6, help="of each stage")
+    parser.add_argument("--quiet-seconds", type=int, default=12, help="between the last stage and the check of all keys")
     parser.add_argument("--disk", type=int, metavar="KB_PER_S", help="limit each node's disk to this write rate, and leave out Redis")
+    parser.add_argument("--beside", type=Path, metavar="PROGRAM", help="run another build at the same time; each gets half of the clients")
     parser.add_argument("--generator", default=str(SCRIPTS.parent / "target/release/examples/impatient"))
     parser.add_argument("--chart", type=Path, help="write an SVG chart to this file")
     parser.add_argument("--verbose", action="store_true", help="also print the errors and timeouts of each second")
@@ -183,14 +207,16 @@ def measure_all(options: argparse.Namespace) -> int:
     for workload in options.workload or [*WORKLOADS, *(["redis"] if shutil.which("redis-server") and not options.disk else [])]:
         if workload == "redis":
             with synced_redis() as port:
-                result, events, missed = measure("set", [port], options), dict[str, int](), list[str]()
+                measured = [(measure("set", [port], options, threading.Barrier(1)), dict[str, int]())]
         else:
-            result, events = measure_gramme(workload, options)
-            missed = misses(result, events)
-        results[workload], has_missed = result, has_missed or bool(missed)
-        row = f"{workload:<10}{result.peak:>8}" + "".join(f"{result.goodput(at):>5.0f} %" for at in range(len(STAGES)))
-        report = {"workload": workload, **result._asdict(), "events": events, "missed": missed}
-        print(json.dumps(report) if options.json else f"{row}  {', '.join(missed)}", flush=True)
+            measured = measure_builds(workload, options)
+        results[workload] = measured[0][0]
+        for is_other, (result, events) in zip((False, True), measured, strict=False):
+            missed = [] if workload == "redis" else misses(result, events)
+            has_missed = has_missed or (bool(missed) and not is_other)
+            row = f"{'  other' if is_other else workload:<10}{result.peak:>8}" + "".join(f"{result.goodput(at):>5.0f} %" for at in range(len(STAGES)))
+            report = {"workload": workload, "is_other": is_other, **result._asdict(), "events": events, "missed": missed}
+            print(json.dumps(report) if options.json else f"{row}  {', '.join(missed)}", flush=True)
     if options.chart:
         options.chart.write_text(draw(results))
     return int(has_missed)
