@@ -37,13 +37,10 @@ def parts(first, scale):
         return str(max(1, round(count * scale)))
 
     walk = [SIM, "walk", "--steps", "160", "--first-seed", str(first)]
-    planted = ["cargo", "planted", "test", "--release", "-p"]
     build = ["cargo", "build", "--quiet", "--release", "-p", "gramme"]
     previous = str(ROOT / f"target/releases/{PREVIOUS}/bin/gramme")
-    # Without --release, since only then does the code check its sums for overflow.
-    damaged = ["cargo", "test"]
-    for crate in ["gramme-core-tests", "gramme-wire", "gramme-rdb", "gramme-storage", "gramme-node", "gramme-server", "gramme-text", "gramme-import", "gramme-backup", "gramme-cli", "gramme"]:
-        damaged += ["-p", crate]
+    # The gate's build, which checks all sums for overflow.
+    damaged = ["RUSTC_WORKSPACE_WRAPPER=clippy-driver", "CLIPPY_ARGS=-Dwarnings", "cargo", "test", "--config", ".ci/assertions.toml", "--workspace"]
     return {
         "compiler": [
             ["env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", "--quiet", "--workspace", "--no-deps", "--all-features"],
@@ -74,12 +71,16 @@ def parts(first, scale):
         "orders": [["env", "GRAMME_EXPLORE_EVENTS=7", "cargo", "test", "--release", "-p", "gramme-core-tests", "--test", "all", "exhaustive"]],
         "planted": [
             [SIM, "planted"],
-            [*planted, "gramme-sim", "--test", "planted_walk"],
-            [*planted, "gramme-core-tests", "-p", "gramme-node", "planted"],
+            ["cargo", "planted", "test", "--release", "-p", "gramme-sim", "--test", "planted_walk"],
+            ["cargo", "planted", "test", "-p", "gramme-core-tests", "-p", "gramme-node", "planted"],
         ],
         "input": [["env", f"GRAMME_DAMAGED_FIRST={first}", f"GRAMME_DAMAGED_INPUTS={runs(50_000)}", *damaged, "damaged"]],
         "instructions": [["scripts/instructions.py"]],
-        "processes": [["cargo", "test", "--release", "-p", "gramme-storage", "-p", "gramme", "--", "--ignored"]],
+        # In one command, the features of the store's tests would make cargo build the server again.
+        "processes": [
+            ["cargo", "test", "--release", "-p", "gramme-storage", "--test", "rot", "--", "--ignored"],
+            ["cargo", "test", "--release", "-p", "gramme", "--test", "all", "--", "--ignored", "--test-threads", "1"],
+        ],
         "queues": [build]
         + [["scripts/queues.py", "--with", "bullmq", "--jobs", runs(100_000), "--fault", fault] for fault in ["none", "ring", "chaos", "leader"]]
         + [["scripts/queues.py", "--jobs", runs(1000), "--fault", fault] for fault in ["kill", "ring"]],
