@@ -1,7 +1,8 @@
 //! Decides when a node must evict, and how much each shard contributes (`docs/caches.md`). A *cache* is a bucket that allows eviction.
 //!
 //! An evicted key leaves a tombstone, which takes memory until all homes have seen it. That memory already counts as free here, or the node
-//! would empty its caches while it waits.
+//! would empty its caches while it waits. So does the memory of a snapshot's views. They keep every evicted key, so evicting for their sake
+//! would free nothing.
 //!
 //! Writes to caches wait, and are refused, before those to other buckets are.
 
@@ -22,6 +23,8 @@ pub struct CacheUsage {
     pub evictable: Space,
     /// The memory of tombstones that will soon be reclaimed.
     pub tombstone_bytes: u64,
+    /// The memory of the open views.
+    pub view_bytes: u64,
     /// The memory of keys and tombstones that cannot be freed for now, for example because a home is down.
     pub blocked_bytes: u64,
     /// The memory that the cache of records has yet to fill, or has given up for the moment. Keys that took it would have to be evicted again.
@@ -42,6 +45,11 @@ impl CacheUsage {
     pub fn memory_bytes(&self) -> u64 {
         self.evictable_memory_bytes() + self.blocked_bytes
     }
+
+    /// The memory that will be freed without an eviction.
+    fn transient_bytes(&self) -> u64 {
+        self.tombstone_bytes + self.view_bytes
+    }
 }
 
 impl Sum for CacheUsage {
@@ -53,6 +61,7 @@ impl Sum for CacheUsage {
                 disk_bytes: sum.evictable.disk_bytes + usage.evictable.disk_bytes,
             },
             tombstone_bytes: sum.tombstone_bytes + usage.tombstone_bytes,
+            view_bytes: sum.view_bytes + usage.view_bytes,
             blocked_bytes: sum.blocked_bytes + usage.blocked_bytes,
             reserved_bytes: sum.reserved_bytes + usage.reserved_bytes,
             stored_bytes: sum.stored_bytes + usage.stored_bytes,
@@ -120,7 +129,7 @@ fn step(used_bytes: u64, target_bytes: u64) -> u64 {
 /// Returns how much memory all shards together should free in their next step, to get back to the target.
 pub(crate) fn excess_memory(all: &CacheUsage, memory: &Memory) -> u64 {
     let lasting_bytes =
-        memory.used_bytes.saturating_add(all.reserved_bytes).saturating_sub(all.tombstone_bytes);
+        memory.used_bytes.saturating_add(all.reserved_bytes).saturating_sub(all.transient_bytes());
     step(lasting_bytes, memory.limits.percent(MEMORY_TARGET_PERCENT))
 }
 
@@ -157,6 +166,12 @@ pub(crate) fn is_behind(memory: &Memory, is_cache: bool) -> bool {
     memory.evictable_bytes > 0 && (memory.used_bytes >= from || is_tight)
 }
 
+/// Whether views of this size must be dropped, because the node has to evict, and cannot free memory that way while they are open.
+pub(crate) fn must_drop_views(memory: &Memory, view_bytes: u64) -> bool {
+    let must_evict = is_behind(memory, true) || memory.evictable_bytes > 0 && is_fragmented(memory);
+    must_evict && view_bytes >= memory.limits.percent(VIEWS_TOLERATED_PERCENT)
+}
+
 /// Whether more tombstones could push the node over its limit, while enough earlier ones are about to be reclaimed.
 pub(crate) fn has_too_many_tombstones(all: &CacheUsage, memory: &Memory) -> bool {
     (memory.limits.percent(94)..memory.limits.limit_bytes).contains(&memory.used_bytes)
@@ -181,6 +196,8 @@ pub(crate) const KEYS_PER_WAITING_TOMBSTONE: u64 = 64;
 const MEMORY_TARGET_PERCENT: u64 = 80;
 const OTHERS_WAIT_PERCENT: u64 = 96;
 const NOTICEABLE_PERCENT: u64 = 5;
+/// Smaller views are not the cause of a shortage, and outlast a short peak.
+const VIEWS_TOLERATED_PERCENT: u64 = 2;
 /// The distance that eviction keeps from the system's limits, as a share of the memory limit.
 const HEADROOM_PERCENT: u64 = 20;
 const STEP_MIN_DIVISOR: u64 = 400;
@@ -213,6 +230,19 @@ mod tests {
         let own = CacheUsage { tombstone_bytes: 5_000, ..usage(8, 50_000) };
         let wanted = |used| excess_memory(&own, &memory(used));
         assert_eq!([85_000, 85_500].map(wanted), [0, 500]);
+    }
+
+    /// They used to stay until the caches were empty, while writes to those waited and timed out.
+    #[test]
+    fn views_are_dropped_once_writes_to_caches_wait() {
+        let is_dropped = |(used_bytes, evictable_bytes, view_bytes)| {
+            must_drop_views(&Memory { evictable_bytes, ..memory(used_bytes) }, view_bytes)
+        };
+        assert!(is_dropped((90_000, 50_000, 8_000)));
+        assert_eq!(
+            [(89_000, 50_000, 8_000), (90_000, 50_000, 1_000), (90_000, 0, 8_000)].map(is_dropped),
+            [false; 3]
+        );
     }
 
     #[test]

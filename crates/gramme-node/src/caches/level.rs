@@ -33,9 +33,9 @@ impl Level {
             (self.bytes, self.until) = (size_bytes, now + HOLD);
             return memory.limits.percent(MEMORY_TARGET_PERCENT) / STEP_MAX_DIVISOR;
         }
-        // Tombstones count only once writes wait for them. Evicting adds to them, so the level would fall for as long as they stay.
+        // Tombstones and views count only once writes wait. Evicting adds to them, so the level would fall for as long as they stay.
         let lasting_percent =
-            memory.used_bytes.saturating_sub(all.tombstone_bytes) / memory.limits.percent(1).max(1);
+            memory.used_bytes.saturating_sub(all.transient_bytes()) / memory.limits.percent(1).max(1);
         let excess_percent = lasting_percent
             .saturating_sub(TOLERATED_PERCENT)
             .max((used_percent + 1).saturating_sub(FULL_PERCENT));
@@ -141,6 +141,14 @@ mod tests {
             [0, 1].map(|seconds| level.excess(&all, &memory(82_000 + tombstone_bytes), now(seconds)))[1]
         };
         assert_eq!([7_000, 8_000].map(|bytes| excess_after_a_second(bytes) > 0), [false, true]);
+    }
+
+    /// A backup once cost a cache a third of its keys.
+    #[test]
+    fn a_cache_does_not_shrink_for_a_view() {
+        let (mut level, all) = (Level::default(), CacheUsage { view_bytes: 8_000, ..usage(8, 60_000) });
+        let now = |seconds| Mono(0) + Duration::from_secs(seconds);
+        assert!((0..20).all(|seconds| level.excess(&all, &memory(89_000), now(seconds)) == 0));
     }
 
     #[test]

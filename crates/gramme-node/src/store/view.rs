@@ -13,6 +13,7 @@ pub(super) use read::first_bound;
 use super::large::BulkRows;
 use super::rows::{self, KIND_DATA, KIND_ELEMENT, KIND_HINT, KIND_HINT_ELEMENT, KIND_PRESERVED};
 use super::{BatchId, Store};
+use crate::caches;
 use crate::memory::Pressure;
 use crate::probe::Probe;
 use bytes::Bytes;
@@ -35,6 +36,7 @@ pub(crate) struct View {
     preserved: RefCell<BTreeMap<Bytes, Preserved>>,
     /// How many more bytes of values may stay in memory.
     free_bytes: Cell<usize>,
+    /// All the memory that it takes, including the engine's for its rows.
     memory_bytes: Cell<usize>,
     /// Why it can no longer be read, as the rest of a sentence that begins with the node's name.
     loss: Cell<Option<&'static str>>,
@@ -120,6 +122,17 @@ impl Store {
         is_short && bytes > NEGLIGIBLE_BYTES
     }
 
+    /// The memory of this shard's open views.
+    pub(crate) fn view_bytes(&self) -> u64 {
+        self.views.borrow().iter().map(|view| view.memory_bytes.get() as u64).sum()
+    }
+
+    fn lacks_memory_for(&self, view: &View) -> bool {
+        // The other shards' views are about as large.
+        let node_bytes = self.view_bytes() * self.shards as u64;
+        self.must_free(view.memory_bytes.get()) || caches::must_drop_views(&self.env.memory(), node_bytes)
+    }
+
     /// Preserves the rows that a batch is about to change, for each view that must not show it.
     pub(super) async fn preserve(&self, id: BatchId, batch: &Batch, bulk: Option<&BulkRows>) -> Vec<Spill> {
         let views = Vec::from_iter(self.views.borrow().iter().filter(|view| view.batch < id).cloned());
@@ -143,7 +156,7 @@ impl Store {
             };
             match result {
                 Err(reason) => self.lose_view(&view, reason),
-                Ok(()) if self.must_free(view.memory_bytes.get()) => self.lose_view(&view, SHORT_OF_MEMORY),
+                Ok(()) if self.lacks_memory_for(&view) => self.lose_view(&view, SHORT_OF_MEMORY),
                 Ok(()) if spilled.changes.is_empty() => {}
                 Ok(()) if self.is_full() => self.lose_view(&view, SHORT_OF_SPACE),
                 Ok(()) => {
@@ -172,13 +185,20 @@ impl Store {
             for (row, value) in read.iter().zip(values) {
                 let preserved = match value {
                     None => Preserved::Absent,
-                    Some(value) if value.len() <= view.free_bytes.get() => {
+                    Some(value) if value.len() <= view.free_bytes.get() / VALUE_SHARE_DIVISOR => {
                         view.free_bytes.update(|bytes| bytes - value.len());
                         view.memory_bytes.update(|bytes| bytes + value.len());
                         Preserved::InMemory(value)
                     }
                     Some(value) => {
-                        spilled.set(view.preserving_row(row), value);
+                        let preserving_row = view.preserving_row(row);
+                        let engine_bytes = self.env.engine().memory_bytes(
+                            1,
+                            preserving_row.len() as u64,
+                            value.len() as u64,
+                        );
+                        view.memory_bytes.update(|bytes| bytes + engine_bytes as usize);
+                        spilled.set(preserving_row, value);
                         Preserved::OnDisk(id)
                     }
                 };
@@ -237,6 +257,8 @@ impl Store {
 
 /// The memory that a row takes in a map, besides its bytes.
 pub(super) const ENTRY_BYTES: usize = 100;
+/// A value stays in memory if it takes at most this fraction of what is left. With `log`, only large values take less as rows.
+const VALUE_SHARE_DIVISOR: usize = 16;
 /// The node's partition, the kind of row, the shard and the view's id.
 const VIEW_PREFIX_BYTES: usize = 2 + 1 + 2 + 8;
 /// The longest that views may delay a batch.

@@ -36,7 +36,9 @@ pub(super) struct Candidates {
 impl Survey {
     pub(super) fn take(node: &Healer) -> Survey {
         let (hint_bytes, reserved_bytes) = (node.hints.bytes(), node.store.unfilled_cache_bytes());
-        let usage = CacheUsage { stored_bytes: hint_bytes, reserved_bytes, ..CacheUsage::default() };
+        let view_bytes = node.store.view_bytes();
+        let usage =
+            CacheUsage { stored_bytes: hint_bytes, reserved_bytes, view_bytes, ..CacheUsage::default() };
         let mut survey = Survey { usage, is_complete: true, frees_at_once: false, partitions: Vec::new() };
         for (partition, home) in node.homes() {
             let summary = |lru: &mut Lru| {
@@ -60,6 +62,7 @@ impl Survey {
                 partitions: 1,
                 evictable,
                 tombstone_bytes,
+                view_bytes: 0,
                 blocked_bytes: memory_bytes - evictable.memory_bytes - tombstone_bytes,
                 reserved_bytes: 0,
                 is_catching_up: !is_complete || home.is_incomplete() || home.is_purging(),
