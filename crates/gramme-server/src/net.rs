@@ -6,7 +6,7 @@ pub(crate) mod connection_limit;
 pub(crate) mod memory_limit;
 pub(crate) mod roster;
 pub(crate) mod sending;
-mod throttling;
+pub(crate) mod throttling;
 
 pub(crate) use connection_limit::{ConnectionLimit, ConnectionPermit};
 use std::net::SocketAddr;

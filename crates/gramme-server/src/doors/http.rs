@@ -13,9 +13,10 @@ mod methods;
 mod problem;
 mod routes;
 
-use crate::config::tls::Negotiated;
+use crate::config::tls::{ClientStream, Negotiated};
 use crate::doors::resp::console::Console;
 use crate::net::memory_limit::STALL_TIMEOUT;
+use crate::net::throttling::is_retransmission;
 use crate::net::{ConnectionPermit, Door, Phase, connection_limit};
 use crate::service::{Service, failure_of};
 use crate::telemetry::metrics::{Op, RequestResult, ShardMetrics};
@@ -111,6 +112,13 @@ pub(crate) async fn serve(
         Some(Negotiated::Forbidden(socket)) => (socket.into(), true),
         None => return,
     };
+    if permit.may_be_retransmitted() {
+        tokio::select! {
+            is_stale = Box::pin(begins_with_retransmitted_write(&socket, &service)) => if is_stale { return },
+            _ = phase.wait_for(|phase| *phase != Phase::Serving) => return,
+            () = permit.evicted() => return,
+        }
+    }
     let tower = TowerToHyperService::new(router);
     let handler = service_fn(move |request: Request<Incoming>| {
         let started = Instant::now();
@@ -169,6 +177,15 @@ pub(crate) async fn serve(
         connection_limit::drain_input(&mut socket).await;
     }
     drop(permit);
+}
+
+/// Waits for a connection's first request, and returns whether it may write although its client has left long ago.
+async fn begins_with_retransmitted_write(socket: &ClientStream, service: &Service) -> bool {
+    let ClientStream::Plain(plain) = socket else { return false };
+    let mut method = [0; 4];
+    plain.peek(&mut method).await.is_ok()
+        && !matches!(&method, b"GET " | b"HEAD")
+        && is_retransmission(socket, service.cluster.timeouts).await
 }
 
 /// Returns the response for a client that exceeds the connection limit.

@@ -14,6 +14,7 @@ mod tracking;
 use crate::config::tls::{HANDSHAKE, Negotiated};
 use crate::keys::ShardHandle;
 use crate::net::memory_limit::{ClientStalled, MemoryPermit};
+use crate::net::throttling::is_retransmission;
 use crate::net::{ConnectionPermit, Phase, client_state};
 use bytes::BytesMut;
 use conn::connection::{Connection, Progress, READ_BYTES};
@@ -79,7 +80,10 @@ pub(crate) async fn serve(
             if parser.missing(&buf) == 0 {
                 memory.begin(buf.len()).await;
             }
-            session.is_abandoned |= std::mem::take(&mut may_be_retransmitted) && connection.has_hung_up();
+            if std::mem::take(&mut may_be_retransmitted) {
+                let timeouts = shard.service.cluster.timeouts;
+                session.is_abandoned = Box::pin(is_retransmission(connection.socket(), timeouts)).await;
+            }
             taken = connection
                 .run(async |out| {
                     take_commands(&shard, &mut session, &mut parser, &mut buf, &mut batch, out).await

@@ -3,7 +3,11 @@
 //! If the backlog fills during a handshake, the kernel drops its last packet. The client thinks that it is connected, sends a write, times
 //! out, closes the connection, and writes newer values elsewhere. Its kernel still retransmits the old write, and doubles the interval each
 //! time. So that write can arrive as long after the overload as the overload has lasted.
+//!
+//! Only the FIN that follows shows that the client has left. The kernel often sends it once the write is acknowledged, a round trip later.
 
+use crate::config::tls::ClientStream;
+use gramme_node::Timeouts;
 use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
@@ -34,6 +38,14 @@ impl Throttling {
     }
 }
 
+/// Whether the client of a request that has just arrived has left. A TLS client cannot have: it has completed a handshake with this node.
+pub(crate) async fn is_retransmission(socket: &ClientStream, timeouts: Timeouts) -> bool {
+    matches!(socket, ClientStream::Plain(_))
+        && tokio::time::timeout(timeouts.scale(FIN_WAIT), socket.hung_up()).await.is_ok()
+}
+
+/// More than a round trip within a region, and less than the timeouts of clients.
+pub(crate) const FIN_WAIT: Duration = Duration::from_millis(20);
 /// The first interval, and the time until a shard knows that its clients time out.
 const MARGIN: Duration = Duration::from_secs(5);
 /// Linux's longest interval between retransmissions.

@@ -3,12 +3,14 @@
 
 use super::*;
 use crate::config::cluster_file::ClusterFile;
+use crate::net::throttling::FIN_WAIT;
 use gramme_core::{Layout, Member};
-use gramme_testing::{Redis, until};
+use gramme_testing::{Redis, http, until};
 use socket2::SockRef;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::Path;
+use std::time::Instant;
 
 fn start_alone(directory: &Path) -> Server {
     let (id, any_port) = (NodeId(0xa1), "127.0.0.1:0".to_owned());
@@ -38,7 +40,8 @@ fn send_and_close(door: SocketAddr, commands: &str) -> String {
     socket.write_all(commands.as_bytes()).unwrap();
     socket.shutdown(Shutdown::Write).unwrap();
     let mut replies = String::new();
-    socket.read_to_string(&mut replies).unwrap();
+    // A node that closes the connection without reading resets it.
+    let _ = socket.read_to_string(&mut replies);
     replies
 }
 
@@ -59,4 +62,31 @@ fn a_write_that_is_retransmitted_after_an_overload_undoes_no_newer_one() {
         assert!(replies.contains("-TRYAGAIN ") && replies.ends_with("$3\r\nnew\r\n"), "{write}: {replies}");
     }
     assert_eq!(Redis::connect(door).call("SET k newest"), "+OK", "a client that stays is served");
+}
+
+/// The FIN used to count only if it had arrived with the write, and only at the Redis door.
+#[test]
+fn after_an_overload_the_first_write_of_a_connection_waits_for_a_late_fin() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = start_alone(directory.path());
+    let (addresses, wait) = (server.addresses(), 10 * FIN_WAIT);
+    let mut redis = Redis::connect(addresses.resp);
+    until(|| redis.call("SET k first") == "+OK").unwrap();
+    let overload = |door| {
+        server.connection_limit.admit(door, None).unwrap().note_started(true);
+        Instant::now()
+    };
+
+    let began = overload(Door::Resp);
+    assert_eq!(Redis::connect(addresses.resp).call("SET k second"), "+OK");
+    assert!(began.elapsed() >= wait);
+
+    let began = overload(Door::Http);
+    assert_eq!(http(addresses.http, "PUT", "/v1/kv/default/k", &[], b"third").status, 204);
+    assert!(began.elapsed() >= wait);
+
+    overload(Door::Http);
+    let old = "PUT /v1/kv/default/k HTTP/1.1\r\nhost: localhost\r\ncontent-length: 3\r\n\r\nold";
+    assert_eq!(send_and_close(addresses.http, old), "");
+    assert_eq!(http(addresses.http, "GET", "/v1/kv/default/k", &[], b"").body, b"third");
 }

@@ -75,9 +75,8 @@ impl Connection {
         select(pin!(watch), commands).await.factor_first().0
     }
 
-    /// Whether the client has closed the connection, or at least its sending half.
-    pub(crate) fn has_hung_up(&self) -> bool {
-        self.socket.has_hung_up()
+    pub(crate) fn socket(&self) -> &ClientStream {
+        &self.socket
     }
 
     /// Takes over the deliveries for the replies that are about to be sent.
