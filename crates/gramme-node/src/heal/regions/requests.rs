@@ -143,7 +143,10 @@ async fn send_to_regions(node: &Healer, key: Key, dot: Dot, needed: usize, deadl
     }
     let read =
         get_at_least(node, partition, Get { min: Some(written), r, ..Get::new(key.clone()) }, deadline).await;
-    let Some(got) = read.ok().filter(|got| !got.record.is_empty()) else { return Vec::new() };
+    let Ok(got) = read else { return Vec::new() };
+    if got.record.is_empty() {
+        return regions_with_reclaimed(node, partition, &key, dot);
+    }
     let Sent { record, changes, .. } =
         push::with_delta(node, &rows::key_row(partition, KIND_DATA, &key), &StoredRecord::new(&got.record));
     let request = RegionRequest::Push {
@@ -161,6 +164,16 @@ async fn send_to_regions(node: &Healer, key: Key, dot: Dot, needed: usize, deadl
         confirmed.extend(region);
     }
     confirmed
+}
+
+/// Returns the regions that must have seen a write which the homes here have seen, and no longer have. Its key has been deleted or has
+/// expired, and homes reclaim the tombstone only once all linked regions have it. Caches do not wait for that.
+fn regions_with_reclaimed(node: &Healer, partition: PartitionId, key: &Key, dot: Dot) -> Vec<RegionId> {
+    let is_void = node.ended.get(&partition).is_some_and(|ended| ended.closed().is_void(dot));
+    if dot.n == 0 || is_void || node.is_cache(key.bucket()) {
+        return Vec::new();
+    }
+    node.linked_regions().into_iter().filter(|&region| node.is_linked(region)).collect()
 }
 
 /// Pushes a record to a region's homes, one more whenever there is no confirmation in time. Returns the region if one confirms.

@@ -11,9 +11,9 @@ use gramme_core::collection::{Edit, EditOp, Edits, Kind};
 use gramme_core::record::Content;
 use gramme_core::ring::partition_of;
 use gramme_core::{Key, RequestId};
-use gramme_node::request::{AdminRequest, Request, Response};
+use gramme_node::request::{AdminRequest, Get, Request, Response};
 use gramme_node::rows;
-use gramme_wire::{Op, Put};
+use gramme_wire::{Done, Op, Put};
 
 const BYTES_PER_S: u64 = 1_250_000;
 
@@ -172,5 +172,31 @@ fn the_writes_to_a_large_hash_reach_the_other_region_in_one_round_trip() {
 
     let slowest_ms = (1000..1020).map(|field| set_fields(field..field + 1)).max();
     assert!(slowest_ms < Some(150), "{slowest_ms:?} ms");
+    world.end();
+}
+
+/// The door asks for the confirmations of a run's keys one batch after another. A key that had expired and was reclaimed by then used to
+/// fail the run, as if the other region were away.
+#[test]
+fn a_write_whose_tombstone_is_reclaimed_counts_as_confirmed_by_the_other_region() {
+    let cluster = start();
+    let (world, key) = (cluster.world(), Key::new("users", b"session").expect("a valid key"));
+    let ask = |request| run_call(&cluster, 2 * SECOND_NS, 0, request);
+    let settings = BucketSettings { mode: Mode::Lww, regions: 1, ..BucketSettings::default_for("users") };
+    ask(AdminRequest::SetBucket("users".to_owned(), settings).into());
+    world.run_until(world.now() + 2 * SECOND_NS);
+    let write = |put| match ask(Request::Put(Box::new(put))) {
+        Some(Response::Done(done)) => done,
+        other => panic!("{other:?}"),
+    };
+    let Done { dot, context, .. } =
+        *write(Put::new(key.clone(), Content::Value("open".into()), RequestId(1)));
+    write(Put { context: Some(context), ..Put::new(key.clone(), Content::Tombstone, RequestId(2)) });
+
+    world.run_until(world.now() + 90 * SECOND_NS);
+    let read = ask(Request::Get(Get::new(key.clone())));
+    assert!(matches!(&read, Some(Response::Got(got)) if got.record.is_empty()), "{read:?}");
+    let response = ask(Request::Replicate(key.clone(), dot));
+    assert!(matches!(response, Some(Response::Replicated)), "{response:?}");
     world.end();
 }
