@@ -4,7 +4,9 @@
 //! [`Timeouts::silence`] and [`Timeouts::request`], one factor stretches those, and `assert_order` states what must hold between them.
 //! Intervals for polling and resending stay beside their code.
 
-use gramme_core::limits::{FREEZE_MS, PING_MS, REQUEST_MS, REQUEST_MS_MAX, ROUND_MS, SILENCE_MS};
+use gramme_core::limits::{
+    FREEZE_MS, PING_MS, REGION_SILENCE_MS, REQUEST_MS, REQUEST_MS_MAX, ROUND_MS, SILENCE_MS,
+};
 use std::time::Duration;
 
 /// The time within which a node redials a peer, and so learns whether its process has exited.
@@ -162,6 +164,11 @@ impl Timeouts {
 
     pub(crate) fn down_after(self) -> Duration {
         self.silence() * 5
+    }
+
+    /// After this long without an answer to greetings, a region is unreachable. It gets at least as long as a member of this one.
+    pub(crate) fn region_silence(self) -> Duration {
+        Duration::from_millis(REGION_SILENCE_MS).max(self.down_after())
     }
 
     /// [`Timeouts::silence`] on a lossy network, where all links of a node can wait for TCP's retransmission timers at once. This allows

@@ -10,12 +10,13 @@ use crate::request::{Contact, Contacts, Health};
 use crate::ring::{Membership, bucket_gossip, cluster_gossip, stage, strict_regions, upgrade};
 use crate::shard::Layer;
 use crate::shard::state::Remote;
+use crate::timeouts::Timeouts;
 use bytes::Bytes;
 use gramme_core::RegionId;
 use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::{Entry, Name, NodeFact};
 use gramme_core::layout::Member;
-use gramme_core::limits::{GREET_MS, REGION_SILENCE_MS};
+use gramme_core::limits::GREET_MS;
 use gramme_core::region::{Description, LinkState, Region, Regions};
 use gramme_wire::{Greeting, Message, NamedBucket, PeerReply, Reason, RegionReply, RegionRequest};
 use std::cell::RefCell;
@@ -32,6 +33,8 @@ struct Greeter {
     digest: u64,
     /// The last node that has answered, and when.
     answered: Option<(Rc<str>, Mono)>,
+    /// How many greetings have been due since then. None is due while this node is paused.
+    unanswered: u32,
     refused_at: Mono,
     /// The digest of the description that the region has of this one.
     known: u64,
@@ -45,6 +48,7 @@ type Greeters = Rc<RefCell<BTreeMap<RegionId, Greeter>>>;
 pub(crate) async fn run_loop(node: Membership) {
     let greeters = Greeters::default();
     loop {
+        greeters.borrow_mut().values_mut().for_each(Greeter::count_greeting);
         share_contacts(&node, &greeters);
         strict_regions::follow(&node);
         let (_, head) = stage::head(&node);
@@ -131,6 +135,11 @@ impl Greeter {
         let own_ms = node.env.time_ms().saturating_sub(contact.round_trip.as_millis() as u64 / 2);
         contact.clock_ahead_ms = greeting.time_ms.wrapping_sub(own_ms) as i64;
         (self.answered, self.known) = (Some((remote.address.clone(), now)), greeting.known);
+        self.unanswered = 0;
+    }
+
+    fn count_greeting(&mut self) {
+        self.unanswered = self.unanswered.saturating_add(1);
     }
 
     fn note_refusal(&mut self, refusal: String, now: Mono) {
@@ -138,10 +147,10 @@ impl Greeter {
     }
 
     /// Forgets an answer or a refusal that the region has not repeated for a while.
-    fn expire(&mut self, now: Mono) {
-        let is_old = |at: Mono| now.since(at) > Duration::from_millis(REGION_SILENCE_MS);
+    fn expire(&mut self, now: Mono, timeouts: Timeouts) {
+        let is_old = |at: Mono| now.since(at) > timeouts.region_silence();
         let answered_at = self.answered.as_ref().map(|(_, at)| *at).unwrap_or_default();
-        if self.contact.is_reachable && is_old(answered_at) {
+        if self.contact.is_reachable && is_old(answered_at) && self.unanswered >= UNANSWERED_MIN {
             (self.contact.is_reachable, self.contact.since) = (false, answered_at);
         }
         self.contact.refusal.take_if(|_| is_old(self.refused_at));
@@ -165,7 +174,7 @@ fn share_contacts(node: &Membership, greeters: &Greeters) {
         }
     }
     greeters.retain(|&region, _| head.regions().state(region) != Some(LinkState::Removed));
-    greeters.values_mut().for_each(|greeter| greeter.expire(now));
+    greeters.values_mut().for_each(|greeter| greeter.expire(now, node.timeouts()));
     let contacts: Arc<Contacts> =
         Arc::new(greeters.iter().map(|(&id, greeter)| (id, greeter.contact.clone())).collect());
     node.env.notify_shards(Fact::Regions(contacts.clone()));
@@ -285,19 +294,43 @@ pub(crate) fn merge_settings(
 const SETTINGS_PAUSE: Duration = Duration::from_secs(3);
 /// How long a region's description must have been unchanged before one with an older layout replaces it, in milliseconds.
 const OLDER_AFTER_MS: u64 = 60_000;
+/// So many greetings are due within any [`Timeouts::region_silence`], unless this node is paused.
+const UNANSWERED_MIN: u32 = 3;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Whether a region is still reachable so many seconds and greetings after its last answer.
+    fn is_reachable_after(seconds: u64, greetings: u32, timeout_factor: u32) -> bool {
+        let mut greeter = Greeter::default();
+        greeter.contact.is_reachable = true;
+        (0..greetings).for_each(|_| greeter.count_greeting());
+        greeter.expire(Mono(0) + Duration::from_secs(seconds), Timeouts::times(timeout_factor));
+        greeter.contact.is_reachable
+    }
+
+    /// Such a node used to fail the writes that wait for another region.
+    #[test]
+    fn a_node_that_was_paused_does_not_take_a_region_for_unreachable() {
+        assert!(is_reachable_after(60, 1, 1));
+        assert!(!is_reachable_after(5, 5, 1));
+    }
+
+    #[test]
+    fn longer_timeouts_give_a_region_as_long_as_a_member() {
+        assert!(is_reachable_after(14, 14, 10));
+        assert!(!is_reachable_after(16, 16, 10));
+    }
+
     #[test]
     fn a_refusal_does_not_hide_a_later_network_partition() {
         let (mut greeter, refused_at) = (Greeter::default(), Mono(1));
         greeter.note_refusal("it is new".to_string(), refused_at);
-        greeter.expire(refused_at + Duration::from_millis(GREET_MS));
+        greeter.expire(refused_at + Duration::from_millis(GREET_MS), Timeouts::default());
         assert!(greeter.contact.refusal.is_some());
 
-        greeter.expire(refused_at + Duration::from_millis(REGION_SILENCE_MS + 1));
+        greeter.expire(refused_at + Duration::from_secs(5), Timeouts::default());
         assert_eq!(greeter.contact, Contact::default());
     }
 }

@@ -101,6 +101,7 @@ fn one_region_runs_the_commands_of_both_and_a_write_can_wait_for_the_other() {
     cluster.control(&["cut"]);
     assert!(run(eu, "get orders first").contains("paid"));
     assert!(run(us, "put orders second paid").contains("region eu has not confirmed it"));
+    wait_for(&["region us: it has been unreachable"], || run(eu, "status"));
     wait_for(&["run in region us", "not_applied"], || redis(eu, "SET lock eu NX"));
     assert_eq!(redis(us, "SET lock us NX"), "+OK");
 

@@ -32,7 +32,9 @@ fn both_regions_share_a_strict_bucket_and_one_recovers_it_after_the_other_is_los
     }
 
     cluster.control(&["cut"]);
-    wait_for(&["too few of its voters in region us answer"], || run(eu, "status"));
+    wait_for(&["too few of its voters in region us answer", "region us: it has been unreachable"], || {
+        run(eu, "status")
+    });
     wait_for(&["runs in region us", "not_applied"], || redis(eu, "SET lock eu NX"));
     wait_for(&["too few other regions", "maybe_applied"], || redis(us, "SET unconfirmed 1"));
     wait_for(&["a conversion needs all regions"], || run(eu, "bucket set other consistency=strict"));

@@ -7,7 +7,6 @@ use super::{Delivery, copies};
 use crate::shard::Layer;
 use crate::shard::state::Remote;
 use crate::transact::Transactor;
-use gramme_core::limits::REGION_SILENCE_MS;
 use gramme_core::{PartitionId, RegionId};
 use gramme_wire::{PeerReply, RegionRequest};
 use std::time::Duration;
@@ -17,7 +16,7 @@ pub(in crate::transact) fn hand_over(node: &Transactor, region: RegionId, id: u6
     node.door.deliveries.handed_over.borrow_mut().insert(id, delivery.number);
     node.spawn("hand a pop to a region", async move |node| {
         let (handed_over, mut polls) = (&node.door.deliveries.handed_over, 0);
-        while polls < POLLS_MAX && node.is_linked(region) && handed_over.borrow().contains_key(&id) {
+        while polls < polls_max(&node) && node.is_linked(region) && handed_over.borrow().contains_key(&id) {
             node.env.sleep_until(node.env.now() + POLL).await;
             polls = if node.reaches_region(region) { polls + 1 } else { 0 };
         }
@@ -46,7 +45,7 @@ pub(in crate::transact) async fn take_from_region(
     let mut in_flight = Some(node.track_in_flight());
     node.spawn("confirm a pop to a region", async move |node| {
         let mut polls = 0;
-        while polls < 2 * POLLS_MAX && node.is_linked(remote.region) {
+        while polls < 2 * polls_max(&node) && node.is_linked(remote.region) {
             let (request, deadline) = (RegionRequest::Received { id }, node.env.now() + POLL);
             if node.call_region(&remote, partition, request, deadline).await.is_ok() {
                 return;
@@ -58,6 +57,9 @@ pub(in crate::transact) async fn take_from_region(
     });
 }
 
-const POLL: Duration = Duration::from_secs(1);
 /// Long enough to notice that a region is cut off.
-const POLLS_MAX: u64 = 2 * REGION_SILENCE_MS / 1000;
+fn polls_max(node: &Transactor) -> u64 {
+    2 * node.timeouts().region_silence().as_secs() / POLL.as_secs()
+}
+
+const POLL: Duration = Duration::from_secs(1);
