@@ -7,6 +7,7 @@ use gramme_core::codec::{decode_record, encode_record};
 use gramme_core::merkle::{Tree, item, leaf_of};
 use gramme_core::record::Content;
 use gramme_core::{Clock, Frontier, Incarnation, Key, NodeId, Record};
+use gramme_node::request::AdminRequest;
 use gramme_node::{DataState, Probe};
 use gramme_storage::memory::MemoryEngine;
 use gramme_wire::{Body, PeerReply, PeerRequest, TreeRoot};
@@ -252,6 +253,23 @@ fn roots_are_told_every_few_minutes_and_once_to_each_home() {
         assert!((2..=3).contains(&times), "{times} times in ten minutes");
     }
     assert!(recipients.iter().all(|to| harness.list[..3].contains(to)), "nobody else keeps the partition");
+}
+
+/// `gramme repair now` used to wait for the next round, minutes later, if a write was in flight while the roots crossed.
+#[test]
+fn after_repair_now_roots_are_sent_again_until_the_copies_are_verified() {
+    let all = [("a", foreign(77, 1, "x"))];
+    let (harness, other) = lowest_home(&all);
+    let has_sent_roots_within = |ms| {
+        harness.pass_ms(ms);
+        harness.take_kinds().contains(&(other, "roots"))
+    };
+    let _status = harness.request(AdminRequest::RepairNow.into());
+    assert!(has_sent_roots_within(500));
+    assert!(has_sent_roots_within(1000));
+
+    harness.receive(other, 1, 0, OtherHome::new(other, &all).roots());
+    assert!(!has_sent_roots_within(20_000));
 }
 
 #[test]

@@ -22,7 +22,7 @@
 use crate::heal::Healer;
 use crate::heal::regions::pace;
 use crate::heal::runner::{Step, Task};
-use crate::heal::trees::roots::{send_roots, verified};
+use crate::heal::trees::roots::{resend_unverified, send_roots, verified};
 use crate::heal::trees::scan;
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
@@ -49,10 +49,17 @@ pub(crate) async fn run_loop(node: Healer) {
     // The pause is random, so that nodes that were started together do not all compare at once.
     let pause = || Duration::from_millis(interval_ms / 4 * 3 + env.random() % (interval_ms / 2));
     let mut round_at = env.now() + pause() / 2;
+    let mut resend_times = Vec::new();
     let wait = async || {
         let is_wanted = || (audits.now.get() || audits.waiting() > 0).then_some(());
-        node.wait_until(round_at, &audits.changed, is_wanted).await;
+        let until = resend_times.last().map_or(round_at, |&at| round_at.min(at));
+        node.wait_until(until, &audits.changed, is_wanted).await;
         let now = audits.now.take();
+        if now {
+            resend_times = RESEND_AFTER_S.iter().rev().map(|&s| env.now() + Duration::from_secs(s)).collect();
+        } else if resend_times.pop_if(|at| env.now() >= *at).is_some() {
+            resend_unverified(&node);
+        }
         if now || env.now() >= round_at {
             round_at = env.now() + pause();
             node.peers().collect::<Vec<_>>().into_iter().for_each(|peer| send_roots(&node, peer, now));
@@ -345,5 +352,7 @@ fn is_intact(record: &Record) -> bool {
     record.siblings().iter().all(|sibling| sibling.verifies())
 }
 
+/// How many seconds after an administrator's request the roots that are still unverified are sent again.
+const RESEND_AFTER_S: [u64; 9] = [1, 2, 4, 8, 15, 25, 40, 55, 90];
 /// The timeout for each request. It can be long, because no client waits for an audit.
 pub(crate) const AUDIT_TIMEOUT: Duration = Duration::from_secs(5);

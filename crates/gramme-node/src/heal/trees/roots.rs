@@ -14,9 +14,24 @@ use std::collections::BTreeSet;
 
 /// Sends a peer the roots of the shared partitions. If `reply` is set, the peer responds with its own roots.
 pub(crate) fn send_roots(node: &Healer, peer: NodeId, reply: bool) {
+    send_some_roots(node, peer, reply, |_| true);
+}
+
+/// Compares again the partitions that have not been verified since an administrator asked. A write in flight can make two roots differ
+/// for one home only. If that home has the higher id, the other sees nothing to audit, and never tells it so.
+pub(crate) fn resend_unverified(node: &Healer) {
+    let asked_at = node.audits.asked_at.get();
+    for peer in node.peers().collect::<Vec<_>>() {
+        send_some_roots(node, peer, true, |partition| {
+            node.trees.audited(partition, peer).verified_at < asked_at
+        });
+    }
+}
+
+fn send_some_roots(node: &Healer, peer: NodeId, reply: bool, is_wanted: impl Fn(PartitionId) -> bool) {
     let trees = &node.trees;
     let live = node.live();
-    let shared = |p: &PartitionId| live.is_counted_home(*p, peer) && is_complete(node, *p);
+    let shared = |p: &PartitionId| live.is_counted_home(*p, peer) && is_complete(node, *p) && is_wanted(*p);
     let root = |partition| trees.tree(partition, |tree| TreeRoot { partition, root: tree.root() });
     let roots: Vec<TreeRoot> = trees.partitions().into_iter().filter(shared).filter_map(root).collect();
     if roots.is_empty() {
@@ -44,7 +59,8 @@ pub(crate) fn compare(node: &Healer, from: NodeId, reply: bool, roots: &[TreeRoo
     }
     node.audits.changed.notify();
     if reply || peer_audits {
-        send_roots(node, from, false);
+        let received = BTreeSet::from_iter(roots.iter().map(|root| root.partition));
+        send_some_roots(node, from, false, |partition| received.contains(&partition));
     }
 }
 
