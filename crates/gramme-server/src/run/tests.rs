@@ -7,7 +7,7 @@ use crate::net::throttling::FIN_WAIT;
 use gramme_core::{Layout, Member};
 use gramme_testing::{Redis, http, until};
 use socket2::SockRef;
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Instant;
@@ -40,8 +40,10 @@ fn send_and_close(door: SocketAddr, commands: &str) -> String {
     socket.write_all(commands.as_bytes()).unwrap();
     socket.shutdown(Shutdown::Write).unwrap();
     let mut replies = String::new();
-    // A node that closes the connection without reading resets it.
-    let _ = socket.read_to_string(&mut replies);
+    if let Err(e) = socket.read_to_string(&mut replies) {
+        // A node that closes the connection without reading resets it.
+        assert!(e.kind() == ErrorKind::ConnectionReset && replies.is_empty(), "{e}: {replies}");
+    }
     replies
 }
 
