@@ -330,7 +330,8 @@ mod tests {
         greeter.expire(refused_at + Duration::from_millis(GREET_MS), Timeouts::default());
         assert!(greeter.contact.refusal.is_some());
 
-        greeter.expire(refused_at + Duration::from_secs(5), Timeouts::default());
+        let silence = Timeouts::default().region_silence();
+        greeter.expire(refused_at + silence + Duration::from_millis(1), Timeouts::default());
         assert_eq!(greeter.contact, Contact::default());
     }
 }
