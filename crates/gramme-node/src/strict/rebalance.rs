@@ -39,7 +39,8 @@ async fn ready_successor(node: &Strict, replica: &Replica) -> Option<ReplicaId> 
     let preferred = preferred_leaders(homes).pop().filter(is_candidate)?;
     let applied = replica.parts.state_machine.applied_index();
     let other = describe(node, preferred, replica.bucket.group).await??;
-    let is_current = other.applied.last.is_some_and(|last| last.index + LAG_ENTRIES_MAX >= applied);
+    let is_current = other.applied.last.is_some_and(|last| last.index + LAG_ENTRIES_MAX >= applied)
+        && replica.parts.log.continues(other.last);
     let is_ready =
         other.is_fit && !other.has_damaged_rows && is_current && other.leader == Some(replica.id());
     (is_ready
