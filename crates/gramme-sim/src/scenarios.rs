@@ -130,7 +130,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 178] = [
+pub const ALL: [Scenario; 179] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -498,6 +498,7 @@ pub const ALL: [Scenario; 178] = [
     redis::sessions::STRICT,
     redis::strict::HEALTHY,
     redis::strict::FAILOVER,
+    redis::strict::SECOND_FAILOVER,
     redis::strict::DISKS,
     redis::strict::FAULTS,
     redis::strict::ELECTIONS,

@@ -30,12 +30,9 @@ pub(crate) fn usage_at_leader(node: &Strict, bucket: &str) -> Option<Usage> {
 fn leader_gauges(node: &Strict, replica: &Replica) -> Option<StrictGauges> {
     let Replica { consensus, parts, bucket, .. } = replica;
     consensus.leading_term()?;
-    let (voters, accepted_at, now) =
-        (consensus.voters(), parts.contacts.accepted_at.borrow(), node.env.now());
-    let is_up = |voter: &&ReplicaId| {
-        **voter == replica.id()
-            || accepted_at.get(voter).is_some_and(|&at| now.since(at) < node.timeouts().scale(SILENCE))
-    };
+    let (voters, lately) = (consensus.voters(), node.env.now() - node.timeouts().scale(SILENCE));
+    let is_up =
+        |voter: &&ReplicaId| **voter == replica.id() || parts.contacts.has_accepted_since(**voter, lately);
     let voters_up = voters.iter().filter(is_up).count();
     let last = parts.log.last().map_or(0, |last| last.index);
     let lags = replica

@@ -5,10 +5,11 @@
 //! pace      slows that clock on slow disks and networks
 //! types     converts its types to ours and back
 //! storage   its log storage and state machine
-//! network   its requests to other replicas
+//! network   its requests to other replicas (`contacts`: when each has replied)
 //! ```
 
 mod channels;
+mod contacts;
 mod network;
 mod pace;
 mod runtime;
@@ -17,7 +18,7 @@ mod storage;
 mod tests;
 mod types;
 
-pub(super) use network::Contacts;
+pub(super) use contacts::Contacts;
 pub(super) use runtime::{Scope, Scoped, current_scope, enter};
 
 use super::replica::Parts;
@@ -79,9 +80,7 @@ impl Consensus {
         let is_pre_vote = matches!(request, RaftRequest::Vote { is_pre_vote: true, .. });
         let (reply, scope) = (network::serve(&self.0, request).await?, current_scope());
         match reply {
-            StrictReply::Appended(_) | StrictReply::Conflict { .. } => {
-                scope.pace.set_following(true, scope.env.now())
-            }
+            StrictReply::Appended(_) | StrictReply::Conflict { .. } => scope.pace.follow(scope.env.now()),
             StrictReply::Voted { is_granted: true, .. } if is_pre_vote => {
                 parts.contacts.supported_at.set(Some(scope.env.now()))
             }
@@ -224,7 +223,6 @@ fn config(timeouts: Timeouts) -> Config {
         allow_log_reversion: Some(true),
         // A leader that has restarted may have lost entries that it had sent, so it needs a new term.
         enable_leader_restore: Some(false),
-        backoff: Some("50ms 50ms 50ms".to_owned()),
         // The log is purged by its size in bytes, which only we know.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,

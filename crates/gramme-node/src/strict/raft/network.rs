@@ -1,6 +1,6 @@
 //! Sends openraft's requests to other replicas, and hands it theirs.
 
-use super::runtime::{Scope, current_scope};
+use super::runtime::current_scope;
 use super::types::{Id, Mirror, Types};
 use super::{HEARTBEAT_INTERVAL, Raft};
 use crate::coordinate::within;
@@ -14,7 +14,7 @@ use gramme_core::paxos::majority;
 use gramme_wire::strict::{Applied, LogEntry, RaftRequest, ReplicaId, StrictReply, StrictRequest};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, stream_append_sequential};
+use openraft::network::{Backoff, RPCOption, stream_append_sequential};
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -22,11 +22,9 @@ use openraft::raft::{
 use openraft::storage::Snapshot;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::io;
+use std::iter::repeat_with;
 use std::pin::pin;
-use std::rc::Rc;
 use std::time::Duration;
 
 #[derive(Clone)]
@@ -35,39 +33,11 @@ pub(super) struct Network {
     pub(super) parts: Parts,
 }
 
-/// A replica's latest exchanges with the others.
-#[derive(Default)]
-pub(in crate::strict) struct Contacts {
-    /// When each has last accepted an append.
-    pub(in crate::strict) accepted_at: RefCell<BTreeMap<ReplicaId, Mono>>,
-    /// The vote of a leader whose history [contradicts](crate::strict::compare) this replica's.
-    pub(in crate::strict) rejected_leader: Cell<Option<gramme_wire::strict::Vote>>,
-    /// When this one has last granted a pre-vote.
-    pub(super) supported_at: Cell<Option<Mono>>,
-}
-
-/// Measures a request for the [pace](super::pace), even if the library gives up on it.
-struct Stopwatch<'s> {
-    link: &'s Link,
-    scope: Rc<Scope>,
-    began: Mono,
-    has_ended: bool,
-}
-
-impl Drop for Stopwatch<'_> {
-    fn drop(&mut self) {
-        let (now, Link { network, to, .. }) = (self.scope.env.now(), self.link);
-        if network.parts.remote_learners.address(*to).is_none() && is_responsive(&network.node, to.node) {
-            self.scope.pace.record_reply(now.since(self.began) * if self.has_ended { 1 } else { 2 }, now);
-        }
-    }
-}
-
 impl RaftNetworkFactory<Types> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, to: Id, (): &()) -> Link {
-        Link { network: self.clone(), to: to.0, last_heartbeat: None }
+        Link { network: self.clone(), to: to.0, last_heartbeat: None, append_time: Duration::ZERO }
     }
 }
 
@@ -77,6 +47,8 @@ pub(super) struct Link {
     to: ReplicaId,
     /// The last request without entries to another region, and when it was sent.
     last_heartbeat: Option<(RaftRequest, Mono)>,
+    /// How long this follower has last needed to store entries.
+    append_time: Duration,
 }
 
 impl Link {
@@ -84,30 +56,62 @@ impl Link {
         let (Network { node, parts }, to) = (&self.network, self.to);
         let request = StrictRequest::Raft { to, request };
         let storing = Duration::from_millis(request.row_bytes() as u64 / SLOW_BYTES_PER_MS);
-        let election_time = current_scope().pace.election_time(node.env.now());
-        parts.ask(node, to, request, node.timeouts().scale(timeout).max(3 * election_time) + storing).await
+        let expected = current_scope().pace.election_time(node.env.now()).max(self.append_time);
+        parts.ask(node, to, request, node.timeouts().scale(timeout).max(3 * expected) + storing).await
     }
 
-    async fn timed<T>(&self, request: impl Future<Output = T>) -> T {
-        let scope = current_scope();
-        let mut stopwatch = Stopwatch { link: self, began: scope.env.now(), scope, has_ended: false };
-        let reply = request.await;
-        stopwatch.has_ended = true;
+    /// Also measures the request for the [pace](super::pace), unless a majority was quicker. One faulty follower must not slow its leader.
+    async fn ask_timed(&self, request: RaftRequest, timeout: Duration) -> Option<StrictReply> {
+        let Network { node, parts } = &self.network;
+        let began = node.env.now();
+        let reply = self.ask(request, timeout).await;
+        let now = node.env.now();
+        let was_quicker =
+            |voter: ReplicaId| voter.node == node.id() || parts.contacts.has_round_trip_since(voter, began);
+        let is_straggler =
+            now.since(began) > HEARTBEAT_INTERVAL && self.has_majority(was_quicker) == Some(true);
+        if !is_straggler && is_responsive(node, self.to.node) {
+            current_scope().pace.record_reply(began, now);
+        }
+        if let Some(StrictReply::Appended(_)) = reply {
+            parts.contacts.record_accepted(self.to, began, now);
+        }
         reply
     }
 
-    /// The library sends the next heartbeat only after the reply or its slowed timeout. So this repeats the heartbeat meanwhile, or the
-    /// follower would begin an election.
+    /// A follower that answers heartbeats meanwhile is only slow, so its next append gets more time.
+    async fn send_entries(&mut self, append: RaftRequest) -> Option<StrictReply> {
+        let Network { node, parts } = &self.network;
+        let began = node.env.now();
+        let reply = self.ask_timed(append, APPEND_TIMEOUT).await;
+        if parts.contacts.has_accepted_since(self.to, began) {
+            self.append_time = node.env.now().since(began).min(SYNC_TIMEOUT);
+        }
+        reply
+    }
+
+    /// The library sends the next heartbeat only after the reply. So this repeats the heartbeat meanwhile, or the follower would begin an
+    /// election.
     async fn send_heartbeat(&self, heartbeat: RaftRequest) -> Option<StrictReply> {
         let (node, mut pending) = (&self.network.node, FuturesUnordered::new());
         while !self.is_cut_off() {
-            pending.push(self.ask(heartbeat.clone(), APPEND_TIMEOUT));
+            pending.push(self.ask_timed(heartbeat.clone(), SYNC_TIMEOUT));
             let next_at = node.env.now() + node.timeouts().scale(HEARTBEAT_INTERVAL) * 3 / 2;
             if let Some(reply) = within(node, next_at, pending.next()).await {
                 return reply?;
             }
+            // A leader that can only send delays the election until it has noticed that.
+            node.detect_silence();
+            self.ping_if_quiet();
         }
         None
+    }
+
+    fn ping_if_quiet(&self) {
+        let node = &self.network.node;
+        if node.live().participants().contains(&self.to.node) {
+            node.ping_if_quiet(self.to.node);
+        }
     }
 
     /// Whether a heartbeat has no news for another region. Its learners begin no election, so they need few.
@@ -125,12 +129,21 @@ impl Link {
 
     /// Whether this leader hears neither the receiver nor a majority. If it can still send, its heartbeats would prevent an election.
     fn is_cut_off(&self) -> bool {
-        let Network { node, parts } = &self.network;
-        let lacks_majority = |voters: &Vec<ReplicaId>| {
-            voters.iter().filter(|voter| is_responsive(node, voter.node)).count() < majority(voters.len())
+        let is_heard = |voter: ReplicaId| is_responsive(&self.network.node, voter.node);
+        !is_heard(self.to) && self.has_majority(is_heard) == Some(false)
+    }
+
+    /// Whether a majority of the voters meets a condition; `None` until the first entry is applied.
+    fn has_majority(&self, counts: impl Fn(ReplicaId) -> bool) -> Option<bool> {
+        let configurations = self.network.parts.state_machine.applied().membership.voters;
+        let suffices = |voters: &Vec<ReplicaId>| {
+            voters.iter().filter(|&&voter| counts(voter)).count() >= majority(voters.len())
         };
-        !is_responsive(node, self.to.node)
-            && parts.state_machine.applied().membership.voters.iter().any(lacks_majority)
+        (!configurations.is_empty()).then(|| configurations.iter().all(suffices))
+    }
+
+    fn is_remote(&self) -> bool {
+        self.network.parts.remote_learners.address(self.to).is_some()
     }
 
     async fn request_vote(
@@ -149,10 +162,10 @@ impl Link {
         if is_busy || has_rival || parts.disk.has_damaged_log.get() || !parts.startup.may_support(last) {
             return Err(no_reply().into());
         }
-        scope.pace.set_following(false, now);
+        scope.pace.stop_following(now);
         let transferred_from = Mirror::from_raft(&request.leadership_transfer_from);
         let request = RaftRequest::Vote { vote, last, is_pre_vote, transferred_from };
-        match self.timed(self.ask(request, SYNC_TIMEOUT)).await {
+        match self.ask_timed(request, SYNC_TIMEOUT).await {
             Some(StrictReply::Voted { vote, is_granted, last }) => {
                 Ok(VoteResponse::new(vote.into_raft(), last.into_raft(), is_granted))
             }
@@ -164,16 +177,19 @@ impl Link {
 impl RaftNetworkV2<Types> for Link {
     type SnapshotData = ();
 
+    /// Retries in real time, so that a returning follower need not wait for a slowed clock.
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(repeat_with(|| RETRY_AFTER / current_scope().pace.slowdown())))
+    }
+
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        let is_remote = self.network.parts.remote_learners.address(self.to).is_some();
+        let is_remote = self.is_remote();
         if !is_remote && self.is_cut_off() {
-            if self.network.node.live().participants().contains(&self.to.node) {
-                self.network.node.ping_if_quiet(self.to.node);
-            }
+            self.ping_if_quiet();
             return Err(no_reply().into());
         }
         let entries: Vec<LogEntry> = Mirror::from_raft(&request.entries);
@@ -187,16 +203,13 @@ impl RaftNetworkV2<Types> for Link {
         if is_remote && is_heartbeat && self.is_redundant(&append) {
             return Err(no_reply().into());
         }
-        let reply = match is_heartbeat && !is_remote {
-            true => self.timed(self.send_heartbeat(append)).await,
-            false => self.timed(self.ask(append, APPEND_TIMEOUT)).await,
+        let reply = match (is_remote, is_heartbeat) {
+            (true, _) => self.ask(append, APPEND_TIMEOUT).await,
+            (false, true) => self.send_heartbeat(append).await,
+            (false, false) => self.send_entries(append).await,
         };
         match reply {
-            Some(StrictReply::Appended(matched)) => {
-                let Network { node, parts } = &self.network;
-                parts.contacts.accepted_at.borrow_mut().insert(self.to, node.env.now());
-                Ok(Ok(matched.into_raft()))
-            }
+            Some(StrictReply::Appended(matched)) => Ok(Ok(matched.into_raft())),
             Some(StrictReply::Conflict { previous, samples }) => {
                 let hint = samples.into_raft().map(ConflictHint::new);
                 Ok(Err(AppendError::Conflict { log_id: previous.into_raft(), hint }))
@@ -248,6 +261,11 @@ impl RaftNetworkV2<Types> for Link {
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let (Network { node, parts }, applied) = (&self.network, Applied::from_raft(&snapshot.meta));
+        // If the first page were lost, a follower that returns would have to wait for its long timeout.
+        let lately = node.env.now() - 2 * node.timeouts().scale(HEARTBEAT_INTERVAL);
+        if !self.is_remote() && !parts.contacts.has_accepted_since(self.to, lately) {
+            return Err(no_reply().into());
+        }
         let index = applied.last.map_or(0, |last| last.index);
         match select(pin!(copy::send(node, parts, self.to, index)), pin!(cancelled)).await {
             Either::Left((copied, _)) => copied.ok_or_else(no_reply)?,
@@ -326,6 +344,7 @@ fn no_reply() -> Unreachable<Types> {
     Unreachable::new(&io::Error::other("the replica has not replied"))
 }
 
+const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// A lost append delays its follower by this long.
 const APPEND_TIMEOUT: Duration = Duration::from_millis(250);
 /// The time for a request whose receiver must sync before it replies.

@@ -2,6 +2,7 @@
 //! stretches all of its timeouts together. No rule of safety depends on them.
 //!
 //! A follower's clock runs at full speed, since its leader sends heartbeats in real time. So it notices a dead leader as soon as ever.
+//! It also forgets all measurements, because those of a past fault would slow down the next election.
 
 use crate::env::Mono;
 use crate::signal::Signal;
@@ -16,7 +17,8 @@ pub(in crate::strict) struct Pace {
     anchor: Cell<(Mono, Mono)>,
     sync: Cell<Peak>,
     reply: Cell<Peak>,
-    is_following: Cell<bool>,
+    /// Since when this replica has led or taken part in an election; `None` while it follows.
+    measuring_since: Cell<Option<Mono>>,
     changed: Signal,
 }
 
@@ -39,8 +41,9 @@ impl Peak {
 
 impl Pace {
     pub(in crate::strict) fn new(timeout_factor: u32) -> Pace {
-        let (anchor, sync, reply, is_following, changed) = Default::default();
-        Pace { timeout_factor, slowdown: Cell::new(1), anchor, sync, reply, is_following, changed }
+        let (anchor, sync, reply, changed) = Default::default();
+        let measuring_since = Cell::new(Some(Mono(0)));
+        Pace { timeout_factor, slowdown: Cell::new(1), anchor, sync, reply, measuring_since, changed }
     }
 
     pub(super) fn slowdown(&self) -> u32 {
@@ -63,19 +66,30 @@ impl Pace {
         sync + sync.max(self.reply.get().value(now))
     }
 
-    pub(super) fn record_sync(&self, took: Duration, now: Mono) {
-        self.sync.update(|peak| peak.with(took, now));
+    pub(super) fn record_sync(&self, began: Mono, now: Mono) {
+        self.record(&self.sync, began, now);
+    }
+
+    pub(super) fn record_reply(&self, began: Mono, now: Mono) {
+        self.record(&self.reply, began, now);
+    }
+
+    fn record(&self, peak: &Cell<Peak>, began: Mono, now: Mono) {
+        if self.measuring_since.get().is_some_and(|since| began >= since) {
+            peak.update(|peak| peak.with(now.since(began), now));
+            self.adjust(now);
+        }
+    }
+
+    pub(super) fn follow(&self, now: Mono) {
+        self.measuring_since.set(None);
+        self.sync.take();
+        self.reply.take();
         self.adjust(now);
     }
 
-    pub(super) fn record_reply(&self, took: Duration, now: Mono) {
-        self.reply.update(|peak| peak.with(took, now));
-        self.adjust(now);
-    }
-
-    pub(super) fn set_following(&self, is_following: bool, now: Mono) {
-        self.is_following.set(is_following);
-        self.adjust(now);
+    pub(super) fn stop_following(&self, now: Mono) {
+        self.measuring_since.update(|since| since.or(Some(now)));
     }
 
     fn adjust(&self, now: Mono) {
@@ -84,7 +98,7 @@ impl Pace {
         };
         let needed =
             times(self.reply.get().value(now), REPLY_TIME).max(times(self.election_time(now), ELECTION_TIME));
-        let slowdown = if self.is_following.get() { 1 } else { needed.clamp(1, SLOWDOWN_MAX) };
+        let slowdown = needed.clamp(1, SLOWDOWN_MAX);
         if slowdown != self.slowdown() {
             self.anchor.set((now, self.time_at(now)));
             self.slowdown.set(slowdown);
@@ -110,13 +124,25 @@ mod tests {
     #[test]
     fn a_slow_sync_slows_a_candidate_but_no_follower_and_time_never_steps() {
         let pace = Pace::new(1);
-        pace.record_sync(Duration::from_millis(5), at(1_000));
+        pace.record_sync(at(995), at(1_000));
         assert_eq!(pace.slowdown(), 1);
-        pace.record_sync(Duration::from_millis(590), at(2_000));
+        pace.record_sync(at(1_410), at(2_000));
         assert_eq!([2_000, 3_500].map(|ms| pace.time_at(at(ms))), [at(2_000), at(2_100)]);
-        pace.set_following(true, at(3_500));
+        pace.follow(at(3_500));
         assert_eq!(pace.time_at(at(3_600)), at(2_200));
-        pace.set_following(false, at(60_000));
+    }
+
+    /// A leader that had been paused took its pause for the time of a reply. Seconds later, its clock still ran too slowly for a failover.
+    #[test]
+    fn an_election_is_not_slowed_by_the_requests_of_an_earlier_term() {
+        let pace = Pace::new(1);
+        pace.record_reply(at(1_000), at(3_000));
+        pace.follow(at(3_010));
+        pace.record_reply(at(1_000), at(3_020));
+        pace.stop_following(at(4_000));
+        pace.record_reply(at(3_000), at(4_010));
         assert_eq!(pace.slowdown(), 1);
+        pace.record_reply(at(4_000), at(4_200));
+        assert_eq!(pace.slowdown(), 5);
     }
 }

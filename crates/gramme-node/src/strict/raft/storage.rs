@@ -74,9 +74,9 @@ impl RaftLogStorage<Types> for RaftLog {
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
         let scope = current_scope();
         let began = scope.env.now();
-        scope.pace.set_following(false, began);
+        scope.pace.stop_following(began);
         self.0.save_vote(Mirror::from_raft(vote)).await;
-        scope.pace.record_sync(scope.env.now().since(began), scope.env.now());
+        scope.pace.record_sync(began, scope.env.now());
         Ok(())
     }
 

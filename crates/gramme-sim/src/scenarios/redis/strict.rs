@@ -10,6 +10,7 @@ use crate::workload::options::{FaultClass, RunOptions};
 use crate::workload::redis::{Promise, StrictOptions};
 use crate::world::rng::Rng;
 use gramme_check::redis::Mix;
+use std::ops::Range;
 
 pub(crate) const HEALTHY: Scenario = Scenario {
     set: |options, rng| {
@@ -40,18 +41,25 @@ pub(crate) const FAILOVER: Scenario = Scenario {
         |s| {
             let (host, span) =
                 (redis(&mut s.options).avoided_hosts[0], s.span(FAULT_MS, FAULT_MS + 300, 2_500));
-            let (other, is_one_way) = ((host + 1 + s.rng.index(s.hosts - 1)) % s.hosts, s.rng.chance(300));
-            match s.rng.below(6) {
-                0 | 1 => s.down(span, host),
-                5 => s.cut(span, |from, to| to == host && from != host),
-                2 => s.frozen(span, host),
-                3 => s.cut_off(span, &[host], is_one_way),
-                _ => s.cut(span, |from, to| {
-                    (from, to) == (host, other) || !is_one_way && (to, from) == (host, other)
-                }),
-            }
+            fail_host(s, host, span);
         },
     )
+};
+
+pub(crate) const SECOND_FAILOVER: Scenario = Scenario {
+    set: |options, rng| {
+        steady(options, rng, 3, SECOND_FAULT_MS + 3_000, &[Promise::NoErrors]);
+        make_strict(options, rng);
+        let victims = strict_founders(options)[..2].to_vec();
+        (redis(options).avoided_hosts, redis(options).request_ms) = (victims, 500);
+    },
+    ..scenario("strict-second-failover", "the same, and soon after its return another home fails", |s| {
+        let victims = redis(&mut s.options).avoided_hosts.clone();
+        for (host, at) in victims.into_iter().zip([FAULT_MS, SECOND_FAULT_MS]) {
+            let span = s.span(at, at + 300, 2_500);
+            fail_host(s, host, span);
+        }
+    })
 };
 
 pub(crate) const DISKS: Scenario = Scenario {
@@ -251,6 +259,20 @@ pub(crate) fn make_strict(options: &mut RunOptions, rng: &mut Rng) {
     options.scrub_ms = rng.pick(&[options.scrub_ms, options.scrub_ms, 2_000]);
 }
 
+/// Kills or pauses a host, or cuts some of its links.
+fn fail_host(s: &mut Script, host: usize, span: Range<u64>) {
+    let (other, is_one_way) = ((host + 1 + s.rng.index(s.hosts - 1)) % s.hosts, s.rng.chance(300));
+    match s.rng.below(6) {
+        0 | 1 => s.down(span, host),
+        5 => s.cut(span, |from, to| to == host && from != host),
+        2 => s.frozen(span, host),
+        3 => s.cut_off(span, &[host], is_one_way),
+        _ => {
+            s.cut(span, |from, to| (from, to) == (host, other) || !is_one_way && (to, from) == (host, other))
+        }
+    }
+}
+
 fn with_time_for_restarts(options: &mut RunOptions, rng: &mut Rng) {
     steady(options, rng, 3, 7_500, &[]);
     make_strict(options, rng);
@@ -267,5 +289,7 @@ fn stop_all_with_one_lagging(s: &mut Script) -> (usize, usize) {
 
 /// The time between two bursts of strict-deposed. Half of it is enough for an election.
 const QUIET_PERIOD_MS: u64 = 1_200;
+/// By then, the first victim has been back for at least 1.5 s.
+const SECOND_FAULT_MS: u64 = FAULT_MS + 4_300;
 const STOP_MS: u64 = FAULT_MS + 500;
 const LAST_START_MS: u64 = STOP_MS + 4_500;
