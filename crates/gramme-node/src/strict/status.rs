@@ -5,7 +5,7 @@ use super::records::data_row;
 use super::remote::describe_region;
 use super::{Group, ask, describe, describe_timeout, is_responsive};
 use crate::env::Mono;
-use crate::request::{Located, Role, StrictReplica, StrictStatus, Voters};
+use crate::request::{Health, Located, Role, StrictReplica, StrictStatus, Voters};
 use crate::strict::Strict;
 use futures_util::future::{join, join_all};
 use gramme_core::limits::REQUEST_MS;
@@ -97,9 +97,9 @@ async fn observe(node: &Strict, bucket: &StrictBucket) -> (Replies, Option<LogId
     (replies, committed)
 }
 
-/// Returns the node with the longest log. Fails if the group can still do without a recovery, or another region has a longer log.
+/// Returns the node with the longest log. Fails if the group can still do without a recovery, or a longer log may be elsewhere.
 pub(crate) async fn best_survivor(node: &Strict, bucket: &StrictBucket) -> Result<NodeId, String> {
-    let (mut local, name) = (Replies::default(), &bucket.name);
+    let name = &bucket.name;
     if let Some(region) = bucket.region().filter(|region| {
         node.current_regions().contains(region) && !node.connected_regions().contains(region)
     }) {
@@ -116,7 +116,7 @@ pub(crate) async fn best_survivor(node: &Strict, bucket: &StrictBucket) -> Resul
             "region {region} is not connected, and could recover the strict bucket {name} too: restore the link, or first run `gramme cluster region park {region}`"
         ));
     }
-    local.ask(node, bucket, node.peers().chain([node.id()])).await;
+    let local = find_survivors(node, bucket).await;
     let remote = ask_regions(node, bucket, node.connected_regions()).await;
     let voters = bucket.region().map_or(Some(&local), |region| remote.get(&region));
     if voters.is_some_and(|voters| voters.longest().is_some() && voters.has_majority(bucket)) {
@@ -143,6 +143,16 @@ pub(crate) async fn best_survivor(node: &Strict, bucket: &StrictBucket) -> Resul
     // A leader without a majority may have passed its log to a learner, which has not applied all of it.
     let with_log = local.running().filter(|replica| replica.last.is_some());
     let running = with_log.max_by_key(|replica| (replica.last, replica.is_voter));
+    // The recovery deletes all other replicas, so it overlooks a member only if that is down and another has a log.
+    let is_needed = |peer| running.is_none() || node.health(peer) != Health::Down;
+    if let Some(silent) =
+        local.silent().find(|&peer| node.live().reads().member(peer).is_some() && is_needed(peer))
+    {
+        return Err(format!(
+            "{} has not answered, and may have the best replica of the strict bucket {name}, so nothing was done: try again once it is up, or replace it if it is gone for good",
+            node.name_of(silent)
+        ));
+    }
     // A replica whose log is damaged does not run, but has rows.
     let stopped =
         local.0.iter().find(|(_, reply)| **reply == Some(StrictReply::Stopped)).map(|(&node, _)| node);
@@ -150,6 +160,21 @@ pub(crate) async fn best_survivor(node: &Strict, bucket: &StrictBucket) -> Resul
     running.map(|replica| replica.id.node).or(stopped).or(home).ok_or_else(|| {
         format!("none of the nodes that store the strict bucket {name} is up: start one, or replace them to go on with an empty bucket")
     })
+}
+
+/// Asks all nodes of this region. Those that have just started get a moment to connect, and to open their replicas.
+async fn find_survivors(node: &Strict, bucket: &StrictBucket) -> Replies {
+    let (env, until) = (&node.env, node.env.now() + SURVIVORS_WAIT);
+    loop {
+        let mut replies = Replies::default();
+        replies.ask(node, bucket, node.peers().chain([node.id()])).await;
+        if env.now() >= until
+            || replies.0.values().all(|reply| matches!(reply, Some(StrictReply::Described(_))))
+        {
+            return replies;
+        }
+        env.sleep_until(env.now() + SETTLING_POLL).await;
+    }
 }
 
 /// Returns the replies of the running replicas in each of these regions.
@@ -196,6 +221,10 @@ impl Replies {
             *reply = self.0.remove(peer).flatten();
         }
         *self = newer;
+    }
+
+    fn silent(&self) -> impl Iterator<Item = NodeId> {
+        self.0.iter().filter(|(_, reply)| reply.is_none()).map(|(&peer, _)| peer)
     }
 
     fn longest(&self) -> Option<LogId> {
@@ -249,7 +278,7 @@ impl Replies {
     fn may_settle(&self, node: &Strict, bucket: &StrictBucket, committed: Option<LogId>) -> bool {
         self.has_majority(bucket) && self.leader(bucket).is_none()
             || self.running().any(|replica| replica.is_voter && replica.applied.last < committed)
-            || self.0.iter().any(|(&peer, reply)| reply.is_none() && is_responsive(node, peer))
+            || self.silent().any(|peer| is_responsive(node, peer))
     }
 }
 
@@ -274,6 +303,7 @@ pub(crate) async fn locate(node: &Strict, key: &Key, deadline: Mono) -> Result<L
     })
 }
 
+const SURVIVORS_WAIT: Duration = Duration::from_secs(3);
 /// Half the default timeout of a request, which leaves the other half for an election after the next failure.
 const SETTLING: Duration = Duration::from_millis(REQUEST_MS / 2);
 /// A little more than the time between two heartbeats, from which followers learn of a commit.

@@ -86,6 +86,29 @@ fn a_recovery_needs_its_flag_and_a_lost_majority() {
     );
 }
 
+/// Regression test: it went on with an empty bucket, and the survivor deleted its replica when it returned.
+#[test]
+fn a_recovery_is_refused_while_the_last_replica_is_down() {
+    let cluster = strict_cluster(3);
+    fill(&cluster);
+    let mut redis = cluster.redis(0);
+    assert_eq!([redis.call("INCRBY number 0"), redis.call("WAIT 2 0")], [":7", ":2"]);
+    ["1", "2"].into_iter().for_each(|node| cluster.control(&["kill", node]));
+    for node in ["1", "2"] {
+        std::fs::remove_dir_all(cluster.dir.path().join(format!("dev/node-{node}/data"))).unwrap();
+        cluster.control(&["start", node]);
+    }
+    wait_for(&["no majority"], || output_text(&cluster.run(1, &["status"], b"")));
+    cluster.control(&["kill", "0"]);
+    let recover =
+        || output_text(&cluster.run(1, &["bucket", "recover", "default", "--yes-majority-is-lost"], b""));
+    wait_for(&["node-0 has not answered", "nothing was done"], recover);
+
+    cluster.control(&["start", "0"]);
+    wait_for(&["recovered from node-0"], recover);
+    check_filled(&cluster);
+}
+
 #[test]
 fn a_node_without_its_data_refuses_a_strict_bucket_and_one_that_cannot_know_keeps_what_it_is_given() {
     let cluster = strict_cluster(3);

@@ -183,17 +183,23 @@ pub(crate) const RECOVER: Scenario = Scenario {
     must_cover: &["strict recovered", "strict_voters_changed"],
     ..scenario(
         "strict-recover",
-        "two homes lose their disks, and the bucket is recovered from the third",
+        "two homes lose their disks, and the bucket is recovered from the third, which may be away for a while",
         |s| {
             let (mut homes, at) =
                 (strict_founders(&s.options), redis(&mut s.options).from_ms + 2 * BURST_PERIOD_MS - 300);
-            homes.swap_remove(s.rng.index(3));
+            let survivor = homes.swap_remove(s.rng.index(3));
             for host in homes {
                 s.at(at, Fault::Wipe { host });
                 s.at(at + 10, Fault::Start { host });
             }
             let (host, later) = (s.host(), at + s.rng.between(200, 1_500));
             s.at(later, Fault::Order { host, order: AdminCommand::Recover });
+            let outage = s.span(at, later, 4_500);
+            match s.rng.below(4) {
+                0 => s.down(outage, survivor),
+                1 => s.cut_off(outage, &[survivor], false),
+                _ => {}
+            }
         },
     )
 };
