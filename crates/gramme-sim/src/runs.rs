@@ -185,6 +185,9 @@ fn print_scenario(scenario: &Scenario, outcome: &Outcome, unseen: &[&str]) {
         outcome.most.1
     );
     unseen.iter().for_each(|event| println!("  never seen: {event}"));
+    for (seed, reason) in outcome.vacuous.iter().filter(|_| outcome.is_vacuous()).take(10) {
+        println!("  seed {seed} proves too little: {reason}");
+    }
     for failed in outcome.failed.iter().take(20) {
         let violation = &failed.violations[0];
         println!("  seed {}: {}: {}", failed.seed, violation.rule, violation.text);
