@@ -106,7 +106,8 @@ pub(crate) async fn restore_saved(
     send(Restore { record: tombstones.into_iter().fold(saved.record, Record::with_event), ..saved }).await
 }
 
-/// Returns the record and the frontier of each complete home that replies.
+/// Returns the record and the frontier of each complete home that replies. A restore's own load often makes a home suspect for a moment,
+/// so only those are left out that would delay every key.
 async fn read_homes(
     node: &Coordinator,
     partition: PartitionId,
@@ -122,11 +123,9 @@ async fn read_homes(
         let PeerReply::Read { complete: true, record, frontier } = reply else { return None };
         Some((record.map_or(Ok(Record::new()), |encoded| decode_record(&encoded)).ok()?, frontier))
     };
-    let homes = node
-        .live()
-        .homes(partition)
-        .into_iter()
-        .filter(|&home| node.health(home) == Health::Up && !node.is_silent(home));
+    let homes = node.live().homes(partition).into_iter().filter(|&home| {
+        node.health(home) != Health::Down && !node.detector.borrow().is_poor(home, node.env.now())
+    });
     join_all(homes.map(read)).await.into_iter().flatten().collect()
 }
 

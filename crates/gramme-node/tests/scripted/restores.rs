@@ -35,13 +35,16 @@ fn a_record_of_a_backup_goes_to_all_homes_at_once() {
 /// The key used to be absent or present, depending on which homes a read asked.
 #[test]
 fn a_tombstone_that_another_home_has_reclaimed_does_not_hide_a_restored_value() {
-    let kept_after_restore = |frontier: Frontier| {
+    let kept_after_restore = |frontier: Frontier, stall_ms| {
         let harness = Harness::at_home();
         let value = foreign(88, 1, "").siblings()[0].clone();
         let tombstone = Sibling::tombstone(value.dot, value.stamp, value.request, value.author);
         let deleted = gramme_core::codec::encode_record(&Record::with_only(tombstone));
         harness.receive(harness.list[1], 1, 500_000, merge("k", deleted));
         let pending = harness.request(restore());
+        harness.world.frozen.borrow_mut().extend(harness.others());
+        harness.pass_ms(stall_ms);
+        harness.world.frozen.take();
         let record = Some(gramme_core::codec::encode_record(&foreign(77, 1, "old")));
         while pending.is_pending() {
             for sent in harness.take_sent() {
@@ -58,8 +61,10 @@ fn a_tombstone_that_another_home_has_reclaimed_does_not_hide_a_restored_value() 
         assert!(record.sibling(Dot::new(Incarnation(77), 1)).is_some());
         record.siblings().iter().any(|sibling| sibling.content == Content::Tombstone)
     };
-    assert!(!kept_after_restore(Frontier::from_bases([(Incarnation(88), 1)])));
-    assert!(kept_after_restore(Frontier::none()), "the other homes have yet to receive this one");
+    let reclaimed = || Frontier::from_bases([(Incarnation(88), 1)]);
+    assert!(!kept_after_restore(reclaimed(), 0));
+    assert!(!kept_after_restore(reclaimed(), 400), "homes that are suspect after a stall count too");
+    assert!(kept_after_restore(Frontier::none(), 0), "the other homes have yet to receive this one");
 }
 
 #[test]
