@@ -18,7 +18,7 @@ use gramme_core::counter::RUNS_KEPT;
 use gramme_core::limits::{CLOCK_INTERVALS_KEPT, RECLAIM_URGENT_DELAY_MS};
 use gramme_core::reclaim::{Settling, is_dead, reclaimable, strip_clock};
 use gramme_core::region::rules::may_prune;
-use gramme_core::{Dot, Frontier, Key, NodeId, Record};
+use gramme_core::{Dot, Frontier, Key, NodeId, Record, feed};
 use gramme_storage::EngineError;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -243,7 +243,9 @@ impl Replica {
         let row = self.row(key);
         let _lock = self.store.lock(&row).await;
         let local = self.store.latest(&row).await?;
-        if !is_dead(local.record(), if self.has_feed(key.bucket()) { 0 } else { past_ms }) {
+        if !is_dead(local.record(), if self.has_feed(key.bucket()) { 0 } else { past_ms })
+            || self.is_needed_tombstone(key, local.record())
+        {
             return Ok(true);
         }
         let may_remove = !self.must_keep_all() && self.forget(key.bucket(), local.record(), past_ms)?;
@@ -254,6 +256,15 @@ impl Replica {
             self.count_reclaimed(local.record());
         }
         Ok(may_remove)
+    }
+
+    /// Whether a record has only tombstones, which a feed retains or a resent change may still have to meet.
+    fn is_needed_tombstone(&self, key: &Key, record: &Record) -> bool {
+        let now_ms = self.env.time_ms();
+        let is_recent = || now_ms.saturating_sub(feed::deleted_ms(record, now_ms)) < self.due.delay_ms;
+        is_dead(record, 0)
+            && (self.retained_until_s(key, record).is_some()
+                || self.policy(key.bucket()) == Evict::None && is_recent())
     }
 
     fn count_reclaimed(&self, record: &Record) {

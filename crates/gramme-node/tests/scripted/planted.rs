@@ -20,6 +20,15 @@ const FOUND_BY: &[(Bug, &str)] = &[
     (Bug::SessionJoinedEarly, "exchange::a_session_that_breaks_keeps_its_records_and_claims_nothing"),
     (Bug::RestoredTrusted, REFILLED),
     (Bug::LostHomeServed, "ring::lost::a_lost_node_cannot_pull"),
+    (Bug::TombstoneRemovedEarly, "reclaim::a_feed_keeps_its_tombstones_until_the_node_needs_their_memory"),
+    (
+        Bug::TombstoneRemovedEarly,
+        "reclaim::a_node_that_is_short_of_memory_keeps_a_tombstone_while_changes_can_be_resent",
+    ),
+    (
+        Bug::SuspectHomeUnread,
+        "restores::a_tombstone_that_another_home_has_reclaimed_does_not_hide_a_restored_value",
+    ),
     (Bug::RefilledByOne, REFILLED),
     (
         Bug::RefillNotPurged,

@@ -1,11 +1,13 @@
 //! Tests that a deleted key is reclaimed once every home has seen the delete, and that nothing resurrects it.
 
+use crate::eviction::set_used;
+use crate::rounds::wall_ms;
 use crate::world::*;
-use gramme_core::bucket::Level;
+use gramme_core::bucket::{BucketFact, BucketSettings, Level};
 use gramme_core::limits::{
     CLOCK_INTERVALS_KEPT, FRONTIER_ENTRIES_MAX, RECLAIM_AGAIN_MS, RECLAIM_MS, RECLAIM_QUIET_ROUNDS,
 };
-use gramme_core::{Context, Frontier, Incarnation, Outcome, Record, Seen, Sibling};
+use gramme_core::{Context, Frontier, Incarnation, Outcome, Record, Seen, Sibling, Stamp};
 use gramme_node::probe::Probe;
 use gramme_node::request::{Get, Request, Status};
 use gramme_storage::EngineError;
@@ -82,6 +84,56 @@ fn a_delete_that_everyone_has_seen_goes_and_a_late_message_brings_nothing_back()
     // A new write is accepted from any node.
     harness.receive(harness.others()[0], 79, 1_000_000, merge_of(&foreign(99, 1, "new"), Frontier::none()));
     assert_eq!(stored_record(&harness).0.map(|record| values_of(&record)), Some(vec!["new".to_string()]));
+}
+
+fn home_with_feed(used_percent: u64) -> Harness {
+    let harness = Harness::at_home();
+    let settings = BucketSettings { feed_s: 50, ..BucketSettings::default_for("b") };
+    let fact = BucketFact { settings, stamp: Stamp::from_ms(wall_ms(&harness)), author: harness.list[3] };
+    harness.receive(
+        harness.list[3],
+        0,
+        500_000,
+        PeerRequest::Buckets { facts: vec![("b".into(), fact)], reply: false },
+    );
+    set_used(&harness, used_percent);
+    everyone_agrees(&harness);
+    harness
+}
+
+/// Regression test: the early removal of expired values took these too, so consumers that were behind had to start over.
+#[test]
+fn a_feed_keeps_its_tombstones_until_the_node_needs_their_memory() {
+    let harness = home_with_feed(55);
+    deleted(&harness);
+    everyone_agrees(&harness);
+    assert!(stored_record(&harness).0.is_some());
+    set_used(&harness, 75);
+    everyone_agrees(&harness);
+    assert_eq!(stored_record(&harness).0, None);
+}
+
+/// Regression test: it could go within a second, although the change that it had replaced could be resent for three.
+#[test]
+fn a_node_that_is_short_of_memory_keeps_a_tombstone_while_changes_can_be_resent() {
+    // The tombstones of feeds are released every fourth round.
+    for rounds in 0..4 {
+        let harness = home_with_feed(75);
+        agree_quickly_for(&harness, rounds * RECLAIM_MS);
+        deleted(&harness);
+        agree_quickly_for(&harness, 2_900);
+        assert!(stored_record(&harness).0.is_some());
+        agree_quickly_for(&harness, 2_000);
+        assert_eq!(stored_record(&harness).0, None);
+    }
+}
+
+fn agree_quickly_for(harness: &Harness, ms: u64) {
+    for _ in 0..ms / 100 {
+        harness.pass_ms(100);
+        harness.agree();
+        harness.take_sent();
+    }
 }
 
 #[test]
