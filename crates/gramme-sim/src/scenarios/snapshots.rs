@@ -33,8 +33,17 @@ pub(super) const RING: Scenario = snapshots_in!(redis::RING, "snapshot-ring", "r
 pub(super) const RESTART: Scenario =
     snapshots_in!(everyday::RESTART_TWO, "snapshot-restart", "redis-restart-two with snapshots");
 pub(super) const LINK: Scenario = snapshots_in!(everyday::LINK, "snapshot-link", "redis-link with snapshots");
-pub(super) const DEATH: Scenario =
-    snapshots_in!(everyday::DEATH, "snapshot-death", "redis-death with snapshots");
+pub(super) const DEATH: Scenario = Scenario {
+    set: |options, rng| {
+        (everyday::DEATH.set)(options, rng);
+        // Few snapshots survive the death, so the clients go on until the node is back.
+        redis::run_for(options, 6_000);
+        options.redis.iter_mut().for_each(|clients| clients.period_ms = 1_200);
+        add_snapshots(options, rng);
+    },
+    must_cover: &["snapshot read"],
+    ..scenario("snapshot-death", "redis-death with snapshots", everyday::DEATH.faults)
+};
 pub(super) const FAULTS: Scenario =
     snapshots_in!(redis::FAULTS, "snapshot-faults", "redis-faults with snapshots");
 pub(super) const STRICT: Scenario =
