@@ -162,7 +162,7 @@ fn with_earlier_attempts(
 
 /// Chooses the next coordinator to try: the healthiest node, and among equals a home before a fallback. Among homes, this node comes first,
 /// then the one that replied fastest to the client's preceding read (section 5 of the paper), then the one that is usually fastest.
-/// Fallbacks are tried in the order of the preference list.
+/// Homes that report a slow disk come last. Fallbacks are tried in the order of the preference list.
 ///
 /// Conditional puts, increments and changes of collections go to the key's first home, whichever door their clients use. That home checks
 /// them one at a time, so only one of several puts with the same condition is applied.
@@ -199,7 +199,9 @@ fn next_candidate(node: &Coordinator, partition: PartitionId, put: &Put, tried: 
             Health::Suspect if put.expect.is_some() && !detector.is_poor(id, now) => Health::Up,
             health => health,
         };
-        (health, kind(rank, id), by_cost && Some(id) != preferred, order)
+        // The other measures come from reads, which need no sync.
+        let has_slow_disk = by_cost && node.slow_disks.borrow().has_reported(id);
+        (health, kind(rank, id), has_slow_disk, by_cost && Some(id) != preferred, order)
     });
     best.map(|(_, id)| id)
 }

@@ -28,10 +28,14 @@ impl SlowDisks {
         latency > REPORTED_ABOVE && self.reports.get(&node).is_none_or(is_outdated)
     }
 
+    pub(crate) fn has_reported(&self, node: NodeId) -> bool {
+        self.reports.contains_key(&node)
+    }
+
     /// Whether one of `others` has a much faster disk than this node.
     pub(crate) fn is_slower(&self, node: NodeId, mut others: impl Iterator<Item = NodeId>) -> bool {
         let latency = |node| self.reports.get(&node).map_or(REPORTED_ABOVE, |(_, latency)| *latency);
-        self.reports.contains_key(&node) && others.any(|other| latency(node) >= TIMES_SLOWER * latency(other))
+        self.has_reported(node) && others.any(|other| latency(node) >= TIMES_SLOWER * latency(other))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests how a coordinator handles a write, and which outcome it reports.
 
+use crate::rounds::exchange;
 use crate::world::*;
 use gramme_core::bucket::Level;
 use gramme_core::collection::{Edit, EditOp, Edits, Kind};
@@ -8,6 +9,7 @@ use gramme_core::{Context, NodeId, Outcome, Record, RequestId, Sibling};
 use gramme_node::DataState;
 use gramme_storage::EngineError;
 use gramme_storage::memory::MemoryEngine;
+use gramme_wire::transact::Transact;
 use gramme_wire::{Body, Op, PeerReply, PeerRequest, Put, Reason};
 
 #[test]
@@ -317,6 +319,16 @@ fn a_put_at_a_node_that_is_no_home_goes_to_the_home_that_answered_the_read() {
         assert_eq!(harness.take_kinds(), [(harness.list[place], "forward")]);
         assert!(put.is_pending());
     }
+}
+
+/// Regression test: a node that replicates little to a home never noticed its slow disk, and kept forwarding puts to it.
+#[test]
+fn a_put_is_not_forwarded_to_a_home_that_reads_quickly_but_syncs_slowly() {
+    let harness = Harness::at_fallback();
+    exchange(&harness, harness.list[0], Transact::SlowDisk { sync_ms: 30 });
+    let context = Context { preferred: Some(harness.list[0]), ..Context::default() };
+    let _put = harness.request(write(Put { context: Some(context), ..put("k", "v", 1) }));
+    assert_eq!(harness.take_kinds(), [(harness.list[1], "forward")]);
 }
 
 #[test]
