@@ -175,7 +175,11 @@ impl Spread {
             }
         }
         for home in self.live.homes(self.partition) {
-            if !self.seats.was_asked(home) {
+            // A new home may have refused a hint before it became one.
+            let has_failed = !self.quorum.has_acked(home) && !self.quorum.is_pending(home);
+            if !self.seats.was_asked(home)
+                || has_failed && home != self.node.id() && self.seats.forget_fallback(home)
+            {
                 self.ask_home(home);
             }
         }

@@ -89,7 +89,10 @@ pub(crate) async fn apply_loop(node: Membership) {
         steps::advance(&node);
         startup::on_gossip(&node);
         accepted.iter().for_each(|_| node.env.probe(Probe::NodeFactTaken));
-        for peer in random_peers(&node, GOSSIP_PUSHES) {
+        // Random pushes sometimes miss a node, whose writes would then wait for the next digest.
+        let has_own_progress = accepted.iter().any(|(name, _)| *name == Name::Progress(node.id()));
+        let pushes = if has_own_progress && !is_large(&node) { usize::MAX } else { GOSSIP_PUSHES };
+        for peer in random_peers(&node, pushes) {
             send_step(
                 &node,
                 peer,

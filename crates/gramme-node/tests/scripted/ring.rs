@@ -188,20 +188,22 @@ fn a_coordinator_that_was_fenced_asks_again_by_the_layout_that_it_learns_of() {
 /// Regression test: such a write failed in a healthy cluster.
 #[test]
 fn a_new_home_that_refused_a_hint_for_its_old_layout_is_asked_again_as_a_home() {
-    let (next, _, new_home) = second();
-    let harness = Harness::at_home();
-    let put = harness.request(write(Put { w: Some(Level::All), ..put("k", "v", 1) }));
-    let take_merges =
-        || harness.take_sent().into_iter().filter(|sent| matches!(kind_of(&sent.body), "merge" | "hint"));
-    take_merges().for_each(|merge| harness.reply(&merge, refuse(Reason::StaleLayout)));
-    harness.pass_ms(FALLBACK_AFTER_MS_MAX);
-    let merges: Vec<_> = take_merges().collect();
-    assert!(merges.iter().any(|merge| merge.to == new_home), "it is asked as a fallback: {merges:?}");
-    merges.iter().for_each(|merge| harness.reply(merge, refuse(Reason::StaleLayout)));
-    gossip(&harness, vec![chosen(&next).entry()]);
-    harness.pass_ms(15);
-    take_merges().for_each(|merge| harness.reply(&merge, PeerReply::Merge));
-    assert_eq!(put.done().acks.homes, 3);
+    for refusal in [Reason::StaleLayout, Reason::WrongNode] {
+        let (next, _, new_home) = second();
+        let harness = Harness::at_home();
+        let put = harness.request(write(Put { w: Some(Level::All), ..put("k", "v", 1) }));
+        let take_merges =
+            || harness.take_sent().into_iter().filter(|sent| matches!(kind_of(&sent.body), "merge" | "hint"));
+        take_merges().for_each(|merge| harness.reply(&merge, refuse(Reason::StaleLayout)));
+        harness.pass_ms(FALLBACK_AFTER_MS_MAX);
+        let merges: Vec<_> = take_merges().collect();
+        assert!(merges.iter().any(|merge| merge.to == new_home), "it is asked as a fallback: {merges:?}");
+        merges.iter().for_each(|merge| harness.reply(merge, refuse(refusal.clone())));
+        gossip(&harness, vec![chosen(&next).entry()]);
+        harness.pass_ms(15);
+        take_merges().for_each(|merge| harness.reply(&merge, PeerReply::Merge));
+        assert_eq!(put.done().acks.homes, 3);
+    }
 }
 
 #[test]
