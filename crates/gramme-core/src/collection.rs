@@ -147,6 +147,14 @@ pub struct Horizon<'f> {
     pub frontier: &'f Frontier,
     /// The dot under which the current write is stored.
     pub dot: Dot,
+    /// Whether the marks of retries stay all the same, because a node that was cut off may still have their first attempts.
+    pub keeps_retries: bool,
+}
+
+impl<'f> Horizon<'f> {
+    pub fn new(frontier: &'f Frontier, dot: Dot) -> Horizon<'f> {
+        Horizon { frontier, dot, keeps_retries: false }
+    }
 }
 
 /// Why a write cannot change a collection.

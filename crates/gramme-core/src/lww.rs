@@ -238,7 +238,7 @@ pub fn tombstone_expired(record: &Record, tombstone: &mut Sibling, frontier: &Fr
         collection::tombstone_expired(
             record,
             tombstone,
-            is_timed.then_some(Horizon { frontier, dot: tombstone.dot }),
+            is_timed.then_some(Horizon::new(frontier, tombstone.dot)),
         );
     }
     if hyperloglog::has_additions(record) {

@@ -201,7 +201,8 @@ pub struct Env {
     level: Rc<Cell<u32>>,
     paths: Rc<RefCell<Paths>>,
     quotas: Rc<RefCell<Quotas>>,
-    misses_a_peer: Rc<Cell<bool>>,
+    /// For how many heartbeats no peer has been suspect or down.
+    beats_since_missed_peer: Rc<Cell<u32>>,
     /// The monotonic and the wall clock, during [`Env::with_one_clock_reading`].
     reading: Rc<Cell<Option<(Mono, u64)>>>,
 }
@@ -215,7 +216,7 @@ impl Env {
             level: Rc::default(),
             paths: Rc::default(),
             quotas: Rc::default(),
-            misses_a_peer: Rc::default(),
+            beats_since_missed_peer: Rc::new(Cell::new(1)),
             reading: Rc::default(),
         }
     }
@@ -289,13 +290,20 @@ impl Env {
         self.quotas.borrow_mut()
     }
 
-    /// Whether any peer was suspect or down at the last heartbeat.
+    /// Whether any peer was suspect or down, or a linked region unreachable, at the last heartbeat.
     pub(crate) fn misses_a_peer(&self) -> bool {
-        self.misses_a_peer.get()
+        self.beats_since_missed_peer.get() == 0
+    }
+
+    /// Whether a peer that was cut off may have hints of which this node has not heard yet.
+    pub(crate) fn has_missed_a_peer_lately(&self) -> bool {
+        /// About a minute.
+        const BEATS: u32 = 600;
+        self.beats_since_missed_peer.get() < BEATS
     }
 
     pub(crate) fn set_misses_a_peer(&self, misses: bool) {
-        self.misses_a_peer.set(misses);
+        self.beats_since_missed_peer.update(|beats| if misses { 0 } else { beats.saturating_add(1) });
     }
 
     /// Whether a peer is connected directly, and has this feature.

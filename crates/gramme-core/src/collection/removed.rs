@@ -43,7 +43,10 @@ impl RemovedTotals {
     /// Returns the totals and marks of a record whose write some home has not seen.
     pub(super) fn unsettled(record: &Record, horizon: Horizon<'_>) -> RemovedTotals {
         let mut totals = RemovedTotals::from_siblings(record.siblings());
-        totals.0.retain(|total| !horizon.frontier.covers(total.removed_by));
+        totals.0.retain(|total| {
+            !horizon.frontier.covers(total.removed_by)
+                || horizon.keeps_retries && total.is(marks::Mark::Retry)
+        });
         totals
     }
 

@@ -135,7 +135,8 @@ impl Replica {
         let frontier = self.reclaim.frontier();
         let is_timed =
             Feature::Lifetimes.is_allowed_at(self.env.level()) || lww::has_timed_formats(local.record());
-        let timed = is_timed.then_some(Horizon { frontier: &frontier, dot: self.next_dot() });
+        let keeps_retries = self.env.has_missed_a_peer_lately();
+        let timed = is_timed.then_some(Horizon { frontier: &frontier, dot: self.next_dot(), keeps_retries });
         let id = id.filter(|_| matches!(put.op, Op::Add { .. } | Op::Edit { .. }));
         // Every primary that stores a change must make the same choice.
         let runs = match id {

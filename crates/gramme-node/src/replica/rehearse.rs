@@ -54,10 +54,7 @@ impl Replica {
                 stored,
                 standing: LimitCheck::Committed,
                 settings: &settings,
-                retention: Retention {
-                    timed: Some(Horizon { frontier: &frontier, dot }),
-                    ..Retention::default()
-                },
+                retention: Retention { timed: Some(Horizon::new(&frontier, dot)), ..Retention::default() },
                 change_dot: id.map(|id| id.dot).filter(|_| put.op.edits().is_some()),
                 stamp,
                 now_ms,

@@ -46,7 +46,8 @@ impl Shard {
         }
         self.detector.borrow_mut().own_delay(late.max(stall).max(2 * self.latency_under_overload()));
         self.detect_silence();
-        self.env.set_misses_a_peer(!self.detector.borrow().are_all_up(now));
+        let misses_a_region = self.linked_regions().into_iter().any(|region| !self.reaches_region(region));
+        self.env.set_misses_a_peer(misses_a_region || !self.detector.borrow().are_all_up(now));
         let changed = self.detector.borrow_mut().judge(now, self.is_overloaded());
         for (_, degraded) in changed {
             self.env.probe(if degraded { Probe::PeerDegraded } else { Probe::PeerRestored });

@@ -54,10 +54,8 @@ impl World<'_> {
             _ => Operation::Edit { edits: &edits, expiry: 0, sets_ttl: false },
         };
         let frontier = self.nodes[at].live.vouched();
-        let retention = Retention {
-            timed: Some(Horizon { frontier: &frontier, dot: sibling.dot }),
-            ..Retention::default()
-        };
+        let retention =
+            Retention { timed: Some(Horizon::new(&frontier, sibling.dot)), ..Retention::default() };
         let (now_ms, stamp) = (self.past(at), sibling.stamp);
         let write = Write { stored: &local, retention, now_ms, stamp, sibling, saw: Context::blind() };
         let (sibling, saw) = write.apply(operation).expect("every value is of this kind");

@@ -2,8 +2,8 @@
 
 use super::site::{Site, Type, merged};
 use crate::common::cases;
-use gramme_core::RequestId;
 use gramme_core::collection::{Attempt, EditOp, Kind};
+use gramme_core::{Frontier, Incarnation, RequestId};
 use proptest::prelude::*;
 
 fn add(site: &mut Site, now_ms: u64, name: &str, request: u128, attempt: Attempt) {
@@ -58,6 +58,21 @@ fn an_addition_from_the_beginning_of_a_long_outage_does_not_return_after_its_rem
     sites[0].edit(500, false, [("pen".to_string(), EditOp::Remove)]);
     add_many(&mut sites[0], 501..600, Attempt::First);
     assert!(!has(&sites, "pen"));
+}
+
+/// The frontier does not wait for a fallback of whose hints no home knows.
+#[test]
+fn the_mark_of_a_retry_outlasts_the_frontier_only_while_a_peer_is_missed() {
+    for keeps_retries in [true, false] {
+        let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
+        add(&mut sites[1], 10, "pen", 7, Attempt::First);
+        add(&mut sites[0], 20, "pen", 7, Attempt::Retry);
+        (sites[0].frontier, sites[0].keeps_retries) =
+            (Some(Frontier::from_bases([(Incarnation(1), 1)])), keeps_retries);
+        add(&mut sites[0], 30, "ink", 8, Attempt::First);
+        sites[0].edit(40, false, [("pen".to_string(), EditOp::Remove)]);
+        assert_eq!(has(&sites, "pen"), !keeps_retries);
+    }
 }
 
 proptest! {

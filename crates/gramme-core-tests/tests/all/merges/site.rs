@@ -55,6 +55,7 @@ pub(super) struct Site {
     pub(super) record: Record,
     /// `None` before format level 4.
     pub(super) frontier: Option<Frontier>,
+    pub(super) keeps_retries: bool,
     /// Makes the next write an attempt at this request.
     pub(super) attempt: Option<(RequestId, Attempt)>,
 }
@@ -68,6 +69,7 @@ impl Site {
             n: 0,
             record: Record::new(),
             frontier: Some(Frontier::none()),
+            keeps_retries: false,
             attempt: None,
         };
         before(&mut first);
@@ -200,7 +202,11 @@ impl Site {
     }
 
     fn apply(&mut self, now_ms: u64, mut sibling: Sibling, operation: Operation<'_>) {
-        let timed = self.frontier.as_ref().map(|frontier| Horizon { frontier, dot: sibling.dot });
+        let timed = self.frontier.as_ref().map(|frontier| Horizon {
+            frontier,
+            dot: sibling.dot,
+            keeps_retries: self.keeps_retries,
+        });
         let is_settled = matches!((self.record.siblings(), timed), ([only], Some(horizon)) if horizon.frontier.covers(only.dot));
         // Elements fold their runs as early as possible.
         let runs = is_settled.then_some(if self.kind == Type::Counter { RUNS_KEPT } else { 1 });
@@ -235,7 +241,7 @@ fn assert_rehearsal_changes_nothing(write: &Write<'_>, operation: Operation<'_>)
     };
     let (own, frontier) = (write.sibling.dot, Frontier::none());
     let other = Dot::new(own.incarnation, own.n + 7);
-    let timed = Some(Horizon { frontier: &frontier, dot: other });
+    let timed = Some(Horizon::new(&frontier, other));
     let rehearsal = Rehearsal::from_result(&run(other, Retention { timed, ..Retention::default() }).0);
     assert_eq!(
         run(own, Retention { rehearsal: Some(&rehearsal), ..write.retention }),

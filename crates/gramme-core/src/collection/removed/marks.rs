@@ -30,7 +30,7 @@ impl RemovedTotal {
         self.checkpoint.n == 0
     }
 
-    fn is(&self, mark: Mark) -> bool {
+    pub(super) fn is(&self, mark: Mark) -> bool {
         self.is_mark() && self.checkpoint.total == mark as i64
     }
 
