@@ -50,7 +50,7 @@ pub const ALL: &[Planted] = &[
     of(Bug::BlindSupersedes, 200),
     of(Bug::NoReadRepair, 600),
     of(Bug::ErrorIsNotFound, 1000),
-    of(Bug::QuarantineAnswers, 1000),
+    within(Bug::QuarantineAnswers, "D5", 300),
     of(Bug::HintAmongHomes, 200),
     of(Bug::RetryForgotten, 200),
     of(Bug::FrozenWrites, 200),
