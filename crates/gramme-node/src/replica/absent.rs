@@ -186,7 +186,9 @@ impl Replica {
         let _lock = self.store.lock(&row).await;
         let local = self.store.latest(&row).await.map_err(disk)?;
         let frontier = cache.joined_with(&Frontier::none(), self.policy(key.bucket()));
-        match cache::stale(local.record(), theirs, &frontier, self.env.time_ms()) {
+        // A flush, which has no cutoff, has removed the expired values too.
+        let now_ms = if cache.cutoff_ms == 0 { 0 } else { self.env.time_ms() };
+        match cache::stale(local.record(), theirs, &frontier, now_ms) {
             Stale::Nothing => return Ok(()),
             stale => {
                 self.record_purge(key.bucket(), &cache.frontier).map_err(disk)?;
