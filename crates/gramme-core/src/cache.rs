@@ -124,6 +124,15 @@ impl Outline {
         let dots = record.siblings().iter().map(|sibling| sibling.dot).collect();
         Outline { dots, created_ms: values.map(lifetime::created_ms).min() }
     }
+
+    /// For a purge after a read, which has not stored its `result` yet. The values of `mine` that the result has overwritten count as kept,
+    /// so they go only when their successors arrive. Otherwise an older sibling would show, and this home would pass that state on.
+    pub fn after_read(theirs: &Record, mine: &Record, result: &Record) -> Outline {
+        let mut outline = Outline::from_record(theirs);
+        let is_overwritten = |&dot: &Dot| result.clock.covers(dot) && result.sibling(dot).is_none();
+        outline.dots.extend(mine.siblings().iter().map(|sibling| sibling.dot).filter(is_overwritten));
+        outline
+    }
 }
 
 /// Returns the values of `copy` that a tombstone may have hidden, which the home with this `frontier` and this record has removed. The home

@@ -14,6 +14,7 @@ use super::step::Broken;
 use super::{Invariant, Options, Tally, Violation};
 use crate::world::rng::Rng;
 use gramme_core::bucket::Evict;
+use gramme_core::cache::Outline;
 use gramme_core::reclaim::{Reply, fill, furthest, stable};
 use gramme_core::{Content, Dot, Frontier, Record, Stamp};
 use home::{Home, KEYS, Session};
@@ -159,7 +160,8 @@ impl World {
             self.merge(at, key, &record, &session.frontier);
         }
         if let Some(cache) = &session.cache {
-            self.tally.conflicts += u64::from(self.homes[at].purge(key, &record, cache));
+            self.tally.conflicts +=
+                u64::from(self.homes[at].purge(key, &Outline::from_record(&record), cache));
         }
         self.sessions[position].1.next_key += 1;
         if key + 1 == KEYS {
@@ -179,9 +181,13 @@ impl World {
         let frontiers = [at, other].map(|home| self.homes[home].frontier());
         let vouched = [at, other].map(|home| self.homes[home].vouched());
         let records = [at, other].map(|home| self.homes[home].records[key].clone());
-        let shown =
-            visible(&fill(&[0, 1].map(|n| Reply { record: &records[n], frontier: &frontiers[n] }), 0).record);
-        self.homes[at].purge_after_read(key, &records[1], &frontiers[1]);
+        let result = fill(&[0, 1].map(|n| Reply { record: &records[n], frontier: &frontiers[n] }), 0).record;
+        let shown = visible(&result);
+        self.homes[at].purge_after_read(
+            key,
+            &Outline::after_read(&records[1], &records[0], &result),
+            &frontiers[1],
+        );
         let is_settled = |(dot, _): &&(Dot, Stamp)| vouched.iter().any(|frontier| frontier.covers(*dot));
         let last = self.writes[key].iter().rfind(is_settled).map(|(_, stamp)| *stamp);
         ensure(shown.is_none() || shown >= last, Invariant::NoResurrection, || {

@@ -138,9 +138,9 @@ impl Home {
     }
 
     /// Returns whether the record has changed.
-    pub(super) fn purge(&mut self, key: usize, theirs: &Record, cache: &CacheFrontier) -> bool {
+    pub(super) fn purge(&mut self, key: usize, theirs: &Outline, cache: &CacheFrontier) -> bool {
         let (mine, frontier) = (self.records[key].clone(), cache.joined_with(&Frontier::none(), self.policy));
-        self.records[key] = match cache::stale(&mine, &Outline::from_record(theirs), &frontier, 0) {
+        self.records[key] = match cache::stale(&mine, theirs, &frontier, 0) {
             Stale::Nothing => return false,
             Stale::Forgotten(rest) => rest,
             Stale::CutOff(dots) => self.evict(&mine, &dots),
@@ -155,7 +155,7 @@ impl Home {
         if self.frontier().reaches(&self.purged) { self.frontier() } else { self.reclaim.clone() }
     }
 
-    pub(super) fn purge_after_read(&mut self, key: usize, theirs: &Record, frontier: &Frontier) {
+    pub(super) fn purge_after_read(&mut self, key: usize, theirs: &Outline, frontier: &Frontier) {
         let is_unseen = |cache: &CacheFrontier| !self.seen.bases().reaches(&cache.frontier);
         if let Some(cache) = CacheFrontier::from_joined(frontier).filter(is_unseen) {
             self.purge(key, theirs, &cache);
