@@ -60,7 +60,12 @@ impl CacheFrontier {
     /// Whether merging `incoming` into `local` may bring back what a purge up to this frontier has removed, or would have removed.
     pub fn is_undone_by(&self, incoming: &Record, local: &Record, sender_frontier: &Frontier) -> bool {
         let is_stale = |value: &Sibling| self.frontier.covers(value.dot) && !local.clock.covers(value.dot);
-        !sender_frontier.reaches(&self.frontier) && incoming.values(0).any(is_stale)
+        // Under another policy, this at worst repeats a purge needlessly.
+        let is_cut_off = || {
+            let none = Frontier::none();
+            !evicted_on_arrival(incoming, local, &self.joined_with(&none, Evict::Lru), &none).is_empty()
+        };
+        !sender_frontier.reaches(&self.frontier) && (incoming.values(0).any(is_stale) || is_cut_off())
     }
 }
 
