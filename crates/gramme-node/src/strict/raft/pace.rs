@@ -132,6 +132,15 @@ mod tests {
         assert_eq!(pace.time_at(at(3_600)), at(2_200));
     }
 
+    #[test]
+    fn a_leader_speeds_up_again_long_after_a_slow_sync() {
+        let pace = Pace::new(1);
+        pace.record_sync(at(1_410), at(2_000));
+        assert_eq!(pace.slowdown(), 15);
+        pace.record_reply(at(59_999), at(60_000));
+        assert_eq!(pace.slowdown(), 1);
+    }
+
     /// A leader that had been paused took its pause for the time of a reply. Seconds later, its clock still ran too slowly for a failover.
     #[test]
     fn an_election_is_not_slowed_by_the_requests_of_an_earlier_term() {
