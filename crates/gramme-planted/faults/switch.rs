@@ -1,10 +1,10 @@
 //! Turns deliberate faults on and off. At most one fault is on at a time, for the whole process.
 
-use core::sync::atomic::{AtomicU8, Ordering};
+use core::sync::atomic::{AtomicU16, Ordering};
 
 /// A deliberate fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
+#[repr(u16)]
 pub enum Bug {
     // every fault
 }
@@ -14,18 +14,18 @@ pub const ALL: &[Bug] = &[
     // every name
 ];
 
-const NONE: u8 = u8::MAX;
-static ACTIVE: AtomicU8 = AtomicU8::new(NONE);
+const NONE: u16 = u16::MAX;
+static ACTIVE: AtomicU16 = AtomicU16::new(NONE);
 
 /// Switches one fault on, and all others off.
 pub fn plant(bug: Option<Bug>) {
-    ACTIVE.store(bug.map_or(NONE, |bug| bug as u8), Ordering::Relaxed);
+    ACTIVE.store(bug.map_or(NONE, |bug| bug as u16), Ordering::Relaxed);
 }
 
 /// Whether this fault is on.
 #[inline]
 pub fn on(bug: Bug) -> bool {
-    ACTIVE.load(Ordering::Relaxed) == bug as u8
+    ACTIVE.load(Ordering::Relaxed) == bug as u16
 }
 
 /// Calls `run` with one fault on, and then switches it off.
