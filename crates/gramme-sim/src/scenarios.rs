@@ -271,10 +271,13 @@ pub const ALL: [Scenario; 179] = [
         ..scenario("D12", "links break all the time while nodes catch up", |s| {
             let host = s.host();
             s.down(BEGIN_MS..2_000, host);
+            // On a fast network, a pull is over before the next cut. It also outlasts a short one.
+            s.at(2_000, Fault::Slower { by: 10 });
             let mut at = 2_000;
             while at < s.length_ms {
                 let (a, b) = s.pair();
-                let lasts = s.rng.between(20, 250);
+                let longest = s.rng.pick(&[250, 250, 1_500]);
+                let lasts = s.rng.between(20, longest).min(s.length_ms + 250 - at);
                 s.cut(at..at + lasts, |from, to| (from, to) == (a, b) || (from, to) == (b, a));
                 at += s.rng.between(60, 300);
             }
