@@ -75,11 +75,7 @@ pub(super) fn run_many(run: &Run) -> bool {
     for event in outcome.missing() {
         println!("never seen: {event}");
     }
-    if outcome.is_vacuous() {
-        for (seed, reason) in outcome.vacuous.iter().take(10) {
-            println!("seed {seed} proves too little: {reason}");
-        }
-    }
+    print_vacuous(&outcome);
     for failed in outcome.failed.iter().take(20) {
         for violation in failed.violations.iter().take(3) {
             println!("seed {}: {}: {}", failed.seed, violation.rule, violation.text);
@@ -172,6 +168,12 @@ pub(super) fn run_scenarios(id: Option<&str>, seeds: Seeds, json: bool) -> bool 
     are_all_good
 }
 
+fn print_vacuous(outcome: &Outcome) {
+    for (seed, reason) in outcome.vacuous.iter().filter(|_| outcome.is_vacuous()).take(10) {
+        println!("  seed {seed} proves too little: {reason}");
+    }
+}
+
 fn print_scenario(scenario: &Scenario, outcome: &Outcome, unseen: &[&str]) {
     let (operations, succeeded) = outcome.operations;
     println!(
@@ -185,9 +187,7 @@ fn print_scenario(scenario: &Scenario, outcome: &Outcome, unseen: &[&str]) {
         outcome.most.1
     );
     unseen.iter().for_each(|event| println!("  never seen: {event}"));
-    for (seed, reason) in outcome.vacuous.iter().filter(|_| outcome.is_vacuous()).take(10) {
-        println!("  seed {seed} proves too little: {reason}");
-    }
+    print_vacuous(outcome);
     for failed in outcome.failed.iter().take(20) {
         let violation = &failed.violations[0];
         println!("  seed {}: {}: {}", failed.seed, violation.rule, violation.text);
