@@ -175,11 +175,12 @@ impl Replica {
         Some(cache::evict(record, dots, tombstone))
     }
 
-    /// Removes the values of a key that another home has removed along with their tombstones. `theirs` is that home's record.
+    /// Removes the values of a key that another home has removed along with their tombstones. `theirs` returns the outline of that home's
+    /// record, given this one's.
     pub(crate) async fn purge(
         &self,
         key: &Key,
-        theirs: &Outline,
+        theirs: impl FnOnce(&Record) -> Outline,
         cache: &CacheFrontier,
     ) -> Result<(), Reason> {
         let row = self.row(key);
@@ -188,7 +189,7 @@ impl Replica {
         let frontier = cache.joined_with(&Frontier::none(), self.policy(key.bucket()));
         // A flush, which has no cutoff, has removed the expired values too.
         let now_ms = if cache.cutoff_ms == 0 { 0 } else { self.env.time_ms() };
-        match cache::stale(local.record(), theirs, &frontier, now_ms) {
+        match cache::stale(local.record(), &theirs(local.record()), &frontier, now_ms) {
             Stale::Nothing => return Ok(()),
             stale => {
                 self.record_purge(key.bucket(), &cache.frontier).map_err(disk)?;

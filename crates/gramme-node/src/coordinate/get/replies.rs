@@ -115,10 +115,8 @@ impl Reading {
         for reply in self.replies.iter().filter(|reply| reply.node != self.node.id()) {
             let is_unseen = |cache: &CacheFrontier| !home.bases_of(&home.seen()).reaches(&cache.frontier);
             if let Some(cache) = CacheFrontier::from_joined(&reply.frontier).filter(is_unseen) {
-                let own = self.replies.iter().find(|own| own.node == self.node.id());
-                let mine = own.map(|own| own.record.clone()).unwrap_or_default();
-                let theirs = Outline::after_read(&reply.record, &mine, &self.merged);
-                let purged = home.purge(&self.get.key, &theirs, &cache).await;
+                let theirs = |mine: &Record| Outline::after_read(&reply.record, mine, &self.merged);
+                let purged = home.purge(&self.get.key, theirs, &cache).await;
                 // A home that cannot read or write the row builds no write on it either.
                 purged.or_else(|reason| {
                     if matches!(reason, Reason::Disk(_)) { Ok(()) } else { Err(Failure::not_applied(reason)) }

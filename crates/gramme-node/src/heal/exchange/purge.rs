@@ -27,7 +27,7 @@ impl PullReceiver<'_> {
         if self.has_unreadable {
             return Ok(());
         }
-        let (store, nothing) = (&self.node.store, Outline::default());
+        let store = &self.node.store;
         let pulled = pulled
             .iter()
             .filter_map(|(key, record)| Some((key.clone(), Outline::from_record(record.as_ref()?))));
@@ -46,7 +46,9 @@ impl PullReceiver<'_> {
                     return Ok(());
                 }
                 if let Some(cache) = purge.frontiers.get(key.bucket()) {
-                    self.replica.purge(&key, theirs.get(&key).unwrap_or(&nothing), cache).await?;
+                    self.replica
+                        .purge(&key, |_| theirs.get(&key).cloned().unwrap_or_default(), cache)
+                        .await?;
                 }
             }
             self.node.env.yield_now().await;
