@@ -126,7 +126,9 @@ async fn fetch(node: &Strict, replica: &Replica, request: StrictRequest) -> Opti
         }
         None => replica.other_voters().into_iter().map(|voter| voter.node).collect(),
     };
-    let timeout = FETCH_TIMEOUT.max(2 * current_scope().pace.election_time(env.now()));
+    // A follower's pace measures nothing.
+    let expected = current_scope().pace.election_time(env.now()).max(2 * node.store.sync_latency());
+    let timeout = node.timeouts().scale(FETCH_TIMEOUT).max(2 * expected);
     let fetch_from = async |peer: NodeId| loop {
         let reply = ask(node, peer, parts.disk.group, request.clone(), timeout).await;
         match reply {
