@@ -41,10 +41,11 @@ use crate::ring::{
     Membership, cluster_gossip, install, leave, lost_votes, notifications, startup, steps, strict_buckets,
     upgrade, users, votes,
 };
-use crate::shard::{Layer, Options, Shard, layer};
+use crate::shard::{Layer, Options, Permit, Shard, layer};
 use crate::snapshot::Snapshots;
 use crate::strict::Strict;
 use crate::transact::{self, Popped, Transactor};
+use admit::has_failed_command;
 use gramme_storage::EngineError;
 use gramme_wire::Failure;
 use gramme_wire::transact::{Ran, Run};
@@ -138,7 +139,9 @@ impl Node {
         Box::pin(async move {
             // `submit` counts the refusals of runs.
             let is_run = matches!(call.request, crate::Request::Run(_));
-            node.dispatch_call(call).await.unwrap_or_else(|failure| {
+            let mut permit = None;
+            node.dispatch_call(call, &mut permit).await.unwrap_or_else(|failure| {
+                permit.iter_mut().for_each(Permit::record_failure);
                 if !is_run {
                     node.count_quota_refusal(&failure);
                 }
@@ -147,9 +150,10 @@ impl Node {
         })
     }
 
-    async fn dispatch_call(&self, call: Call) -> Result<Response, Failure> {
+    async fn dispatch_call(&self, call: Call, permit: &mut Option<Permit>) -> Result<Response, Failure> {
         let properties = Properties::of_call(&call.request);
-        let (_permit, arrival, deadline) =
+        let (arrival, deadline);
+        (*permit, arrival, deadline) =
             self.admit_call(&call, properties).await.map_err(Failure::not_applied)?;
         let _ordinary = match strict::route(self, properties.scope) {
             Route::Strict(_) => return Box::pin(strict::dispatch(self, call, arrival, deadline)).await,
@@ -174,7 +178,7 @@ impl Node {
     pub fn submit(&self, run: Run, client: ClientState) -> Pending<Result<Ran, Failure>> {
         let node = self.clone();
         Box::pin(async move {
-            let (_permit, arrival) = node.admit_run(&run, &client).await.map_err(Failure::not_applied)?;
+            let (mut permit, arrival) = node.admit_run(&run, &client).await.map_err(Failure::not_applied)?;
             let result = match strict::route(&node, Scope::Run(&run)) {
                 Route::Strict(bucket) => {
                     Box::pin(crate::strict::run(&node, &bucket, run, arrival)).await.map(|(ran, _)| ran)
@@ -182,6 +186,9 @@ impl Node {
                 Route::Ordinary(_ordinary) => transact::submit(&node, run, arrival, None).await,
             };
             node.count_quota_refusals(&result);
+            if result.as_ref().ok().is_none_or(has_failed_command) {
+                permit.record_failure();
+            }
             result
         })
     }
@@ -190,12 +197,17 @@ impl Node {
     pub fn submit_blocking(&self, run: Run, client: ClientState) -> Pending<Popped> {
         let (node, run) = (self.clone(), Run { is_blocking: true, ..run });
         Box::pin(async move {
-            let (_permit, arrival) = node.admit_run(&run, &client).await.map_err(Failure::not_applied)?;
-            node.task("blocking command", async move |node| match strict::route(node, Scope::Run(&run)) {
-                Route::Strict(bucket) => Box::pin(crate::strict::run(node, &bucket, run, arrival)).await,
-                Route::Ordinary(_ordinary) => transact::submit_guarded(node, run, arrival).await,
-            })
-            .await
+            let (mut permit, arrival) = node.admit_run(&run, &client).await.map_err(Failure::not_applied)?;
+            let result = node
+                .task("blocking command", async move |node| match strict::route(node, Scope::Run(&run)) {
+                    Route::Strict(bucket) => Box::pin(crate::strict::run(node, &bucket, run, arrival)).await,
+                    Route::Ordinary(_ordinary) => transact::submit_guarded(node, run, arrival).await,
+                })
+                .await;
+            if result.as_ref().ok().is_none_or(|(ran, _)| has_failed_command(ran)) {
+                permit.record_failure();
+            }
+            result
         })
     }
 

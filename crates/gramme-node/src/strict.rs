@@ -74,6 +74,7 @@ mod time;
 
 pub(crate) use calls::{close, confirm, get, inspect, put, run, watch};
 pub(crate) use convert::{has_ordinary_values, list_hidden, remove_hidden};
+pub(crate) use door::{is_closed, wait_until_open};
 pub(crate) use draft::being_converted;
 pub(crate) use feed::feed_page;
 pub(crate) use found::{prepare_founder, unconfirmed_by};
@@ -130,6 +131,8 @@ struct Group {
     replica: RefCell<Option<Rc<Replica>>>,
     /// Whether this shard may have a replica on disk, even if that is not running.
     has_rows: Cell<bool>,
+    /// Whether those rows have yet to be opened, and so may be the group's best replica.
+    is_opening: Cell<bool>,
     /// Locked by whoever uses the partition's rows. A recovered group inherits it.
     rows_lock: Rc<Mutex<()>>,
     /// Whether the layout no longer has this group.
@@ -197,6 +200,7 @@ fn start(node: &Strict, bucket: StrictBucket) {
         scope: scope.clone(),
         door,
         replica,
+        is_opening: has_rows.clone(),
         has_rows,
         rows_lock,
         is_retired,

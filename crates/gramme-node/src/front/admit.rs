@@ -1,14 +1,17 @@
-//! Makes the requests of clients wait for the node's startup, and for their turn in the shard's intake.
+//! Makes the requests of clients wait for the node's startup, for a closed strict bucket, and for their turn in the shard's intake.
 
-use super::properties::{BULK, DATA, Properties, QUEUED, Scope, TIMED};
+use super::properties::{BULK, DATA, GROWS, Properties, QUEUED, Scope, TIMED};
 use crate::env::Mono;
 use crate::front::Node;
 use crate::peers::Arrival;
+use crate::probe::Operation;
 use crate::request::{Call, ClientState, Request};
 use crate::ring::startup;
 use crate::shard::{Applicant, Permit};
+use crate::strict;
 use gramme_wire::Reason;
-use gramme_wire::transact::Run;
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::{Ran, Run};
 
 impl Node {
     /// Returns a call's permit if it needs one, its arrival and its deadline.
@@ -17,8 +20,8 @@ impl Node {
         call: &Call,
         properties: Properties<'_>,
     ) -> Result<(Option<Permit>, Arrival, Mono), Reason> {
-        let timeout = self.timeouts().scale_request(call.timeout_ms);
-        let waited_since = if properties.has(DATA) { self.wait_for_startup().await } else { None };
+        let mut timeout = self.timeouts().scale_request(call.timeout_ms);
+        let mut waited_since = if properties.has(DATA) { self.wait_for_startup().await } else { None };
         if !properties.has(QUEUED) {
             if properties.has(DATA) {
                 self.admit()?;
@@ -28,6 +31,15 @@ impl Node {
         }
         refuse_forgotten(self, properties.scope)?;
         let has_deadline = properties.has(TIMED);
+        if let Some(bucket) = self.closed_bucket(properties.scope).filter(|_| !properties.has(BULK)) {
+            let began = self.env.now();
+            let patience = if has_deadline { timeout } else { self.timeouts().round() };
+            let opened = Box::pin(strict::wait_until_open(self, bucket, began + patience)).await;
+            let waited = self.env.now().since(began);
+            let operation = if properties.has(GROWS) { Operation::Put } else { Operation::Get };
+            opened.inspect_err(|_| self.coordinated(operation, waited, false))?;
+            (timeout, waited_since) = (patience.saturating_sub(waited), waited_since.or(Some(began)));
+        }
         let applicant = Applicant {
             client: &call.client,
             bucket: properties.scope.find_bucket(|_| true),
@@ -50,13 +62,25 @@ impl Node {
         run: &Run,
         client: &ClientState,
     ) -> Result<(Permit, Arrival), Reason> {
-        let waited_since = self.wait_for_startup().await;
+        let mut waited_since = self.wait_for_startup().await;
         refuse_forgotten(self, Scope::Run(run))?;
+        if let Some(bucket) = self.closed_bucket(Scope::Run(run)) {
+            let began = self.env.now();
+            Box::pin(strict::wait_until_open(self, bucket, began + self.timeouts().round())).await?;
+            waited_since = waited_since.or(Some(began));
+        }
         let bucket = run.commands.first().map(|command| command.bucket());
         let applicant =
             Applicant { client, bucket, timeout: None, is_bulk: false, run: Some(run), value_bytes: 0 };
         let (permit, arrival) = self.enter_intake(applicant).await?;
         Ok((permit, backdated(arrival, waited_since)))
+    }
+
+    /// Returns the strict bucket for which a request must wait before it enters the intake. During an outage or a conversion, the clients
+    /// of that bucket could otherwise take the slots of all others.
+    fn closed_bucket<'r>(&self, scope: Scope<'r>) -> Option<&'r str> {
+        let find = || scope.find_bucket(|bucket| strict::is_closed(self, bucket));
+        (self.requests_in_flight() >= FEW_REQUESTS && !self.strict_buckets().is_empty()).then(find)?
     }
 
     /// Returns when the wait began, if there was one.
@@ -70,7 +94,11 @@ impl Node {
     }
 }
 
-/// A pause that the node has noticed during its startup concerns the writes that have waited for that, too.
+pub(super) fn has_failed_command(ran: &Ran) -> bool {
+    ran.replies.iter().any(|reply| matches!(reply, Reply::Failed(_)))
+}
+
+/// A pause that the node has noticed while a write waited concerns that write, too.
 fn backdated(arrival: Arrival, waited_since: Option<Mono>) -> Arrival {
     Arrival { picked_up: waited_since.unwrap_or(arrival.picked_up), ..arrival }
 }
@@ -84,3 +112,6 @@ fn refuse_forgotten(node: &Node, scope: Scope<'_>) -> Result<(), Reason> {
         ))),
     }
 }
+
+/// So few block no other, wherever they wait.
+const FEW_REQUESTS: usize = 8;

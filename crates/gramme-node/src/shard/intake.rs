@@ -86,6 +86,14 @@ impl Permit {
     pub(crate) fn started_at(&self) -> Mono {
         self.slot.taken_at
     }
+
+    /// A request that fails long after the others have completed has waited in vain, which says nothing about the load. If it were
+    /// measured, the next such requests would keep their slots until their timeouts, and block all others.
+    pub(crate) fn record_failure(&mut self) {
+        let (node, slots) = (&self.node, self.node.intake.slots.borrow());
+        self.is_measured &= node.store.has_read_backlog()
+            || !slots.is_overdue(&self.slot, node.env.now(), node.store.sync_latency());
+    }
 }
 
 impl Drop for Permit {

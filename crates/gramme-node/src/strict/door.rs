@@ -21,9 +21,9 @@ use crate::transact::Delivery;
 use futures_util::StreamExt;
 use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
+use gramme_core::NodeId;
 use gramme_core::limits::REGION_TRANSIT_MS;
 use gramme_core::strict::{GroupId, StrictBucket};
-use gramme_core::{NodeId, RegionId};
 use gramme_wire::strict::{Output, Served, StrictReply, StrictRequest, Submission, Work, WorkResult};
 use gramme_wire::{Failure, Reason};
 use std::cell::{Cell, RefCell};
@@ -87,6 +87,22 @@ pub(super) async fn submit_popping(
     .await
 }
 
+/// Whether a bucket is strict, and work for it would have to wait.
+pub(crate) fn is_closed(node: &Strict, bucket: &str) -> bool {
+    Group::named(node, bucket).is_some_and(|group| !group.door.is_open.get())
+}
+
+pub(crate) async fn wait_until_open(node: &Strict, bucket: &str, deadline: Mono) -> Result<(), Reason> {
+    let Some(group) = Group::named(node, bucket) else { return Ok(()) };
+    let node = node.clone();
+    Scoped::new(&group.scope.clone(), async move {
+        let sender = Sender { node: &node, group: &group, options: Options::read(deadline) };
+        sender.wait_for_link().await?;
+        sender.wait_until_open().await
+    })
+    .await
+}
+
 pub(super) struct Sender<'s> {
     pub(super) node: &'s Strict,
     pub(super) group: &'s Rc<Group>,
@@ -96,9 +112,7 @@ pub(super) struct Sender<'s> {
 impl Sender<'_> {
     async fn submit(&self, work: Work) -> Result<(Output, Option<Delivery>), Failure> {
         let (node, unsent) = (self.node, async || Err(Failure::not_applied(self.explain_timeout().await)));
-        if let Some(region) = self.group.bucket.region() {
-            self.wait_for_link(region).await.ok_or_else(|| Failure::not_applied(self.no_reply()))?;
-        }
+        self.wait_for_link().await.map_err(Failure::not_applied)?;
         if !self.group.door.is_open.get() && !matches!(work, Work::Inspect | Work::Close) {
             self.wait_until_open().await.map_err(Failure::not_applied)?;
         }
@@ -174,11 +188,12 @@ impl Sender<'_> {
         })
     }
 
-    /// A node that has just started has yet to greet the region.
-    async fn wait_for_link(&self, region: RegionId) -> Option<()> {
-        let node = self.node;
+    /// A node that has just started has yet to greet the bucket's region.
+    async fn wait_for_link(&self) -> Result<(), Reason> {
+        let (node, Some(region)) = (self.node, self.group.bucket.region()) else { return Ok(()) };
         let until = self.options.deadline.min(node.env.now() + Duration::from_millis(REGION_TRANSIT_MS));
-        node.wait_until(until, &node.regions.news, || node.reaches_region(region).then_some(())).await
+        let is_linked = || node.reaches_region(region).then_some(());
+        node.wait_until(until, &node.regions.news, is_linked).await.ok_or_else(|| self.no_reply())
     }
 
     /// No work is sent during a conversion or an outage, so that a timeout is certain to have written nothing.

@@ -45,7 +45,7 @@ pub(super) async fn create_if_founder(node: &Strict, bucket: &StrictBucket) {
     if disk.retry(async || loss::last(&node.env).await).await != Some(loss) {
         return;
     }
-    while bucket.recovery.is_some() && unconfirmed_by(node, bucket).is_some() {
+    while awaits_confirmation(node, bucket) {
         node.sleep_with_jitter(CONFIRMATION_POLL_MS).await;
     }
     let rows = match bucket.recovery {
@@ -58,6 +58,10 @@ pub(super) async fn create_if_founder(node: &Strict, bucket: &StrictBucket) {
     let loss = unhandled_loss(node, &disk).await.map(|(row, value)| (row, Some(value)));
     let batch = disk.writable().await.write(rows.into_iter().chain(loss).chain([(row, None)]));
     disk.durable(batch).await;
+}
+
+pub(super) fn awaits_confirmation(node: &Strict, bucket: &StrictBucket) -> bool {
+    bucket.recovery.is_some() && unconfirmed_by(node, bucket).is_some()
 }
 
 /// Founds the group, if this replica is a founder. One with another id may be empty because it has replaced a lost one. Returns `false` if

@@ -121,6 +121,7 @@ pub(super) async fn run_loop(node: &Strict, group: &Group) -> Option<()> {
 /// Deletes the node's replica, if it has one. Creates an empty one once the node is a home.
 async fn replace(node: &Strict, group: &Group, is_unusable: bool) {
     let disk = Disk::at(node, group.bucket.group);
+    group.is_opening.set(false);
     if disk.has_rows().await {
         // If the group cannot go on without this replica, its rows may be the last ones.
         while is_unusable && !has_other_leader(node, &group.bucket).await {
@@ -223,6 +224,7 @@ async fn serve(node: &Strict, group: &Group, parts: Parts) -> End {
         usage: Cell::default(),
     });
     group.replica.replace(Some(replica.clone()));
+    group.is_opening.set(false);
     let end = {
         let refused = async {
             if found::initialize(node, &replica).await {

@@ -1,5 +1,6 @@
 //! Serves the requests of other nodes about a strict bucket.
 
+use super::found::awaits_confirmation;
 use super::queue::Task;
 use super::records::data_row;
 use super::replica::{Parts, Replica};
@@ -27,6 +28,7 @@ pub(super) async fn serve(
             Some(replica) => {
                 StrictReply::Described(Some(within(node, deadline, replica.describe(node)).await?))
             }
+            None if group.is_opening.get() && !awaits_confirmation(node, &group.bucket) => return None,
             None if group.has_rows.get() => StrictReply::Stopped,
             None => StrictReply::Described(None),
         }),

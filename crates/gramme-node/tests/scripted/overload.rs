@@ -72,6 +72,20 @@ fn requests_that_wait_for_silent_peers_give_up_their_slots() {
     assert_eq!(replicated(&harness), keys(0..SLOTS + 10));
 }
 
+/// Regression test: the timeouts counted as the usual latency, so the next requests kept their slots until they failed too.
+#[test]
+fn requests_give_up_their_slots_as_soon_after_others_have_timed_out() {
+    let harness = Harness::at_home();
+    let write_briefly =
+        |n: u128| harness.call(Call::new(200, write(put(&format!("early{n}"), "v", (1 << 20) + n))));
+    let early = Vec::from_iter((0..8).map(write_briefly));
+    harness.pass_ms(210);
+    assert!(early.iter().all(|put| put.failure().outcome == Outcome::MaybeApplied));
+    let _puts = write_keys(&harness, 0..SLOTS + 10);
+    harness.pass_ms(105);
+    assert!(replicated(&harness).is_superset(&keys(0..SLOTS + 10)));
+}
+
 #[test]
 fn a_request_that_has_queued_for_half_of_its_timeout_is_refused_and_not_applied() {
     let harness = Harness::at_home();

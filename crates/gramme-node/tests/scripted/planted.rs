@@ -125,6 +125,12 @@ const FOUND_BY: &[(Bug, &str)] = &[
         Bug::FencedFallbackDropped,
         "ring::a_new_home_that_refused_a_hint_for_its_old_layout_is_asked_again_as_a_home",
     ),
+    (Bug::TimeoutsMeasured, "overload::requests_give_up_their_slots_as_soon_after_others_have_timed_out"),
+    (
+        Bug::ClosedBucketTakesSlots,
+        "strict::thousands_of_clients_that_wait_for_a_strict_bucket_delay_no_other_bucket",
+    ),
+    (Bug::OpeningOverlooked, "strict::a_recovery_is_refused_while_a_replica_is_still_being_opened"),
     (Bug::RepairAwaitsRefill, "disks::a_damaged_row_is_repaired_while_a_home_refills_if_another_is_complete"),
     (
         Bug::BaseWithoutIdTrusted,

@@ -271,3 +271,38 @@ fn a_conversion_removes_only_the_ordinary_values_that_it_has_copied() {
     assert_eq!(ordinary(&harness), [hidden]);
     assert_eq!(rows(&harness, KIND_DATA).len(), 1, "the markers are gone");
 }
+
+/// Returns a node whose replica of a new strict bucket is stuck before it runs.
+fn opening() -> Harness {
+    let harness = Harness::only_member(MemoryEngine::new());
+    harness.pass_ms(1_000);
+    harness.world.disk.hold_strict_scans(true);
+    let response = call(&harness, AdminRequest::MakeStrict("redis-db-1".to_owned()).into());
+    assert!(matches!(response, Response::Published), "{response:?}");
+    harness
+}
+
+/// Regression test: they took all slots of the intake, so the node refused the writes of other buckets as overloaded.
+#[test]
+fn thousands_of_clients_that_wait_for_a_strict_bucket_delay_no_other_bucket() {
+    let harness = opening();
+    let submit = |database| {
+        harness.request_fresh(Request::Run(Box::new(Run::pipeline(vec![command(database, "INCR n")]))))
+    };
+    let waiting = Vec::from_iter((0..3_000).map(|_| submit(1)));
+    let ordinary = submit(0);
+    harness.pass_ms(5);
+    assert!(matches!(ordinary.response(), Response::Ran(ran) if ran.replies == [Reply::Integer(1)]));
+    assert!(waiting.iter().all(|run| run.is_pending()));
+
+    harness.world.disk.hold_strict_scans(false);
+    harness.pass_ms(3_000);
+    assert_eq!(execute(&harness, "INCR n"), Ok(Reply::Integer(3_001)));
+}
+
+/// Regression test: it counted as damaged, so any replica that was running already replaced it.
+#[test]
+fn a_recovery_is_refused_while_a_replica_is_still_being_opened() {
+    let response = call(&opening(), AdminRequest::Recover("redis-db-1".to_owned()).into());
+    assert!(format!("{response:?}").contains("may have the best replica"), "{response:?}");
+}

@@ -64,7 +64,16 @@ impl Slots {
 
     /// When the oldest requests lose their slots.
     pub(super) fn period_end(&self) -> Mono {
-        self.period_began + PERIOD_MIN.max(PERIOD_LATENCIES * self.latency)
+        self.period_began + self.period_length()
+    }
+
+    fn period_length(&self) -> Duration {
+        PERIOD_MIN.max(PERIOD_LATENCIES * self.latency)
+    }
+
+    /// Whether a request has taken far longer than the others, and than a sync.
+    pub(super) fn is_overdue(&self, slot: &Slot, now: Mono, sync_latency: Duration) -> bool {
+        now.since(slot.taken_at) > 2 * self.period_length().max(PERIOD_LATENCIES * sync_latency)
     }
 
     /// About how many requests complete in this time.
@@ -134,10 +143,12 @@ impl Slots {
             fitting.clamp(floor, limit)
         } else if limit > floor {
             usize::midpoint(limit, fitting).clamp(floor, limit)
-        } else {
+        } else if conditions.has_queue {
             // Fewer requests would not be faster, so this is how long one takes.
-            self.base_latency = if conditions.has_queue { self.latency } else { self.base_latency };
+            self.base_latency = self.latency;
             limit
+        } else {
+            floor.min(2 * limit)
         });
     }
 
@@ -221,6 +232,21 @@ mod tests {
         slots.adapt(now, Conditions { client_timeout: Some(1000 * MS), ..Conditions::default() });
         assert!(slots.is_congested());
         assert_eq!(slots.limit, Some(LIMIT_MIN));
+    }
+
+    /// It used to stay there for as long as requests were slower than before the overload.
+    #[test]
+    fn the_limit_leaves_its_minimum_once_the_queue_is_gone() {
+        let (mut slots, mut now) = (Slots { limit: Some(LIMIT_MIN), ..Slots::default() }, Mono(0));
+        for _ in 0..6 * WINDOW_REQUESTS_MIN {
+            let slot = slots.take(now);
+            now = now + 2 * QUEUEING;
+            slots.release(&slot);
+            if slots.measure(&slot, now) {
+                slots.adapt(now, Conditions::default());
+            }
+        }
+        assert_eq!(slots.free(now), FLOOR);
     }
 
     #[test]

@@ -23,6 +23,7 @@ struct Faults {
     reads_held: Cell<bool>,
     next_scan_held: Cell<bool>,
     scan_held: Cell<bool>,
+    strict_scans_held: Cell<bool>,
     commit_error: RefCell<Option<EngineError>>,
     full: Cell<bool>,
     short: Cell<bool>,
@@ -109,6 +110,12 @@ impl ScriptEngine {
         self.faults.waiting.take().into_iter().for_each(Waker::wake);
     }
 
+    /// Blocks or releases all scans of the first strict bucket.
+    pub fn hold_strict_scans(&self, hold: bool) {
+        self.faults.strict_scans_held.set(hold);
+        self.faults.waiting.take().into_iter().for_each(Waker::wake);
+    }
+
     pub fn break_commits(&self) {
         let cause = EngineError::Poisoned("injected by the test".to_string());
         *self.faults.commit_error.borrow_mut() = Some(cause);
@@ -179,6 +186,9 @@ impl Engine for ScriptEngine {
     }
 
     async fn scan(&self, scan: Scan) -> Result<Page, EngineError> {
+        if scan.prefix.starts_with(&[0x80, 0]) {
+            ScriptEngine::wait_while(self.faults.clone(), |faults| faults.strict_scans_held.get()).await;
+        }
         let damaged = self.faults.pages_damaged.get() && scan.prefix.get(2) == Some(&KIND_DATA);
         let page = self.memory.scan(scan).await?;
         if self.faults.next_scan_held.take() {
