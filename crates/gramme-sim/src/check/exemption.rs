@@ -40,7 +40,7 @@ exemptions! {
     UnremovableRow => "unreadable row at a former home",
     /// A damaged row has a replaced value, which its node cannot read.
     DamagedRow => "replaced value in a damaged row",
-    /// One voter of a strict bucket has started on an old copy of its disk while another was down.
+    /// One voter of a strict bucket has started on an old copy of its disk while another was down, and the write is newer than that copy.
     MajorityForgot => "majority forgot",
     /// Only the disk or the node that was lost had the write.
     LostOnlyCopy => "only copy lost",

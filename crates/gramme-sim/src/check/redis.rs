@@ -52,8 +52,15 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     if !history.promises.contains(&Promise::Atomic) {
         excuses.grant_many(Exemption::TornTransaction, torn.len());
     }
+    let unexplained = history.forgotten_us.as_ref().map(|forgotten_us| {
+        let operations = uncertain_during(&work.operations, forgotten_us);
+        check_with_faults(&operations, &final_reads.operations, clock_error).anomalies
+    });
     for anomaly in anomalies {
-        let may_be_forgotten = history.has_forgotten && anomaly.kind == AnomalyKind::Lost;
+        let may_be_forgotten = matches!(anomaly.kind, AnomalyKind::Lost | AnomalyKind::Duplicated)
+            && unexplained
+                .as_ref()
+                .is_some_and(|others| others.iter().all(|other| other.group != anomaly.group));
         if !excuses.grant(Exemption::MajorityForgot, may_be_forgotten) {
             report("redis loss", anomaly.to_string());
         }
@@ -92,11 +99,20 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
 
 /// Returns the history as it was at some time.
 fn before(operations: &[Operation], at_us: u64) -> Vec<Operation> {
-    let cut_off = |operation: &Operation| match operation.returned <= at_us {
-        true => operation.clone(),
-        false => Operation { replies: operation.request.failed(Reply::MaybeApplied), ..operation.clone() },
-    };
-    operations.iter().filter(|operation| operation.invoked <= at_us).map(cut_off).collect()
+    let mut operations = uncertain_during(operations, &(at_us..=at_us));
+    operations.retain(|operation| operation.invoked <= at_us);
+    operations
+}
+
+/// Returns the history without the replies of the operations that ran during some time.
+fn uncertain_during(operations: &[Operation], time_us: &RangeInclusive<u64>) -> Vec<Operation> {
+    let mut operations = operations.to_vec();
+    for operation in &mut operations {
+        if operation.returned > *time_us.start() && operation.invoked <= *time_us.end() {
+            operation.replies = operation.request.failed(Reply::MaybeApplied);
+        }
+    }
+    operations
 }
 
 fn lack_of_progress(history: &RedisHistory, after_ms: u64) -> Option<String> {

@@ -173,8 +173,8 @@ pub struct RedisHistory {
     pub since_opening: Phase,
     /// When the voters' region was destroyed, if it was.
     pub destroyed_us: Option<u64>,
-    /// Whether a majority of the voters has forgotten writes of `work`.
-    pub has_forgotten: bool,
+    /// The time whose writes a majority of the voters has forgotten, if any.
+    pub forgotten_us: Option<std::ops::RangeInclusive<u64>>,
     /// The reads of all keys after the cluster has converged.
     pub final_reads: Phase,
     /// A healthy phase on fresh keys, which follows a run with faults.

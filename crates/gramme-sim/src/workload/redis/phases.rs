@@ -191,7 +191,11 @@ impl<'a> Phases<'a> {
             work,
             since_opening,
             destroyed_us: destroyed_ms(self.plan).map(|ms| ms * 1000),
-            has_forgotten: self.options.strict.is_some_and(|strict| strict.forgets_until_ms.is_some()),
+            forgotten_us: self
+                .options
+                .strict
+                .and_then(|strict| strict.forgets_until_ms)
+                .and(rolled_back_us(self.plan)),
             final_reads,
             afterwards: shared.phase.take(),
             published: cluster.world().published.take(),
@@ -289,6 +293,13 @@ fn transient_hosts(plan: &Plan) -> BTreeSet<usize> {
 fn destroyed_ms(plan: &Plan) -> Option<u64> {
     let destroyed = plan.faults.iter().find(|timed| matches!(timed.fault, Fault::Destroy { .. }));
     destroyed.map(|timed| timed.at_ms).filter(|_| plan.knobs.regions.is_some())
+}
+
+/// The time from the copy of a disk to its restore.
+fn rolled_back_us(plan: &Plan) -> Option<std::ops::RangeInclusive<u64>> {
+    let copy = plan.faults.iter().find(|timed| matches!(timed.fault, Fault::Copy { .. }))?;
+    let restore = plan.faults.iter().find(|timed| matches!(timed.fault, Fault::Restore { .. }))?;
+    Some(copy.at_ms * 1000..=restore.at_ms * 1000)
 }
 
 /// The time within which the last messages of a round arrive, stragglers included.
