@@ -42,14 +42,14 @@ fn a_late_attempt_does_not_undo_the_removal_that_its_coordinator_has_seen() {
     assert!(!has(&sites, "pen") && has(&sites, "ink"));
 }
 
+fn add_many(site: &mut Site, requests: std::ops::Range<u64>, attempt: Attempt) {
+    requests.for_each(|request| add(site, request, &format!("{}", request % 50), request.into(), attempt));
+}
+
 /// The marks of first attempts used to be dropped oldest first, although the oldest are the ones that were retried elsewhere.
 #[test]
 fn an_addition_from_the_beginning_of_a_long_outage_does_not_return_after_its_removal() {
     let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
-    let add_many = |site: &mut Site, requests: std::ops::Range<u64>, attempt| {
-        requests
-            .for_each(|request| add(site, request, &format!("{}", request % 50), request.into(), attempt));
-    };
     add_many(&mut sites[0], 1..100, Attempt::First);
     add(&mut sites[0], 100, "pen", 100, Attempt::First);
     add(&mut sites[1], 101, "pen", 100, Attempt::Retry);
@@ -57,6 +57,19 @@ fn an_addition_from_the_beginning_of_a_long_outage_does_not_return_after_its_rem
     add_many(&mut sites[0], 120..500, Attempt::FirstDuringOutage);
     sites[0].edit(500, false, [("pen".to_string(), EditOp::Remove)]);
     add_many(&mut sites[0], 501..600, Attempt::First);
+    assert!(!has(&sites, "pen"));
+}
+
+/// Its mark used to be pushed out by those of the coordinator that had taken over.
+#[test]
+fn the_last_addition_of_a_failed_coordinator_does_not_return_after_its_removal() {
+    let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
+    add_many(&mut sites[2], 1..100, Attempt::FirstDuringOutage);
+    add(&mut sites[2], 100, "pen", 100, Attempt::FirstDuringOutage);
+    add(&mut sites[1], 101, "pen", 100, Attempt::Retry);
+    sites[0].record = sites[2].record.clone();
+    add_many(&mut sites[0], 101..200, Attempt::FirstDuringOutage);
+    sites[0].edit(200, false, [("pen".to_string(), EditOp::Remove)]);
     assert!(!has(&sites, "pen"));
 }
 

@@ -6,8 +6,9 @@
 use super::{Checkpoint, RemovedTotal, RemovedTotals};
 use crate::clock::Clock;
 use crate::collection::{Attempt, Edit, EditOp, Version};
-use crate::id::{Dot, RequestId};
+use crate::id::{Dot, Incarnation, RequestId};
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,21 +104,33 @@ impl RemovedTotals {
             self.limit(Mark::Retry, RETRIES_MAX);
         } else {
             self.push(Mark::Attempt, id, by);
-            self.limit_first_attempts(attempt == Attempt::FirstDuringOutage);
+            self.limit_first_attempts(by.incarnation, attempt == Attempt::FirstDuringOutage);
         }
     }
 
-    /// Keeps the newest first attempts, and those from the beginning of an outage. Their replies may have been lost, and their retries
-    /// arrive only when the outage ends. So it is the marks in between that are dropped.
-    fn limit_first_attempts(&mut self, is_outage: bool) {
-        let count = self.0.iter().filter(|mark| mark.is(Mark::Attempt)).count();
-        let older = count.saturating_sub(NEWEST_ATTEMPTS_MAX);
-        let kept = older.saturating_sub(usize::from(!is_outage)).min(OLDER_ATTEMPTS_MAX);
+    /// Keeps the newest first attempts, those from the beginning of an outage, and the last ones of other coordinators. Their replies may
+    /// have been lost, and their retries arrive only when the outage ends. So it is the marks in between that are dropped.
+    fn limit_first_attempts(&mut self, coordinator: Incarnation, is_outage: bool) {
+        let spared = self.last_attempts_of_others(coordinator);
+        let may_go = |mark: &RemovedTotal| mark.is(Mark::Attempt) && !spared.contains(&mark.removed_by);
+        let older = self.0.iter().filter(|mark| may_go(mark)).count().saturating_sub(NEWEST_ATTEMPTS_MAX);
+        let kept = older.saturating_sub(usize::from(!is_outage)).min(OLDER_ATTEMPTS_MAX - spared.len());
         let mut position = 0;
         self.0.retain(|mark| {
-            position += usize::from(mark.is(Mark::Attempt));
-            !mark.is(Mark::Attempt) || position <= kept || position > older
+            position += usize::from(may_go(mark));
+            !may_go(mark) || position <= kept || position > older
         });
+    }
+
+    /// Returns the last first attempt of each other coordinator, then the one before that, and so on.
+    fn last_attempts_of_others(&self, coordinator: Incarnation) -> Vec<Dot> {
+        let attempts = self.0.iter().filter(|mark| mark.is(Mark::Attempt)).map(|mark| mark.removed_by);
+        let mut dots = Vec::from_iter(attempts.filter(|dot| dot.incarnation != coordinator));
+        dots.sort_unstable_by_key(|dot| (dot.incarnation, Reverse(dot.n)));
+        let by_coordinator = dots.chunk_by(|one, other| one.incarnation == other.incarnation);
+        let mut ranked = Vec::from_iter(by_coordinator.flat_map(|dots| dots.iter().enumerate()));
+        ranked.sort_unstable();
+        ranked.into_iter().take(OTHERS_ATTEMPTS_MAX).map(|(_, dot)| *dot).collect()
     }
 
     /// Whether another attempt has made these additions already.
@@ -169,4 +182,6 @@ const DELETED_MAX: usize = 64;
 const DELETED_WITHOUT_TTLS_MAX: usize = 8;
 const NEWEST_ATTEMPTS_MAX: usize = 24;
 const OLDER_ATTEMPTS_MAX: usize = 40;
+/// These count among the older ones.
+const OTHERS_ATTEMPTS_MAX: usize = 12;
 const RETRIES_MAX: usize = 32;
