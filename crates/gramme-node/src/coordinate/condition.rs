@@ -4,12 +4,13 @@
 //! the same condition is applied. While nodes disagree about which home that is (during a failure or a network partition), the condition
 //! may hold for two writers at two coordinators. Both writes are then kept, as siblings.
 
-use crate::coordinate::{Coordinator, get};
+use crate::coordinate::{Coordinator, get, within};
 use crate::env::Mono;
 use crate::request::{Get, Got};
 use gramme_core::bucket::Level;
-use gramme_core::{Outcome, PartitionId};
+use gramme_core::{NodeId, Outcome, PartitionId};
 use gramme_wire::{Expect, Failure, Put, Reason};
+use std::pin::pin;
 
 /// Reads the key and checks the put's condition, if it has one. If enough homes are reachable, only their replies count. If the read finds
 /// an earlier attempt at this put, the check passes, and the coordinator adopts that attempt.
@@ -31,9 +32,19 @@ pub(crate) async fn check(
         min: None,
         explain: put.explain,
     };
-    let got = get(node, partition, read, deadline)
-        .await
-        .map_err(|failure| Failure { outcome: Outcome::NotApplied, ..failure })?;
+    let mut reading = pin!(get(node, partition, read, deadline));
+    let is_isolated = || {
+        let is_unheard = |&home: &NodeId| home == node.id() || node.is_silent(home);
+        n > 1 && live.reads().homes(partition).iter().all(is_unheard)
+    };
+    let halfway = deadline - deadline.since(node.env.now()) / 2;
+    let result = match within(node, halfway, reading.as_mut()).await {
+        Some(result) => result,
+        // Its client cannot hedge such a write, and needs the rest of its time to try another node.
+        None if !put.op.is_repeatable() && is_isolated() => Err(Failure::not_applied(Reason::Unavailable)),
+        None => reading.await,
+    };
+    let got = result.map_err(|failure| Failure { outcome: Outcome::NotApplied, ..failure })?;
     let holds = put.find_in(&got.record).is_some() || is_met(put, &got, node.env.level());
     if holds { Ok(got) } else { Err(Failure::not_applied(Reason::ConditionFailed)) }
 }
@@ -57,7 +68,7 @@ mod tests {
     use gramme_core::bucket::Mode;
     use gramme_core::gossip::level::{Feature, LEVEL};
     use gramme_core::record::checksum;
-    use gramme_core::{Content, Context, Dot, Incarnation, Key, NodeId, Record, RequestId, Sibling, Stamp};
+    use gramme_core::{Content, Context, Dot, Incarnation, Key, Record, RequestId, Sibling, Stamp};
 
     fn expecting(expect: Expect) -> Put {
         let put = Put::new(Key::new("b", b"k").expect("a sound key"), Content::Tombstone, RequestId(9));

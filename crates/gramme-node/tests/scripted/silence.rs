@@ -5,7 +5,7 @@ use gramme_core::bucket::Level;
 use gramme_core::limits::{FALLBACK_AFTER_MS_MAX, FALLBACK_AFTER_MS_MIN};
 use gramme_node::Probe;
 use gramme_node::request::{Get, Health, Request};
-use gramme_wire::{Body, Expect, PeerReply, PeerRequest, Put};
+use gramme_wire::{Body, Expect, Op, PeerReply, PeerRequest, Put};
 
 /// Makes all peers except `frozen` reply to reads and writes.
 fn reply_except(harness: &Harness, frozen: gramme_core::NodeId) {
@@ -229,4 +229,15 @@ fn a_node_whose_own_disk_hangs_says_so() {
     harness.world.run();
     harness.pass_ms(3_000);
     assert!(!harness.node.status().disk_stalls);
+}
+
+/// Regression test: it waited for its whole timeout, although the other nodes could have served its client.
+#[test]
+fn an_increment_at_a_home_that_hears_no_other_is_refused_in_time_for_a_retry() {
+    let harness = Harness::at_home();
+    harness.others().into_iter().for_each(|peer| freeze(&harness, peer));
+    let op = Op::Add { by: 1, named: false, sets_ttl: false, expected_sum: None };
+    let increment = harness.request(write(Put { op, ..put("k", "", 1) }));
+    harness.pass_ms(510);
+    assert_eq!(increment.failure().outcome, gramme_core::Outcome::NotApplied);
 }
