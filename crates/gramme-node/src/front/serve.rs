@@ -19,9 +19,10 @@ use gramme_core::limits::SERVED_MAX;
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::{
-    Digest, Message, PeerReply, PeerRequest, PullSource, Put, Reason, RegionRequest, TreeRoot,
+    Digest, Message, Op, PeerReply, PeerRequest, PullSource, Put, Reason, RegionRequest, TreeRoot,
 };
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Serves one request of a peer.
 pub(crate) fn serve(
@@ -34,7 +35,7 @@ pub(crate) fn serve(
 ) {
     let respond = {
         let node = node.clone();
-        move |body: PeerReply| reply(&node, from, correlation, partition, body)
+        move |body: PeerReply| _ = reply(&node, from, correlation, partition, body)
     };
     if let PeerRequest::Read { key, .. } = &request {
         node.touch(partition, key);
@@ -82,10 +83,7 @@ pub(crate) fn serve(
             let respond = closing::send_closed_on_void(node, from, partition, respond);
             merge_here(node, from, partition, request, respond);
         }
-        PeerRequest::Forward { put } => {
-            let arrival = arrival_from(node, from);
-            forward(node, partition, *put, arrival, deadline, respond);
-        }
+        PeerRequest::Forward { put } => forward(node, (from, correlation), partition, *put, deadline),
         PeerRequest::Set { put } => {
             let arrival = arrival_from(node, from);
             now_or_later(node, "set", async move |node| match node.admit() {
@@ -311,27 +309,39 @@ fn is_overloaded(node: &Node) -> bool {
 /// Coordinates a put that a peer has forwarded. This node finishes the put even if the peer disconnects.
 fn forward(
     node: &Node,
+    (from, correlation): (NodeId, u64),
     partition: PartitionId,
     put: Put,
-    arrival: Arrival,
     deadline: Mono,
-    respond: impl FnOnce(PeerReply) + 'static,
 ) {
+    let arrival = arrival_from(node, from);
     // This node need not be a home: the forwarding node may have found no home that could coordinate.
     if let Err(reason) = node.admit() {
-        return respond(refused(reason));
+        reply(node, from, correlation, partition, refused(reason));
+        return;
     }
     node.enter();
     node.spawn("forwarded put", async move |node| {
         let (result, remainder) = put_here(&node, partition, &put, arrival, deadline).await;
-        respond(PeerReply::Forward { result: result.map(Box::new).map_err(Box::new) });
+        let body = PeerReply::Forward { result: result.map(Box::new).map_err(Box::new) };
+        // Without this reply, the peer would apply the edit again elsewhere, perhaps after its mark is gone.
+        let spare = matches!(put.op, Op::Edit { .. }).then(|| body.clone());
+        if let (false, Some(body)) = (reply(&node, from, correlation, partition, body), spare) {
+            node.spawn("reply again", async move |node| {
+                while node.env.now() < deadline && !reply(&node, from, correlation, partition, body.clone()) {
+                    node.env.sleep_until(node.env.now() + FULL_QUEUE_PAUSE).await;
+                }
+            });
+        }
         node.leave();
         remainder.finish().await;
     });
 }
 
-fn reply(node: &Node, to: NodeId, correlation: u64, partition: PartitionId, reply: PeerReply) {
+/// Returns whether the reply could be sent. If not, the peer's request times out.
+fn reply(node: &Node, to: NodeId, correlation: u64, partition: PartitionId, reply: PeerReply) -> bool {
     let (sent_ns, body) = (node.env.now().0, transact::attach_terms(node, to, reply).into());
-    // If the reply cannot be sent, the peer's request times out.
-    let _ = node.env.send(to, Message { correlation, partition, remaining_us: 0, sent_ns, body });
+    node.env.send(to, Message { correlation, partition, remaining_us: 0, sent_ns, body })
 }
+
+const FULL_QUEUE_PAUSE: Duration = Duration::from_millis(20);

@@ -206,6 +206,20 @@ fn a_change_keeps_what_its_client_has_seen_and_its_coordinator_has_not() {
     assert_eq!(read(&first, &second).len(), 3, "without the removed one");
 }
 
+/// Regression test: the forwarding node then applied the edit again, after its client had removed the elements.
+#[test]
+fn the_reply_to_a_forwarded_edit_outlasts_a_full_queue() {
+    let first = Harness::at_home();
+    let (door, Request::Put(put)) = (first.list[3], edit(0..4, Some("v"), 1)) else { panic!("a put") };
+    first.world.unreachable.borrow_mut().insert(door);
+    first.receive(door, 7, 900_000, PeerRequest::Forward { put });
+    first.take_sent().iter().for_each(|sent| first.reply(sent, PeerReply::Merge));
+    first.world.unreachable.borrow_mut().clear();
+    first.pass_ms(50);
+    let is_success = |sent: &&Sent| matches!(sent.body, Body::Reply(PeerReply::Forward { result: Ok(_) }));
+    assert_eq!(first.take_sent().iter().filter(is_success).count(), 1);
+}
+
 #[test]
 fn a_removal_without_a_context_takes_what_a_read_finds() {
     let (first, second) = (Harness::at_home(), Harness::at_second_home());
