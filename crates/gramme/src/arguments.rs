@@ -1,6 +1,7 @@
 //! The subcommands of `gramme`, and their dispatch.
 
 pub(crate) mod paths;
+mod tools;
 pub(crate) mod verbs;
 
 use crate::data::{bucket, del, get, ls, put};
@@ -47,15 +48,15 @@ enum Command {
     #[command(visible_alias = "list")]
     Ls(ls::Ls),
     /// Store the rows of a TSV, CSV or JSON lines file, or the keys of a Redis
-    Import(gramme_import::Import),
+    Import(tools::Import),
     /// Write the rows of a bucket to a file, or the keys of the Redis door to a Redis
-    Export(gramme_import::Export),
+    Export(tools::Export),
     /// Print the changes of a bucket, or pass them to a command
-    Feed(gramme_import::Feed),
+    Feed(tools::Feed),
     /// Copy the records of a running cluster to a directory or S3, and manage such copies
-    Backup(gramme_backup::Backup),
+    Backup(tools::Backup),
     /// Restore a backup
-    Restore(gramme_backup::Restore),
+    Restore(tools::Restore),
     /// Show the state of the cluster on one screen
     Status(status::Status),
     /// Watch the cluster at work: rates, latencies and background work, updated every second
@@ -73,7 +74,7 @@ enum Command {
     /// Show, add, change and remove users
     User(user::User),
     /// Inject faults into a cluster of real processes, and check the responses that its clients got
-    Chaos(gramme_chaos::Chaos),
+    Chaos(tools::Chaos),
     /// Measure the throughput and latency of a cluster, or of any Redis server
     Bench(bench::Bench),
     /// Print completions for a shell
