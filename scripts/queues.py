@@ -209,7 +209,7 @@ class Processes:
     def logs(self):
         for log in sorted(self.place.glob("*.log")):
             yield f"--- {'sender' if log.stem == '2' else 'worker ' + log.stem}"
-            yield from log.read_text(errors="replace").splitlines()[-15:]
+            yield from log.read_text(errors="replace").splitlines()[-200:]
 
 
 def disturb(cluster: Local, step: str) -> None:
