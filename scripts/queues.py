@@ -5,7 +5,7 @@ at least once. Without a fault, while the ring changes, and in a strict bucket, 
     scripts/queues.py                 300 jobs with each of rq, Celery, Sidekiq, bee-queue, dramatiq and BullMQ
     scripts/queues.py --quick         60 jobs with each
     scripts/queues.py --jobs 10000    so many jobs with each
-    scripts/queues.py --fault none    all nodes stay up; with `ring` a fourth node joins and leaves; with `kill` (the default) one dies
+    scripts/queues.py --fault none    all nodes stay up; with `ring` a fourth joins and leaves; with `kill` (the default) a busy one dies
     scripts/queues.py --fault chaos   each node in turn is killed for 5 s, and paused for 3 s
     scripts/queues.py --fault leader  in a strict bucket, whose leader is killed and paused in turn; the clients use a fourth node
     scripts/queues.py --with rq       only this queue; may be given several times
@@ -37,6 +37,7 @@ import time
 import typing
 
 from local import ROOT, Local
+from local import Redis as Connection
 
 PROGRAMS = ROOT / "scripts/queues"
 INSTALLED = ROOT / "target/queues"
@@ -46,7 +47,7 @@ REDIS_PACKAGE = "redis==8.2.1"
 # What happens once so many percent of the jobs are done.
 FAULTS = {
     "none": [],
-    "kill": [(25, "dev kill 1"), (65, "dev start 1")],
+    "kill": [(25, "dev kill {busy}"), (65, "dev start {busy}")],
     "ring": [(5, "dev add"), (5, "cluster commit"), (50, "dev remove 3"), (50, "cluster commit")],
     "chaos": [
         (percent + 24 * node, step.format(node))
@@ -57,6 +58,7 @@ FAULTS = {
     "leader": [(percent, "kill leader" if percent % 20 else "pause leader") for percent in range(10, 100, 10)],
 }
 EXACTLY_ONCE = ("none", "ring", "leader")
+WITH_SENTINELS = ("rq", "celery", "sidekiq")
 
 
 class Queue(typing.NamedTuple):
@@ -212,6 +214,14 @@ class Processes:
             yield from log.read_text(errors="replace").splitlines()[-200:]
 
 
+def busy_node(name: str, cluster: Local) -> int:
+    """Returns a node that a worker of this queue is connected to. The Sentinels' master differs from cluster to cluster."""
+    if name not in WITH_SENTINELS:
+        return 1
+    _, port = Connection(cluster.redis[0]).ask("SENTINEL", "get-master-addr-by-name", "mymaster")
+    return cluster.redis.index(int(port))
+
+
 def disturb(cluster: Local, step: str) -> None:
     """Takes one step of FAULTS."""
     words = step.split()
@@ -231,7 +241,8 @@ def disturb(cluster: Local, step: str) -> None:
 def run(name, queue, cluster, jobs, fault):
     """Runs a queue until all jobs are done, or no more come, and prints what became of them. Returns the jobs a second from the first
     job to the last, or None if a job was not done as often as it should be."""
-    to_come = list(FAULTS[fault])
+    busy = busy_node(name, cluster) if fault == "kill" else None
+    to_come = [(percent, step.format(busy=busy)) for percent, step in FAULTS[fault]]
     with tempfile.TemporaryDirectory(prefix="queue-", ignore_cleanup_errors=True) as place:
         begun = last = time.monotonic()
         processes = Processes(queue, cluster.redis, jobs, pathlib.Path(place), fault)
@@ -331,7 +342,7 @@ def main():
     failed = []
     jobs, fault = args.jobs or (60 if args.quick else 300), "none" if args.redis else args.fault or "kill"
     for name in names:
-        with Redis(name in ("rq", "celery", "sidekiq")) if args.redis else Local(4 if fault == "leader" else 3) as cluster:
+        with Redis(name in WITH_SENTINELS) if args.redis else Local(4 if fault == "leader" else 3) as cluster:
             if fault == "leader":
                 homes = {replica["name"] for replica in cluster.make_strict()["replicas"]}
                 cluster.redis = [port for node, port in enumerate(cluster.redis) if f"node-{node}" not in homes]
