@@ -2,10 +2,21 @@
 
 import celery.exceptions
 import kombu.exceptions
+import kombu.transport.redis
 from celery import Celery
 from jobs import NODES, record, send
+from kombu.utils.functional import retry_over_time
 from redis.exceptions import RedisError
 
+
+class RetryingQoS(kombu.transport.redis.QoS):
+    """A worker pops a job, and then records it as unacknowledged. kombu drops the job if that fails, with Redis too."""
+
+    def append(self, message: kombu.Message, delivery_tag: str) -> None:
+        retry_over_time(super().append, RedisError, args=(message, delivery_tag), interval_start=0.1, interval_max=1)
+
+
+kombu.transport.redis.Channel.QoS = RetryingQoS
 nodes = ";".join(f"sentinel://{host}:{port}" for host, port in NODES)
 app = Celery("jobs", broker=nodes, backend=nodes)
 app.conf.result_backend_transport_options = {"master_name": "mymaster"}
@@ -17,6 +28,8 @@ app.conf.broker_transport_options = {
     "unacked_restore_throttle": 1,
 }
 app.conf.task_acks_late = True
+# Otherwise a job counts as failed if its result cannot be stored at the first attempt.
+app.conf.result_backend_always_retry = True
 task = app.task(record, name="record")
 
 if __name__ == "__main__":
