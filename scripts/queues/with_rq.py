@@ -11,8 +11,8 @@ SENTINEL = {"INSTANCES": NODES, "MASTER_NAME": "mymaster"}
 
 if __name__ == "__main__":
     queue = Queue("jobs", connection=Sentinel(NODES).master_for("mymaster"))
-    # If a worker dies, rq runs its job again only with `retry`. It would keep results in streams, which Gramme does not have.
-    options = {"retry": Retry(max=3), "result_ttl": 0}
+    # If a worker dies, rq runs its job again only with `retry`.
+    options = {"retry": Retry(max=3)}
 
     def enqueue(number, delay):
         if delay:
