@@ -16,23 +16,34 @@ fn samples<'a>(valid: &'a [Vec<u8>], words: &'a [&'a [u8]]) -> Samples<'a> {
     Samples { words, allocated, ..Samples::new(valid) }
 }
 
-/// Whether a command's arguments are valid. If so, also runs it on missing keys and on integers, and checks the changes.
-fn is_valid(args: &[Bytes]) -> bool {
-    let Some(entry) = table::find(&args[0]).filter(|entry| entry.accepts_arity(args.len())) else {
-        return false;
-    };
-    let Some(Ok(command)) = KeyCommand::parse(entry, "default", args) else { return false };
+fn parse(args: &[Bytes]) -> Option<KeyCommand> {
+    let entry = table::find(&args[0]).filter(|entry| entry.accepts_arity(args.len()))?;
+    KeyCommand::parse(entry, "default", args)?.ok()
+}
+
+/// Also runs the valid commands on missing keys and on integers, and checks the changes. They share one draft, as in a round.
+fn has_valid_command(input: &[u8]) -> bool {
+    let (mut parser, mut buf, mut commands) = (Parser::new(), BytesMut::from(input), Vec::new());
+    while let Ok(Some(args)) = parser.next(&mut buf) {
+        commands.extend(parse(&args));
+    }
     let number = new_sibling(Content::Value(Bytes::from_static(b"12345")), NOW_MS - 500, 60_000);
-    let numbers: TestSource = command.keys().map(|key| (key.clone(), Some(number.clone()))).collect();
+    let keys = commands.iter().flat_map(KeyCommand::keys);
+    let numbers: TestSource = keys.map(|key| (key.clone(), Some(number.clone()))).collect();
     for mut values in [TestSource::new(), numbers] {
         let mut draft = draft(&mut values, NOW_MS);
-        draft.run(&command, 0);
+        commands.iter().for_each(|command| _ = draft.run(command, 0));
         for change in draft.into_changes().into_values() {
             let expires = change.sibling.expires_ms();
             assert!(expires.is_none_or(|at| at < u64::MAX / 2), "a time that fits everywhere");
         }
     }
-    true
+    !commands.is_empty()
+}
+
+#[test]
+fn a_long_pipeline_stays_within_the_allocation_limit() {
+    samples(&[b"MSET a 1 b 2\r\n".repeat(257)], &[]).damage(has_valid_command);
 }
 
 #[test]
@@ -65,14 +76,6 @@ fn damaged_commands() {
         b"0x10",
         b"\"\\xff\"",
     ];
-    let has_valid_command = |input: &[u8]| {
-        let (mut parser, mut buf) = (Parser::new(), BytesMut::from(input));
-        let mut is_accepted = false;
-        while let Ok(Some(args)) = parser.next(&mut buf) {
-            is_accepted |= is_valid(&args);
-        }
-        is_accepted
-    };
     samples(&valid, &words).damage(has_valid_command);
     // No allocation limit here: SETRANGE may create a value of any size that the bucket allows.
     Samples { words: &words, ..Samples::new(&[b"SETRANGE k 5 abc\r\n".to_vec()]) }.damage(has_valid_command);
