@@ -21,12 +21,16 @@ fn parse(args: &[Bytes]) -> Option<KeyCommand> {
     KeyCommand::parse(entry, "default", args)?.ok()
 }
 
-/// Also runs the valid commands on missing keys and on integers, and checks the changes. They share one draft, as in a round.
-fn has_valid_command(input: &[u8]) -> bool {
+fn valid_commands(input: &[u8]) -> Vec<KeyCommand> {
     let (mut parser, mut buf, mut commands) = (Parser::new(), BytesMut::from(input), Vec::new());
     while let Ok(Some(args)) = parser.next(&mut buf) {
         commands.extend(parse(&args));
     }
+    commands
+}
+
+/// Runs commands on missing keys and on integers, and checks the changes. They share one draft, as in a round.
+fn check_changes(commands: &[KeyCommand]) {
     let number = new_sibling(Content::Value(Bytes::from_static(b"12345")), NOW_MS - 500, 60_000);
     let keys = commands.iter().flat_map(KeyCommand::keys);
     let numbers: TestSource = keys.map(|key| (key.clone(), Some(number.clone()))).collect();
@@ -38,12 +42,23 @@ fn has_valid_command(input: &[u8]) -> bool {
             assert!(expires.is_none_or(|at| at < u64::MAX / 2), "a time that fits everywhere");
         }
     }
+}
+
+fn has_valid_command(input: &[u8]) -> bool {
+    let commands = valid_commands(input);
+    check_changes(&commands);
+    // Each also runs alone, since a later command can overwrite its change. A round does not allocate these drafts.
+    allocation_counter::opt_out(|| commands.chunks(1).for_each(check_changes));
     !commands.is_empty()
 }
 
 #[test]
 fn a_long_pipeline_stays_within_the_allocation_limit() {
-    samples(&[b"MSET a 1 b 2\r\n".repeat(257)], &[]).damage(has_valid_command);
+    samples(&[b"MSET a 1 b 2\r\n".repeat(257)], &[]).damage(|input| {
+        let commands = valid_commands(input);
+        check_changes(&commands);
+        !commands.is_empty()
+    });
 }
 
 #[test]
