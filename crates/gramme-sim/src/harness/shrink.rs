@@ -121,7 +121,7 @@ impl Shrinker {
         let smaller: [fn(&mut RedisOptions); 4] = [
             |redis| redis.until_ms = redis.from_ms + (redis.until_ms - redis.from_ms).div_ceil(2),
             |redis| redis.burst = redis.burst.div_ceil(2),
-            |redis| redis.clients = (redis.clients - 1).max(1),
+            |redis| redis.clients -= usize::from(redis.clients > 1),
             |redis| redis.mixes.truncate(1),
         ];
         for reduce in smaller {
