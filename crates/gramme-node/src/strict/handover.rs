@@ -50,7 +50,12 @@ pub(super) struct Attempts {
 
 impl Attempts {
     /// Hands over if that is needed, unless it has just failed and nothing has become worse since.
-    pub(super) async fn try_if_due(&mut self, node: &Strict, replica: &Replica) {
+    pub(super) async fn try_if_due(
+        &mut self,
+        node: &Strict,
+        replica: &Replica,
+        may_rebalance: impl FnOnce() -> bool,
+    ) {
         let Some(term) = replica.consensus.leading_term() else { return };
         let own = Suitability::own(node, replica);
         let has_just_failed = |(last_term, last, at): &(u64, Suitability, Mono)| {
@@ -59,7 +64,10 @@ impl Attempts {
         if own < Suitability::BEST && !self.last.as_ref().is_some_and(has_just_failed) {
             hand_over(node, replica).await;
             self.last = Some((term, Suitability::own(node, replica), node.env.now()));
-        } else if let Some(preferred) = replica.successor.take() {
+        } else if let Some(preferred) = replica.successor.get()
+            && may_rebalance()
+        {
+            replica.successor.take();
             transfer(node, replica, preferred).await;
         }
     }

@@ -36,26 +36,30 @@ pub(super) async fn run_loop(node: &Strict, replica: &Replica) {
     let (mut leader, mut cleanup_at, mut handovers) =
         (None::<Leader<'_>>, Mono::default(), handover::Attempts::default());
     loop {
-        replica
-            .usage
-            .set(leader.as_ref().map(|leader| Usage { keys: leader.state.keys, bytes: leader.state.bytes }));
+        let state = leader.as_ref().filter(|leader| !leader.is_stale).map(|leader| &leader.state);
+        replica.usage.set(state.map(|state| Usage { keys: state.keys, bytes: state.bytes }));
         if queue.is_empty() {
             node.wait_until(cleanup_at, &queue.changed, || (!queue.is_empty()).then_some(())).await;
             // The other runs of this wake-up join the round.
             env.yield_now().await;
         }
-        handovers.try_if_due(node, replica).await;
+        let may_rebalance = || !leader.as_ref().is_some_and(Leader::waits_for_silent_door);
+        handovers.try_if_due(node, replica, may_rebalance).await;
         let Some(term) = replica.consensus.leading_term() else {
             (leader, cleanup_at) = (None, env.now() + CLEANUP_INTERVAL);
             queue.clear();
             continue;
         };
+        leader.take_if(|leader| leader.term != term);
         let has_succeeded =
-            match leader.as_mut().filter(|leader| leader.term == term && state_machine.is_cache_current()) {
-                None => {
-                    leader = Leader::prepare(node, replica, term).await;
-                    leader.is_some()
-                }
+            match leader.as_mut().filter(|leader| !leader.is_stale && state_machine.is_cache_current()) {
+                None => match Leader::prepare(node, replica, term, leader.as_ref()).await {
+                    Some(prepared) => {
+                        leader = Some(prepared);
+                        true
+                    }
+                    None => false,
+                },
                 Some(leader) if env.now() >= cleanup_at => {
                     let (has_succeeded, has_more) = leader.clean_up().await;
                     let has_succeeded = has_succeeded && leader.withdraw_abandoned_pops().await;
@@ -65,17 +69,19 @@ pub(super) async fn run_loop(node: &Strict, replica: &Replica) {
                 Some(leader) => leader.run_round(queue.take(env.now())).await,
             };
         if !has_succeeded {
-            leader = None;
+            leader.iter_mut().for_each(|leader| leader.is_stale = true);
             env.sleep_until(env.now() + PAUSE).await;
         }
     }
 }
 
-/// What the leader keeps from round to round. It is discarded after a round that has failed.
+/// What the leader keeps from round to round.
 struct Leader<'l> {
     node: &'l Strict,
     replica: &'l Replica,
     term: u64,
+    /// A round has failed, so the sessions and the state must be loaded again.
+    is_stale: bool,
     sessions: Sessions,
     state: BucketRow,
     recent: RecentRows,
@@ -86,22 +92,33 @@ struct Leader<'l> {
 
 impl<'l> Leader<'l> {
     /// Waits until all entries of earlier leaders are applied. Only then are rows exact that have come from a copy.
-    async fn prepare(node: &'l Strict, replica: &'l Replica, term: u64) -> Option<Leader<'l>> {
+    ///
+    /// Any round may make this necessary again, by failing or by being too large to stay in memory. So timers go on from `previous`.
+    async fn prepare(
+        node: &'l Strict,
+        replica: &'l Replica,
+        term: u64,
+        previous: Option<&Self>,
+    ) -> Option<Leader<'l>> {
         time::wait_after_start(node).await;
         replica.consensus.read_index().await?;
         replica.parts.state_machine.refresh_cache().await;
-        let sessions = Sessions::load(&replica.parts.disk, node.env.now()).await.ok()?;
+        let mut sessions = Sessions::load(&replica.parts.disk, node.env.now()).await.ok()?;
+        if let Some(previous) = previous {
+            sessions.copy_idle_times(&previous.sessions);
+        }
         let state = replica.parts.disk.get(KIND_STRICT_BUCKET).await.ok()?.unwrap_or_default();
         let recent = RecentRows::new(replica.parts.state_machine.applied_index());
         Some(Leader {
             node,
             replica,
             term,
+            is_stale: false,
             sessions,
             state,
             recent,
             released: None,
-            pops_checked_at: node.env.now(),
+            pops_checked_at: previous.map_or(node.env.now(), |previous| previous.pops_checked_at),
         })
     }
 
@@ -271,7 +288,7 @@ impl<'l> Leader<'l> {
             return true;
         }
         self.pops_checked_at = now;
-        let abandoned = self.sessions.abandoned_pops(pops::SILENT_CHECKS_MAX * self.node.timeouts().factor());
+        let abandoned = self.sessions.abandoned_pops(self.silent_checks_max());
         let abandoned = abandoned.into_iter().filter(|pop| !queue.has_jobs_of(pop.session));
         let mut jobs = Vec::from_iter(abandoned.map(Job::withdrawal));
         while !jobs.is_empty() {
@@ -282,6 +299,15 @@ impl<'l> Leader<'l> {
             }
         }
         true
+    }
+
+    /// Whether a successor would have to begin the wait for an undelivered pop anew.
+    fn waits_for_silent_door(&self) -> bool {
+        self.sessions.has_pops_to_wait_for(self.silent_checks_max())
+    }
+
+    fn silent_checks_max(&self) -> u32 {
+        pops::SILENT_CHECKS_MAX * self.node.timeouts().factor()
     }
 
     /// Ends idle sessions, and removes expired values and old tombstones that no command has met. Returns whether that has succeeded, and

@@ -83,6 +83,21 @@ impl Sessions {
         pops.collect()
     }
 
+    /// Whether a session with an undelivered pop has missed a check, but not yet more than `checks_max`.
+    pub(super) fn has_pops_to_wait_for(&self, checks_max: u32) -> bool {
+        let is_silent = |session: &&Session| (1..=checks_max).contains(&session.silent_checks);
+        self.open.values().filter(is_silent).any(Session::has_undelivered_pops)
+    }
+
+    /// Copies for how long each session has been idle. `previous` must be of the same term: another leader may have served a door since.
+    pub(super) fn copy_idle_times(&mut self, previous: &Sessions) {
+        for (id, session) in &mut self.open {
+            if let Some(previous) = previous.open.get(id) {
+                (session.used_at, session.silent_checks) = (previous.used_at, previous.silent_checks);
+            }
+        }
+    }
+
     /// Returns the id of the session that the job at this position of a round opens.
     pub(super) fn new_id(index: u64, position: usize) -> u64 {
         index * ROUND_RUNS_MAX as u64 + position as u64
@@ -120,9 +135,7 @@ impl Sessions {
 
     /// Ends the sessions that have been idle for this long, and the least recently used ones beyond the limit.
     pub(super) fn end_idle(&mut self, now: Mono, idle: Duration) -> Rows {
-        let may_end = |(_, session): &(&u64, &Session)| {
-            !session.results.iter().any(|(number, result)| is_undelivered(*number, result))
-        };
+        let may_end = |(_, session): &(&u64, &Session)| !session.has_undelivered_pops();
         let mut by_use: Vec<(Mono, u64)> =
             self.open.iter().filter(may_end).map(|(&id, session)| (session.used_at, id)).collect();
         by_use.sort_unstable();
@@ -142,6 +155,10 @@ impl Session {
         (self.floor, self.used_at) = (self.floor.max(row.floor), now);
         self.results = self.results.split_off(&self.floor);
     }
+
+    fn has_undelivered_pops(&self) -> bool {
+        self.results.iter().any(|(number, result)| is_undelivered(*number, result))
+    }
 }
 
 fn is_undelivered(number: u64, result: &WorkResult) -> bool {
@@ -158,10 +175,14 @@ const SESSIONS_MAX: usize = 64 * gramme_core::limits::MEMBERS_MAX;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use gramme_core::Key;
+    use gramme_core::collection::Kind;
     use gramme_wire::strict::Output;
+    use gramme_wire::transact::{End, Ran, Taken};
 
     const PARTITION: PartitionId = PartitionId(0x8000);
     const IDLE: Duration = Duration::from_secs(600);
+    const POP: u64 = CONFIRMING_ABOVE + 1;
 
     fn ticket(number: u64, floor: u64) -> Ticket {
         Ticket { session: 5, number, floor }
@@ -174,6 +195,18 @@ mod tests {
     fn opened() -> Sessions {
         let mut sessions = Sessions { partition: PARTITION, open: BTreeMap::new() };
         sessions.open(5, 5, Mono(0));
+        sessions
+    }
+
+    /// Returns the sessions after a blocking pop whose delivery nobody confirms.
+    fn with_undelivered_pop() -> Sessions {
+        let (replies, steps, receipts, unconfirmed) = Default::default();
+        let ran = Ran { replies, end: End::Complete, steps, receipts, unconfirmed, is_shared: false };
+        let key = Key::new("default", b"jobs").expect("the key is valid");
+        let elements = vec![("1".into(), "job".into())];
+        let popped = Ok(Output::Ran(ran, Some(Taken { key, kind: Kind::List, elements })));
+        let mut sessions = opened();
+        sessions.record(6, vec![(ticket(POP, POP), popped)], Mono(0));
         sessions
     }
 
@@ -193,6 +226,33 @@ mod tests {
             [1, 2].map(|number| sessions.look_up(ticket(number, 1))),
             [Known::BelowFloor, Known::BelowFloor]
         );
+    }
+
+    #[test]
+    fn the_wait_for_a_silent_door_goes_on_after_the_sessions_are_loaded_again() {
+        let (mut before, mut after) = (with_undelivered_pop(), with_undelivered_pop());
+        assert_eq!([before.abandoned_pops(2), before.abandoned_pops(2)], [[], []]);
+        after.copy_idle_times(&before);
+        assert_eq!(after.abandoned_pops(2), [ticket(POP, 0)]);
+    }
+
+    #[test]
+    fn loading_the_sessions_again_does_not_keep_an_idle_one_open() {
+        let mut after = Sessions { partition: PARTITION, open: BTreeMap::new() };
+        after.open(5, 5, Mono(0) + IDLE);
+        after.copy_idle_times(&opened());
+        assert_eq!(removed(after.end_idle(Mono(0) + IDLE, IDLE)), [row_key(PARTITION, 5, 5)]);
+    }
+
+    #[test]
+    fn the_leader_waits_for_a_pop_from_the_first_missed_check_until_it_is_abandoned() {
+        let mut sessions = with_undelivered_pop();
+        let waits = [(); 4].map(|()| {
+            let waits = sessions.has_pops_to_wait_for(2);
+            sessions.abandoned_pops(2);
+            waits
+        });
+        assert_eq!(waits, [false, true, true, false]);
     }
 
     #[test]
