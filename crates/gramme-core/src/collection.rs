@@ -38,6 +38,7 @@ use crate::frontier::Frontier;
 use crate::id::Dot;
 use crate::lifetime::{self, Aligned};
 use crate::record::{Content, Record, Sibling};
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use bytes::Bytes;
 use groups::RaceGuard;
@@ -147,13 +148,15 @@ pub struct Horizon<'f> {
     pub frontier: &'f Frontier,
     /// The dot under which the current write is stored.
     pub dot: Dot,
-    /// Whether the marks of retries stay all the same, because a node that was cut off may still have their first attempts.
+    /// Whether the marks of retries and of attempts in doubt stay all the same, because a node that was cut off may have the other attempt.
     pub keeps_retries: bool,
+    /// Earlier writes of this coordinator whose clients got `maybe_applied` or no reply.
+    pub in_doubt: &'f BTreeSet<Dot>,
 }
 
 impl<'f> Horizon<'f> {
     pub fn new(frontier: &'f Frontier, dot: Dot) -> Horizon<'f> {
-        Horizon { frontier, dot, keeps_retries: false }
+        Horizon { frontier, dot, keeps_retries: false, in_doubt: const { &BTreeSet::new() } }
     }
 }
 

@@ -19,6 +19,7 @@ mod get;
 mod latest;
 mod list;
 mod locate;
+mod lost_replies;
 mod outdated;
 mod primary;
 mod put;
@@ -59,6 +60,7 @@ use gramme_wire::{Acks, Done, Failure, Put};
 use put::Results;
 use repair::budget::Repairs;
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -71,6 +73,7 @@ layer! {
         /// The budget for hedged reads.
         hedges: Cell<u64>,
         repairs: RefCell<Repairs>,
+        sent_replies: RefCell<VecDeque<lost_replies::SentReply>>,
         pub(crate) barrier: Rc<Barrier>,
     });
 }
@@ -85,6 +88,7 @@ impl Coordinator {
             open_batch: RefCell::default(),
             hedges: Cell::new(0),
             repairs: RefCell::default(),
+            sent_replies: RefCell::default(),
         }))
     }
 }

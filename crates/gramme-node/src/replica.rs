@@ -33,6 +33,7 @@
 
 mod absent;
 mod announcements;
+mod attempts;
 mod committed;
 mod deleted;
 mod due;
@@ -64,6 +65,7 @@ mod trees;
 
 pub(crate) use absent::PurgeGuard;
 pub(crate) use announcements::events_of;
+pub(crate) use attempts::StoredAttempt;
 pub(crate) use ended::{EndedByPartition, EndedIncarnations, beyond};
 pub(crate) use flush::Flush;
 pub(crate) use hint_store::{HintGuard, HintStore};
@@ -145,6 +147,7 @@ pub(crate) struct Replica {
     timers: RefCell<Option<Box<timers::Timers>>>,
     lru: RefCell<Option<Box<Lru>>>,
     event_queues: Rc<announcements::EventQueues>,
+    in_doubt: attempts::InDoubt,
     snapshots: RefCell<BTreeMap<Key, Rc<StoredRecord>>>,
     copy: RefCell<HomeCopy>,
     verification: RefCell<Verification>,
@@ -200,6 +203,7 @@ impl Replica {
             timers: RefCell::default(),
             lru: RefCell::default(),
             event_queues: Rc::default(),
+            in_doubt: Rc::default(),
             snapshots: RefCell::default(),
             ended: ended[&partition].clone(),
             env,

@@ -43,9 +43,9 @@ impl RemovedTotals {
     /// Returns the totals and marks of a record whose write some home has not seen.
     pub(super) fn unsettled(record: &Record, horizon: Horizon<'_>) -> RemovedTotals {
         let mut totals = RemovedTotals::from_siblings(record.siblings());
+        totals.mark_in_doubt(horizon);
         totals.0.retain(|total| {
-            !horizon.frontier.covers(total.removed_by)
-                || horizon.keeps_retries && total.is(marks::Mark::Retry)
+            !horizon.frontier.covers(total.removed_by) || horizon.keeps_retries && total.is_likely_doubled()
         });
         totals
     }

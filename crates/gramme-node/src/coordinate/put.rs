@@ -17,7 +17,7 @@ use crate::coordinate::{Coordinator, condition, within};
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::probe::Operation;
-use crate::replica::{CommitInfo, HintGuard, Replica, StoredWrite};
+use crate::replica::{CommitInfo, HintGuard, Replica, StoredAttempt, StoredWrite};
 use crate::request::{Get, Health};
 use crate::shard::Layer;
 use crate::store::{LimitCheck, StoredRecord};
@@ -83,6 +83,10 @@ impl Origin {
 pub(crate) struct Remainder(Option<Writing>);
 
 impl Remainder {
+    pub(crate) fn attempt(&self) -> Option<StoredAttempt> {
+        self.0.as_ref()?.attempt()
+    }
+
     /// Collects late replies, and sends hints to fallbacks for the homes that have not replied by the deadline.
     pub(crate) async fn finish(self) {
         if let Some(mut writing) = self.0 {

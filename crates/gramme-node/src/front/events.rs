@@ -134,6 +134,7 @@ impl Node {
             self.check_health(env.now().since(due));
             self.admission().beat(self.queues_percent());
             self.ping_quiet_peers();
+            self.find_lost_replies();
             self.maintain_paths();
             transact::report_slow_disk(&self);
             transact::give_up_on_down_peers(&self);

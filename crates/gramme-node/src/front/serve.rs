@@ -333,6 +333,9 @@ fn forward(
                 }
             });
         }
+        if let Some(attempt) = remainder.attempt() {
+            node.track_reply(from, attempt);
+        }
         node.leave();
         remainder.finish().await;
     });

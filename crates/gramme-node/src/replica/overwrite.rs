@@ -143,6 +143,7 @@ impl Replica {
             has_old_sibling: false,
             number: None,
             announcement: None,
+            in_doubt: None,
         })
     }
 

@@ -10,13 +10,14 @@ pub(crate) use apply::overwrite_alone;
 use crate::probe::Probe;
 use crate::quotas::check_quota;
 use crate::replica::announcements::{Announcement, events_of};
+use crate::replica::attempts::InDoubt;
 use crate::replica::committed::{has_arrived, overwritten_by};
 use crate::replica::{Replica, Role, Sent, check_clock, union_of_homes};
 use crate::store::{BatchId, LimitCheck, StoredRecord, disk};
 use apply::PendingWrite;
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_core::collection::{Attempt, Horizon, Retention, elements_of};
+use gramme_core::collection::{Horizon, Retention, elements_of};
 use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{
     COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
@@ -47,6 +48,8 @@ pub(crate) struct StoredWrite {
     pub(crate) number: Option<i64>,
     /// The keyspace notifications of the write, which are published when this is dropped.
     pub(crate) announcement: Option<Box<Announcement>>,
+    /// Only a client's edit of a collection has this: see [`StoredWrite::attempt`].
+    pub(super) in_doubt: Option<InDoubt>,
 }
 
 /// What the executor of a round has decided about a write.
@@ -135,8 +138,9 @@ impl Replica {
         let frontier = self.reclaim.frontier();
         let is_timed =
             Feature::Lifetimes.is_allowed_at(self.env.level()) || lww::has_timed_formats(local.record());
-        let keeps_retries = self.env.has_missed_a_peer_lately();
-        let timed = is_timed.then_some(Horizon { frontier: &frontier, dot: self.next_dot(), keeps_retries });
+        let (keeps_retries, doubts) = (self.env.has_missed_a_peer_lately(), self.in_doubt.borrow());
+        let horizon = Horizon { frontier: &frontier, dot: self.next_dot(), keeps_retries, in_doubt: &doubts };
+        let timed = is_timed.then_some(horizon);
         let id = id.filter(|_| matches!(put.op, Op::Add { .. } | Op::Edit { .. }));
         // Every primary that stores a change must make the same choice.
         let runs = match id {
@@ -183,15 +187,8 @@ impl Replica {
         let number = if matches!(put.op, Op::Add { .. }) { counter_at(&record, dot) } else { None };
         let events = events_of(&self.env, put, [local.record(), &record], settings.mode, now_ms);
         let minted = self.mint_as(standing, row, &local, record, hint_for, (dot, saw))?;
-        Ok(StoredWrite { number, announcement: self.announce(&put.key, events), ..minted })
-    }
-
-    fn attempt(&self, put: &Put) -> Attempt {
-        match put.retry {
-            true => Attempt::Retry,
-            false if self.env.misses_a_peer() || self.awaits_handoff() => Attempt::FirstDuringOutage,
-            false => Attempt::First,
-        }
+        let in_doubt = attempt.and(put.op.edits()).map(|_| self.in_doubt.clone());
+        Ok(StoredWrite { number, announcement: self.announce(&put.key, events), in_doubt, ..minted })
     }
 
     /// Coordinates a tombstone that replaces the expired siblings of a key, if there are any. It covers only those siblings and takes the
@@ -279,6 +276,7 @@ impl Replica {
             has_old_sibling,
             number: None,
             announcement: None,
+            in_doubt: None,
         })
     }
 
@@ -331,6 +329,7 @@ impl Replica {
             has_old_sibling: true,
             number: None,
             announcement: None,
+            in_doubt: None,
         }
     }
 

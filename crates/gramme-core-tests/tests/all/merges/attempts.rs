@@ -73,6 +73,53 @@ fn the_last_addition_of_a_failed_coordinator_does_not_return_after_its_removal()
     assert!(!has(&sites, "pen"));
 }
 
+/// Its mark used to be dropped with those of the additions around it, which nobody retries.
+#[test]
+fn an_addition_that_failed_in_the_middle_of_a_long_outage_does_not_return_after_its_removal() {
+    for next_coordinator in [2, 0] {
+        let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
+        add_many(&mut sites[2], 1..100, Attempt::FirstDuringOutage);
+        add(&mut sites[2], 100, "pen", 100, Attempt::FirstDuringOutage);
+        sites[2].fail_last_write();
+        add(&mut sites[1], 101, "pen", 100, Attempt::Retry);
+        add_many(&mut sites[2], 101..200, Attempt::FirstDuringOutage);
+        sites[next_coordinator].record = sites[2].record.clone();
+        add_many(&mut sites[next_coordinator], 200..300, Attempt::FirstDuringOutage);
+        sites[next_coordinator].edit(300, false, [("pen".to_string(), EditOp::Remove)]);
+        assert!(!has(&sites, "pen"));
+    }
+}
+
+/// Those beyond the limit of their own kind keep their place among the first attempts.
+#[test]
+fn none_of_eighty_failed_additions_in_a_row_returns_after_its_removal() {
+    for retried in 1..=80 {
+        let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
+        for request in 1..=80 {
+            add(&mut sites[0], request, &request.to_string(), request.into(), Attempt::FirstDuringOutage);
+            sites[0].fail_last_write();
+        }
+        add(&mut sites[1], 90, &retried.to_string(), retried, Attempt::Retry);
+        sites[0].edit(100, false, [(retried.to_string(), EditOp::Remove)]);
+        assert!(!has(&sites, &retried.to_string()), "addition {retried}");
+    }
+}
+
+#[test]
+fn the_mark_of_a_failed_attempt_outlasts_the_frontier_only_while_a_peer_is_missed() {
+    for keeps_retries in [true, false] {
+        let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
+        add(&mut sites[0], 10, "pen", 7, Attempt::First);
+        sites[0].fail_last_write();
+        add(&mut sites[1], 20, "pen", 7, Attempt::Retry);
+        (sites[0].frontier, sites[0].keeps_retries) =
+            (Some(Frontier::from_bases([(Incarnation(1), 1)])), keeps_retries);
+        add(&mut sites[0], 30, "ink", 8, Attempt::First);
+        sites[0].edit(40, false, [("pen".to_string(), EditOp::Remove)]);
+        assert_eq!(has(&sites, "pen"), !keeps_retries);
+    }
+}
+
 /// The frontier does not wait for a fallback of whose hints no home knows.
 #[test]
 fn the_mark_of_a_retry_outlasts_the_frontier_only_while_a_peer_is_missed() {

@@ -10,6 +10,7 @@ use gramme_core::counter::{RUNS_KEPT, parse_integer};
 use gramme_core::hyperloglog::{HyperLogLog, Union};
 use gramme_core::lww::{self, Operation, Write};
 use gramme_core::{Content, Context, Dot, Frontier, Record, RequestId, Sibling, Stamp, View};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +57,7 @@ pub(super) struct Site {
     /// `None` before format level 4.
     pub(super) frontier: Option<Frontier>,
     pub(super) keeps_retries: bool,
+    in_doubt: BTreeSet<Dot>,
     /// Makes the next write an attempt at this request.
     pub(super) attempt: Option<(RequestId, Attempt)>,
 }
@@ -70,6 +72,7 @@ impl Site {
             record: Record::new(),
             frontier: Some(Frontier::none()),
             keeps_retries: false,
+            in_doubt: BTreeSet::new(),
             attempt: None,
         };
         before(&mut first);
@@ -201,11 +204,17 @@ impl Site {
         Sibling { stamp, ttl_ms, ..with_content(dot(self.incarnation, self.n), request, content) }
     }
 
+    /// Has the client of the last write get `maybe_applied`.
+    pub(super) fn fail_last_write(&mut self) {
+        self.in_doubt.insert(dot(self.incarnation, self.n));
+    }
+
     fn apply(&mut self, now_ms: u64, mut sibling: Sibling, operation: Operation<'_>) {
         let timed = self.frontier.as_ref().map(|frontier| Horizon {
             frontier,
             dot: sibling.dot,
             keeps_retries: self.keeps_retries,
+            in_doubt: &self.in_doubt,
         });
         let is_settled = matches!((self.record.siblings(), timed), ([only], Some(horizon)) if horizon.frontier.covers(only.dot));
         // Elements fold their runs as early as possible.

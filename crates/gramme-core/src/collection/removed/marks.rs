@@ -5,7 +5,7 @@
 
 use super::{Checkpoint, RemovedTotal, RemovedTotals};
 use crate::clock::Clock;
-use crate::collection::{Attempt, Edit, EditOp, Version};
+use crate::collection::{Attempt, Edit, EditOp, Horizon, Version};
 use crate::id::{Dot, Incarnation, RequestId};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -24,6 +24,8 @@ pub(in crate::collection) enum Mark {
     Attempt = 5,
     /// A write that repeats one whose outcome is unknown.
     Retry = 6,
+    /// A first attempt whose client got `maybe_applied` or no reply.
+    InDoubt = 7,
 }
 
 impl RemovedTotal {
@@ -31,12 +33,16 @@ impl RemovedTotal {
         self.checkpoint.n == 0
     }
 
-    pub(super) fn is(&self, mark: Mark) -> bool {
+    fn is(&self, mark: Mark) -> bool {
         self.is_mark() && self.checkpoint.total == mark as i64
     }
 
     fn is_attempt(&self) -> bool {
-        self.is(Mark::Attempt) || self.is(Mark::Retry)
+        self.is(Mark::Attempt) || self.is_likely_doubled()
+    }
+
+    pub(super) fn is_likely_doubled(&self) -> bool {
+        self.is(Mark::Retry) || self.is(Mark::InDoubt)
     }
 }
 
@@ -106,6 +112,19 @@ impl RemovedTotals {
             self.push(Mark::Attempt, id, by);
             self.limit_first_attempts(by.incarnation, attempt == Attempt::FirstDuringOutage);
         }
+    }
+
+    /// Sets the marks of attempts in doubt apart, so that acknowledged ones do not push them out. Those without room stay first attempts.
+    pub(super) fn mark_in_doubt(&mut self, horizon: Horizon<'_>) {
+        let is_unsettled =
+            |mark: &&RemovedTotal| mark.is(Mark::InDoubt) && !horizon.frontier.covers(mark.removed_by);
+        let room = IN_DOUBT_MAX.saturating_sub(self.0.iter().filter(is_unsettled).count());
+        let is_in_doubt =
+            |mark: &&mut RemovedTotal| mark.is(Mark::Attempt) && horizon.in_doubt.contains(&mark.removed_by);
+        for mark in self.0.iter_mut().filter(is_in_doubt).take(room) {
+            mark.checkpoint.total = Mark::InDoubt as i64;
+        }
+        self.limit(Mark::InDoubt, IN_DOUBT_MAX);
     }
 
     /// Keeps the newest first attempts, those from the beginning of an outage, and the last ones of other coordinators. Their replies may
@@ -185,3 +204,4 @@ const OLDER_ATTEMPTS_MAX: usize = 40;
 /// These count among the older ones.
 const OTHERS_ATTEMPTS_MAX: usize = 12;
 const RETRIES_MAX: usize = 32;
+const IN_DOUBT_MAX: usize = 20;

@@ -7,7 +7,7 @@ use crate::coordinate::quorums::{Need, Quorums};
 use crate::coordinate::spread::{FILL_SEATS, Spread};
 use crate::env::Mono;
 use crate::peers::{PendingReplies, merge_reply};
-use crate::replica::StoredWrite;
+use crate::replica::{StoredAttempt, StoredWrite};
 use crate::shard::local;
 use crate::store::LimitCheck;
 use gramme_core::{Key, NodeId, Outcome, PartitionId, Verdict};
@@ -140,12 +140,19 @@ impl Writing {
         }
     }
 
+    pub(super) fn attempt(&self) -> Option<StoredAttempt> {
+        self.minted.attempt()
+    }
+
     fn done(&mut self) -> Done {
         let (acks, explain) = (self.spread.quorum.acks(), self.spread.explain.take());
         Done { explain, ..self.minted.done(acks, self.spread.buffered, self.spread.node.id()) }
     }
 
     fn failure(&mut self) -> Failure {
+        if let Some(attempt) = self.attempt() {
+            attempt.note_in_doubt();
+        }
         if let Some(mut announcement) = self.minted.announcement.take()
             && self.spread.own_failed
         {

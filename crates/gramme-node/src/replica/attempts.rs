@@ -1,0 +1,48 @@
+//! What a coordinator knows about the attempts at an addition to a collection, which decides how long the collection keeps their marks
+//! (`docs/protocol/data-types.md#removals`).
+
+use crate::replica::{Replica, StoredWrite};
+use gramme_core::Dot;
+use gramme_core::collection::Attempt;
+use gramme_wire::Put;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// The dots of a replica's latest attempts whose clients do not know their outcome. The next write of each key notes that in its marks.
+pub(super) type InDoubt = Rc<RefCell<BTreeSet<Dot>>>;
+
+/// A client's edit of a collection, which this node has coordinated.
+pub(crate) struct StoredAttempt {
+    dot: Dot,
+    in_doubt: InDoubt,
+}
+
+impl StoredAttempt {
+    /// Notes that the client gets `maybe_applied` or no reply, and so will probably retry at another coordinator.
+    pub(crate) fn note_in_doubt(&self) {
+        let mut in_doubt = self.in_doubt.borrow_mut();
+        in_doubt.insert(self.dot);
+        if in_doubt.len() > IN_DOUBT_MAX {
+            in_doubt.pop_first();
+        }
+    }
+}
+
+impl StoredWrite {
+    pub(crate) fn attempt(&self) -> Option<StoredAttempt> {
+        Some(StoredAttempt { dot: self.dot, in_doubt: self.in_doubt.clone()? })
+    }
+}
+
+impl Replica {
+    pub(super) fn attempt(&self, put: &Put) -> Attempt {
+        match put.retry {
+            true => Attempt::Retry,
+            false if self.env.misses_a_peer() || self.awaits_handoff() => Attempt::FirstDuringOutage,
+            false => Attempt::First,
+        }
+    }
+}
+
+const IN_DOUBT_MAX: usize = 1024;
