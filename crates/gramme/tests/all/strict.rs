@@ -93,7 +93,9 @@ fn a_recovery_is_refused_while_the_last_replica_is_down() {
     fill(&cluster);
     let mut redis = cluster.redis(0);
     assert_eq!([redis.call("INCRBY number 0"), redis.call("WAIT 2 0")], [":7", ":2"]);
-    ["1", "2"].into_iter().for_each(|node| cluster.control(&["kill", node]));
+    // If node 0 went on leading, it would pass its log to the empty nodes, and so not be the last replica.
+    ["1", "2", "0"].into_iter().for_each(|node| cluster.control(&["kill", node]));
+    cluster.control(&["start", "0"]);
     for node in ["1", "2"] {
         std::fs::remove_dir_all(cluster.dir.path().join(format!("dev/node-{node}/data"))).unwrap();
         cluster.control(&["start", node]);
