@@ -143,10 +143,11 @@ pub(crate) fn expired_comes_once_for_keys_that_nobody_touches_and_not_for_extend
     subscriber.expect(&["a", "b", "c"].map(|prefix| for_many(prefix, "expired")).join("; "));
 
     // The tombstones' entries are still in the expiry list on disk, and these keys get no new ones.
-    call_for_many(&mut clients, "SET a# 1 PX 2000");
-    let extended: Vec<usize> = (10..30)
-        .filter(|number| call(&mut clients[0], &format!("PEXPIRE a{number} 100000")) == ":1")
-        .collect();
+    let set_and_extend = |&number: &usize| {
+        assert_eq!(call(&mut clients[number % 3], &format!("SET a{number} 1 PX 2000")), "+OK");
+        call(&mut clients[0], &format!("PEXPIRE a{number} 100000")) == ":1"
+    };
+    let extended: Vec<usize> = (10..30).filter(set_and_extend).collect();
     call(&mut clients[1], "SET later 1 PX 2500");
     let mut expired = std::iter::repeat_with(|| subscriber.next().0).take_while(|key| key != "later");
     assert_eq!(expired.find(|key| extended.iter().any(|number| *key == format!("a{number}"))), None);
