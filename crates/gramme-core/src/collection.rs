@@ -9,6 +9,7 @@
 //! The history is never pruned while the key exists. A fallback may still hold an old state as a hint, which would otherwise bring removed
 //! elements back. The history grows by about 10 bytes per restart of a home.
 
+mod attempts;
 mod changes;
 mod edits;
 mod elements;
@@ -25,6 +26,7 @@ mod removed;
 pub mod rows;
 mod sorted;
 
+pub use attempts::Attempt;
 pub use changes::Changes;
 pub use edits::{Edit, EditOp, Edits};
 pub use elements::{Elements, Version, Versions, read_versions, write_versions};
@@ -40,6 +42,7 @@ use crate::lifetime::{self, Aligned};
 use crate::record::{Content, Record, Sibling};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
+use attempts::Attempts;
 use bytes::Bytes;
 use groups::RaceGuard;
 use history::{History, NAME};
@@ -116,14 +119,6 @@ pub struct Retention<'f> {
     pub attempt: Option<Attempt>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Attempt {
-    First,
-    /// Some node is out of reach, or has writes to hand over.
-    FirstDuringOutage,
-    Retry,
-}
-
 /// The slow parts of a large write, from a run of the same write on the same record. They do not depend on the dot under which the write
 /// is stored, provided that it has no increments, and that its edits have a change dot.
 #[derive(Clone, Debug)]
@@ -148,15 +143,15 @@ pub struct Horizon<'f> {
     pub frontier: &'f Frontier,
     /// The dot under which the current write is stored.
     pub dot: Dot,
-    /// Whether the marks of retries and of attempts in doubt stay all the same, because a node that was cut off may have the other attempt.
-    pub keeps_retries: bool,
+    /// Whether the marks of additions stay all the same, because a node that was cut off may have another attempt.
+    pub keeps_attempts: bool,
     /// Earlier writes of this coordinator whose clients got `maybe_applied` or no reply.
     pub in_doubt: &'f BTreeSet<Dot>,
 }
 
 impl<'f> Horizon<'f> {
     pub fn new(frontier: &'f Frontier, dot: Dot) -> Horizon<'f> {
-        Horizon { frontier, dot, keeps_retries: false, in_doubt: const { &BTreeSet::new() } }
+        Horizon { frontier, dot, keeps_attempts: false, in_doubt: const { &BTreeSet::new() } }
     }
 }
 
@@ -203,9 +198,9 @@ pub fn write(
     let has_fields_left = stored.as_ref().is_none_or(|stored| !stored.have_all_expired(now_ms));
     let current = stored.filter(|_| has_fields_left);
     // A record remembers fewer request ids than attempts. Repeating one would bring back the elements that were removed since.
-    let is_repeated = edited.filter(|_| retention.attempt.is_some()).is_some_and(|edits| {
-        RemovedTotals::from_siblings(record.siblings()).has_attempt(sibling.request, &edits.list)
-    });
+    let mut attempts = Attempts::from_siblings(record.siblings());
+    let is_repeated = retention.attempt.is_some()
+        && edited.is_some_and(|edits| attempts.contains(sibling.request, &edits.list));
     let list = match change {
         Change::Edit { .. } if is_repeated => Default::default(),
         Change::Edit { edits, .. } => {
@@ -230,14 +225,16 @@ pub fn write(
                 !has_fields_left || edited.is_some_and(|own| list.len() > own.list.len());
             mark_removals(&mut totals, change, current.as_deref(), has_expired_fields, horizon.dot);
         }
+        totals.store_in(sibling);
+        attempts.advance(horizon);
         // A stream may give the attempts different ids.
         if let (Change::Edit { edits, .. }, Some(attempt)) = (change, retention.attempt)
             && edits.kind != Kind::Stream
             && !is_repeated
         {
-            totals.mark_attempt(sibling.request, &edits.list, attempt, horizon.dot);
+            attempts.add(sibling.request, &edits.list, attempt, horizon.dot);
         }
-        totals.store_in(sibling);
+        attempts.append_to(sibling);
     }
     let elements = match change {
         Change::Edit { edits: &Edits { kind, clears, .. }, first, expiry } => {
@@ -333,6 +330,9 @@ pub(crate) fn tombstone_expired(record: &Record, tombstone: &mut Sibling, timed:
         let mut totals = RemovedTotals::unsettled(record, horizon);
         removed::remember(&mut totals, (record, tombstone), None, horizon, None);
         totals.store_in(tombstone);
+        let mut attempts = Attempts::from_siblings(record.siblings());
+        attempts.advance(horizon);
+        attempts.append_to(tombstone);
     }
 }
 
@@ -352,6 +352,7 @@ pub fn merge_siblings(record: &Record, dot: Dot) -> Option<Sibling> {
     let elements = merged.elements();
     merged.store_in(&mut sibling, elements);
     RemovedTotals::from_siblings(record.siblings()).store_in(&mut sibling);
+    Attempts::from_siblings(record.siblings()).append_to(&mut sibling);
     let is_empty = sibling.content == Content::Tombstone;
     match aligned.lifetime().filter(|lifetime| is_timed && (!is_empty || lifetime.has_expired(0))) {
         Some(lifetime) => lifetime.store_in(&mut sibling),

@@ -108,15 +108,12 @@ impl Record {
 
     /// Returns how many bytes the contents and metadata of all siblings have.
     pub fn content_bytes(&self) -> usize {
-        let bytes_of = |s: &Sibling| {
-            let value = match &s.content {
-                Content::Value(value) => value.len(),
-                Content::Tombstone => 0,
-                Content::Elements(elements) => elements.bytes() as usize,
-            };
-            value + s.meta.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
-        };
-        self.siblings.iter().map(bytes_of).sum()
+        self.siblings.iter().map(|s| s.content.bytes() + meta_bytes(&s.meta)).sum()
+    }
+
+    /// Like [`Record::content_bytes`], without the metadata for merging, which is bounded, and which even a removal can enlarge.
+    pub fn client_bytes(&self) -> usize {
+        self.siblings.iter().map(|s| s.content.bytes() + meta_bytes(s.client_meta())).sum()
     }
 
     /// Returns the record that a coordinator stores for a write: it drops the siblings that the context covers, and adds the new one.
@@ -454,6 +451,10 @@ impl Record {
             "no two siblings bear one dot: a coordinator's counter went back"
         );
     }
+}
+
+fn meta_bytes<'m>(entries: impl IntoIterator<Item = &'m (Bytes, Bytes)>) -> usize {
+    entries.into_iter().map(|(name, value)| name.len() + value.len()).sum()
 }
 
 /// Returns the tag of a record whose siblings have these dots, in ascending order; see [`Record::tag`].

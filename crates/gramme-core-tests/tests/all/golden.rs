@@ -398,7 +398,7 @@ fn the_ttls_of_fields_keep_their_bytes() {
 #[test]
 fn the_marks_of_a_collection_keep_their_bytes() {
     let record = crate::merges::attempts::record_with_marks();
-    let bytes = Bytes::from(golden("marks_v1.bin", &encode_record(&record)));
+    let bytes = Bytes::from(golden("marks_v2.bin", &encode_record(&record)));
     assert_eq!((encode_record(&record), decode_record(&bytes)), (bytes, Ok(record)));
 }
 

@@ -1,10 +1,10 @@
 //! Merges the siblings of a collection.
 
+use super::attempts::{Attempts, Twins};
 use super::elements::ttl::{self, Side};
 use super::elements::{is_fold_of, subtract_removed};
 use super::history::History;
 use super::removed::RemovedTotals;
-use super::removed::marks::Twins;
 use super::{Elements, Kind, Version, content_of, elements_of, groups};
 use crate::clock::Clock;
 use crate::counter::{self, Expiry};
@@ -63,8 +63,9 @@ impl<'r> Merged<'r> {
             return elements_of(one).cloned();
         }
         let kind = self.history.kind?;
-        let totals =
-            self.is_timed.then(|| RemovedTotals::from_siblings(self.parts.iter().map(|part| part.0)));
+        let siblings = || self.parts.iter().map(|part| part.0);
+        let totals = self.is_timed.then(|| RemovedTotals::from_siblings(siblings()));
+        let twins = Attempts::from_siblings(siblings()).twins();
         let (mut all, mut known, mut written_ms) = (Elements::new(kind), Clock::new(), 0);
         for (sibling, history) in &self.parts {
             let own =
@@ -72,7 +73,11 @@ impl<'r> Merged<'r> {
             all = if known.is_empty() {
                 own
             } else {
-                join((all, &known, written_ms), (own, &history.writes, sibling.stamp.ms()), totals.as_ref())
+                join(
+                    (all, &known, written_ms),
+                    (own, &history.writes, sibling.stamp.ms()),
+                    (totals.as_ref(), &twins),
+                )
             };
             known.join(&history.writes);
             written_ms = written_ms.max(sibling.stamp.ms());
@@ -94,17 +99,16 @@ impl<'r> Merged<'r> {
 fn join(
     (one, one_seen, one_ms): (Elements, &Clock, u64),
     (other, other_seen, other_ms): (Elements, &Clock, u64),
-    totals: Option<&RemovedTotals>,
+    removals: (Option<&RemovedTotals>, &Twins),
 ) -> Elements {
     // The changes that would turn each side into the result. The shorter list is applied.
     let (mut for_one, mut for_other) = (Vec::new(), Vec::new());
-    let twins = totals.map(RemovedTotals::twins).unwrap_or_default();
     for (name, ones, others) in one.differences(&other) {
         let merged = join_element(
             name,
             Side { versions: ones, seen: one_seen, written_ms: one_ms },
             Side { versions: others, seen: other_seen, written_ms: other_ms },
-            (totals, &twins),
+            removals,
         );
         for_one.extend((merged != ones).then(|| (name.clone(), merged.clone())));
         for_other.extend((merged != others).then(|| (name.clone(), merged)));

@@ -43,10 +43,7 @@ impl RemovedTotals {
     /// Returns the totals and marks of a record whose write some home has not seen.
     pub(super) fn unsettled(record: &Record, horizon: Horizon<'_>) -> RemovedTotals {
         let mut totals = RemovedTotals::from_siblings(record.siblings());
-        totals.mark_in_doubt(horizon);
-        totals.0.retain(|total| {
-            !horizon.frontier.covers(total.removed_by) || horizon.keeps_retries && total.is_likely_doubled()
-        });
+        totals.0.retain(|total| !horizon.frontier.covers(total.removed_by));
         totals
     }
 
@@ -105,6 +102,7 @@ impl RemovedTotals {
         Ok(RemovedTotals(all))
     }
 
+    /// Also removes the sibling's marks of additions, whose entry has the same name.
     pub(super) fn store_in(&self, sibling: &mut Sibling) {
         let kept = &self.0[self.0.len().saturating_sub(TOTALS_MAX)..];
         if kept.is_empty() {

@@ -19,6 +19,16 @@ pub enum Content {
     Elements(Arc<Elements>),
 }
 
+impl Content {
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Content::Value(value) => value.len(),
+            Content::Tombstone => 0,
+            Content::Elements(elements) => elements.bytes() as usize,
+        }
+    }
+}
+
 /// One version of a key: the outcome of one write that no later write has replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sibling {
@@ -127,6 +137,11 @@ impl Sibling {
     /// Sets when the sibling expires, in milliseconds since 1970; 0 means never.
     pub(crate) fn set_expiry(&mut self, expiry: u64) {
         self.ttl_ms = if expiry == 0 { 0 } else { expiry.saturating_sub(self.stamp.ms()).max(1) };
+    }
+
+    /// Returns the metadata without the internal entries.
+    pub(crate) fn client_meta(&self) -> impl Iterator<Item = &(Bytes, Bytes)> {
+        self.meta.iter().filter(|(name, _)| !name.starts_with(b"\0"))
     }
 
     /// Replaces or removes an internal metadata entry.

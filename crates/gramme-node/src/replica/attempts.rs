@@ -36,7 +36,7 @@ impl StoredWrite {
 }
 
 impl Replica {
-    pub(super) fn attempt(&self, put: &Put) -> Attempt {
+    pub(super) fn kind_of_attempt(&self, put: &Put) -> Attempt {
         match put.retry {
             true => Attempt::Retry,
             false if self.env.misses_a_peer() || self.awaits_handoff() => Attempt::FirstDuringOutage,

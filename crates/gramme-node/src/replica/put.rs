@@ -138,8 +138,9 @@ impl Replica {
         let frontier = self.reclaim.frontier();
         let is_timed =
             Feature::Lifetimes.is_allowed_at(self.env.level()) || lww::has_timed_formats(local.record());
-        let (keeps_retries, doubts) = (self.env.has_missed_a_peer_lately(), self.in_doubt.borrow());
-        let horizon = Horizon { frontier: &frontier, dot: self.next_dot(), keeps_retries, in_doubt: &doubts };
+        let (keeps_attempts, doubts) = (self.env.has_missed_a_peer_lately(), self.in_doubt.borrow());
+        let horizon =
+            Horizon { frontier: &frontier, dot: self.next_dot(), keeps_attempts, in_doubt: &doubts };
         let timed = is_timed.then_some(horizon);
         let id = id.filter(|_| matches!(put.op, Op::Add { .. } | Op::Edit { .. }));
         // Every primary that stores a change must make the same choice.
@@ -147,7 +148,7 @@ impl Replica {
             Some(id) if is_fenced || !id.may_compact => id.may_compact.then_some(counter::RUNS_KEPT),
             _ => self.runs_kept(local.record()),
         };
-        let attempt = decided.is_none().then(|| self.attempt(put));
+        let attempt = decided.is_none().then(|| self.kind_of_attempt(put));
         let snapshot = decided.and_then(|_| self.snapshot_for(put, local.record()));
         let base = snapshot.as_ref().unwrap_or(&local).record();
         let rehearsal = self.store.rehearsal(&row, put.request, base).filter(|_| !is_fenced);
@@ -409,6 +410,6 @@ fn check_siblings(before: &Record, after: &Record, settings: &BucketSettings) ->
     };
     let too_many = after.siblings().len() as u64 > settings.siblings_max
         && after.siblings().len() >= before.siblings().len();
-    let too_large = after.content_bytes() > bytes_max && after.content_bytes() >= before.content_bytes();
+    let too_large = after.client_bytes() > bytes_max && after.client_bytes() >= before.client_bytes();
     if too_many || too_large { Err(Reason::TooManySiblings(before.siblings().len() as u32)) } else { Ok(()) }
 }

@@ -151,14 +151,7 @@ fn grows(before: &Record, after: &Record) -> bool {
     if is_dead(after, 0) || before.is_empty() {
         return !is_dead(after, 0);
     }
-    client_bytes(after) > client_bytes(before)
-}
-
-/// The bytes of a record without the metadata for merging, which is bounded, and which even a removal or a TTL change can enlarge.
-fn client_bytes(record: &Record) -> usize {
-    let meta = record.siblings().iter().flat_map(|sibling| &sibling.meta);
-    let internal = meta.filter(|(name, _)| name.starts_with(b"\0"));
-    record.content_bytes() - internal.map(|(name, value)| name.len() + value.len()).sum::<usize>()
+    after.client_bytes() > before.client_bytes()
 }
 
 // These messages say "a node", because the client may be connected to a different one.

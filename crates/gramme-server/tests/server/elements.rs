@@ -172,6 +172,19 @@ pub(crate) fn a_retry_at_another_node_adds_nothing_and_a_condition_guards_a_new_
     transcript(&mut redis, &[("LLEN jobs", ":1"), ("PERSIST jobs", ":1")]);
 }
 
+/// Regression test: the marks of the additions counted towards the size of the key's siblings.
+#[test]
+fn a_bucket_of_small_values_can_overwrite_a_collection_that_had_many_additions() {
+    let cluster = Cluster::start(&ONE);
+    cluster.put(0, "/v1/buckets/default", br#"{"value_bytes_max": 50}"#).is(200);
+    for member in 0..40 {
+        change(&cluster, 0, "tags", &[], json!({ "type": "set", "new": { "name": member.to_string() } }))
+            .is(204);
+    }
+    cluster.request(0, "DELETE", "/v1/kv/default/tags", &[], b"").is(204);
+    cluster.put(0, "/v1/kv/default/tags", b"none").is(204);
+}
+
 #[test]
 pub(crate) fn edits_at_all_nodes_and_redis_increments_lose_no_update() {
     let mut cluster = Cluster::start(&THREE);

@@ -3,6 +3,7 @@
 use super::site::{Site, Type, merged};
 use crate::common::cases;
 use gramme_core::collection::{Attempt, EditOp, Kind};
+use gramme_core::limits::META_ENTRIES_MAX;
 use gramme_core::{Frontier, Incarnation, RequestId};
 use proptest::prelude::*;
 
@@ -42,21 +43,91 @@ fn a_late_attempt_does_not_undo_the_removal_that_its_coordinator_has_seen() {
     assert!(!has(&sites, "pen") && has(&sites, "ink"));
 }
 
-fn add_many(site: &mut Site, requests: std::ops::Range<u64>, attempt: Attempt) {
-    requests.for_each(|request| add(site, request, &format!("{}", request % 50), request.into(), attempt));
+/// Makes additions that nobody retries.
+fn add_many(site: &mut Site, count: u64, attempt: Attempt) {
+    for number in 0..count {
+        add(site, 100, &format!("{}", number % 5), site.next_request(), attempt);
+    }
+}
+
+/// More additions than a collection has marks.
+const BEYOND_LIMITS: u64 = 2400;
+
+/// Has the second site retry the next addition of the first, which then removes it. Returns the element's name.
+fn double_and_remove(sites: &mut [Site; 3], attempt: Attempt, is_in_doubt: bool) -> String {
+    let (request, name) = (sites[0].next_request(), format!("pen {}", sites[0].next_request()));
+    add(&mut sites[0], 100, &name, request, attempt);
+    if is_in_doubt {
+        sites[0].fail_last_write();
+    }
+    add(&mut sites[1], 100, &name, request, Attempt::Retry);
+    sites[0].edit(100, false, [(name.clone(), EditOp::Remove)]);
+    name
+}
+
+/// A coordinator cannot know of a reply that the network has lost silently. Such an attempt used to lose its mark after 64 others.
+#[test]
+fn no_addition_of_an_outage_with_two_thousand_returns_after_its_removal() {
+    let (mut sites, mut removed) = (Site::sharing(Type::Small(Kind::Hash), |_| {}), Vec::new());
+    for _ in 0..200 {
+        removed.push(double_and_remove(&mut sites, Attempt::FirstDuringOutage, false));
+        add_many(&mut sites[0], 9, Attempt::FirstDuringOutage);
+    }
+    let fields = merged(&sites).elements(1000).unwrap();
+    removed.retain(|name| fields.contains(name.as_bytes()));
+    assert_eq!(removed, [""; 0]);
+}
+
+#[test]
+fn the_marks_of_a_busy_collection_take_3_kib_and_25_during_an_outage() {
+    let [mut site, ..] = Site::sharing(Type::Small(Kind::Set), |_| {});
+    for (attempt, bytes_max) in [(Attempt::First, 3 << 10), (Attempt::FirstDuringOutage, 25 << 10)] {
+        add_many(&mut site, BEYOND_LIMITS + 300, attempt);
+        assert!(site.record.content_bytes() < bytes_max, "{}", site.record.content_bytes());
+    }
+}
+
+/// They used to share one limit.
+#[test]
+fn deleted_fields_do_not_push_out_the_marks_of_additions() {
+    let mut sites = Site::sharing(Type::Small(Kind::Hash), |site| {
+        site.edit(
+            10,
+            false,
+            [("a".to_string(), EditOp::Value("1".into())), ("a".to_string(), EditOp::Expire(5000))],
+        );
+    });
+    let name = double_and_remove(&mut sites, Attempt::FirstDuringOutage, false);
+    add_many(&mut sites[0], 63, Attempt::FirstDuringOutage);
+    add_many(&mut sites[0], 30, Attempt::Retry);
+    sites[0].edit(100, false, (0..60).map(|number| (format!("old {number}"), EditOp::Remove)));
+    assert!(!has(&sites, &name));
+}
+
+/// Decoders refuse a sibling with more entries than a client's, plus one of each internal name.
+#[test]
+fn a_value_with_all_the_metadata_that_a_client_may_send_has_no_internal_name_twice() {
+    for (entries, expected) in [(META_ENTRIES_MAX - 1, 2), (META_ENTRIES_MAX, 1)] {
+        let [mut site, ..] = Site::sharing(Type::Small(Kind::Hash), |site| add_many(site, 1, Attempt::First));
+        site.set_with_meta(200, (0..entries).map(|number| (number.to_string().into(), "".into())).collect());
+        assert_eq!(
+            site.record.siblings()[0].meta.iter().filter(|(name, _)| name == "\0sums").count(),
+            expected
+        );
+    }
 }
 
 /// The marks of first attempts used to be dropped oldest first, although the oldest are the ones that were retried elsewhere.
 #[test]
 fn an_addition_from_the_beginning_of_a_long_outage_does_not_return_after_its_removal() {
     let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
-    add_many(&mut sites[0], 1..100, Attempt::First);
+    add_many(&mut sites[0], 300, Attempt::First);
     add(&mut sites[0], 100, "pen", 100, Attempt::First);
     add(&mut sites[1], 101, "pen", 100, Attempt::Retry);
-    add_many(&mut sites[0], 101..120, Attempt::First);
-    add_many(&mut sites[0], 120..500, Attempt::FirstDuringOutage);
+    add_many(&mut sites[0], 255, Attempt::First);
+    add_many(&mut sites[0], BEYOND_LIMITS, Attempt::FirstDuringOutage);
     sites[0].edit(500, false, [("pen".to_string(), EditOp::Remove)]);
-    add_many(&mut sites[0], 501..600, Attempt::First);
+    add_many(&mut sites[0], 300, Attempt::First);
     assert!(!has(&sites, "pen"));
 }
 
@@ -64,11 +135,11 @@ fn an_addition_from_the_beginning_of_a_long_outage_does_not_return_after_its_rem
 #[test]
 fn the_last_addition_of_a_failed_coordinator_does_not_return_after_its_removal() {
     let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
-    add_many(&mut sites[2], 1..100, Attempt::FirstDuringOutage);
+    add_many(&mut sites[2], BEYOND_LIMITS, Attempt::FirstDuringOutage);
     add(&mut sites[2], 100, "pen", 100, Attempt::FirstDuringOutage);
     add(&mut sites[1], 101, "pen", 100, Attempt::Retry);
     sites[0].record = sites[2].record.clone();
-    add_many(&mut sites[0], 101..200, Attempt::FirstDuringOutage);
+    add_many(&mut sites[0], 300, Attempt::FirstDuringOutage);
     sites[0].edit(200, false, [("pen".to_string(), EditOp::Remove)]);
     assert!(!has(&sites, "pen"));
 }
@@ -76,15 +147,16 @@ fn the_last_addition_of_a_failed_coordinator_does_not_return_after_its_removal()
 /// Its mark used to be dropped with those of the additions around it, which nobody retries.
 #[test]
 fn an_addition_that_failed_in_the_middle_of_a_long_outage_does_not_return_after_its_removal() {
+    let mut busy = Site::sharing(Type::Small(Kind::Hash), |_| {});
+    add_many(&mut busy[2], BEYOND_LIMITS, Attempt::FirstDuringOutage);
     for next_coordinator in [2, 0] {
-        let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
-        add_many(&mut sites[2], 1..100, Attempt::FirstDuringOutage);
+        let mut sites = busy.clone();
         add(&mut sites[2], 100, "pen", 100, Attempt::FirstDuringOutage);
         sites[2].fail_last_write();
         add(&mut sites[1], 101, "pen", 100, Attempt::Retry);
-        add_many(&mut sites[2], 101..200, Attempt::FirstDuringOutage);
+        add_many(&mut sites[2], 300, Attempt::FirstDuringOutage);
         sites[next_coordinator].record = sites[2].record.clone();
-        add_many(&mut sites[next_coordinator], 200..300, Attempt::FirstDuringOutage);
+        add_many(&mut sites[next_coordinator], 300, Attempt::FirstDuringOutage);
         sites[next_coordinator].edit(300, false, [("pen".to_string(), EditOp::Remove)]);
         assert!(!has(&sites, "pen"));
     }
@@ -92,46 +164,51 @@ fn an_addition_that_failed_in_the_middle_of_a_long_outage_does_not_return_after_
 
 /// Those beyond the limit of their own kind keep their place among the first attempts.
 #[test]
-fn none_of_eighty_failed_additions_in_a_row_returns_after_its_removal() {
-    for retried in 1..=80 {
-        let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
-        for request in 1..=80 {
-            add(&mut sites[0], request, &request.to_string(), request.into(), Attempt::FirstDuringOutage);
-            sites[0].fail_last_write();
-        }
-        add(&mut sites[1], 90, &retried.to_string(), retried, Attempt::Retry);
-        sites[0].edit(100, false, [(retried.to_string(), EditOp::Remove)]);
-        assert!(!has(&sites, &retried.to_string()), "addition {retried}");
+fn none_of_five_hundred_failed_additions_in_a_row_returns_after_its_removal() {
+    let mut sites = Site::sharing(Type::Small(Kind::Hash), |site| {
+        add_many(site, BEYOND_LIMITS, Attempt::FirstDuringOutage)
+    });
+    let mut removed = Vec::new();
+    for _ in 0..250 {
+        add_many(&mut sites[0], 1, Attempt::FirstDuringOutage);
+        sites[0].fail_last_write();
+        removed.push(double_and_remove(&mut sites, Attempt::FirstDuringOutage, true));
     }
+    let fields = merged(&sites).elements(1000).unwrap();
+    removed.retain(|name| fields.contains(name.as_bytes()));
+    assert_eq!(removed, [""; 0]);
 }
 
+/// The retry may be at a fallback that is cut off, whether or not the first coordinator knows that its reply was lost.
 #[test]
-fn the_mark_of_a_failed_attempt_outlasts_the_frontier_only_while_a_peer_is_missed() {
-    for keeps_retries in [true, false] {
+fn the_mark_of_a_first_attempt_outlasts_the_frontier_only_while_a_peer_is_missed() {
+    for (keeps_attempts, is_in_doubt) in [(true, true), (true, false), (false, true), (false, false)] {
         let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
         add(&mut sites[0], 10, "pen", 7, Attempt::First);
-        sites[0].fail_last_write();
+        if is_in_doubt {
+            sites[0].fail_last_write();
+        }
         add(&mut sites[1], 20, "pen", 7, Attempt::Retry);
-        (sites[0].frontier, sites[0].keeps_retries) =
-            (Some(Frontier::from_bases([(Incarnation(1), 1)])), keeps_retries);
+        (sites[0].frontier, sites[0].keeps_attempts) =
+            (Some(Frontier::from_bases([(Incarnation(1), 1)])), keeps_attempts);
         add(&mut sites[0], 30, "ink", 8, Attempt::First);
         sites[0].edit(40, false, [("pen".to_string(), EditOp::Remove)]);
-        assert_eq!(has(&sites, "pen"), !keeps_retries);
+        assert_eq!(has(&sites, "pen"), !keeps_attempts);
     }
 }
 
 /// The frontier does not wait for a fallback of whose hints no home knows.
 #[test]
 fn the_mark_of_a_retry_outlasts_the_frontier_only_while_a_peer_is_missed() {
-    for keeps_retries in [true, false] {
+    for keeps_attempts in [true, false] {
         let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
         add(&mut sites[1], 10, "pen", 7, Attempt::First);
         add(&mut sites[0], 20, "pen", 7, Attempt::Retry);
-        (sites[0].frontier, sites[0].keeps_retries) =
-            (Some(Frontier::from_bases([(Incarnation(1), 1)])), keeps_retries);
+        (sites[0].frontier, sites[0].keeps_attempts) =
+            (Some(Frontier::from_bases([(Incarnation(1), 1)])), keeps_attempts);
         add(&mut sites[0], 30, "ink", 8, Attempt::First);
         sites[0].edit(40, false, [("pen".to_string(), EditOp::Remove)]);
-        assert_eq!(has(&sites, "pen"), !keeps_retries);
+        assert_eq!(has(&sites, "pen"), !keeps_attempts);
     }
 }
 

@@ -1,6 +1,7 @@
 //! A replica that writes numbered items to one key of any type, and reads them back.
 
 use crate::common::{dot, with_content};
+use bytes::Bytes;
 use gramme_core::bucket::Mode;
 use gramme_core::codec::{decode_record, encode_record};
 use gramme_core::collection::{
@@ -56,7 +57,7 @@ pub(super) struct Site {
     pub(super) record: Record,
     /// `None` before format level 4.
     pub(super) frontier: Option<Frontier>,
-    pub(super) keeps_retries: bool,
+    pub(super) keeps_attempts: bool,
     in_doubt: BTreeSet<Dot>,
     /// Makes the next write an attempt at this request.
     pub(super) attempt: Option<(RequestId, Attempt)>,
@@ -71,7 +72,7 @@ impl Site {
             n: 0,
             record: Record::new(),
             frontier: Some(Frontier::none()),
-            keeps_retries: false,
+            keeps_attempts: false,
             in_doubt: BTreeSet::new(),
             attempt: None,
         };
@@ -171,6 +172,11 @@ impl Site {
         self.apply(now_ms, sibling, Operation::Replace);
     }
 
+    pub(super) fn set_with_meta(&mut self, now_ms: u64, meta: Vec<(Bytes, Bytes)>) {
+        let sibling = self.sibling(Content::Value("".into()), Stamp::from_ms(now_ms), None);
+        self.apply(now_ms, Sibling { meta, ..sibling }, Operation::Replace);
+    }
+
     pub(super) fn delete(&mut self, now_ms: u64) {
         let sibling = self.sibling(Content::Tombstone, Stamp::from_ms(now_ms), None);
         self.apply(now_ms, sibling, Operation::Replace);
@@ -197,9 +203,13 @@ impl Site {
         self.record = self.record.join(&sent);
     }
 
+    pub(super) fn next_request(&self) -> u128 {
+        u128::from(self.incarnation) << 64 | u128::from(self.n + 1)
+    }
+
     fn sibling(&mut self, content: Content, stamp: Stamp, expires_ms: Option<u64>) -> Sibling {
+        let request = self.next_request();
         self.n += 1;
-        let request = u128::from(self.incarnation) << 64 | u128::from(self.n);
         let ttl_ms = expires_ms.map_or(0, |at| at - stamp.ms());
         Sibling { stamp, ttl_ms, ..with_content(dot(self.incarnation, self.n), request, content) }
     }
@@ -213,7 +223,7 @@ impl Site {
         let timed = self.frontier.as_ref().map(|frontier| Horizon {
             frontier,
             dot: sibling.dot,
-            keeps_retries: self.keeps_retries,
+            keeps_attempts: self.keeps_attempts,
             in_doubt: &self.in_doubt,
         });
         let is_settled = matches!((self.record.siblings(), timed), ([only], Some(horizon)) if horizon.frontier.covers(only.dot));
