@@ -203,6 +203,7 @@ pub struct Env {
     quotas: Rc<RefCell<Quotas>>,
     /// For how many heartbeats no peer has been suspect or down.
     beats_since_missed_peer: Rc<Cell<u32>>,
+    has_lagging_region: Rc<Cell<bool>>,
     /// The monotonic and the wall clock, during [`Env::with_one_clock_reading`].
     reading: Rc<Cell<Option<(Mono, u64)>>>,
 }
@@ -217,6 +218,7 @@ impl Env {
             paths: Rc::default(),
             quotas: Rc::default(),
             beats_since_missed_peer: Rc::new(Cell::new(1)),
+            has_lagging_region: Rc::default(),
             reading: Rc::default(),
         }
     }
@@ -304,6 +306,15 @@ impl Env {
 
     pub(crate) fn set_misses_a_peer(&self, misses: bool) {
         self.beats_since_missed_peer.update(|beats| if misses { 0 } else { beats.saturating_add(1) });
+    }
+
+    /// Whether a linked region was far behind this shard's writes at the last heartbeat.
+    pub(crate) fn has_lagging_region(&self) -> bool {
+        self.has_lagging_region.get()
+    }
+
+    pub(crate) fn set_has_lagging_region(&self, is_lagging: bool) {
+        self.has_lagging_region.set(is_lagging);
     }
 
     /// Whether a peer is connected directly, and has this feature.

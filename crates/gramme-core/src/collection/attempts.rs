@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attempt {
     First,
-    /// Some node is out of reach, or has writes to hand over.
+    /// Some node is out of reach or has writes to hand over, or a region lags.
     FirstDuringOutage,
     Retry,
 }
@@ -171,7 +171,7 @@ impl Twins {
 }
 
 /// Every write of the key carries the marks, at about 10 bytes each. So the older ones are kept only if they are from an outage.
-const NEWEST_MAX: usize = 256;
+const NEWEST_MAX: usize = 512;
 const OLDER_MAX: usize = 2048;
 /// These count among the older ones.
 const OTHERS_MAX: usize = 12;

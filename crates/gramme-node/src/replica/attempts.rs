@@ -37,9 +37,10 @@ impl StoredWrite {
 
 impl Replica {
     pub(super) fn kind_of_attempt(&self, put: &Put) -> Attempt {
+        let is_outage = || self.env.misses_a_peer() || self.env.has_lagging_region() || self.awaits_handoff();
         match put.retry {
             true => Attempt::Retry,
-            false if self.env.misses_a_peer() || self.awaits_handoff() => Attempt::FirstDuringOutage,
+            false if is_outage() => Attempt::FirstDuringOutage,
             false => Attempt::First,
         }
     }

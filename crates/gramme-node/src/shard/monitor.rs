@@ -46,7 +46,10 @@ impl Shard {
         }
         self.detector.borrow_mut().own_delay(late.max(stall).max(2 * self.latency_under_overload()));
         self.detect_silence();
-        let misses_a_region = self.linked_regions().into_iter().any(|region| !self.reaches_region(region));
+        let regions = self.linked_regions();
+        self.env
+            .set_has_lagging_region(regions.iter().any(|&region| self.region_lag(region) > REGION_LAG_MAX));
+        let misses_a_region = regions.iter().any(|&region| !self.reaches_region(region));
         self.env.set_misses_a_peer(misses_a_region || !self.detector.borrow().are_all_up(now));
         let changed = self.detector.borrow_mut().judge(now, self.is_overloaded());
         for (_, degraded) in changed {
@@ -106,3 +109,6 @@ impl Shard {
         }
     }
 }
+
+/// A region counts as unreachable only after seconds, in which a busy collection would drop the marks of the cut's first additions.
+const REGION_LAG_MAX: Duration = Duration::from_millis(400);

@@ -91,6 +91,14 @@ impl Shard {
         self.connected_regions().contains(&region)
     }
 
+    /// How far another region is behind the writes that this shard has coordinated.
+    pub(crate) fn region_lag(&self, region: RegionId) -> Duration {
+        let (links, now) = (self.regions.links(), self.env.now());
+        let to_region = links.iter().filter(|((other, _), _)| *other == region);
+        let unpushed = to_region.filter_map(|(_, link)| Some(now.since(link.unpushed?.0)));
+        unpushed.chain(self.regions.pushes.lag(region, now)).max().unwrap_or_default()
+    }
+
     /// The homes of a partition in another region, best first.
     pub(crate) fn remote_homes(&self, region: RegionId, partition: PartitionId) -> Vec<Remote> {
         let contacts = self.regions.contacts();

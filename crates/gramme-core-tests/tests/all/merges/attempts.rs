@@ -51,7 +51,7 @@ fn add_many(site: &mut Site, count: u64, attempt: Attempt) {
 }
 
 /// More additions than a collection has marks.
-const BEYOND_LIMITS: u64 = 2400;
+const BEYOND_LIMITS: u64 = 2600;
 
 /// Has the second site retry the next addition of the first, which then removes it. Returns the element's name.
 fn double_and_remove(sites: &mut [Site; 3], attempt: Attempt, is_in_doubt: bool) -> String {
@@ -79,10 +79,10 @@ fn no_addition_of_an_outage_with_two_thousand_returns_after_its_removal() {
 }
 
 #[test]
-fn the_marks_of_a_busy_collection_take_3_kib_and_25_during_an_outage() {
+fn the_marks_of_a_busy_collection_take_6_kib_and_26_during_an_outage() {
     let [mut site, ..] = Site::sharing(Type::Small(Kind::Set), |_| {});
-    for (attempt, bytes_max) in [(Attempt::First, 3 << 10), (Attempt::FirstDuringOutage, 25 << 10)] {
-        add_many(&mut site, BEYOND_LIMITS + 300, attempt);
+    for (attempt, bytes_max) in [(Attempt::First, 6 << 10), (Attempt::FirstDuringOutage, 26 << 10)] {
+        add_many(&mut site, BEYOND_LIMITS, attempt);
         assert!(site.record.content_bytes() < bytes_max, "{}", site.record.content_bytes());
     }
 }
@@ -121,13 +121,13 @@ fn a_value_with_all_the_metadata_that_a_client_may_send_has_no_internal_name_twi
 #[test]
 fn an_addition_from_the_beginning_of_a_long_outage_does_not_return_after_its_removal() {
     let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
-    add_many(&mut sites[0], 300, Attempt::First);
+    add_many(&mut sites[0], 600, Attempt::First);
     add(&mut sites[0], 100, "pen", 100, Attempt::First);
     add(&mut sites[1], 101, "pen", 100, Attempt::Retry);
-    add_many(&mut sites[0], 255, Attempt::First);
+    add_many(&mut sites[0], 511, Attempt::First);
     add_many(&mut sites[0], BEYOND_LIMITS, Attempt::FirstDuringOutage);
     sites[0].edit(500, false, [("pen".to_string(), EditOp::Remove)]);
-    add_many(&mut sites[0], 300, Attempt::First);
+    add_many(&mut sites[0], 600, Attempt::First);
     assert!(!has(&sites, "pen"));
 }
 
@@ -139,7 +139,7 @@ fn the_last_addition_of_a_failed_coordinator_does_not_return_after_its_removal()
     add(&mut sites[2], 100, "pen", 100, Attempt::FirstDuringOutage);
     add(&mut sites[1], 101, "pen", 100, Attempt::Retry);
     sites[0].record = sites[2].record.clone();
-    add_many(&mut sites[0], 300, Attempt::FirstDuringOutage);
+    add_many(&mut sites[0], 600, Attempt::FirstDuringOutage);
     sites[0].edit(200, false, [("pen".to_string(), EditOp::Remove)]);
     assert!(!has(&sites, "pen"));
 }
@@ -154,9 +154,9 @@ fn an_addition_that_failed_in_the_middle_of_a_long_outage_does_not_return_after_
         add(&mut sites[2], 100, "pen", 100, Attempt::FirstDuringOutage);
         sites[2].fail_last_write();
         add(&mut sites[1], 101, "pen", 100, Attempt::Retry);
-        add_many(&mut sites[2], 300, Attempt::FirstDuringOutage);
+        add_many(&mut sites[2], 600, Attempt::FirstDuringOutage);
         sites[next_coordinator].record = sites[2].record.clone();
-        add_many(&mut sites[next_coordinator], 300, Attempt::FirstDuringOutage);
+        add_many(&mut sites[next_coordinator], 600, Attempt::FirstDuringOutage);
         sites[next_coordinator].edit(300, false, [("pen".to_string(), EditOp::Remove)]);
         assert!(!has(&sites, "pen"));
     }

@@ -35,23 +35,10 @@ fn region_status(node: &Healer, id: RegionId, name: String, state: Option<LinkSt
         waits_for: None,
     };
     if state == Some(LinkState::Linked) {
-        status.lag = lag(node, id);
+        status.lag = node.region_lag(id);
         count_backlog(node, &mut status);
     }
     status
-}
-
-fn lag(node: &Healer, region: RegionId) -> Duration {
-    let (links, now) = (node.regions.links(), node.env.now());
-    let unpushed = links
-        .iter()
-        .filter(|((other, _), _)| *other == region)
-        .filter_map(|(_, link)| Some(link.unpushed?.0));
-    unpushed
-        .map(|since| now.since(since))
-        .chain(node.regions.pushes.lag(region, now))
-        .max()
-        .unwrap_or_default()
 }
 
 fn count_backlog(node: &Healer, status: &mut RegionStatus) {

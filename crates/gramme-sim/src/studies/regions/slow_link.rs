@@ -7,7 +7,7 @@ use crate::workload::nemesis::Fault;
 use crate::workload::options::RegionOptions;
 use crate::world::log::Trace;
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_core::collection::{Edit, EditOp, Edits, Kind};
+use gramme_core::collection::{Edit, EditOp, Edits, Kind, visible};
 use gramme_core::record::Content;
 use gramme_core::ring::partition_of;
 use gramme_core::{Key, RequestId};
@@ -198,5 +198,38 @@ fn a_write_whose_tombstone_is_reclaimed_counts_as_confirmed_by_the_other_region(
     assert!(matches!(&read, Some(Response::Got(got)) if got.record.is_empty()), "{read:?}");
     let response = ask(Request::Replicate(key.clone(), dot));
     assert!(matches!(response, Some(Response::Replicated)), "{response:?}");
+    world.end();
+}
+
+/// A region counts as unreachable only after 4 s. By then a busy hash had dropped the marks of the first additions of the cut.
+#[test]
+fn a_removed_field_from_the_first_moment_of_a_cut_does_not_return_with_its_retry() {
+    let cluster = start();
+    let (world, key) = (cluster.world(), Key::new("users", b"cart").expect("a valid key"));
+    let settings = BucketSettings { mode: Mode::Lww, ..BucketSettings::default_for("users") };
+    run_call(&cluster, SECOND_NS, 0, AdminRequest::SetBucket("users".to_owned(), settings).into());
+    world.run_until(world.now() + 2 * SECOND_NS);
+    let edit = |host: usize, request: u128, name: &'static str, to: EditOp| {
+        let edits = Edits { kind: Kind::Hash, clears: false, list: vec![Edit { name: name.into(), to }] };
+        let put = Put { retry: host == 1, ..Put::with_op(key.clone(), Op::edit(edits), RequestId(request)) };
+        let response = run_call(&cluster, SECOND_NS, host, Request::Put(Box::new(put)));
+        assert!(matches!(response, Some(Response::Done(_))), "{response:?}");
+    };
+
+    on_links_between_regions(&cluster, |from, to| Fault::Cut { from, to });
+    let cut_at = world.now();
+    [0, 1].into_iter().for_each(|host| edit(host, 1, "pen", EditOp::Value("1".into())));
+    edit(0, 2, "pen", EditOp::Remove);
+    (3..600).for_each(|request| edit(0, request, "ink", EditOp::Value("1".into())));
+    assert!(world.now() - cut_at < 3 * SECOND_NS, "the additions took {} ns", world.now() - cut_at);
+    on_links_between_regions(&cluster, |from, to| Fault::Mend { from, to });
+    world.run_until(world.now() + 15 * SECOND_NS);
+
+    for host in [0, 1] {
+        let read = run_call(&cluster, SECOND_NS, host, Request::Get(Get::new(key.clone())));
+        let Some(Response::Got(got)) = read else { panic!("{read:?}") };
+        let fields = visible(&got.record, 0).expect("the hash exists");
+        assert_eq!(Vec::from_iter(fields.names()), ["ink"]);
+    }
     world.end();
 }
