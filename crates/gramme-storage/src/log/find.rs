@@ -8,15 +8,17 @@ use super::group_reader::GroupReader;
 use super::hint;
 use super::manifest::Listed;
 use super::recover::Refusal;
-use super::sectors::is_unreadable;
-use super::segments::{Segment, Spare, write_header};
+use super::sectors::{is_unreadable, read_around};
+use super::segments::{End, FIRST_GROUP_AT, SPARE, Segment, Spare, write_header};
 use std::collections::BTreeMap;
+use std::io;
+use std::ops::RangeBounds;
 
 pub(super) struct Files<F> {
     /// Oldest first.
     pub(super) segments: Vec<SegmentFile<F>>,
     pub(super) spares: Vec<Spare<F>>,
-    /// Files with neither a header nor a hint file. They are usually spares, but one may be the newest segment.
+    /// Files with neither a header nor a hint file. They are usually spares, but one may be the oldest or the newest segment.
     pub(super) unknown: Vec<Spare<F>>,
     pub(super) next_name: u64,
 }
@@ -58,13 +60,12 @@ pub(super) fn find<D: Disk>(disk: &D, listed: &BTreeMap<u64, Listed>) -> Result<
         }
         // If the repaired header cannot be written, the next start repairs it again.
         let mend = || Header::mend(&header).inspect(|mended| _ = write_header(&file.file, file.len, *mended));
+        let is_blank = !is_lost && header == [0; HEADER_BYTES] && !names.contains(&hint::name_of(name));
         match Header::decode(&header).or_else(mend) {
             Some(Header { number: 0, .. }) => files.spares.push(file),
             Some(header) => files.segments.push(SegmentFile::new(header, file)),
             // A crash interrupted the creation of the file.
-            None if !is_lost && header == [0; HEADER_BYTES] && !names.contains(&hint::name_of(name)) => {
-                disk.remove(name)?;
-            }
+            None if is_blank && find_group(&file, ..)?.is_none() => disk.remove(name)?,
             None => headless.push(file),
         }
     }
@@ -119,8 +120,16 @@ fn assign_numbers<F>(files: &mut Files<F>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether a file without a header could be the next segment, which would start with group `next_group`.
-pub(super) fn may_follow<F: DiskFile>(file: Spare<F>, next_group: u64) -> std::io::Result<bool> {
-    let segment = Segment::new(0, Header::new(0, next_group, 0), file);
-    GroupReader::new(&segment, segment.begin(), None).has_later_heads()
+/// Returns the offset and number of the first group head with one of these numbers, in a file without a header. Without the salt, its
+/// checksum cannot be verified.
+pub(super) fn find_group<F: DiskFile>(
+    file: &Spare<F>,
+    numbers: impl RangeBounds<u64>,
+) -> io::Result<Option<End>> {
+    let mut header = [0; HEADER_BYTES];
+    read_around(&file.file, &mut header[..file.len.min(FIRST_GROUP_AT) as usize], 0)?;
+    // A crash may leave the first group of a new file without its header. That is a torn write.
+    let from = if header == [0; HEADER_BYTES] { FIRST_GROUP_AT + 1 } else { 0 };
+    let segment = Segment::new(0, SPARE, file.clone());
+    GroupReader::new(&segment, segment.begin(), None).find_numbered(from, numbers)
 }

@@ -5,7 +5,7 @@ use super::format::{GROUP_BYTES, GroupHead, Header, Record, group_head, is_intac
 use super::salvage::{Damaged, Salvaged};
 use super::sectors::read_around;
 use super::segments::{End, Segment};
-use std::ops::Range;
+use std::ops::{Range, RangeBounds};
 use std::{io, iter};
 
 /// How much is read at once.
@@ -13,7 +13,7 @@ const WINDOW_BYTES: usize = 1 << 20;
 /// The most that [`GroupReader::find_later`] reads to rule out values that only look like groups, as a multiple of the segment's length.
 const SEARCH_BUDGET_FACTOR: u64 = 4;
 /// Damage may cut groups out of a file. This is more than a segment holds, and still leaves clients no chance to guess a number.
-const MISSING_GROUPS_MAX: u64 = 1 << 24;
+pub(super) const MISSING_GROUPS_MAX: u64 = 1 << 24;
 
 /// A cursor over the groups of a segment.
 pub(super) struct GroupReader<'a, F> {
@@ -138,7 +138,7 @@ impl<'a, F: DiskFile> GroupReader<'a, F> {
     fn find_later(&mut self) -> io::Result<Option<End>> {
         let mut at = self.at;
         while self.search_budget > 0
-            && let Some((at_head, head)) = self.find_later_head(at, MISSING_GROUPS_MAX)?
+            && let Some((at_head, head)) = self.find_later_head(at)?
         {
             if self.is_intact_at(at_head, head)? {
                 return Ok(Some(End { at: at_head, next: head.number }));
@@ -151,16 +151,26 @@ impl<'a, F: DiskFile> GroupReader<'a, F> {
         Ok(None)
     }
 
-    /// Whether anything after the last group looks like a later group, perhaps of another segment.
-    pub(super) fn has_later_heads(&mut self) -> io::Result<bool> {
-        Ok(self.find_later_head(self.at + 1, 0)?.is_some())
+    /// Returns the first offset from `at` on that looks like the head of a group with one of these numbers.
+    pub(super) fn find_numbered(
+        &mut self,
+        mut at: u64,
+        numbers: impl RangeBounds<u64>,
+    ) -> io::Result<Option<End>> {
+        while let Some((at_head, head)) = self.find_head(at)? {
+            if numbers.contains(&head.number) {
+                return Ok(Some(End { at: at_head, next: head.number }));
+            }
+            at = at_head + 1;
+        }
+        Ok(None)
     }
 
     /// Returns the first offset from `at` on that looks like the head of a later group. The groups before it must fit in between, except
-    /// for `missing_max` of them.
-    fn find_later_head(&mut self, mut at: u64, missing_max: u64) -> io::Result<Option<(u64, GroupHead)>> {
+    /// for [`MISSING_GROUPS_MAX`] of them.
+    fn find_later_head(&mut self, mut at: u64) -> io::Result<Option<(u64, GroupHead)>> {
         while let Some((at_head, head)) = self.find_head(at)? {
-            let groups_between = (at_head - self.at) / GROUP_BYTES as u64 + missing_max;
+            let groups_between = (at_head - self.at) / GROUP_BYTES as u64 + MISSING_GROUPS_MAX;
             if head.number >= self.next && head.number - self.next <= groups_between {
                 return Ok(Some((at_head, head)));
             }

@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The damaged groups with lost rows that were found at startup.
 #[derive(Default)]
 pub(super) struct Losses {
-    /// Each group's segment salt and offset.
+    /// Each group's segment salt, or its own number if the salt is lost, and its offset.
     groups: Vec<(u64, u64)>,
     /// The same locations, in human-readable form.
     pub(super) places: Vec<String>,
@@ -33,14 +33,14 @@ impl Losses {
         self.places.push(format!("{segment}, byte {at}"));
     }
 
-    /// Writes the loss row, unless it already reports these losses.
+    /// Writes the loss row, unless it already reports these losses. Returns `false` if the disk has no space for it.
     pub(super) fn report<D: Disk>(
         mut self,
         shared: &Shared<D>,
         writer: &mut Writer<D>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<bool, Refusal> {
         if self.groups.is_empty() {
-            return Ok(());
+            return Ok(true);
         }
         let value = value_of(&self.groups);
         if !shared.loss_row_equals(&value) {
@@ -52,9 +52,10 @@ impl Losses {
                 Err(NotAppended::Fault(fault)) => return Err(io::Error::other(fault.0).into()),
             }
         }
+        let is_durable = self.unsaved.is_none();
         // This cannot fail, because no other code sets `losses`.
         let _ = shared.losses.set(self);
-        Ok(())
+        Ok(is_durable)
     }
 }
 

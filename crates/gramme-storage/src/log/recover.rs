@@ -2,14 +2,14 @@
 
 use super::compact::SPARES;
 use super::disk::{Disk, DiskFile};
-use super::find::{Files, find, may_follow};
+use super::find::{Files, find, find_group};
 use super::format::{GROUP_BYTES, Header, RECORD_BYTES};
-use super::group_reader::GroupReader;
+use super::group_reader::{GroupReader, MISSING_GROUPS_MAX};
 use super::index::{Index, Place};
 use super::loss::Losses;
 use super::moves::Moves;
 use super::sectors::{read_around, write_around};
-use super::segments::{End, SPARE, Segment, Segments, Sizes, write_header};
+use super::segments::{End, SPARE, Segment, Segments, Sizes, Spare, write_header};
 use super::writer::Writer;
 use super::{Shared, hint, manifest};
 use crate::directory::is_out_of_space;
@@ -97,6 +97,9 @@ pub(super) fn open<D: Disk>(
         last_group = index_segment(&shared, &segment, until, &mut losses)?;
         last = Some(segment);
     }
+    for file in &unknown {
+        check_unknown(&shared.segments, file, &mut losses)?;
+    }
     // A new log starts at a random group number, so that no client can write a value that looks like a later group.
     let mut next_group = 1 + (shared.segments.disk.salt() >> 1);
     let (mut end, mut write_first) = (None, None);
@@ -109,16 +112,31 @@ pub(super) fn open<D: Disk>(
         next_group = segment.synced().next;
         end = Some((segment.clone(), segment.synced().at));
     }
-    for file in unknown {
-        let name = file.name.clone();
-        if end.is_none() || may_follow(file, next_group)? {
-            return Err(Refusal::Damaged(format!("{name} has no header")));
-        }
-        shared.segments.disk.remove(&name)?;
-    }
     let mut writer = Writer::new(shared.clone(), end, next_group, write_first)?;
-    losses.report(&shared, &mut writer)?;
+    // Until the report is durable, these files are the only trace of a loss.
+    if losses.report(&shared, &mut writer)? {
+        unknown.iter().try_for_each(|file| shared.segments.disk.remove(&file.name))?;
+    }
     Ok((shared, writer))
+}
+
+/// Checks a file that has neither a header nor a hint file. Refuses it if it may be the newest segment. If it may be the oldest, that
+/// counts as a loss, since the spare files that compaction frees look the same.
+fn check_unknown<D: Disk>(
+    segments: &Segments<D>,
+    file: &Spare<D::File>,
+    losses: &mut Losses,
+) -> Result<(), Refusal> {
+    let refusal = || Refusal::Damaged(format!("{} has no header", file.name));
+    let first = segments.oldest().ok_or_else(refusal)?.first_group;
+    let next = segments.first_unsynced();
+    if find_group(file, next..next.saturating_add(MISSING_GROUPS_MAX))?.is_some() {
+        return Err(refusal());
+    }
+    if let Some(group) = find_group(file, first.saturating_sub(MISSING_GROUPS_MAX)..first)? {
+        losses.add(&file.name, group.next, group.at);
+    }
+    Ok(())
 }
 
 /// Rewrites the last segment's header and last group. If their sync failed, they are in the page cache and marked clean, but may not be on

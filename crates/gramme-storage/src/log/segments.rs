@@ -95,6 +95,7 @@ impl<F> Segment<F> {
 }
 
 /// A file without groups.
+#[derive(Clone)]
 pub(super) struct Spare<F> {
     pub(super) name: String,
     pub(super) file: F,

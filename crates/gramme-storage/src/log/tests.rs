@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 mod ageing;
 mod full;
 mod gaps;
+mod headers;
 mod hints;
 mod salvage;
 

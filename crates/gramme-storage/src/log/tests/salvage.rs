@@ -4,7 +4,7 @@ use super::*;
 use crate::engine::LOSS_ROW;
 use crate::log::brittle::BrittleFile;
 use crate::log::disk::DiskFile;
-use crate::log::format::{GROUP_BYTES, HEADER_BYTES, RECORD_BYTES, write_record};
+use crate::log::format::{GROUP_BYTES, RECORD_BYTES, write_record};
 use crate::log::segments::FIRST_GROUP_AT;
 
 fn row(key: u8, value: &[u8]) -> Change {
@@ -142,22 +142,4 @@ fn on_a_full_disk_a_loss_is_told_until_there_is_room() {
     shared.write_hints(true);
     let (shared, _) = open_on(&disk);
     assert!(shared.get(&LOSS_ROW).unwrap().is_some(), "it is on the disk");
-}
-
-/// Its second group did not count, because it ended beyond the file. So the first passed for a torn write, and the file was removed.
-#[test]
-fn a_truncated_segment_without_a_header_is_not_taken_for_a_spare_file() {
-    let disk = Brittle::default();
-    let (_, mut writer) = open_on(&disk);
-    for (key, len) in [(0, 1200), (1, 1000), (2, 500)] {
-        writer.append(&[&Batch { changes: vec![row(key, &vec![key; len])] }]).unwrap();
-        writer.sync().unwrap();
-    }
-    let mut start = vec![0; FIRST_GROUP_AT as usize + 1300];
-    disk.open("00000002.log").unwrap().read_at(&mut start, 0).unwrap();
-    start[..HEADER_BYTES].fill(0xee);
-    disk.save("00000002.log", &start).unwrap();
-
-    let refusal = open(disk.clone(), 0, SIZES).err();
-    assert_eq!(format!("{refusal:?}"), "Some(Damaged(\"00000002.log has no header\"))");
 }
