@@ -40,7 +40,7 @@ def parts(first, scale):
     build = ["cargo", "build", "--quiet", "--release", "-p", "gramme"]
     previous = str(ROOT / f"target/releases/{PREVIOUS}/bin/gramme")
     # The gate's build, which checks all sums for overflow.
-    damaged = ["RUSTC_WORKSPACE_WRAPPER=clippy-driver", "CLIPPY_ARGS=-Dwarnings", "cargo", "test", "--config", ".ci/assertions.toml", "--workspace"]
+    damaged = ["RUSTC_WORKSPACE_WRAPPER=clippy-driver", "CLIPPY_ARGS=-Dwarnings", "cargo", "test", "--config", ".ci/assertions.toml", "--workspace", "--no-fail-fast"]
     return {
         "compiler": [
             ["env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", "--quiet", "--workspace", "--no-deps", "--all-features"],
