@@ -6,8 +6,28 @@ use gramme_core::id::check_bucket;
 use gramme_core::limits::KEY_BYTES_MAX;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 
-/// Parses a permission.
+/// Parses a permission that is to be granted.
 pub(crate) fn parse(text: &str) -> Result<Grant, String> {
+    let grant = parse_existing(text)?;
+    if let Scope::Keys(_, prefix) = &grant.scope {
+        check_prefix(prefix)?;
+    }
+    Ok(grant)
+}
+
+pub(crate) fn check_prefix(prefix: &[u8]) -> Result<(), String> {
+    if prefix.len() > KEY_BYTES_MAX {
+        return Err(format!(
+            "the prefix {}... has {} bytes, but a key or channel has at most {KEY_BYTES_MAX}: use a shorter one",
+            percent_encode(&prefix[..SHOWN_BYTES], ESCAPED),
+            prefix.len()
+        ));
+    }
+    Ok(())
+}
+
+/// Parses a permission that a user has already. Up to release 0.3.0, ACL SETUSER accepted a prefix of any length.
+pub(crate) fn parse_existing(text: &str) -> Result<Grant, String> {
     let (word, keys) = text.split_once(':').map_or((text, None), |(word, keys)| (word, Some(keys)));
     let right = Right::parse(word).ok_or_else(|| {
         format!("{word:?} is not a permission: use read, write, metrics, backup, no-scripts or admin, such as read:BUCKET or write:BUCKET/PREFIX")
@@ -21,11 +41,6 @@ pub(crate) fn parse(text: &str) -> Result<Grant, String> {
             let (bucket, prefix) = keys.split_once('/').unwrap_or((keys, ""));
             check_bucket(bucket).map_err(|error| format!("{text}: {error}"))?;
             let prefix: Vec<u8> = percent_decode_str(prefix).collect();
-            if prefix.len() > KEY_BYTES_MAX {
-                return Err(format!(
-                    "{text}: a key has at most {KEY_BYTES_MAX} bytes, so no key begins with this"
-                ));
-            }
             match prefix.is_empty() {
                 true => Scope::Bucket(bucket.to_owned()),
                 false => Scope::Keys(bucket.to_owned(), prefix.into()),
@@ -46,6 +61,8 @@ pub(crate) fn text(grant: &Grant) -> String {
 }
 
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b' ');
+/// How much of a prefix that is too long its error quotes.
+const SHOWN_BYTES: usize = 32;
 
 #[cfg(test)]
 mod tests {

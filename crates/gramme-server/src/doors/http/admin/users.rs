@@ -122,9 +122,10 @@ fn parse_change(body: &Map<String, Value>) -> Result<UserChange<Grant>, Problem>
             "token" => change.token = value.as_bool().ok_or_else(|| invalid("true or false"))?,
             "grant" | "revoke" => {
                 let permissions = value.as_array().ok_or_else(|| invalid("a list of rights"))?;
-                let parse_grant = |parse_grant: &Value| {
-                    let text = parse_grant.as_str().ok_or_else(|| invalid("a list of rights"))?;
-                    grants::parse(text).map_err(Problem::bad_request)
+                let parse = if name == "grant" { grants::parse } else { grants::parse_existing };
+                let parse_grant = |permission: &Value| {
+                    let text = permission.as_str().ok_or_else(|| invalid("a list of rights"))?;
+                    parse(text).map_err(Problem::bad_request)
                 };
                 let permissions = permissions.iter().map(parse_grant).collect::<Result<_, Problem>>()?;
                 *(if name == "grant" { &mut change.grant } else { &mut change.revoke }) = permissions;
@@ -224,6 +225,14 @@ mod tests {
         });
         assert!(body.as_object().unwrap().keys().eq(OPTIONS));
         assert!(parse_change(body.as_object().unwrap()).is_ok());
+    }
+
+    #[test]
+    fn a_prefix_that_is_longer_than_any_key_can_only_be_revoked() {
+        let permission = format!("read:default/{}", "a".repeat(1025));
+        let change = |name: &str| parse_change(&Map::from_iter([(name.into(), [&*permission].into())]));
+        assert!(change("grant").is_err());
+        assert!(change("revoke").is_ok_and(|change| change.revoke.len() == 1));
     }
 
     #[test]

@@ -74,7 +74,7 @@ fn parse_user(saved: &SavedUser) -> Result<(String, User), String> {
     let user = User {
         is_off: saved.off,
         tokens: saved.tokens.iter().map(hash).collect::<Result<_, _>>()?,
-        grants: saved.rights.iter().map(|right| grants::parse(right)).collect::<Result<_, _>>()?,
+        grants: saved.rights.iter().map(|right| grants::parse_existing(right)).collect::<Result<_, _>>()?,
     };
     Ok((name.clone(), user))
 }
@@ -121,6 +121,15 @@ mod tests {
     use super::*;
     use crate::damaged::samples;
     use serde_json::json;
+
+    /// ACL SETUSER used to accept such a prefix, and then none of the backup's users could be restored.
+    #[test]
+    fn a_user_whose_prefix_is_longer_than_any_key_is_restored() {
+        let rights = [format!("read:default/{}", "a".repeat(2000))];
+        let saved = json!({ "user": "shop", "off": false, "rights": rights, "tokens": [] });
+        let (name, user) = parse_user(&serde_json::from_value(saved).unwrap()).unwrap();
+        assert_eq!(describe(&name, &user).permissions, rights);
+    }
 
     #[test]
     fn damaged_users_of_a_backup_are_refused_or_come_back_as_they_are_shown() {

@@ -232,6 +232,7 @@ fn channels(pattern: &[u8]) -> Result<Scope, String> {
     match pattern {
         b"*" => Ok(Scope::Bucket(CHANNELS.to_owned())),
         [prefix @ .., b'*'] if !prefix.iter().any(|byte| GLOB.as_bytes().contains(byte)) => {
+            grants::check_prefix(prefix)?;
             Ok(Scope::Keys(CHANNELS.to_owned(), Bytes::copy_from_slice(prefix)))
         }
         _ => Err(format!(
@@ -257,6 +258,7 @@ fn keys(pattern: &[u8]) -> Result<Scope, String> {
             String::from_utf8_lossy(pattern)
         )),
         [prefix @ .., b'*'] if !prefix.iter().any(|byte| GLOB.as_bytes().contains(byte)) => {
+            grants::check_prefix(prefix)?;
             Ok(Scope::Keys(databases::BUCKETS[0].to_owned(), Bytes::copy_from_slice(prefix)))
         }
         _ => Err(format!(
@@ -389,6 +391,15 @@ mod tests {
     }
 
     #[test]
+    fn a_prefix_that_is_longer_than_any_key_or_channel_is_refused() {
+        for (start, end) in [("~", ""), ("%R~", ""), ("&", ""), ("~(carts/", ")")] {
+            let set_prefix = |len| set(&User::default(), &format!("{start}{}{end}* +@read", "a".repeat(len)));
+            assert!(set_prefix(1024).is_ok(), "{start}");
+            assert!(set_prefix(1025).unwrap_err().contains("has 1025 bytes"), "{start}");
+        }
+    }
+
+    #[test]
     fn passwords_come_and_go_and_are_those_of_redis() {
         let both =
             set(&User::default(), &format!("on {PASSWORD} #{}", "ab".repeat(32))).expect("two passwords");
@@ -398,6 +409,7 @@ mod tests {
         let none = set(&one, "reset").expect("everything is removed");
         assert_eq!(none, User { is_off: true, ..User::default() });
     }
+
     #[test]
     fn damaged_rules_are_refused_or_give_rights_that_can_be_shown() {
         let valid = [
