@@ -111,6 +111,10 @@ impl Regions {
         self.others.iter().filter(|region| region.state == LinkState::Linked)
     }
 
+    pub fn has_parked(&self) -> bool {
+        self.all().iter().any(|region| region.state == LinkState::Parked)
+    }
+
     pub fn get(&self, id: RegionId) -> Option<&Region> {
         self.others.iter().find(|region| region.id == id)
     }

@@ -136,6 +136,7 @@ pub(crate) struct Replica {
     pub(crate) alone: Cell<bool>,
     /// Whether the cluster has ever been linked with a region.
     has_regions: Cell<bool>,
+    has_parked_region: Cell<bool>,
     incarnation: Cell<Incarnation>,
     counter: Cell<u64>,
     seen: RefCell<Seen>,
@@ -186,6 +187,7 @@ impl Replica {
         Replica {
             alone: Cell::new(false),
             has_regions: Cell::new(false),
+            has_parked_region: Cell::new(false),
             incarnation: Cell::default(),
             counter: Cell::new(0),
             seen: RefCell::default(),
@@ -219,6 +221,8 @@ impl Replica {
     pub(crate) fn follow_layouts(&self, live: &LiveLayouts) {
         self.alone.set(live.reads().homes(self.partition) == [self.node]);
         self.has_regions.set(!live.newest().regions().is_empty());
+        self.has_parked_region
+            .set([live.reads(), live.newest()].iter().any(|layout| layout.regions().has_parked()));
         self.hint_holders.borrow_mut().fallbacks = live.fallbacks(self.partition).to_vec();
     }
 

@@ -98,13 +98,14 @@ fn only_a_tombstone_that_is_older_than_all_values_is_obsolete() {
 }
 
 #[test]
-fn a_clock_is_not_pruned_while_its_record_keeps_an_old_sibling() {
+fn a_clock_is_not_pruned_while_its_record_keeps_an_old_sibling_or_a_region_is_parked() {
     let mut home = Replica::new(1);
     home.put(&Context::blind(), "old");
     home.put(&Context::blind(), "concurrent");
-    assert!(!may_prune(&home.record, &up_to(1)));
+    assert!(!may_prune(&home.record, &up_to(1), false));
     home.put(&Context::from_record(&home.record, None), "merged");
-    assert!(may_prune(&home.record, &up_to(2)));
+    assert!(may_prune(&home.record, &up_to(2), false));
+    assert!(!may_prune(&home.record, &up_to(2), true));
 }
 
 #[test]

@@ -73,10 +73,12 @@ pub fn third_regions_to_verify<R: Ord + Copy>(
 /// Whether a changed record's clock may be [pruned](crate::reclaim::strip_clock) in a cluster with regions: not while it keeps a sibling
 /// below the frontier. A region that has missed that sibling counts it as seen once it merges the record, and may then verify nothing. So
 /// the clock must still cover the values that the sibling replaced.
-pub fn may_prune(record: &Record, frontier: &Frontier) -> bool {
-    // Otherwise a sibling that stays forever could make the key unwritable.
+///
+/// Nor while a region is parked, which may have values below the frontier. A client may take its context there, to replace them.
+pub fn may_prune(record: &Record, frontier: &Frontier, has_parked_region: bool) -> bool {
+    // Otherwise a sibling that stays forever, or a long parking, could make the key unwritable.
     let is_huge = record.clock.intervals().len() > CLOCK_INTERVALS_MAX / 16;
-    is_huge || !record.siblings().iter().any(|sibling| frontier.covers(sibling.dot))
+    is_huge || !has_parked_region && !record.siblings().iter().any(|sibling| frontier.covers(sibling.dot))
 }
 
 /// Returns the siblings of a record that a region with this frontier may have deleted or overwritten, and then forgotten. That includes

@@ -141,7 +141,7 @@ impl Replica {
             return after;
         }
         let frontier = self.reclaim.frontier.borrow();
-        if self.has_regions.get() && !may_prune(&after, &frontier) {
+        if self.has_regions.get() && !may_prune(&after, &frontier, self.has_parked_region.get()) {
             return after;
         }
         let after = strip_clock(after, before, &frontier, CLOCK_INTERVALS_KEPT);

@@ -221,7 +221,8 @@ impl<'a> World<'a> {
     pub(super) fn store(&mut self, at: usize, key: usize, record: Record) {
         let live = &mut self.homes[at].live;
         let span = record.clock.span();
-        let intervals_max = if may_prune(&record, &live.frontier) { 0 } else { usize::MAX };
+        // The walk prunes during a parking too, since homes do so as soon as it ends.
+        let intervals_max = if may_prune(&record, &live.frontier, false) { 0 } else { usize::MAX };
         live.records[key] = Rc::new(strip_clock(record, &live.records[key], &live.frontier, intervals_max));
         self.tally.stripped += u64::from(live.records[key].clock.span() < span);
     }
