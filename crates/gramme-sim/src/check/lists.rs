@@ -31,8 +31,11 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
             keys.into_iter().filter(|key| key.bucket() == bucket && !evidence.keys_with_ttl.contains(*key))
         {
             let record = evidence.final_record(key);
+            // As in a read, the siblings of a collection are merged first, which may leave nothing.
+            let mut resolved = record.clone();
+            resolved.resolve(0);
             let has_value =
-                !matches!(record.view(evidence.mode_of(bucket), 0), View::Missing | View::Deleted);
+                !matches!(resolved.view(evidence.mode_of(bucket), 0), View::Missing | View::Deleted);
             // If a record has a tombstone beside a value, its homes may remove the tombstone at different times. If the tombstone was the
             // last write, the response then depends on which homes are queried.
             let tombstone = |s: &Sibling| s.content == Content::Tombstone;
