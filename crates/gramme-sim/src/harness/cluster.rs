@@ -16,7 +16,7 @@ use crate::world::{Server, World, name, node_id};
 use bytes::Bytes;
 pub use calls::CallResult;
 use gramme_core::gossip::NodeFact;
-use gramme_core::gossip::level::{LEVEL, features_of, made_with};
+use gramme_core::gossip::level::{Feature, LEVEL, features_of, made_with};
 use gramme_core::region::{LinkState, Region, Regions};
 use gramme_core::strict::StrictBuckets;
 use gramme_core::{Layout, Member, NodeId, RegionId, StoreId};
@@ -136,6 +136,13 @@ impl Cluster {
     /// Returns the shards of a host that are running.
     pub fn nodes(&self, host: usize) -> Vec<Node> {
         self.0.hosts.borrow()[host].nodes.iter().flatten().cloned().collect()
+    }
+
+    /// Whether a running node writes collections without marks. A new region does so until it has heard which formats the others use.
+    pub fn lacks_marks(&self) -> bool {
+        let mut levels =
+            (0..self.options().machines()).flat_map(|host| self.nodes(host)).map(|node| node.level());
+        levels.any(|level| Feature::Regions.is_allowed_at(level) && !Feature::Lifetimes.is_allowed_at(level))
     }
 
     /// Whether an admin command is still in progress.
