@@ -7,6 +7,7 @@ use super::model::{Execution, Interval, Model};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::rc::Rc;
 
 /// A search gives up after so many positions. All penalties get a short search before any gets a long one.
 const MAX_POSITIONS: [usize; 2] = [10_000, 500_000];
@@ -163,7 +164,7 @@ fn steps<'a>(operations: &[&'a Operation]) -> Vec<Step<'a>> {
 }
 
 /// The state after some steps have been put in order.
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Position {
     model: Model,
     /// The steps that real time allows next, ascending.
@@ -177,9 +178,16 @@ struct Position {
     last_writes: [Option<usize>; SHOWN],
 }
 
+/// A step that may come next. A search keeps these instead of the positions that they lead to, which take far more memory.
+#[derive(Clone, Copy)]
+struct Choice {
+    index: usize,
+    expires_early: bool,
+}
+
 enum Outcome {
     Ordered,
-    Stuck(Position),
+    Stuck(Rc<Position>),
 }
 
 struct Search<'a> {
@@ -200,11 +208,13 @@ impl Search<'_> {
         let required = self.steps.iter().filter(|step| !step.is_optional()).count();
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let (mut visited, mut visits) = (BTreeMap::<_, Vec<Vec<usize>>>::new(), 0);
-        let mut furthest = Position::default();
-        self.admit(&mut furthest);
+        let mut start = Position::default();
+        self.admit(&mut start);
+        let mut furthest = Rc::new(start);
         // The positions by their score, and then by their age. Without a penalty, this is a stack.
-        let (mut open, mut count) = (BTreeMap::from([((0, 0), furthest.clone())]), 0);
-        while let Some((_, position)) = open.pop_last() {
+        let (mut open, mut count) = (BTreeMap::from([((0, 0), (furthest.clone(), None))]), 0);
+        while let Some((_, (before, choice))) = open.pop_last() {
+            let position = choice.map(|choice| Rc::new(self.advance(&before, choice))).unwrap_or(before);
             if position.ordered == required {
                 return Some(Outcome::Ordered);
             }
@@ -222,14 +232,11 @@ impl Search<'_> {
             if visits > positions_max + self.steps.len() {
                 return None;
             }
-            for successor in self.successors(&position).into_iter().rev() {
-                let score = if penalty == 0 {
-                    0
-                } else {
-                    successor.ordered as i64 - (penalty * successor.optional) as i64
-                };
+            for choice in self.choices(&position).into_iter().rev() {
+                let (ordered, optional) = self.counts_after(&position, choice.index);
+                let score = if penalty == 0 { 0 } else { ordered as i64 - (penalty * optional) as i64 };
                 count += 1;
-                open.insert((score, count), successor);
+                open.insert((score, count), (position.clone(), Some(choice)));
             }
             if position.ordered > furthest.ordered {
                 furthest = position;
@@ -268,8 +275,8 @@ impl Search<'_> {
         candidates
     }
 
-    fn successors(&self, position: &Position) -> Vec<Position> {
-        let mut successors = Vec::new();
+    fn choices(&self, position: &Position) -> Vec<Choice> {
+        let mut choices = Vec::new();
         let expiry: &[bool] = if position.model.has_expiring_keys() { &[false, true] } else { &[false] };
         let mut optional_commands = BTreeSet::new();
         for index in self.candidates(position) {
@@ -281,21 +288,22 @@ impl Search<'_> {
             }
             for &expires_early in expiry {
                 let (execution, expected) = self.execute(step, &position.model, expires_early);
+                let choice = Choice { index, expires_early };
                 if step.is_optional() {
                     if execution.has_written {
-                        successors.push(self.advance(position, index, execution));
+                        choices.push(choice);
                     }
                 } else if step.accepts(&expected) {
                     // The step wrote nothing and its reply matches now. If any valid order exists, one starts with this step, so the
                     // alternatives can be skipped.
                     if !execution.has_written {
-                        return vec![self.advance(position, index, execution)];
+                        return vec![choice];
                     }
-                    successors.push(self.advance(position, index, execution));
+                    choices.push(choice);
                 }
             }
         }
-        successors
+        choices
     }
 
     fn execute(&self, step: &Step<'_>, model: &Model, expires_early: bool) -> (Execution, Reply) {
@@ -316,13 +324,21 @@ impl Search<'_> {
         (execution, reply)
     }
 
-    fn advance(&self, from: &Position, index: usize, execution: Execution) -> Position {
+    /// Returns how many required and how many optional steps are ordered after this one.
+    fn counts_after(&self, from: &Position, index: usize) -> (usize, usize) {
+        let is_optional = self.steps[index].is_optional();
+        (from.ordered + usize::from(!is_optional), from.optional + usize::from(is_optional))
+    }
+
+    fn advance(&self, from: &Position, Choice { index, expires_early }: Choice) -> Position {
+        let (execution, _) = self.execute(&self.steps[index], &from.model, expires_early);
+        let (ordered, optional) = self.counts_after(from, index);
         let mut position = Position {
             model: execution.model,
             pending: from.pending.iter().copied().filter(|&other| other != index).collect(),
             next: from.next,
-            ordered: from.ordered + usize::from(!self.steps[index].is_optional()),
-            optional: from.optional + usize::from(self.steps[index].is_optional()),
+            ordered,
+            optional,
             last_writes: from.last_writes,
         };
         if execution.has_written {
