@@ -209,11 +209,18 @@ pub fn stale(mine: &Record, theirs: &Outline, frontier: &Frontier, now_ms: u64) 
 }
 
 /// Replaces these values of a record with `tombstone`. It takes their latest stamp, and so goes on hiding what they have hidden.
+///
+/// Unlike other writes, it does not cover the home's events since its previous write in the record. One of those may be a later tombstone
+/// that the home has removed, and that still hides a value at another home.
 pub fn evict(record: &Record, dots: &[Dot], tombstone: Sibling) -> Record {
     let stamp =
         dots.iter().filter_map(|&dot| record.sibling(dot)).map(|value| value.stamp).max().unwrap_or_default();
-    let clock = Clock::from_intervals(dots.iter().map(|&dot| dot.into()));
-    record.put(&Context { clock, ..Context::blind() }, Sibling { stamp, ..tombstone })
+    let evicted = Clock::from_intervals(dots.iter().map(|&dot| dot.into()));
+    let mut clock = record.clock.clone();
+    clock.add_dot(tombstone.dot);
+    record
+        .put(&Context { clock: evicted, ..Context::blind() }, Sibling { stamp, ..tombstone })
+        .with_clock(clock)
 }
 
 pub fn write_cache_frontiers(w: &mut Writer, frontiers: &CacheFrontiers) {
