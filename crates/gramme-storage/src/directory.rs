@@ -137,7 +137,14 @@ fn create_private(path: &Path) -> std::io::Result<()> {
 pub(crate) struct Directory {
     pub(crate) path: PathBuf,
     pub(crate) kind: Kind,
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        // Closing the file is not enough: a child that another thread is spawning shares the lock until its `exec`.
+        _ = self.lock.unlock();
+    }
 }
 
 impl Directory {
@@ -153,7 +160,7 @@ impl Directory {
             Err(TryLockError::WouldBlock) => return Err(OpenError::InUse { path: path.to_owned() }),
             Err(TryLockError::Error(e)) => return Err(io_error(&lock_path, &e)),
         }
-        let directory = Directory { path: path.to_owned(), kind, _lock: lock };
+        let directory = Directory { path: path.to_owned(), kind, lock };
         directory.check_format()?;
         for parent in created.iter().filter_map(|directory| directory.parent()) {
             sync_directory(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })?;
@@ -304,6 +311,15 @@ mod tests {
         }
         assert!(parse_format(&format_bytes(FORMAT_VERSION)[..23]).is_err());
         assert!(parse_format(b"").is_err());
+    }
+
+    #[test]
+    fn a_directory_opens_again_while_a_child_still_has_its_lock_file_open() {
+        let dir = tempfile::tempdir().unwrap();
+        let directory = Directory::open(dir.path(), Kind::Log).unwrap();
+        let _inherited = directory.lock.try_clone().unwrap();
+        drop(directory);
+        Directory::open(dir.path(), Kind::Log).unwrap();
     }
 
     #[test]

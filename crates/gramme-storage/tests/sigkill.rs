@@ -85,7 +85,6 @@ fn write_and_kill(directory: &Path, kind: &str, acks: u64) -> u64 {
         .env(DIRECTORY, directory)
         .env(ENGINE, kind)
         .stdout(Stdio::piped())
-        .stderr(Stdio::null())
         .spawn()
         .unwrap();
     let mut durable = 0;
