@@ -58,12 +58,19 @@ impl CacheFrontier {
     }
 
     /// Whether merging `incoming` into `local` may bring back what a purge up to this frontier has removed, or would have removed.
-    pub fn is_undone_by(&self, incoming: &Record, local: &Record, sender_frontier: &Frontier) -> bool {
+    pub fn is_undone_by(
+        &self,
+        incoming: &Record,
+        local: &Record,
+        sender_frontier: &Frontier,
+        past_ms: u64,
+    ) -> bool {
         let is_stale = |value: &Sibling| self.frontier.covers(value.dot) && !local.clock.covers(value.dot);
         // Under another policy, this at worst repeats a purge needlessly.
         let is_cut_off = || {
             let none = Frontier::none();
-            !evicted_on_arrival(incoming, local, &self.joined_with(&none, Evict::Lru), &none).is_empty()
+            !evicted_on_arrival(incoming, local, &self.joined_with(&none, Evict::Lru), &none, past_ms)
+                .is_empty()
         };
         !sender_frontier.reaches(&self.frontier) && (incoming.values(0).any(is_stale) || is_cut_off())
     }
@@ -124,16 +131,16 @@ pub struct Outline {
 }
 
 impl Outline {
-    pub fn from_record(record: &Record) -> Outline {
-        let values = record.siblings().iter().filter(|sibling| sibling.content != Content::Tombstone);
+    /// A value that has expired by `past_ms` counts as a tombstone. It survives a purge, so it may be stale itself.
+    pub fn from_record(record: &Record, past_ms: u64) -> Outline {
         let dots = record.siblings().iter().map(|sibling| sibling.dot).collect();
-        Outline { dots, created_ms: values.map(lifetime::created_ms).min() }
+        Outline { dots, created_ms: record.values(past_ms).map(lifetime::created_ms).min() }
     }
 
     /// For a purge after a read, which has not stored its `result` yet. The values of `mine` that the result has overwritten count as kept,
     /// so they go only when their successors arrive. Otherwise an older sibling would show, and this home would pass that state on.
-    pub fn after_read(theirs: &Record, mine: &Record, result: &Record) -> Outline {
-        let mut outline = Outline::from_record(theirs);
+    pub fn after_read(theirs: &Record, mine: &Record, result: &Record, past_ms: u64) -> Outline {
+        let mut outline = Outline::from_record(theirs, past_ms);
         let is_overwritten = |&dot: &Dot| result.clock.covers(dot) && result.sibling(dot).is_none();
         outline.dots.extend(mine.siblings().iter().map(|sibling| sibling.dot).filter(is_overwritten));
         outline
@@ -160,11 +167,12 @@ pub fn evicted_on_arrival(
     local: &Record,
     frontier: &Frontier,
     sender_frontier: &Frontier,
+    past_ms: u64,
 ) -> Vec<Dot> {
     if !has_cutoff(frontier) || sender_frontier.reaches(frontier) {
         return Vec::new();
     }
-    let cut_off = cut_off(incoming, &Outline::from_record(local), frontier);
+    let cut_off = cut_off(incoming, &Outline::from_record(local, past_ms), frontier);
     cut_off.into_iter().filter(|&dot| !local.clock.covers(dot)).collect()
 }
 
@@ -189,9 +197,9 @@ pub enum Stale {
 }
 
 /// Compares the record of a home that was absent with that of a home which has this `frontier` for the key.
-pub fn stale(mine: &Record, theirs: &Outline, frontier: &Frontier, now_ms: u64) -> Stale {
-    // Tombstones and expired values stay: this home needs them until it has adopted the frontier.
-    let values = mine.values(now_ms).map(|value| value.dot);
+pub fn stale(mine: &Record, theirs: &Outline, frontier: &Frontier, past_ms: u64) -> Stale {
+    // Dead siblings stay: this home needs them until it has adopted the frontier.
+    let values = mine.values(past_ms).map(|value| value.dot);
     let forgotten: Vec<Dot> =
         values.filter(|&dot| frontier.covers(dot) && !theirs.dots.contains(&dot)).collect();
     let mut cut_off = cut_off(mine, theirs, frontier);

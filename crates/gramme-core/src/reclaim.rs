@@ -311,13 +311,13 @@ fn without_reclaimed<'a>(reply: &Reply<'a>, replies: &[Reply<'_>], past_ms: u64)
     if replies.iter().any(|other| reclaimable(reply.record, other.frontier, past_ms)) {
         return Cow::Owned(Record::new());
     }
-    let dead = reclaimed_dots(reply, replies);
+    let dead = reclaimed_dots(reply, replies, past_ms);
     match dead.len() {
         0 => Cow::Borrowed(reply.record),
         all if all == reply.record.siblings().len() => {
             let overwrites_other = |other: &Reply<'_>| {
                 // If a sibling is omitted from the other reply too, no tombstone needs to record that it was overwritten.
-                let dead = reclaimed_dots(other, replies);
+                let dead = reclaimed_dots(other, replies, past_ms);
                 let left = other.record.siblings().iter().filter(|s| dead.binary_search(&s.dot).is_err());
                 overwrites(reply.record, left)
             };
@@ -334,11 +334,12 @@ fn without_reclaimed<'a>(reply: &Reply<'a>, replies: &[Reply<'_>], past_ms: u64)
 
 /// Returns the siblings of `reply` that were reclaimed elsewhere: another reply lacks them, its frontier covers them, and `reply`'s
 /// frontier does not reach that one. The values that such a frontier [cuts off](cache::cut_off) count too.
-fn reclaimed_dots(reply: &Reply<'_>, replies: &[Reply<'_>]) -> Vec<Dot> {
+fn reclaimed_dots(reply: &Reply<'_>, replies: &[Reply<'_>], past_ms: u64) -> Vec<Dot> {
     let has_cutoff =
         |other: &&Reply<'_>| cache::has_cutoff(other.frontier) && !reply.frontier.reaches(other.frontier);
-    let cut_off_by =
-        |other: &Reply<'_>| cache::cut_off(reply.record, &Outline::from_record(other.record), other.frontier);
+    let cut_off_by = |other: &Reply<'_>| {
+        cache::cut_off(reply.record, &Outline::from_record(other.record, past_ms), other.frontier)
+    };
     let cut_off: Vec<Dot> = replies.iter().filter(has_cutoff).flat_map(cut_off_by).collect();
     let is_dead = |dot: Dot| {
         let is_ahead = |other: &Reply<'_>| !reply.frontier.reaches(other.frontier);

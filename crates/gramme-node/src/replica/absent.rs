@@ -157,7 +157,7 @@ impl Replica {
             if purge
                 .frontiers
                 .get(key.bucket())
-                .is_some_and(|source| source.is_undone_by(incoming, local, sender_frontier))
+                .is_some_and(|source| source.is_undone_by(incoming, local, sender_frontier, self.past_ms()))
             {
                 purge.is_void.set(true);
             }
@@ -188,8 +188,8 @@ impl Replica {
         let local = self.store.latest(&row).await.map_err(disk)?;
         let frontier = cache.joined_with(&Frontier::none(), self.policy(key.bucket()));
         // A flush, which has no cutoff, has removed the expired values too.
-        let now_ms = if cache.cutoff_ms == 0 { 0 } else { self.env.time_ms() };
-        match cache::stale(local.record(), &theirs(local.record()), &frontier, now_ms) {
+        let past_ms = if cache.cutoff_ms == 0 { 0 } else { self.past_ms() };
+        match cache::stale(local.record(), &theirs(local.record()), &frontier, past_ms) {
             Stale::Nothing => return Ok(()),
             stale => {
                 self.record_purge(key.bucket(), &cache.frontier).map_err(disk)?;

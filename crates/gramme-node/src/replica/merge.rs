@@ -67,7 +67,7 @@ impl Replica {
             return Err(Reason::Unavailable);
         }
         self.guard_purges(key, &admitted, local.record(), sender_frontier);
-        let cut_off = evicted_on_arrival(&admitted, local.record(), &frontier, sender_frontier);
+        let cut_off = evicted_on_arrival(&admitted, local.record(), &frontier, sender_frontier, past_ms);
         let has_evicted = self.without_cut_off(&joined, &cut_off).map(|rest| joined = rest).is_some();
         let event = (joined.collapse_retries() || has_evicted).then(|| self.next_dot());
         if let Some(dot) = event {

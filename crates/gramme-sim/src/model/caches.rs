@@ -1,6 +1,7 @@
 //! A random walk over the three homes of a cache, with the production rules of [`gramme_core::cache`]. Its steps are:
 //!
 //! - blind writes, deletes and evictions at any home, as in a network partition or between regions;
+//! - in every eighth walk, values that expire, and the tombstones that replace them;
 //! - replication that is late, duplicated or lost, and reads of two homes;
 //! - pull sessions that pass one key at a time, beside each other, and may be interrupted;
 //! - the removal of tombstones that all homes have seen, or that only their own home has seen.
@@ -46,6 +47,7 @@ pub(super) fn walk(seed: u64, steps: usize, mut trace: Option<&mut Vec<String>>)
 struct World {
     rng: Rng,
     policy: Evict,
+    has_short_ttls: bool,
     homes: Vec<Home>,
     /// Each session with its receiver.
     sessions: Vec<(usize, Session)>,
@@ -66,6 +68,7 @@ impl World {
         World {
             rng,
             policy,
+            has_short_ttls: seed.is_multiple_of(8),
             homes,
             sessions,
             wire,
@@ -76,11 +79,12 @@ impl World {
     }
 
     fn step(&mut self, step: u64, at: usize, other: usize) -> Result<(), Broken> {
-        self.now_ms += 1;
+        self.advance_clock(1);
         let key = self.rng.index(KEYS);
         match step {
             0..=13 => self.write(at, key, Content::Value(Default::default())),
             14..=17 if !self.is_pinned(key) => self.write(at, key, Content::Tombstone),
+            18..=23 if self.has_short_ttls => self.expire(at, key),
             18..=27 if !self.is_pinned(key) => self.evict(at, key),
             28..=44 => self.deliver(),
             45..=53 if at != other => self.begin_pull(at, other),
@@ -97,21 +101,43 @@ impl World {
         Ok(())
     }
 
+    fn advance_clock(&mut self, ms: u64) {
+        self.now_ms += ms;
+        self.homes.iter_mut().for_each(|home| home.past_ms = self.now_ms.saturating_sub(EXPIRY_AFTER_MS));
+    }
+
+    /// As in a node, records are compared with a later cutoff than that for reclaiming.
+    fn past_ms(&self) -> u64 {
+        self.now_ms.saturating_sub(EXPIRY_AFTER_MS / 2)
+    }
+
     fn is_pinned(&self, key: usize) -> bool {
         self.policy == Evict::VolatileLru && key == 0
     }
 
     fn write(&mut self, at: usize, key: usize, content: Content) {
-        let (stamp, has_ttl) = (Stamp::from_ms(self.now_ms), !self.is_pinned(key));
+        let stamp = Stamp::from_ms(self.now_ms);
+        let ttl_ms = match content {
+            _ if self.is_pinned(key) => 0,
+            Content::Tombstone => 0,
+            _ if self.has_short_ttls && self.rng.chance(500) => self.rng.between(1, SHORT_TTL_MS_MAX),
+            _ => LONG_TTL_MS,
+        };
         self.tally.writes += 1;
         self.tally.deletes += u64::from(content == Content::Tombstone);
-        self.writes[key].push((self.homes[at].write(key, content, stamp, has_ttl), stamp));
+        self.writes[key].push((self.homes[at].write(key, content, stamp, ttl_ms), stamp));
         self.replicate(at, key);
     }
 
     fn evict(&mut self, at: usize, key: usize) {
-        if let Some(stamp) = visible(&self.homes[at].records[key]) {
-            self.homes[at].write(key, Content::Tombstone, stamp, false);
+        if let Some(stamp) = self.visible(&self.homes[at].records[key]) {
+            self.homes[at].write(key, Content::Tombstone, stamp, 0);
+            self.replicate(at, key);
+        }
+    }
+
+    fn expire(&mut self, at: usize, key: usize) {
+        if self.homes[at].expire(key) {
             self.replicate(at, key);
         }
     }
@@ -160,8 +186,9 @@ impl World {
             self.merge(at, key, &record, &session.frontier);
         }
         if let Some(cache) = &session.cache {
+            let past_ms = self.past_ms();
             self.tally.conflicts +=
-                u64::from(self.homes[at].purge(key, &Outline::from_record(&record), cache));
+                u64::from(self.homes[at].purge(key, &Outline::from_record(&record, past_ms), cache));
         }
         self.sessions[position].1.next_key += 1;
         if key + 1 == KEYS {
@@ -181,11 +208,13 @@ impl World {
         let frontiers = [at, other].map(|home| self.homes[home].frontier());
         let vouched = [at, other].map(|home| self.homes[home].vouched());
         let records = [at, other].map(|home| self.homes[home].records[key].clone());
-        let result = fill(&[0, 1].map(|n| Reply { record: &records[n], frontier: &frontiers[n] }), 0).record;
-        let shown = visible(&result);
+        let past_ms = self.past_ms();
+        let result =
+            fill(&[0, 1].map(|n| Reply { record: &records[n], frontier: &frontiers[n] }), past_ms).record;
+        let shown = self.visible(&result);
         self.homes[at].purge_after_read(
             key,
-            &Outline::after_read(&records[1], &records[0], &result),
+            &Outline::after_read(&records[1], &records[0], &result, past_ms),
             &frontiers[1],
         );
         let is_settled = |(dot, _): &&(Dot, Stamp)| vouched.iter().any(|frontier| frontier.covers(*dot));
@@ -198,6 +227,7 @@ impl World {
     /// Lets all homes converge. The records that are still in flight arrive in between.
     fn settle(&mut self) {
         self.sessions.clear();
+        self.advance_clock(SHORT_TTL_MS_MAX + EXPIRY_AFTER_MS);
         for round in 0..ROUNDS {
             for (at, from) in
                 (0..HOMES * HOMES).map(|n| (n / HOMES, n % HOMES)).filter(|(at, from)| at != from)
@@ -206,6 +236,7 @@ impl World {
                 (0..KEYS).for_each(|_| self.next_page(0));
             }
             (0..HOMES).for_each(|at| self.reclaim(at));
+            (0..HOMES * KEYS).for_each(|n| _ = self.homes[n / KEYS].expire(n % KEYS));
             while round == ROUNDS / 2 && !self.wire.is_empty() {
                 self.deliver();
             }
@@ -214,9 +245,9 @@ impl World {
 
     fn check_at_end(&self, key: usize) -> Result<(), Broken> {
         let (shown, last) =
-            (visible(&self.homes[0].records[key]), self.writes[key].last().map(|(_, stamp)| *stamp));
+            (self.visible(&self.homes[0].records[key]), self.writes[key].last().map(|(_, stamp)| *stamp));
         for (at, home) in self.homes.iter().enumerate() {
-            let (record, here) = (&home.records[key], visible(&home.records[key]));
+            let (record, here) = (&home.records[key], self.visible(&home.records[key]));
             ensure(here == shown, Invariant::Convergence, || {
                 format!("key {key}: home 0 shows {shown:?}, home {at} {here:?}")
             })?;
@@ -228,13 +259,17 @@ impl World {
             format!("key {key} shows the write of {shown:?}, but the last was at {last:?}")
         })
     }
-}
 
-/// Returns the stamp of the value that readers see.
-fn visible(record: &Record) -> Option<Stamp> {
-    record.last_written().filter(|last| last.content != Content::Tombstone).map(|last| last.stamp)
+    /// Returns the stamp of the value that readers see.
+    fn visible(&self, record: &Record) -> Option<Stamp> {
+        record.last_written().filter(|last| last.is_live(self.now_ms)).map(|last| last.stamp)
+    }
 }
 
 const HOMES: usize = 3;
 const SESSIONS_MAX: usize = 3;
 const ROUNDS: usize = 10;
+const EXPIRY_AFTER_MS: u64 = 6;
+const SHORT_TTL_MS_MAX: u64 = 60;
+/// Longer than any walk.
+const LONG_TTL_MS: u64 = 1 << 40;

@@ -115,7 +115,9 @@ impl Reading {
         for reply in self.replies.iter().filter(|reply| reply.node != self.node.id()) {
             let is_unseen = |cache: &CacheFrontier| !home.bases_of(&home.seen()).reaches(&cache.frontier);
             if let Some(cache) = CacheFrontier::from_joined(&reply.frontier).filter(is_unseen) {
-                let theirs = |mine: &Record| Outline::after_read(&reply.record, mine, &self.merged);
+                let theirs = |mine: &Record| {
+                    Outline::after_read(&reply.record, mine, &self.merged, self.node.past_ms())
+                };
                 let purged = home.purge(&self.get.key, theirs, &cache).await;
                 // A home that cannot read or write the row builds no write on it either.
                 purged.or_else(|reason| {

@@ -28,9 +28,9 @@ impl PullReceiver<'_> {
             return Ok(());
         }
         let store = &self.node.store;
-        let pulled = pulled
-            .iter()
-            .filter_map(|(key, record)| Some((key.clone(), Outline::from_record(record.as_ref()?))));
+        let pulled = pulled.iter().filter_map(|(key, record)| {
+            Some((key.clone(), Outline::from_record(record.as_ref()?, self.node.past_ms())))
+        });
         let theirs: BTreeMap<Key, Outline> = pulled.chain(purge.kept.iter().cloned()).collect();
         // The engine shows only durable rows.
         store.wait_all().await.map_err(disk)?;

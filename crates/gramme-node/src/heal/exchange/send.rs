@@ -353,7 +353,7 @@ async fn page_from_scan(
                 }
             }
             Some((record, _)) if session.caches.get(key.bucket()).is_some() => {
-                page.kept.push((key.clone(), Outline::from_record(&record)));
+                page.kept.push((key.clone(), Outline::from_record(&record, node.past_ms())));
             }
             Some(_) => {}
             None => {

@@ -19,6 +19,8 @@ pub(super) struct Home {
     /// Below this, a purge may have removed values.
     purged: Frontier,
     settling: Settling,
+    /// Values that have expired by this time are dead.
+    pub(super) past_ms: u64,
     policy: Evict,
     last_dot: Dot,
 }
@@ -57,11 +59,18 @@ impl Home {
         self.records[key] = strip_clock(record, &self.records[key], &self.reclaim, 1);
     }
 
-    pub(super) fn write(&mut self, key: usize, content: Content, stamp: Stamp, has_ttl: bool) -> Dot {
-        let ttl_ms = if has_ttl && content != Content::Tombstone { TTL_MS } else { 0 };
+    pub(super) fn write(&mut self, key: usize, content: Content, stamp: Stamp, ttl_ms: u64) -> Dot {
         let sibling = Sibling { checksum: checksum(&content), content, ttl_ms, ..self.mint(stamp) };
         self.store(key, self.records[key].put(&Context::from_record(&self.records[key], None), sibling));
         self.last_dot
+    }
+
+    /// Replaces the expired values of a key with a tombstone. Returns whether there were any.
+    pub(super) fn expire(&mut self, key: usize) -> bool {
+        let Some((expired, stamp)) = self.records[key].expired(self.past_ms) else { return false };
+        let tombstone = self.mint(stamp);
+        self.store(key, self.records[key].put(&expired, tombstone));
+        true
     }
 
     fn evict(&mut self, record: &Record, dots: &[Dot]) -> Record {
@@ -77,17 +86,20 @@ impl Home {
         sessions: impl Iterator<Item = &'s mut Session>,
     ) -> bool {
         let (local, frontier) = (&self.records[key], self.frontier());
-        let Admission::Join(admitted) = admit(local, incoming, &frontier, sender_frontier, 0) else {
+        let Admission::Join(admitted) = admit(local, incoming, &frontier, sender_frontier, self.past_ms)
+        else {
             return false;
         };
         for session in sessions {
             session.is_void |= session
                 .cache
                 .as_ref()
-                .is_some_and(|source| source.is_undone_by(&admitted, local, sender_frontier));
+                .is_some_and(|source| source.is_undone_by(&admitted, local, sender_frontier, self.past_ms));
         }
-        let (joined, cut_off) =
-            (local.join(&admitted), cache::evicted_on_arrival(&admitted, local, &frontier, sender_frontier));
+        let (joined, cut_off) = (
+            local.join(&admitted),
+            cache::evicted_on_arrival(&admitted, local, &frontier, sender_frontier, self.past_ms),
+        );
         incoming.siblings().iter().for_each(|sibling| _ = self.seen.add(sibling.dot));
         let joined = if cut_off.is_empty() { joined } else { self.evict(&joined, &cut_off) };
         self.store(key, joined);
@@ -111,8 +123,11 @@ impl Home {
     }
 
     fn remove_below(&mut self, frontier: &Frontier) -> u64 {
-        self.records.iter_mut().filter(|record| reclaimable(record, frontier, 0)).map(std::mem::take).count()
-            as u64
+        self.records
+            .iter_mut()
+            .filter(|record| reclaimable(record, frontier, self.past_ms))
+            .map(std::mem::take)
+            .count() as u64
     }
 
     pub(super) fn begin_session(&self, sender: usize, receiver_seen: &Seen) -> Session {
@@ -140,7 +155,7 @@ impl Home {
     /// Returns whether the record has changed.
     pub(super) fn purge(&mut self, key: usize, theirs: &Outline, cache: &CacheFrontier) -> bool {
         let (mine, frontier) = (self.records[key].clone(), cache.joined_with(&Frontier::none(), self.policy));
-        self.records[key] = match cache::stale(&mine, theirs, &frontier, 0) {
+        self.records[key] = match cache::stale(&mine, theirs, &frontier, self.past_ms) {
             Stale::Nothing => return false,
             Stale::Forgotten(rest) => rest,
             Stale::CutOff(dots) => self.evict(&mine, &dots),
@@ -164,5 +179,3 @@ impl Home {
 }
 
 const BUCKET: &str = "pages";
-/// Longer than any walk.
-const TTL_MS: u64 = 1 << 40;
