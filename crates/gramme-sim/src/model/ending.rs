@@ -75,9 +75,10 @@ impl World<'_> {
         if let Some(set) = agreed(homes, others).filter(|set| set.top() > 0) {
             return Some(Proposal { incarnation, set, frozen_by: 0, widens: false });
         }
-        let is_frozen = (0..NODES).any(|at| self.nodes[at].live.closed.end(incarnation).is_some());
-        let set = union(&rows);
-        is_frozen.then_some(Proposal { incarnation, set, frozen_by: 0, widens: true })
+        // A frozen set may have a write that only a lost disk had, and a node accepts no set without it.
+        let frozen = || self.nodes.iter().filter_map(|node| node.live.closed.end(incarnation));
+        let set = union(rows.iter().chain(frozen().map(|end| &end.set)));
+        frozen().next().is_some().then_some(Proposal { incarnation, set, frozen_by: 0, widens: true })
     }
 
     /// Lets one more node freeze the incarnation, durably. Once all nodes have frozen it, the set is final.
