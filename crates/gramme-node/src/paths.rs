@@ -1,7 +1,8 @@
 //! The path from a shard to each peer: the direct link, or a relay while that link is broken (`docs/protocol/membership.md#broken-links`).
 //!
 //! A link is known to be broken only after it has swallowed some messages. Other replicas make up for a lost read or merge, but a Redis
-//! command has no substitute for its primary. So its messages are retained for a moment, and retransmitted when the path changes.
+//! command has no substitute for its primary. So its messages are retained for a moment, and retransmitted when the path changes. A relay
+//! is often the only other replica, and then fails along with the path. So relayed reads and merges are retained too.
 
 mod retained;
 
@@ -90,7 +91,7 @@ impl Paths {
             None => runtime.send(to, &message),
         };
         if is_sent {
-            path.retained.push(message);
+            path.retained.push(message, path.relay.is_some());
         }
         is_sent
     }
@@ -140,8 +141,9 @@ impl Path {
         has_restarted
     }
 
-    pub(crate) fn drop_relay(&mut self) {
-        self.relay = None;
+    /// Stops using a relay that has failed. Returns the messages to retransmit on the direct link, if that has a connection.
+    pub(crate) fn drop_relay(&mut self) -> Vec<Message> {
+        if self.relay.take().is_some() && self.is_connected { self.retained.take() } else { Vec::new() }
     }
 
     /// Whether to use the relay that the peer has chosen. Not just after a return to the direct link, or two nodes could keep each other

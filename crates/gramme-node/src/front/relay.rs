@@ -141,7 +141,8 @@ pub(super) fn refused(node: &Node, peer: NodeId) {
 /// Searches for another path to a peer. Without a direct connection, the peer is down once all relays have lost it too, which after a
 /// crash takes one round trip.
 fn replace_path(node: &Node, peer: NodeId) {
-    node.env.paths().to(peer).drop_relay();
+    let retained = node.env.paths().to(peer).drop_relay();
+    retained.into_iter().for_each(|message| _ = node.env.send(peer, message));
     if node.env.paths().to(peer).is_connected {
         return node.suspect(peer);
     }

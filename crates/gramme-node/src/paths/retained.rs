@@ -1,5 +1,5 @@
-//! The latest messages of Redis commands to one peer, retained for retransmission. Their receivers tolerate duplicates. A message that is
-//! not retained, or not any more, is covered by its sender's timeout.
+//! The latest messages to one peer, retained for retransmission: those of Redis commands, and relayed reads and merges. Their receivers
+//! tolerate duplicates. A message that is not retained, or not any more, is covered by its sender's timeout.
 
 use crate::env::Mono;
 use gramme_core::Content;
@@ -16,8 +16,10 @@ pub(super) struct Retained {
 }
 
 impl Retained {
-    pub(super) fn push(&mut self, message: Message) {
-        let Some(payload) = payload_bytes(&message.body).filter(|&bytes| bytes <= BYTES_MAX / 2) else {
+    pub(super) fn push(&mut self, message: Message, is_relayed: bool) {
+        let payload =
+            command_bytes(&message.body).or_else(|| is_relayed.then(|| quorum_bytes(&message.body))?);
+        let Some(payload) = payload.filter(|&bytes| bytes <= BYTES_MAX / 2) else {
             return;
         };
         self.bytes += payload + OVERHEAD_BYTES;
@@ -42,8 +44,35 @@ impl Retained {
     }
 }
 
-/// Returns `None` for a message that is not retained.
-fn payload_bytes(body: &Body) -> Option<usize> {
+/// Returns the size of a message that a read or write quorum needs, or `None` for any other.
+fn quorum_bytes(body: &Body) -> Option<usize> {
+    match body {
+        Body::Request(
+            PeerRequest::Merge { record, changes, .. } | PeerRequest::MergeCommitted { record, changes, .. },
+        ) => Some(record.len() + changes.len()),
+        Body::Request(PeerRequest::MergeBatch { records, .. }) => {
+            Some(records.iter().map(|replicated| replicated.record.len() + KEY_BYTES).sum())
+        }
+        Body::Request(PeerRequest::Read { .. }) => Some(KEY_BYTES),
+        Body::Request(PeerRequest::Check { keys }) => Some(keys.len() * KEY_BYTES),
+        Body::Request(_) => None,
+        Body::Reply(reply) => quorum_reply_bytes(reply),
+    }
+}
+
+fn quorum_reply_bytes(reply: &PeerReply) -> Option<usize> {
+    match reply {
+        PeerReply::Merge | PeerReply::Same => Some(0),
+        PeerReply::Read { record, .. } => Some(record.as_ref().map_or(0, |record| record.len())),
+        PeerReply::Changed { record, changes, .. } => Some(record.len() + changes.len()),
+        PeerReply::Checked { latest } => Some(latest.len() * KEY_BYTES),
+        PeerReply::Fenced { reply, .. } => quorum_reply_bytes(reply),
+        _ => None,
+    }
+}
+
+/// Returns the size of a message of a Redis command, or `None` if it is not retained.
+fn command_bytes(body: &Body) -> Option<usize> {
     match body {
         Body::Request(PeerRequest::Set { put }) => Some(put.bytes()),
         Body::Reply(PeerReply::Stored { .. } | PeerReply::Forward { .. }) => Some(0),
@@ -107,11 +136,19 @@ mod tests {
     fn only_the_latest_messages_of_commands_are_retained() {
         let (mut retained, stored) =
             (Retained::default(), |at| message(at, PeerReply::Stored { dot: Dot::default() }));
-        (0..5_000).for_each(|at| retained.push(stored(at)));
+        (0..5_000).for_each(|at| retained.push(stored(at), false));
         assert_eq!(retained.messages.len(), BYTES_MAX / OVERHEAD_BYTES);
-        retained.push(message(5_000, PeerRequest::Ping));
+        retained.push(message(5_000, PeerRequest::Ping), true);
         retained.drop_before(Mono(4_998));
         assert_eq!(retained.take(), [stored(4_998), stored(4_999)]);
         assert_eq!(retained.bytes, 0);
+    }
+
+    #[test]
+    fn the_reply_to_a_merge_is_retained_only_if_it_is_relayed() {
+        let mut retained = Retained::default();
+        retained.push(message(1, PeerReply::Merge), false);
+        retained.push(message(2, PeerReply::Merge), true);
+        assert_eq!(retained.take(), [message(2, PeerReply::Merge)]);
     }
 }
