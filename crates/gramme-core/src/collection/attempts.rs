@@ -7,8 +7,8 @@ use super::{Edit, EditOp, Horizon, Version};
 use crate::clock::Clock;
 use crate::id::{Dot, Incarnation, RequestId};
 use crate::record::Sibling;
-use alloc::collections::BTreeMap;
 use alloc::collections::btree_map::Entry;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -20,6 +20,8 @@ pub enum Attempt {
     /// Some node is out of reach or has writes to hand over, or a region lags.
     FirstDuringOutage,
     Retry,
+    /// A round's change that is stored without its change id. The lost primary may have stored it under this dot, with no mark.
+    Resent(Dot),
 }
 
 /// Each class has its own limit, so that acknowledged additions do not push out those which were probably applied twice.
@@ -30,6 +32,8 @@ enum Class {
     Retry = 1,
     /// A first attempt whose client got `maybe_applied` or no reply.
     InDoubt = 2,
+    /// The change id of a [resent](Attempt::Resent) change. No frontier covers it, so it goes with the mark of that retry.
+    ChangeId = 3,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +79,11 @@ impl Attempts {
             |mark: &&mut Mark| mark.class == Class::First && horizon.in_doubt.contains(&mark.dot);
         self.0.iter_mut().filter(is_in_doubt).take(room).for_each(|mark| mark.class = Class::InDoubt);
         self.limit(Class::InDoubt, IN_DOUBT_MAX);
+        if self.0.iter().any(|mark| mark.class == Class::ChangeId) {
+            let retries = self.0.iter().filter(|mark| mark.class == Class::Retry);
+            let retried = BTreeSet::from_iter(retries.map(|mark| mark.id));
+            self.0.retain(|mark| mark.class != Class::ChangeId || retried.contains(&mark.id));
+        }
     }
 
     /// Whether another attempt has made these additions already.
@@ -85,7 +94,10 @@ impl Attempts {
     /// Marks a write as an attempt at its request, if it adds elements.
     pub(super) fn add(&mut self, request: RequestId, edits: &[Edit], attempt: Attempt, dot: Dot) {
         let Some(id) = attempt_id(request, edits) else { return };
-        if attempt == Attempt::Retry {
+        if let Attempt::Resent(change_dot) = attempt {
+            self.0.push(Mark { id, dot: change_dot, class: Class::ChangeId });
+        }
+        if matches!(attempt, Attempt::Retry | Attempt::Resent(_)) {
             self.0.push(Mark { id, dot, class: Class::Retry });
             self.limit(Class::Retry, RETRIES_MAX);
         } else {

@@ -1,7 +1,7 @@
 //! What a coordinator knows about the attempts at an addition to a collection, which decides how long the collection keeps their marks
 //! (`docs/protocol/data-types.md#removals`).
 
-use crate::replica::{Replica, StoredWrite};
+use crate::replica::{CommitInfo, Replica, Role, StoredWrite};
 use gramme_core::Dot;
 use gramme_core::collection::Attempt;
 use gramme_wire::Put;
@@ -36,12 +36,17 @@ impl StoredWrite {
 }
 
 impl Replica {
-    pub(super) fn kind_of_attempt(&self, put: &Put) -> Attempt {
+    /// Returns `None` for a write that needs no mark. A round's change needs one only if it has no id, and a home has failed.
+    pub(super) fn kind_of_attempt(&self, put: &Put, decided: Option<CommitInfo>) -> Option<Attempt> {
         let is_outage = || self.env.misses_a_peer() || self.env.has_lagging_region() || self.awaits_handoff();
-        match put.retry {
-            true => Attempt::Retry,
-            false if is_outage() => Attempt::FirstDuringOutage,
-            false => Attempt::First,
+        match decided {
+            None if put.retry => Some(Attempt::Retry),
+            None if is_outage() => Some(Attempt::FirstDuringOutage),
+            None => Some(Attempt::First),
+            Some(CommitInfo { id: Some(_), .. }) => None,
+            Some(CommitInfo { dropped_id: Some(dot), .. }) => Some(Attempt::Resent(dot)),
+            Some(CommitInfo { is_fenced: true, .. }) => Some(Attempt::Retry),
+            Some(_) => (self.role == Role::Fallback).then_some(Attempt::FirstDuringOutage),
         }
     }
 }

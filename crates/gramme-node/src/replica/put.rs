@@ -61,13 +61,15 @@ pub(crate) struct CommitInfo {
     /// Whether the record has the write already.
     pub(crate) is_stored: bool,
     pub(crate) id: Option<ChangeId>,
+    /// The dot of the change's id, if the fence has dropped that.
+    pub(crate) dropped_id: Option<Dot>,
     /// Whether the write has passed the fence, so another primary may have stored it too.
     pub(crate) is_fenced: bool,
 }
 
 impl CommitInfo {
     pub(crate) fn new(stamp: Stamp, now_ms: u64) -> CommitInfo {
-        CommitInfo { stamp, now_ms, is_stored: false, id: None, is_fenced: false }
+        CommitInfo { stamp, now_ms, is_stored: false, id: None, dropped_id: None, is_fenced: false }
     }
 }
 
@@ -148,7 +150,7 @@ impl Replica {
             Some(id) if is_fenced || !id.may_compact => id.may_compact.then_some(counter::RUNS_KEPT),
             _ => self.runs_kept(local.record()),
         };
-        let attempt = decided.is_none().then(|| self.kind_of_attempt(put));
+        let attempt = self.kind_of_attempt(put, decided);
         let snapshot = decided.and_then(|_| self.snapshot_for(put, local.record()));
         let base = snapshot.as_ref().unwrap_or(&local).record();
         let rehearsal = self.store.rehearsal(&row, put.request, base).filter(|_| !is_fenced);

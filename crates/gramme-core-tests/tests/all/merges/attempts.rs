@@ -1,7 +1,7 @@
 //! The law of a write that several coordinators apply (`docs/protocol/data-types.md#removals`).
 
-use super::site::{Site, Type, merged};
-use crate::common::cases;
+use super::site::{Site, Type, merged, settle};
+use crate::common::{cases, dot};
 use gramme_core::collection::{Attempt, EditOp, Kind};
 use gramme_core::limits::META_ENTRIES_MAX;
 use gramme_core::{Frontier, Incarnation, RequestId};
@@ -41,6 +41,30 @@ fn a_late_attempt_does_not_undo_the_removal_that_its_coordinator_has_seen() {
     add(&mut sites[0], 30, "ink", 8, Attempt::First);
     add(&mut sites[0], 40, "pen", 7, Attempt::Retry);
     assert!(!has(&sites, "pen") && has(&sites, "ink"));
+}
+
+#[test]
+fn a_change_that_was_resent_without_its_id_is_removed_at_either_primary() {
+    for remover in [None, Some(0), Some(1)] {
+        let mut sites = Site::sharing(Type::Small(Kind::Sorted), |_| {});
+        sites[0].edit(10, false, [("pen".to_string(), EditOp::Value("1".into()))]);
+        add(&mut sites[1], 10, "pen", 7, Attempt::Resent(dot(1, 1)));
+        if let Some(remover) = remover {
+            sites[remover].edit(20, false, [("pen".to_string(), EditOp::Remove)]);
+        }
+        assert_eq!(has(&sites, "pen"), remover.is_none(), "{remover:?}");
+    }
+}
+
+#[test]
+fn the_mark_of_a_change_id_goes_once_the_frontier_covers_its_retry() {
+    let mut sites = Site::sharing(Type::Small(Kind::Hash), |_| {});
+    let has_marks = |site: &Site| site.record.siblings()[0].meta.iter().any(|(name, _)| name == "\0sums");
+    add(&mut sites[0], 10, "pen", 7, Attempt::Resent(dot(99, 1)));
+    assert!(has_marks(&sites[0]));
+    settle(&mut sites);
+    sites[0].edit(20, false, [("ink".to_string(), EditOp::Value("1".into()))]);
+    assert!(!has_marks(&sites[0]));
 }
 
 /// Makes additions that nobody retries.

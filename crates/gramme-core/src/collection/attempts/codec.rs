@@ -51,7 +51,7 @@ impl Attempts {
         let count = r.count(MARKS_MAX)?;
         let marks = r.list(count, |r| {
             let flags = r.u8()?;
-            let classes = [Class::First, Class::Retry, Class::InDoubt];
+            let classes = [Class::First, Class::Retry, Class::InDoubt, Class::ChangeId];
             let class = *classes.get(usize::from(flags & !NEW_INCARNATION)).ok_or(BadBytes::Malformed)?;
             if flags & NEW_INCARNATION != 0 {
                 dot.incarnation = Incarnation(r.u64()?);

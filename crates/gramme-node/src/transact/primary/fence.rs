@@ -88,6 +88,7 @@ pub(in crate::transact) async fn fence(
         .id
         .filter(|_| has_base)
         .map(|id| ChangeId { may_compact: id.may_compact && !is_outdated, ..id });
+    decided.dropped_id = change.id.filter(|_| !has_base).map(|id| id.dot);
     let completes_transaction = change.is_kept && decided.id.is_some() && commutes(&put.op);
     let may_count_twice = change.id.is_some() && !has_base && !change_id::may_repeat(node, change);
     if is_outdated && !completes_transaction || may_count_twice {
