@@ -212,8 +212,16 @@ pub fn stale(mine: &Record, theirs: &Outline, frontier: &Frontier, past_ms: u64)
         }
         // The clock has events that only this home may know, and needs a sibling to carry it.
         all if all == mine.siblings().len() => Stale::CutOff(forgotten),
+        // An older value would show without the forgotten ones, so a tombstone must go on hiding it.
+        _ if has_cutoff(frontier) && hides_another(mine, &forgotten, past_ms) => Stale::CutOff(forgotten),
         _ => Stale::Forgotten(mine.without(&forgotten)),
     }
+}
+
+/// Whether one of these siblings has a later stamp than a value that is not among them.
+fn hides_another(record: &Record, dots: &[Dot], past_ms: u64) -> bool {
+    let latest = dots.iter().filter_map(|&dot| record.sibling(dot)).map(|sibling| sibling.stamp).max();
+    record.values(past_ms).any(|value| !dots.contains(&value.dot) && Some(value.stamp) < latest)
 }
 
 /// Replaces these values of a record with `tombstone`. It takes their latest stamp, and so goes on hiding what they have hidden.
