@@ -21,6 +21,7 @@ use crate::clock::Clock;
 use crate::codec::{BadBytes, Reader, Writer};
 use crate::context::Context;
 use crate::frontier::{Frontier, read_frontier, write_frontier};
+use crate::hlc::Stamp;
 use crate::id::{Dot, Incarnation, check_bucket};
 use crate::lifetime;
 use crate::record::{Content, Record, Sibling};
@@ -220,8 +221,12 @@ pub fn stale(mine: &Record, theirs: &Outline, frontier: &Frontier, past_ms: u64)
 
 /// Whether one of these siblings has a later stamp than a value that is not among them.
 fn hides_another(record: &Record, dots: &[Dot], past_ms: u64) -> bool {
-    let latest = dots.iter().filter_map(|&dot| record.sibling(dot)).map(|sibling| sibling.stamp).max();
-    record.values(past_ms).any(|value| !dots.contains(&value.dot) && Some(value.stamp) < latest)
+    let latest = latest_stamp(record, dots);
+    record.values(past_ms).any(|value| !dots.contains(&value.dot) && value.stamp < latest)
+}
+
+fn latest_stamp(record: &Record, dots: &[Dot]) -> Stamp {
+    dots.iter().filter_map(|&dot| record.sibling(dot)).map(|sibling| sibling.stamp).max().unwrap_or_default()
 }
 
 /// Replaces these values of a record with `tombstone`. It takes their latest stamp, and so goes on hiding what they have hidden.
@@ -229,8 +234,7 @@ fn hides_another(record: &Record, dots: &[Dot], past_ms: u64) -> bool {
 /// Unlike other writes, it does not cover the home's events since its previous write in the record. One of those may be a later tombstone
 /// that the home has removed, and that still hides a value at another home.
 pub fn evict(record: &Record, dots: &[Dot], tombstone: Sibling) -> Record {
-    let stamp =
-        dots.iter().filter_map(|&dot| record.sibling(dot)).map(|value| value.stamp).max().unwrap_or_default();
+    let stamp = latest_stamp(record, dots);
     let evicted = Clock::from_intervals(dots.iter().map(|&dot| dot.into()));
     let mut clock = record.clock.clone();
     clock.add_dot(tombstone.dot);

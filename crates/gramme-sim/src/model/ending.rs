@@ -60,6 +60,9 @@ impl World<'_> {
     }
 
     /// Proposes the final set of an incarnation that no node uses any more; `None` unless every node is up.
+    ///
+    /// It proposes more than a node's leader does: also a set that some node must refuse, because it has frozen a larger one. That stands
+    /// for a leader whose reports are out of date.
     pub(super) fn propose(&mut self, incarnation: Incarnation) -> Option<Proposal> {
         let is_live = |at: &usize| {
             let node = &self.nodes[*at];
