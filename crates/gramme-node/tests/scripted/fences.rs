@@ -1,11 +1,12 @@
 //! Tests the changes that must pass the fence, because they have lost their lock or are resent.
 
-use crate::rounds::{accept_term, commit, find, request_lock, round, wall_ms, wanted};
+use crate::rounds::{accept_term, commit, exchange, find, request_lock, round, wall_ms, wanted};
 use crate::world::*;
 use gramme_commands::Current;
 use gramme_core::bucket::Mode;
 use gramme_core::codec::encode_record;
-use gramme_core::locks::Owner;
+use gramme_core::collection::{self, Edit, EditOp, Edits, Kind};
+use gramme_core::locks::{Address, Owner};
 use gramme_core::{Context, Dot, Incarnation, Outcome, Record, RequestId, Sibling, Stamp, lww};
 use gramme_wire::transact::{Change, ChangeId, Latest, Read, TakeoverPolicy, Transact};
 use gramme_wire::{Body, Failure, Op, PeerReply, PeerRequest, Put};
@@ -149,4 +150,55 @@ fn a_change_that_waits_for_a_lock_does_not_keep_its_holder_from_passing() {
     resend(&harness, holder, |_| {});
     first_result(&harness, &Record::new()).unwrap();
     assert_eq!(stored_values(&harness), ["v"]);
+}
+
+fn edit_field(to: EditOp) -> Op {
+    Op::edit(Edits {
+        kind: Kind::Hash,
+        clears: false,
+        list: [Edit { name: "pen".into(), to }].into_iter().collect(),
+    })
+}
+
+#[test]
+fn a_resent_addition_stays_removed_when_the_copy_of_a_fallback_arrives() {
+    let add = |change: &mut Change| {
+        (change.put.op, change.put.context) = (edit_field(EditOp::Value("1".into())), Some(Context::blind()))
+    };
+    let has_field = |harness: &Harness| {
+        collection::visible(&harness.peer_read("k").1, 0).is_some_and(|fields| fields.contains(b"pen"))
+    };
+
+    let fallback = Harness::at_fallback().upgraded();
+    fallback.lose(&fallback.list[..3]);
+    let owner = Owner { executor: Address { node: fallback.list[4], shard: 0 }, ..round(&fallback) };
+    request_lock(&fallback, owner, wanted(Read::Nothing, Latest::Unknown), Stamp(0));
+    // The fallback grants the lock once it has given up on the homes.
+    fallback.pass_ms(200);
+    let Transact::Commit(mut first) = commit(&fallback, fallback.list[3], Stamp::from_ms(wall_ms(&fallback)))
+    else {
+        unreachable!()
+    };
+    first.owner = owner;
+    add(Arc::make_mut(&mut first.changes[0]));
+    exchange(&fallback, owner.executor.node, Transact::Commit(first));
+    fallback.world.unreachable.borrow_mut().clear();
+    assert!(has_field(&fallback));
+
+    let home = Harness::at_home().upgraded();
+    resend(&home, round(&home), add);
+    first_result(&home, &Record::new()).unwrap();
+    assert!(has_field(&home));
+    let (_, stored) = home.peer_read("k");
+    resend(&home, Owner { round: 2, ..round(&home) }, |change| {
+        change.put = Put::with_op(key("k"), edit_field(EditOp::Remove), RequestId(2));
+        change.put.context = Some(Context::from_record(&stored, None));
+    });
+    first_result(&home, &stored).unwrap();
+    assert!(!has_field(&home));
+
+    home.receive(home.list[3], 2, 500_000, merge("k", encode_record(&fallback.peer_read("k").1)));
+    home.pass_ms(1);
+    assert_eq!(home.peer_read("k").1.siblings().len(), 2);
+    assert!(!has_field(&home));
 }

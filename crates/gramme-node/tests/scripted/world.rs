@@ -74,7 +74,7 @@ impl Harness {
 
     /// The node is the key's first fallback, and every peer is connected.
     pub fn at_fallback() -> Harness {
-        Harness::open(3, MemoryEngine::new(), DataState::Complete)
+        Harness::start_seeded(3, MemoryEngine::new(), DataState::Complete, 2 << 40)
     }
 
     /// The node is the key's only home: N is 1.
