@@ -43,7 +43,7 @@ use door::state::Door;
 use door::{delivery, finish};
 use executor::queue;
 use executor::state::Executor;
-use failover::{Failover, deadlines, deposed, votes};
+use failover::{Failover, deadlines, deposed, orphans, votes};
 use gramme_core::PartitionId;
 use gramme_core::locks::{Address, Owner};
 use gramme_wire::transact::Transact;
@@ -121,6 +121,7 @@ pub(crate) fn receive(node: &Transactor, from: Address, message: Transact, deadl
         Transact::Deposed { terms } => handle_deposed(node, from, terms),
         Transact::Resigned { terms } => deposed::handle_resigned(node, from.node, terms),
         Transact::SlowDisk { sync_ms } => deadlines::record_slow_disk(node, from, sync_ms),
+        Transact::Orphaned { owners } => orphans::handle_report(node, from, owners),
         Transact::Busy { ms } => extend_timeouts(node, from.node, ms.into()),
         Transact::Claimed { round, .. } => _ = deliver_to_round(node, round, None, from, message),
         Transact::Inquire { owner } if !is_running(node, owner) => abandon(node, from, owner),

@@ -130,7 +130,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 179] = [
+pub const ALL: [Scenario; 180] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -468,6 +468,7 @@ pub const ALL: [Scenario; 179] = [
     redis::everyday::DISK,
     redis::everyday::DEATH,
     redis::everyday::SLOW_DEATH,
+    redis::everyday::RESET,
     redis::everyday::MUTE,
     redis::everyday::PAUSE,
     redis::FAULTS,

@@ -99,6 +99,8 @@ pub enum Transact {
     SlowDisk { sync_ms: u32 },
     /// Like `Release`, from an executor that no longer knows whether the round has sent its changes to another primary.
     Abandon { owner: Owner },
+    /// A primary tells shard 0 of every member that it has lost the executors of these rounds, whose locks will end soon.
+    Orphaned { owners: Vec<Owner> },
     /// Like `Claim`, for runs that have been executed. It carries all that the door needs to finish the commit without the executor.
     Propose { proposal: Arc<Proposal>, runs: Vec<(Claim, Ran)> },
     /// A door that wants to finish a proposal, or an executor that wants to withdraw it, asks for a vote.

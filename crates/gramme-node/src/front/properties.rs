@@ -147,6 +147,7 @@ impl<'r> Properties<'r> {
                 | Transact::Resigned { .. }
                 | Transact::SlowDisk { .. }
                 | Transact::Abandon { .. }
+                | Transact::Orphaned { .. }
                 | Transact::Propose { .. }
                 | Transact::Poll { .. }
                 | Transact::Voted { .. } => (0, Scope::Nothing, 0),

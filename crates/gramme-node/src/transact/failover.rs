@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! kept       finishes the commits of an executor that is lost
+//! orphans    asks for those commits while their locks last
 //! votes      decides whether a proposal is finished or withdrawn
 //! deposed    keeps a deposed primary from succeeding
 //! deadlines  timeouts, and peers that are lost or return
@@ -10,6 +11,7 @@
 pub(super) mod deadlines;
 pub(super) mod deposed;
 pub(super) mod kept;
+pub(super) mod orphans;
 pub(super) mod votes;
 
 use crate::env::Mono;

@@ -15,7 +15,7 @@ use gramme_wire::transact::{
 use gramme_wire::{Body, Failure, Op, PeerReply, PeerRequest, Reason, Relay, Relayed};
 use std::sync::Arc;
 
-fn has_sent(sent: &[Sent], is_wanted: impl Fn(&Transact) -> bool) -> bool {
+pub(crate) fn has_sent(sent: &[Sent], is_wanted: impl Fn(&Transact) -> bool) -> bool {
     find(sent, |message| is_wanted(&message).then_some(())).is_some()
 }
 
@@ -141,7 +141,7 @@ fn a_primary_starts_a_new_series_of_ids_once_another_may_have_used_one() {
 }
 
 /// The door accepts a proposal whose other voter is the last node. Returns the client's pending reply.
-fn accept_proposal(harness: &Harness) -> Pending {
+pub(crate) fn accept_proposal(harness: &Harness) -> Pending {
     harness.pass_ms(100);
     let (executor, other_door) = (harness.list[0], harness.list[4]);
     let reply = harness.request(Request::Run(Box::new(run(&["APPEND", "k", "v"]))));

@@ -27,6 +27,7 @@ mod lists;
 mod losses;
 mod memory;
 mod new_keys;
+mod orphans;
 mod overload;
 mod peers;
 #[cfg(planted)]

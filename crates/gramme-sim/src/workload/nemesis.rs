@@ -50,6 +50,8 @@ pub enum Fault {
     Mend { from: usize, to: usize },
     /// The frames from one host to another are held up for this long, and then arrive in order. This is how TCP shows packet loss.
     StallLink { from: usize, to: usize, ms: u64 },
+    /// A host's connection to a peer is reset, as by a firewall.
+    Reset { host: usize, peer: usize },
     /// The network loses some frames.
     Loss {
         /// How many frames per thousand it loses.

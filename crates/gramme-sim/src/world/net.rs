@@ -215,6 +215,11 @@ impl Net {
         consequences
     }
 
+    /// Ends the connection that `host` has to `peer`, if any.
+    pub fn reset(&mut self, host: usize, peer: usize) -> Consequences {
+        self.notice(host, peer, self.pairs[self.pair(host, peer)].number)
+    }
+
     /// Tries to connect two hosts; `able` says whether both are running.
     pub fn dial(&mut self, a: usize, b: usize, able: bool) -> Consequences {
         let mut consequences = Consequences::default();

@@ -64,6 +64,7 @@ enums! {
         25 => Capacity(capacity),
         26 => Delivery(message),
         27 => Usage(buckets),
+        28 => Orphaned { owners },
     }
     End { 0 => Complete, 1 => Aborted, 2 => Paused, 3 => NeedsScripts, 4 => NeedsQuery(position, query), }
     Vote { 0 => Commit, 1 => Abort, }

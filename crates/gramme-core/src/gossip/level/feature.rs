@@ -89,6 +89,8 @@ features! {
         "[restarts, catching up, listings and compaction](storage.md#what-events-cost) that do not read all data";
     Snapshots: 5, "take no snapshots",
         "backups and exports [of one moment](backups.md#create), and [restore points](backups.md#restore-points)";
+    Orphans: 5, "do not ask for the commits of a lost executor",
+        "transactions that [stay whole](rounds.md#failures) if nodes notice a failure at different times";
 }
 
 impl Feature {

@@ -1,7 +1,7 @@
 //! Enforces the timeouts of runs, rounds and locks, and reacts when a peer is lost or returns. One task per shard does all this, and sleeps
 //! while there is nothing to watch.
 
-use super::kept;
+use super::{kept, orphans};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::request::Health;
@@ -38,6 +38,7 @@ pub(crate) async fn tick_loop(node: Transactor) {
         if ticks.is_multiple_of(TICKS_PER_PING) {
             let probed: Vec<NodeId> = node.reach.borrow().probed().collect();
             probed.into_iter().for_each(|peer| node.ping_own_shard(peer));
+            orphans::report(&node);
         }
         if ticks.is_multiple_of(TICKS_PER_SEARCH) {
             search_paths(&node);

@@ -11,6 +11,7 @@ use crate::transact::primary::change_id;
 use crate::transact::send::send_to_partition;
 use gramme_core::NodeId;
 use gramme_core::limits::KEPT_COMMITS_MAX;
+use gramme_core::locks::Owner;
 use gramme_wire::transact::{Change, Commit, TakeoverPolicy, Transact};
 use std::sync::Arc;
 
@@ -41,17 +42,36 @@ pub(in crate::transact) fn finish(node: &Transactor, lost: NodeId) {
                     .filter(|_| change_id::may_resend(node, &change))
             };
             match first.or_else(next) {
-                Some(primary) => {
-                    due.push((primary, change.partition, Commit { changes: vec![change], ..*commit }))
-                }
+                Some(primary) => due.push((primary, Commit { changes: vec![change], ..*commit })),
                 None => commit.changes.push(change),
             }
         }
     }
+    resend(node, due);
+}
+
+/// Sends a primary its own changes among the kept ones of these rounds, whose executor it has lost.
+pub(super) fn send_orphaned(node: &Transactor, primary: NodeId, owners: &[Owner]) {
+    expire(node, node.env.now());
+    let (mut kept, mut due) = (node.failover.kept.borrow_mut(), Vec::new());
+    for owner in owners {
+        let Some((_, commit)) = kept.get_mut(&(owner.executor, owner.round)) else { continue };
+        let changes = Vec::from_iter(commit.changes.extract_if(.., |change| change.primary.node == primary));
+        for change in changes {
+            node.barrier.note_failover();
+            due.push((primary, Commit { changes: vec![change], ..*commit }));
+        }
+    }
+    drop(kept);
+    resend(node, due);
+}
+
+/// Sends commits of one change each to their primaries.
+fn resend(node: &Transactor, commits: Vec<(NodeId, Commit)>) {
     let deadline = node.env.now() + node.timeouts().request();
-    for (primary, partition, commit) in due {
+    for (primary, commit) in commits {
         node.env.probe(Probe::KeptChangeSent);
-        send_to_partition(node, primary, partition, Transact::Commit(commit), deadline);
+        send_to_partition(node, primary, commit.changes[0].partition, Transact::Commit(commit), deadline);
     }
 }
 

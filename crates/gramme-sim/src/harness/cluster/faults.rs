@@ -57,6 +57,7 @@ impl Cluster {
             }
             Fault::Restore { host } => self.restore(host),
             Fault::Cut { from, to } => world.with_net(|net| net.cut(from, to)),
+            Fault::Reset { host, peer } => world.with_net(|net| net.reset(host, peer)),
             Fault::Mend { from, to } => self.net(|net| net.mend(from, to)),
             Fault::Loss { permille } => self.net(|net| net.set_faults(|w| w.loss_permille = permille)),
             Fault::Duplicate { permille } => {

@@ -136,6 +136,20 @@ pub(crate) const SLOW_DEATH: Scenario = Scenario {
     })
 };
 
+/// The other peers lose the node a whole timeout later, when the locks at the first one have ended.
+pub(crate) const RESET: Scenario = Scenario {
+    set: KILL.set,
+    must_cover: &["kept_change_sent", "proposal_finished"],
+    ..scenario("redis-reset", "like redis-death, but one peer sees its connection close at once", |s| {
+        let (host, at) = (s.host(), within_burst(s));
+        let peer = (host + 1 + s.rng.index(s.hosts - 1)) % s.hosts;
+        s.at(at, Fault::LoseUnsent { from: host, to: peer });
+        s.at(at, Fault::PowerOff { host });
+        s.at(at + 1, Fault::Reset { host: peer, peer: host });
+        s.at(at + 1_500, Fault::Start { host });
+    })
+};
+
 /// The node still gets commits, so it stores changes that the next primary stores too.
 pub(crate) const MUTE: Scenario = Scenario {
     set: |options, rng| {

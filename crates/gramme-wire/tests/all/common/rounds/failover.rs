@@ -78,6 +78,7 @@ pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
                 first_attempt: FirstAttempt::NONE,
             }),
         ),
+        ("orphaned", message(Transact::Orphaned { owners: vec![OWNER] })),
     ];
     all.map(|(name, message)| (name.to_owned(), message)).into()
 }
