@@ -61,6 +61,15 @@ pub(super) fn send_local(node: &Transactor, shard: usize, from: Address, message
     }
 }
 
+/// Passes a report that is meant for the whole node on to the other shards. Such reports are sent to shard 0.
+pub(super) fn forward_to_other_shards(node: &Transactor, from: Address, report: &Transact) {
+    if node.options.shard == 0 {
+        for shard in 1..node.options.shards {
+            send_local(node, shard, from, report.clone(), node.env.now());
+        }
+    }
+}
+
 /// Keeps the items that belong to this shard's partitions, and returns the others by shard. There are others only if the sender has a
 /// different number of shards.
 pub(super) fn split_by_shard<T>(

@@ -12,7 +12,7 @@ use crate::transact::door::state::{RunUpdate, Submitted};
 use crate::transact::executor::coalesce;
 use crate::transact::mailbox::Mail;
 use crate::transact::primary::takeover;
-use crate::transact::send::{send, send_local};
+use crate::transact::send::{forward_to_other_shards, send};
 use gramme_core::NodeId;
 use gramme_core::locks::{Address, Owner};
 use gramme_wire::transact::Transact;
@@ -156,12 +156,8 @@ pub(crate) fn report_slow_disk(node: &Transactor) {
 }
 
 pub(in crate::transact) fn record_slow_disk(node: &Transactor, from: Address, sync_ms: u32) {
-    let now = node.env.now();
-    node.slow_disks.borrow_mut().record(from.node, Duration::from_millis(sync_ms.into()), now);
-    if node.options.shard == 0 {
-        (1..node.options.shards)
-            .for_each(|shard| send_local(node, shard, from, Transact::SlowDisk { sync_ms }, now));
-    }
+    node.slow_disks.borrow_mut().record(from.node, Duration::from_millis(sync_ms.into()), node.env.now());
+    forward_to_other_shards(node, from, &Transact::SlowDisk { sync_ms });
 }
 
 fn give_up_on(node: &Transactor, peer: NodeId) {

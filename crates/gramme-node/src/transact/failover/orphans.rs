@@ -6,7 +6,7 @@
 use super::kept;
 use crate::transact::Transactor;
 use crate::transact::door::finish;
-use crate::transact::send::{send, send_local};
+use crate::transact::send::{forward_to_other_shards, send};
 use gramme_core::gossip::level::Feature;
 use gramme_core::locks::{Address, Owner};
 use gramme_wire::transact::Transact;
@@ -24,13 +24,9 @@ pub(super) fn report(node: &Transactor) {
     }
 }
 
-/// Sends a primary the kept changes of these rounds, and finishes their proposals. Shard 0 passes the report on to the others.
+/// Sends a primary the kept changes of these rounds, and finishes their proposals.
 pub(in crate::transact) fn handle_report(node: &Transactor, primary: Address, owners: Vec<Owner>) {
-    if node.options.shard == 0 {
-        for shard in 1..node.options.shards {
-            send_local(node, shard, primary, Transact::Orphaned { owners: owners.clone() }, node.env.now());
-        }
-    }
+    forward_to_other_shards(node, primary, &Transact::Orphaned { owners: owners.clone() });
     kept::send_orphaned(node, primary.node, &owners);
     let owners = BTreeSet::from_iter(owners);
     for run in node.door.submitted.borrow().values() {

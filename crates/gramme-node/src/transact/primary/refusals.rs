@@ -10,7 +10,7 @@ use crate::env::Mono;
 use crate::request::Health;
 use crate::store::{disk, shortage_reason};
 use crate::transact::Transactor;
-use crate::transact::send::{send, send_local};
+use crate::transact::send::{forward_to_other_shards, send};
 use gramme_commands::round::{StoreLimits, collection_memory, collection_too_large};
 use gramme_core::bucket::{BucketSettings, Level, Mode};
 use gramme_core::collection::elements_of;
@@ -192,14 +192,10 @@ pub(crate) fn report_usage(node: &Transactor, usage: &[BucketUsage]) {
     }
 }
 
-/// Handles a peer's report. Shard 0 passes it on to the others.
+/// Handles a peer's report.
 pub(in crate::transact) fn record_capacity(node: &Transactor, from: Address, capacity: Capacity) {
-    let now = node.env.now();
-    node.capacities.borrow_mut().record(from.node, capacity, now);
-    if node.options.shard == 0 {
-        (1..node.options.shards)
-            .for_each(|shard| send_local(node, shard, from, Transact::Capacity(capacity), now));
-    }
+    node.capacities.borrow_mut().record(from.node, capacity, node.env.now());
+    forward_to_other_shards(node, from, &Transact::Capacity(capacity));
 }
 
 /// Whether this node stores a change that is already committed, although it is too full to be chosen for new ones.
