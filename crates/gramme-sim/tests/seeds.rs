@@ -7,6 +7,7 @@ use gramme_sim::harness::batch;
 use gramme_sim::harness::batch::Seeds;
 use gramme_sim::harness::run::Plan;
 use gramme_sim::harness::{meta, regression};
+use gramme_sim::workload::options::Healer;
 use std::path::Path;
 
 #[test]
@@ -17,6 +18,17 @@ fn ten_seeds_break_no_rule() {
     assert!(failed.is_empty(), "{failed:#?}");
     assert!(!outcome.is_vacuous(), "{:?}", outcome.vacuous);
     assert!(outcome.operations.1 > 1_000, "{:?}", outcome.operations);
+}
+
+#[test]
+fn a_cluster_without_anti_entropy_serves_reads_from_the_start() {
+    let mut plan = Plan::from_seed(3);
+    plan.knobs.healer = Healer::Reads;
+    plan.faults.clear();
+    let verdict = batch::run_one(&plan, gramme_sim::world::log::Trace::Off);
+    assert!(verdict.violations.is_empty(), "{:?}", verdict.violations);
+    assert!(verdict.counts["get answered"] > 50, "{:?}", verdict.counts);
+    assert_eq!(verdict.counts.get("get failed"), None);
 }
 
 #[test]

@@ -72,9 +72,10 @@ impl Shard {
     }
 
     /// Whether all other homes have reported what they remember of a local replica since the process started, or the wait has timed out.
+    /// The reports are part of anti-entropy, so without it there is nothing to wait for.
     pub(crate) fn is_verified(&self, replica: &Replica) -> bool {
         let is_connected = |home| self.is_connected(home);
-        replica.is_verified(|| self.co_homes(replica.partition()), is_connected)
+        !self.options.exchange || replica.is_verified(|| self.co_homes(replica.partition()), is_connected)
     }
 
     /// The generation that this node reports with the seen clock of a home replica.
