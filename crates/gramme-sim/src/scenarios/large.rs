@@ -59,6 +59,7 @@ pub(super) const FAULTS: Scenario = Scenario {
         *options = RunOptions::draw(rng.draw());
         (options.spares, options.loses_node, options.lost_return) = (0, false, false);
         set_size(options, rng, 12, 0);
+        add_load(options);
     },
     ..scenario("large-faults", "12 nodes under the faults of an ordinary run", ordinary_faults)
 };
@@ -70,6 +71,7 @@ pub(super) const COPIES: Scenario = Scenario {
         options.hosts = options.n + rng.index(3);
         (options.r, options.w) = rng.pick(&[(0, 0), (0, 0), (2, options.n as u8 - 1), (1, 2)]);
         options.grow_machines(rng);
+        add_load(options);
     },
     ..scenario(
         "large-copies",
@@ -82,6 +84,12 @@ pub(super) fn ordinary_faults(s: &mut super::Script) {
     for timed in nemesis::draw(s.rng.draw(), &s.options) {
         s.at(timed.at_ms, timed.fault);
     }
+}
+
+/// Adds keys and clients, since a disk fault takes effect only at a node that has keys and requests. A hot key keeps conflicts frequent.
+fn add_load(options: &mut RunOptions) {
+    (options.keys, options.clients) = (options.keys + 12, options.clients + 3);
+    options.hot_percent = options.hot_percent.max(30);
 }
 
 pub(super) fn set_size(options: &mut RunOptions, rng: &mut Rng, hosts: usize, spares: usize) {
