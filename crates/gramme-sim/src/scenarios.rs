@@ -208,8 +208,8 @@ pub const ALL: [Scenario; 180] = [
         )
     },
     Scenario {
-        // Switches the cache off, because reads of cached records do not reach the disk.
-        set: |options, _| options.cache_bytes = 0,
+        // Switches the cache off, because reads of cached records do not reach the disk. With fewer keys, the host may have none.
+        set: |options, _| (options.cache_bytes, options.keys) = (0, options.keys + 6),
         must_cover: &["read_repair"],
         ..scenario("D6", "reads of one disk fail their checksums", |s| {
             let host = s.host();
@@ -222,6 +222,8 @@ pub const ALL: [Scenario; 180] = [
     Scenario {
         set: |options, _| {
             options.classes = vec![FaultClass::SilentLoss];
+            // With fewer keys, the host may have none to lose.
+            options.keys += 6;
             (options.audit_ms, options.scrub_ms) = (2_500, 30_000);
         },
         must_cover: &["lost in silence", "tree_mismatch", "audit_repaired"],
