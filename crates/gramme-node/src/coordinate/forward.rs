@@ -4,7 +4,8 @@
 //!
 //! If a candidate fails or does not reply, this node tries *one* more within the deadline, with the *same request id*. If the first has
 //! applied the put, the second adopts that write (`docs/protocol.md#retries`). A silent candidate, which does not even reply to pings, does
-//! not count as an attempt: this node moves on as soon as it notices, and skips all other homes that it finds silent.
+//! not count as an attempt: this node moves on as soon as it notices, and skips all other homes that it finds silent. After more than N
+//! silent candidates, this node is probably cut off, so it coordinates the put itself. If it cannot, it waits for the last candidate.
 //!
 //! A node that was frozen refuses the puts that waited in its sockets instead of forwarding them, because a home could not know that they
 //! are late.
@@ -48,7 +49,7 @@ pub(crate) async fn put_or_forward(
     let mut reason = node.store.check().map_or_else(disk, |()| Reason::Unavailable);
     let mut outcome = Outcome::NotApplied;
     while asked < ATTEMPTS_MAX {
-        let Some(candidate) = next_candidate(node, partition, &put, &tried) else { break };
+        let Some(candidate) = next_candidate(node, partition, &put, &tried, silent) else { break };
         node.confirm_time(deadline).await;
         if candidate == node.id() {
             let (result, remainder) = put_here(node, partition, &put, arrival, deadline).await;
@@ -74,7 +75,7 @@ pub(crate) async fn put_or_forward(
             node.env.probe(Probe::ForwardedAgain);
         }
         // The last candidate may take until the deadline.
-        let is_last = asked + 1 == ATTEMPTS_MAX || !put.op.is_repeatable();
+        let is_last = asked + 1 == ATTEMPTS_MAX || silent >= node.layout().n() || !put.op.is_repeatable();
         let now = node.env.now();
         let work = work_time(node, &put, deadline.since(now));
         let attempt_deadline = if is_last {
@@ -82,7 +83,10 @@ pub(crate) async fn put_or_forward(
         } else {
             now + work.min(deadline.since(now) / 2).max(node.timeouts().scale(FIRST_ATTEMPT_TIMEOUT))
         };
-        match attempt(node, partition, candidate, &put, work, attempt_deadline.min(deadline)).await {
+        let has_successor = || next_candidate(node, partition, &put, &tried, silent + 1).is_some();
+        match attempt(node, partition, candidate, &put, work, attempt_deadline.min(deadline), has_successor)
+            .await
+        {
             Attempt::Replied(Err(failure)) if should_try_next(&failure) => {
                 reason = failure.reason;
                 asked += 1;
@@ -101,7 +105,6 @@ pub(crate) async fn put_or_forward(
                 explain.line(|| format!("{} has gone silent", node.name_of(candidate)));
                 outcome = Outcome::MaybeApplied;
                 silent += 1;
-                asked += usize::from(silent >= node.layout().n());
             }
             Attempt::NotApplied(cause) => {
                 explain.line(|| format!("{} could not be asked: {cause}", node.name_of(candidate)));
@@ -166,7 +169,13 @@ fn with_earlier_attempts(
 ///
 /// Conditional puts, increments and changes of collections go to the key's first home, whichever door their clients use. That home checks
 /// them one at a time, so only one of several puts with the same condition is applied.
-fn next_candidate(node: &Coordinator, partition: PartitionId, put: &Put, tried: &[NodeId]) -> Option<NodeId> {
+fn next_candidate(
+    node: &Coordinator,
+    partition: PartitionId,
+    put: &Put,
+    tried: &[NodeId],
+    silent: usize,
+) -> Option<NodeId> {
     let me = node.id();
     let can_write = node.store.check().is_ok();
     let needs_first_home = put.needs_first_home();
@@ -177,7 +186,8 @@ fn next_candidate(node: &Coordinator, partition: PartitionId, put: &Put, tried: 
     let live = node.live();
     let homes = live.homes(partition);
     let n = homes.len();
-    let is_candidate = |id: &NodeId| !tried.contains(id) && (*id != me || can_write);
+    let is_cut_off = silent > node.layout().n();
+    let is_candidate = |id: &NodeId| !tried.contains(id) && if *id == me { can_write } else { !is_cut_off };
     // No fallback is better than a home that is up.
     let needs_fallbacks = !homes.iter().any(|home| is_candidate(home) && node.health(*home) == Health::Up);
     let fallbacks = if needs_fallbacks { live.fallbacks(partition) } else { &[] };
@@ -206,6 +216,7 @@ fn next_candidate(node: &Coordinator, partition: PartitionId, put: &Put, tried: 
     best.map(|(_, id)| id)
 }
 
+/// Forwards a put to one candidate. If that goes silent, stops waiting only if there is a successor to try.
 async fn attempt(
     node: &Coordinator,
     partition: PartitionId,
@@ -213,6 +224,7 @@ async fn attempt(
     put: &Put,
     work: Duration,
     deadline: Mono,
+    has_successor: impl Fn() -> bool,
 ) -> Attempt {
     node.env.probe(Probe::Forwarded);
     let body = PeerRequest::Forward { put: Box::new(put.clone()) };
@@ -228,7 +240,12 @@ async fn attempt(
         // Never abandon a conditional put early: with two concurrent coordinators, both might find that its condition holds.
         gather.watch_silence(put.op.is_repeatable() && put.expect.is_none() && work < FIRST_ATTEMPT_TIMEOUT);
     }
-    match gather.next(deadline).await {
+    let mut step = gather.next(deadline).await;
+    if matches!(step, Step::Timeout) && !has_successor() {
+        gather.watch_silence(false);
+        step = gather.next(deadline).await;
+    }
+    match step {
         Step::Outcome(_, PeerOutcome::Replied(PeerReply::Forward { result })) => {
             Attempt::Replied(result.map(|done| *done).map_err(|failure| *failure))
         }

@@ -1,7 +1,9 @@
 //! Tests frozen peers: the first request waits for a bounded time, and later ones do not wait at all.
 
 use crate::world::*;
+use gramme_core::Frontier;
 use gramme_core::bucket::Level;
+use gramme_core::codec::encode_record;
 use gramme_core::limits::{FALLBACK_AFTER_MS_MAX, FALLBACK_AFTER_MS_MIN};
 use gramme_node::Probe;
 use gramme_node::request::{Get, Health, Request};
@@ -144,6 +146,49 @@ fn a_forward_does_not_wait_for_a_frozen_home() {
     // No request waits longer than this, even if all homes are frozen.
     harness.pass_ms(1_000 + FALLBACK_AFTER_MS_MAX);
     assert!(!put.is_pending());
+}
+
+/// Freezes all peers, and returns a put with W=1 and its forwards, once two candidates have gone silent.
+fn put_while_cut_off(harness: &Harness) -> (Pending, Vec<Sent>) {
+    harness.pass_ms(300);
+    harness.take_sent();
+    harness.others().into_iter().for_each(|peer| freeze(harness, peer));
+    harness.pass_ms(FALLBACK_AFTER_MS_MIN);
+    let put = harness.request(write(Put { w: Some(Level::One), ..put("k", "v", 1) }));
+    harness.pass_ms(3 * FALLBACK_AFTER_MS_MAX);
+    let mut forwards = harness.take_sent();
+    forwards.retain(|sent| matches!(sent.body, Body::Request(PeerRequest::Forward { .. })));
+    assert_eq!(forwards.iter().map(|sent| sent.to).collect::<Vec<_>>(), harness.list[..2]);
+    (put, forwards)
+}
+
+/// Regression test: the put failed as soon as the second candidate was silent.
+#[test]
+fn a_door_whose_candidates_go_silent_coordinates_the_put_itself() {
+    let harness = Harness::at_last_fallback();
+    let (put, _) = put_while_cut_off(&harness);
+    harness.pass_ms(1_000);
+    assert_eq!(put.done().acks.total(), 1);
+}
+
+/// Regression test: the put failed with most of its deadline left, although the reply was on its way.
+#[test]
+fn a_door_that_cannot_write_waits_for_its_last_silent_candidate() {
+    let harness = Harness::at_last_fallback();
+    harness.world.disk.fill(true);
+    let hint = PeerRequest::merge(
+        key("k"),
+        encode_record(&foreign(77, 5, "v")),
+        Some(harness.list[0]),
+        Frontier::none(),
+    );
+    harness.receive(harness.list[1], 5, 500_000, hint);
+    assert!(harness.node.status().full);
+    let done = Harness::at_only_home().request(write(put("k", "v", 1))).done();
+    let (put, forwards) = put_while_cut_off(&harness);
+    assert!(put.is_pending());
+    harness.reply(&forwards[1], PeerReply::Forward { result: Ok(Box::new(done.clone())) });
+    assert_eq!(put.done().dot, done.dot);
 }
 
 /// Regression test: two nodes sent their clients' conditional writes to different homes, and both popped the same list item.

@@ -82,6 +82,11 @@ impl Harness {
         Harness::start_verified(1, 0, MemoryEngine::new(), DataState::Complete, 1, false)
     }
 
+    /// N is 1, and the node is the last of four fallbacks.
+    pub fn at_last_fallback() -> Harness {
+        Harness::start_verified(1, 4, MemoryEngine::new(), DataState::Complete, 1, false)
+    }
+
     /// Opens the node at this position in the preference list, with this disk and this state of its data directory.
     pub fn open(place: usize, memory: MemoryEngine, directory: DataState) -> Harness {
         Harness::start_seeded(place, memory, directory, 1)
