@@ -3,13 +3,14 @@
 //! That home may be behind. An acknowledged write or delete may then be only in the rows that cannot be read, and a repair would silently
 //! undo it. So the home's record is used only if it provably includes everything that the damaged row held:
 //!
-//! - the home has seen every write that this replica has seen, or
+//! - the home has seen every write that this replica has seen, apart from those that the clock of its record covers, or
 //! - only elements are damaged, and the home's record includes the one here, or
 //! - only elements are damaged, and those of the home complete the others to the checksum that the record here has.
 
 use super::read_from;
 use crate::heal::Healer;
 use crate::replica::Replica;
+use gramme_core::codec::decode_record;
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record, Seen};
 use gramme_wire::{PeerReply, PeerRequest};
 use std::time::Duration;
@@ -24,6 +25,7 @@ pub(super) async fn read(node: &Healer, replica: &Replica, key: &Key) -> Option<
     env.sleep_until(env.now() + IN_FLIGHT).await;
     for home in node.co_homes(partition).into_iter().filter(|&home| node.reaches(home)) {
         let is_current = has_seen(node, home, partition, &seen).await;
+        let is_current = is_current || has_seen_uncovered(node, home, partition, key, seen.clone()).await;
         if !is_current && own.is_none() {
             continue;
         }
@@ -48,6 +50,23 @@ async fn has_seen(node: &Healer, home: NodeId, partition: PartitionId, seen: &Se
     let offer = PeerRequest::Offer { seen: seen.clone(), former_home: true };
     let reply = node.routes.ask(home, partition, offer, node.timeouts().request()).await;
     reply == Some(PeerReply::Offer { covered: true })
+}
+
+/// Like [`has_seen`], without the writes that the clock of the home's record covers: these belong to other keys, or the record includes or
+/// replaces them. The home may be unable to close such gaps, because a pull cannot finish while its source has a damaged row.
+async fn has_seen_uncovered(
+    node: &Healer,
+    home: NodeId,
+    partition: PartitionId,
+    key: &Key,
+    mut seen: Seen,
+) -> bool {
+    let reply =
+        node.routes.ask(home, partition, PeerRequest::read(key.clone()), node.timeouts().request()).await;
+    let Some(PeerReply::Read { record: Some(encoded), .. }) = reply else { return false };
+    let Ok(record) = decode_record(&encoded) else { return false };
+    seen.remove(&record.clock);
+    has_seen(node, home, partition, &seen).await
 }
 
 /// The time for the latest writes to reach the other homes. Without it, a busy partition would never be found current.
