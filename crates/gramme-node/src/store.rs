@@ -40,7 +40,7 @@ use cache::{ByRow, Cache};
 pub(crate) use capacity::{LimitCheck, shortage_reason};
 use changed_rows::ChangedRows;
 pub(crate) use conflicts::Conflicts;
-use disk_pulse::DiskPulse;
+use disk_pulse::{DiskPulse, PendingRead};
 pub(crate) use due_entries::DueEntry;
 use large::{BulkRows, Large};
 pub use outline::outline;
@@ -490,7 +490,7 @@ impl Store {
     }
 
     async fn read(&self, row: &Bytes) -> Result<Option<Bytes>, EngineError> {
-        let _reading = self.reading.clone();
+        let _reading = (self.reading.clone(), PendingRead::begin(self));
         let value = match self.env.engine().get(row).await {
             Ok(value) => value,
             Err(EngineError::Corrupt(place)) => return Err(self.damaged(row, place)),

@@ -51,6 +51,7 @@ impl Store {
         // A broken store may have rows that a crash would undo.
         let values =
             self.env.engine().get_many(rows, bytes_max).await.ok().filter(|_| self.broken().is_none())?;
+        self.disk.borrow_mut().note_read_progress(self.env.now());
         let bytes = values.iter().flatten().map(Bytes::len).sum();
         for ((row, value), _) in
             rows.iter().zip(values).zip(watchers).filter(|(_, watcher)| !watcher.has_changed())

@@ -1,10 +1,11 @@
-//! Detects disk stalls: a sync, finished or still running, that takes much longer than usual. The node reports a stall, and lengthens its
-//! timeouts for peers while it lasts.
+//! Detects disk stalls: a sync, finished or still running, that takes much longer than usual, or reads of which none returns. The node
+//! reports a stall, and lengthens its timeouts for peers while it lasts.
 
+use super::Store;
 use crate::env::Mono;
 use std::time::Duration;
 
-/// The sync times of one shard's disk.
+/// The sync and read times of one shard's disk.
 #[derive(Debug, Default)]
 pub(crate) struct DiskPulse {
     began: Option<Mono>,
@@ -15,6 +16,9 @@ pub(crate) struct DiskPulse {
     /// The durations of the last syncs, oldest first, and when the last one ended.
     latest: [Duration; 3],
     ended: Mono,
+    pending_reads: usize,
+    /// When a read last returned, or began while no other was pending.
+    reads_progressed: Mono,
 }
 
 impl DiskPulse {
@@ -35,11 +39,34 @@ impl DiskPulse {
         self.usual = (self.usual * 15 + counted) / 16;
     }
 
+    fn begin_read(&mut self, now: Mono) {
+        if self.pending_reads == 0 {
+            self.reads_progressed = now;
+        }
+        self.pending_reads += 1;
+    }
+
+    fn end_read(&mut self, now: Mono) {
+        self.note_read_progress(now);
+        self.pending_reads -= 1;
+    }
+
+    /// Notes that the disk has returned rows. Single reads that queue behind long batches then do not look like a stall.
+    pub(crate) fn note_read_progress(&mut self, now: Mono) {
+        self.stalled = self.read_stall(now).map(|took| (now, took)).or(self.stalled);
+        self.reads_progressed = now;
+    }
+
+    fn read_stall(&self, now: Mono) -> Option<Duration> {
+        Some(now.since(self.reads_progressed))
+            .filter(|&waited| self.pending_reads > 0 && waited > READ_STALL_MIN)
+    }
+
     /// Returns the duration of the current stall or of a recent one, whichever is longer. Returns zero if there is neither.
     pub(crate) fn stalls_for(&self, now: Mono) -> Duration {
         let current = self.began.map(|began| now.since(began)).filter(|&elapsed| self.is_stall(elapsed));
         let recent = self.stalled.filter(|(at, _)| now.since(*at) < STALL_REPORTED_FOR).map(|(_, took)| took);
-        current.max(recent).unwrap_or_default()
+        current.max(self.read_stall(now)).max(recent).unwrap_or_default()
     }
 
     /// Returns how long the last three syncs have each taken at least, however usual that has become. Zero if they are not recent.
@@ -50,9 +77,9 @@ impl DiskPulse {
         if is_recent { oldest.max(elapsed).min(previous).min(last) } else { Duration::ZERO }
     }
 
-    /// Whether the commit in progress has stalled.
+    /// Whether the commit in progress has stalled, or the pending reads have.
     pub(crate) fn is_stalled(&self, now: Mono) -> bool {
-        self.began.is_some_and(|began| self.is_stall(now.since(began)))
+        self.began.is_some_and(|began| self.is_stall(now.since(began))) || self.read_stall(now).is_some()
     }
 
     fn is_stall(&self, took: Duration) -> bool {
@@ -60,9 +87,26 @@ impl DiskPulse {
     }
 }
 
+/// Counts a read of one row as pending until it is dropped.
+pub(super) struct PendingRead<'a>(&'a Store);
+
+impl PendingRead<'_> {
+    pub(super) fn begin(store: &Store) -> PendingRead<'_> {
+        store.disk.borrow_mut().begin_read(store.env.now());
+        PendingRead(store)
+    }
+}
+
+impl Drop for PendingRead<'_> {
+    fn drop(&mut self) {
+        self.0.disk.borrow_mut().end_read(self.0.env.now());
+    }
+}
+
 const TIMES_SLOWER: u32 = 10;
 /// A sync that takes at most this long never counts as a stall.
 const STALL_MIN: Duration = Duration::from_millis(100);
+const READ_STALL_MIN: Duration = Duration::from_millis(500);
 const LATENCY_REPORTED_FOR: Duration = Duration::from_secs(10);
 const STALL_REPORTED_FOR: Duration = Duration::from_secs(2);
 
@@ -92,6 +136,21 @@ mod tests {
         pulse.end(at(200_300));
         assert_eq!(pulse.stalls_for(at(201_000)), Duration::from_millis(300));
         assert_eq!(pulse.stalls_for(at(203_000)), Duration::ZERO);
+    }
+
+    #[test]
+    fn reads_stall_only_if_none_of_them_returns() {
+        let mut pulse = DiskPulse::default();
+        (0..3).for_each(|_| pulse.begin_read(at(10_000)));
+        pulse.end_read(at(10_400));
+        pulse.note_read_progress(at(10_800));
+        assert_eq!(pulse.stalls_for(at(11_200)), Duration::ZERO, "a backlog that moves");
+        assert_eq!(pulse.stalls_for(at(11_400)), Duration::from_millis(600));
+        assert!(pulse.is_stalled(at(11_400)));
+        (0..2).for_each(|_| pulse.end_read(at(12_000)));
+        assert_eq!(pulse.stalls_for(at(13_000)), Duration::from_millis(1_200));
+        assert!(!pulse.is_stalled(at(13_000)));
+        assert_eq!(pulse.stalls_for(at(20_000)), Duration::ZERO, "an idle disk");
     }
 
     #[test]
