@@ -110,6 +110,10 @@ impl QueueClient {
         } else if kind == Kind::Stream {
             let name = entries::last_id(&queue).next().expect("ids are small").name();
             let is_new = got.record.siblings().is_empty();
+            // A home loses its last entry if the client that pops it has read a later one from a hint. The next id is then unknown.
+            if !is_new && queue.is_empty() {
+                return;
+            }
             let expect = if is_new { Expect::Absent } else { Expect::Tag(got.record.tag()) };
             let edits = edits_of(kind, &name, EditOp::Value(value.clone()));
             self.send(host, QueueAction::Append, edits, value, Some(expect)).await;
