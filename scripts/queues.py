@@ -267,12 +267,13 @@ def run(name, queue, cluster, jobs, fault):
         finally:
             processes.end()
         counts = processes.counts()
-        twice, lost = sum(count > 1 for count in counts.values()), jobs - len(counts)
-        is_well = not lost and processes.sender.returncode == 0 and (fault not in EXACTLY_ONCE or not twice)
+        twice, sent = sum(count > 1 for count in counts.values()), {b"%d" % number for number in range(jobs)}
+        is_well = counts.keys() == sent and processes.sender.returncode == 0 and (fault not in EXACTLY_ONCE or not twice)
         notes = f"; workers started again: {restarts}" if restarts else ""
         print(f"{name:<9} {jobs} jobs, {len(counts)} done, {twice} twice, {last - begun:.1f} s{notes}", flush=True)
         if not is_well:
             missing = [number for number in range(jobs) if b"%d" % number not in counts]
+            print(f"jobs that were done although nobody sent them: {sorted(counts.keys() - sent)[:20]}", file=sys.stderr)
             print(f"the first jobs that were not done: {missing[:20]}", *processes.logs(), sep="\n", file=sys.stderr)
             return None
         return (jobs - done_at_first) / (last - first)
