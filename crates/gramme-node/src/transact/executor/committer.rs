@@ -59,7 +59,7 @@ struct Sent {
     attempts: u32,
     /// Whether it is certain that no earlier attempt stored the change.
     is_fresh: bool,
-    /// When the change's primary was lost.
+    /// When the change's primary was lost, or refused it for lack of a quorum.
     lost_at: Option<Mono>,
 }
 
@@ -276,6 +276,10 @@ impl Committer {
         }
         let is_safe = sent.is_fresh || change_id::may_resend(&self.node, &sent.change);
         let may_retry = retry != Retry::Never && sent.attempts < ATTEMPTS_MAX && is_safe;
+        if may_retry && is_refused && self.awaits_quorum(&sent.change) {
+            self.pending.insert(key.clone(), Sent { lost_at: Some(self.node.env.now()), ..sent });
+            return;
+        }
         if may_retry && self.resend(&sent.change, to, insist.max(TakeoverPolicy::IfFit)) {
             let (at, attempts) = (self.node.env.now(), sent.attempts + 1);
             self.pending.insert(key.clone(), Sent { to, at, attempts, lost_at: None, ..sent });
@@ -286,6 +290,14 @@ impl Committer {
         }
         failure.outcome = if sent.is_fresh { Outcome::NotApplied } else { Outcome::MaybeApplied };
         self.failures.push((key.clone(), failure));
+    }
+
+    /// Whether a refused change must wait for W nodes to be reachable. Its attempts would otherwise be used up within milliseconds, and a
+    /// moment without a quorum would leave its transaction partly applied.
+    fn awaits_quorum(&self, change: &Change) -> bool {
+        change.is_kept
+            && self.node.env.now().since(self.began) < self.timeout
+            && !has_quorum(&self.node, change)
     }
 
     fn resend(&self, change: &Arc<Change>, to: NodeId, insist: TakeoverPolicy) -> bool {
@@ -329,9 +341,12 @@ impl Retry {
 /// Whether there is no reason to wait any longer for a change's lost primary. There is one if it is this node that is cut off, or if the
 /// change can be resent only once that primary's process is known to have exited.
 fn can_replace_primary(node: &Transactor, change: &Change, lost_for: Duration) -> bool {
+    has_quorum(node, change) && (lost_for >= REDIAL || change_id::may_resend(node, change))
+}
+
+fn has_quorum(node: &Transactor, change: &Change) -> bool {
     let w = change.put.w.unwrap_or_else(|| node.settings(change.put.key.bucket()).w);
     coordinate::can_reach_w(node, change.partition, w).is_ok()
-        && (lost_for >= REDIAL || change_id::may_resend(node, change))
 }
 
 /// Whether some home has each of these states on disk.

@@ -180,6 +180,29 @@ pub(crate) const PAUSE: Scenario = Scenario {
     })
 };
 
+/// The survivor has no quorum for a moment, so this counts as two faults.
+pub(crate) const SUCCESSION: Scenario = Scenario {
+    set: |options, rng| {
+        steady(options, rng, 3, FAULT_MS + 5_500, &[]);
+        let redis = redis(options);
+        redis.set_mixes(&[Mix::Transfers, rng.pick(&[Mix::Claims, Mix::Journal, Mix::Queue])]);
+        (redis.from_ms, redis.tracers, redis.clients) = (FAULT_MS - 100, 0, 9);
+        (redis.think_us, redis.burst) = (redis.think_us / 4, 4 * redis.burst);
+    },
+    ..scenario("redis-succession", "a node is killed just after another has resumed from a pause", |s| {
+        let (paused, killed) = s.pair();
+        s.down(FAULT_MS..FAULT_MS + 1_500, paused);
+        let from = FAULT_MS + 1_500 + s.rng.between(200, 500);
+        s.frozen(from..from + 3_000, paused);
+        let at = from + 3_000 + s.rng.between(0, 150);
+        // A real process needs time for the messages that have queued.
+        s.at(from + 3_000, Fault::SlowNode { host: paused, factor: 300 });
+        s.at(from + 3_400, Fault::SlowNode { host: paused, factor: 1 });
+        s.at(at, Fault::Crash { host: killed });
+        s.at(s.length_ms + 500, Fault::Start { host: killed });
+    })
+};
+
 /// Configures a cluster with the default quorums, whose clients send requests at an even rate.
 pub(super) fn steady(
     options: &mut RunOptions,
