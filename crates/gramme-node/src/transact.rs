@@ -43,7 +43,7 @@ use door::state::Door;
 use door::{delivery, finish};
 use executor::queue;
 use executor::state::Executor;
-use failover::{Failover, deadlines, deposed, orphans, votes};
+use failover::{Failover, deadlines, deposed, kept, orphans, votes};
 use gramme_core::PartitionId;
 use gramme_core::locks::{Address, Owner};
 use gramme_wire::transact::Transact;
@@ -99,8 +99,12 @@ pub(crate) fn receive(node: &Transactor, from: Address, message: Transact, deadl
             votes::handle_poll(node, from, poll, owner, wanted, is_door)
         }
         Transact::Voted { poll, .. } => _ = deliver_to_round(node, poll, None, from, message),
-        Transact::Committed { owner, .. } if let Some(number) = finish::mailbox_number(node, owner) => {
-            deliver_to_round(node, number, None, from, message);
+        Transact::Committed { owner, .. } => {
+            kept::handle_reply(node, from, owner, &message);
+            match finish::mailbox_number(node, owner) {
+                Some(number) => deliver_to_round(node, number, None, from, message),
+                None => deliver_to_round(node, owner.round, Some(owner), from, message),
+            };
         }
         Transact::Ran { id, ticket, result } => door::ran(node, from, id, ticket, result),
         Transact::Lock(lock) => {
@@ -134,9 +138,7 @@ pub(crate) fn receive(node: &Transactor, from: Address, message: Transact, deadl
                 abandon(node, from, owner);
             }
         }
-        Transact::Moved { owner, .. } | Transact::Committed { owner, .. } => {
-            deliver_to_round(node, owner.round, Some(owner), from, message);
-        }
+        Transact::Moved { owner, .. } => _ = deliver_to_round(node, owner.round, Some(owner), from, message),
     }
 }
 

@@ -130,7 +130,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 181] = [
+pub const ALL: [Scenario; 182] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -474,6 +474,7 @@ pub const ALL: [Scenario; 181] = [
     redis::everyday::MUTE,
     redis::everyday::PAUSE,
     redis::everyday::SUCCESSION,
+    redis::everyday::BACKLOG,
     redis::FAULTS,
     rot::AMONG_REDIS_CLIENTS,
     rot::TWICE,

@@ -15,17 +15,19 @@ pub(super) mod orphans;
 pub(super) mod votes;
 
 use crate::env::Mono;
-use gramme_core::locks::Address;
+use gramme_core::locks::{Address, Owner};
 use gramme_core::terms::Term;
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::transact::Commit;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use votes::state::Votes;
 
 pub(super) struct Failover {
     /// Possibly unfinished commits of other nodes, by executor and round, with their arrival times.
     kept: RefCell<BTreeMap<(Address, u64), (Mono, Commit)>>,
+    /// The rounds whose kept changes this shard is resending, each with the number of a mailbox for the replies.
+    resending: RefCell<BTreeSet<(Owner, u64)>>,
     pub(super) votes: RefCell<Votes>,
     /// The possible primaries that were lost when this node accepted a term.
     deposed: RefCell<BTreeMap<NodeId, Deposed>>,
@@ -35,6 +37,7 @@ impl Failover {
     pub(super) fn new(now: Mono) -> Failover {
         Failover {
             kept: RefCell::default(),
+            resending: RefCell::default(),
             votes: RefCell::new(Votes::new(now)),
             deposed: RefCell::default(),
         }

@@ -6,7 +6,7 @@ use crate::probe::Probe;
 use crate::shard::Layer;
 use crate::transact::Transactor;
 use crate::transact::executor::committer::{Committer, Receipts, add_receipt};
-use crate::transact::failover::votes;
+use crate::transact::failover::{kept, votes};
 use crate::transact::mailbox::Mailbox;
 use crate::transact::next::Next;
 use gramme_core::Outcome;
@@ -49,7 +49,7 @@ async fn finish(
     if votes::poll(node, proposal, Vote::Commit, made_after).await.ok_or_else(in_doubt)? == Vote::Abort {
         return Err(Next::Retry(Outcome::NotApplied).into_wire());
     }
-    if env.time_ms() >= commit.stamp.ms() + node.timeouts().resend_horizon().as_millis() as u64 {
+    if kept::is_past_horizon(node, commit) {
         return Err(in_doubt());
     }
     env.probe(Probe::ProposalFinished);

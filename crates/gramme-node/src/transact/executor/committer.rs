@@ -1,5 +1,5 @@
 //! Waits until W nodes have each change of a commit, and resends a change to the next primary if its own is lost. An executor does this,
-//! and so does a door that finishes the commit in its place.
+//! and so does any node that finishes the commit in its place.
 
 use super::avoided::Avoided;
 use crate::coordinate;
@@ -9,6 +9,7 @@ use crate::request::Get;
 use crate::timeouts::REDIAL;
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::PROBE_AFTER;
+use crate::transact::failover::kept;
 use crate::transact::mailbox::{Mail, Mailbox};
 use crate::transact::next::Next;
 use crate::transact::primary::apply::quorum_timeout;
@@ -40,6 +41,8 @@ pub(in crate::transact) struct Committer {
     began: Mono,
     /// How long a primary may take.
     timeout: Duration,
+    /// Whether this node finishes the commit for a lost executor.
+    is_resumed: bool,
     /// The changes that have failed for good, in that order.
     failures: Vec<(Key, Box<Failure>)>,
     /// Whether some change has been stored, or may be.
@@ -75,6 +78,7 @@ impl Committer {
             stragglers: BTreeSet::new(),
             began: Mono::default(),
             timeout: quorum_timeout(node, work_ms),
+            is_resumed: false,
             failures: Vec::new(),
             may_be_applied: false,
             receipts: Vec::new(),
@@ -87,7 +91,8 @@ impl Committer {
         let work_ms = commit.changes.iter().map(|change| change.put.work_ms()).sum();
         let mut committer = Committer::new(node, template, work_ms, Avoided::default());
         committer.expect(&commit.changes, BTreeSet::new());
-        (committer.may_be_applied, committer.has_unconfirmed_reads) = (true, true);
+        (committer.is_resumed, committer.may_be_applied, committer.has_unconfirmed_reads) =
+            (true, true, true);
         committer.pending.values_mut().for_each(|sent| sent.is_fresh = false);
         for change in commit.changes.iter().filter(|change| node.reaches(change.primary.node)) {
             committer.resend(change, change.primary.node, TakeoverPolicy::IfFit);
@@ -275,7 +280,8 @@ impl Committer {
             self.node.barrier.note_failover();
         }
         let is_safe = sent.is_fresh || change_id::may_resend(&self.node, &sent.change);
-        let may_retry = retry != Retry::Never && sent.attempts < ATTEMPTS_MAX && is_safe;
+        let is_too_late = self.is_resumed && kept::is_past_horizon(&self.node, &self.template);
+        let may_retry = retry != Retry::Never && sent.attempts < ATTEMPTS_MAX && is_safe && !is_too_late;
         if may_retry && is_refused && self.awaits_quorum(&sent.change) {
             self.pending.insert(key.clone(), Sent { lost_at: Some(self.node.env.now()), ..sent });
             return;

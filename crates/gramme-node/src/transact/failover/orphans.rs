@@ -27,8 +27,8 @@ pub(super) fn report(node: &Transactor) {
 /// Sends a primary the kept changes of these rounds, and finishes their proposals.
 pub(in crate::transact) fn handle_report(node: &Transactor, primary: Address, owners: Vec<Owner>) {
     forward_to_other_shards(node, primary, &Transact::Orphaned { owners: owners.clone() });
-    kept::send_orphaned(node, primary.node, &owners);
     let owners = BTreeSet::from_iter(owners);
+    kept::send_orphaned(node, primary.node, &owners);
     for run in node.door.submitted.borrow().values() {
         if run.accepted.as_ref().is_some_and(|accepted| owners.contains(&accepted.proposal.commit.owner)) {
             finish::start(node, run);

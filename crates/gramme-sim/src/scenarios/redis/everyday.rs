@@ -203,6 +203,28 @@ pub(crate) const SUCCESSION: Scenario = Scenario {
     })
 };
 
+/// The clients begin during the pause, so the paused node has no commit in flight, and every transaction must stay whole.
+pub(crate) const BACKLOG: Scenario = Scenario {
+    set: |options, rng| {
+        steady(options, rng, 3, FAULT_MS + 5_500, &[Promise::Atomic]);
+        let redis = redis(options);
+        redis.set_mixes(&[Mix::Transfers, rng.pick(&[Mix::Claims, Mix::Journal, Mix::Queue])]);
+        (redis.from_ms, redis.tracers, redis.clients) = (FAULT_MS + 2_000, 0, 9);
+        (redis.think_us, redis.burst) = (redis.think_us / 4, 4 * redis.burst);
+    },
+    ..scenario("redis-backlog", "a node is killed while another works off its messages after a pause", |s| {
+        let ((paused, killed), resume_ms) = (s.pair(), FAULT_MS + 3_000);
+        s.frozen(FAULT_MS..resume_ms, paused);
+        for peer in (0..s.hosts).filter(|&peer| peer != paused) {
+            let ms = s.rng.between(20, 600);
+            s.at(resume_ms, Fault::StallLink { from: peer, to: paused, ms });
+        }
+        let at = resume_ms + s.rng.between(0, 150);
+        s.at(at, Fault::Crash { host: killed });
+        s.at(s.length_ms + 500, Fault::Start { host: killed });
+    })
+};
+
 /// Configures a cluster with the default quorums, whose clients send requests at an even rate.
 pub(super) fn steady(
     options: &mut RunOptions,
