@@ -30,6 +30,8 @@ pub(super) struct IntervalStats {
     /// The percentage of requests that failed; `None` if there were too few.
     pub(super) failed_percent: Option<u64>,
     best_us: [u64; 2],
+    /// Whether the last verdict on the peer was bad.
+    follows_bad: bool,
 }
 
 impl IntervalStats {
@@ -69,7 +71,11 @@ impl Slowness {
     }
 
     pub(super) fn end_interval(&mut self) -> IntervalStats {
-        let mut stats = IntervalStats { best_us: self.best_us, ..IntervalStats::default() };
+        let mut stats = IntervalStats {
+            best_us: self.best_us,
+            follows_bad: self.bad_streak > 0,
+            ..IntervalStats::default()
+        };
         for (kind, times) in self.times.iter_mut().enumerate() {
             if times.len() >= SAMPLES_MIN {
                 let p99 = times.value_at_quantile(0.99);
@@ -107,6 +113,7 @@ impl Slowness {
 
 /// Whether a peer did much worse than its neighbours in an interval; `None` if there is too little evidence.
 pub(super) fn is_bad(stats: &IntervalStats, neighbours: &[IntervalStats]) -> Option<bool> {
+    let times_slower = if stats.follows_bad { TIMES_SLOWER_IN_STREAK } else { TIMES_SLOWER };
     let mut verdict = None;
     for kind in 0..2 {
         let Some(mine) = stats.p99_us[kind] else { continue };
@@ -114,7 +121,7 @@ pub(super) fn is_bad(stats: &IntervalStats, neighbours: &[IntervalStats]) -> Opt
         let Some(usual) = theirs.or((stats.best_us[kind] > 0).then_some(stats.best_us[kind])) else {
             continue;
         };
-        let bad = mine > TIMES_SLOWER * usual && mine > SLOW_US_MIN;
+        let bad = mine > times_slower * usual && mine > SLOW_US_MIN;
         verdict = Some(verdict.unwrap_or(false) || bad);
     }
     if let Some(mine) = stats.failed_percent {
@@ -139,6 +146,8 @@ const STREAK_TO_SWITCH: u32 = 5;
 const IDLE_STREAK_MAX: u32 = 15;
 const SAMPLES_MIN: u64 = 5;
 const TIMES_SLOWER: u64 = 10;
+/// The hysteresis: a percentile of a few samples is noisy, so with one threshold a peer near it would never complete a streak.
+const TIMES_SLOWER_IN_STREAK: u64 = 5;
 /// A 99th percentile below this never counts as bad, however much faster the neighbours are.
 const SLOW_US_MIN: u64 = 5_000;
 /// A failure percentage below this never counts as bad, however few requests fail at the neighbours.
@@ -159,6 +168,22 @@ mod tests {
         assert_eq!(is_bad(&reads_take(10_001), &neighbours), Some(true));
         assert_eq!(is_bad(&reads_take(10_000), &neighbours), Some(false));
         assert_eq!(is_bad(&IntervalStats::default(), &neighbours), None, "no verdict without requests");
+    }
+
+    #[test]
+    fn a_peer_whose_latency_hovers_around_the_threshold_is_degraded() {
+        let is_degraded_after = |latencies_ms: [u64; 5]| {
+            let mut slowness = Slowness::default();
+            for ms in latencies_ms {
+                (0..SAMPLES_MIN).for_each(|_| slowness.record(0, Duration::from_millis(ms)));
+                let verdict = is_bad(&slowness.end_interval(), &[reads_take(10_000)]);
+                slowness.judge(verdict);
+            }
+            slowness.degraded()
+        };
+        assert!(is_degraded_after([120, 85, 140, 70, 66]));
+        assert!(!is_degraded_after([90, 85, 90, 70, 66]), "it never was ten times slower");
+        assert!(!is_degraded_after([120, 85, 30, 140, 140]), "a good interval ends the streak");
     }
 
     #[test]
