@@ -12,7 +12,7 @@ use crate::transact::failover::deadlines::PROBE_AFTER;
 use crate::transact::failover::kept;
 use crate::transact::mailbox::{Mail, Mailbox};
 use crate::transact::next::Next;
-use crate::transact::primary::apply::quorum_timeout;
+use crate::transact::primary::apply::{check_quorum, quorum_timeout};
 use crate::transact::primary::change_id;
 use crate::transact::send::{abandon, send_to_partition};
 use futures_util::future::{Either, select};
@@ -303,7 +303,7 @@ impl Committer {
     fn awaits_quorum(&self, change: &Change) -> bool {
         change.is_kept
             && self.node.env.now().since(self.began) < self.timeout
-            && !has_quorum(&self.node, change)
+            && check_quorum(&self.node, change).is_err()
     }
 
     fn resend(&self, change: &Arc<Change>, to: NodeId, insist: TakeoverPolicy) -> bool {
@@ -347,12 +347,7 @@ impl Retry {
 /// Whether there is no reason to wait any longer for a change's lost primary. There is one if it is this node that is cut off, or if the
 /// change can be resent only once that primary's process is known to have exited.
 fn can_replace_primary(node: &Transactor, change: &Change, lost_for: Duration) -> bool {
-    has_quorum(node, change) && (lost_for >= REDIAL || change_id::may_resend(node, change))
-}
-
-fn has_quorum(node: &Transactor, change: &Change) -> bool {
-    let w = change.put.w.unwrap_or_else(|| node.settings(change.put.key.bucket()).w);
-    coordinate::can_reach_w(node, change.partition, w).is_ok()
+    check_quorum(node, change).is_ok() && (lost_for >= REDIAL || change_id::may_resend(node, change))
 }
 
 /// Whether some home has each of these states on disk.

@@ -16,7 +16,7 @@ use gramme_core::limits::{BULK_FROM, REQUEST_MS, REQUEST_MS_MAX};
 use gramme_core::locks::Address;
 use gramme_core::{Key, PartitionId};
 use gramme_wire::transact::{Change, Commit, Receipt, Transact};
-use gramme_wire::{Failure, Put};
+use gramme_wire::{Failure, Put, Reason};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -158,6 +158,12 @@ pub(in crate::transact) fn bulk_ms(changes: &[Arc<Change>]) -> u64 {
     let bytes =
         changes.iter().map(|change| (change.put.key.as_bytes().len() + change.put.op.value_len()) as u64);
     gramme_core::limits::elements_ms(changes.len(), bytes.sum())
+}
+
+/// Fails if this node does not reach the W nodes that a change needs.
+pub(in crate::transact) fn check_quorum(node: &Transactor, change: &Change) -> Result<(), Reason> {
+    let w = change.put.w.unwrap_or_else(|| node.settings(change.put.key.bucket()).w);
+    coordinate::can_reach_w(node, change.partition, w)
 }
 
 /// Returns how long a primary waits for W nodes, if each may be busy for `work_ms`.

@@ -4,7 +4,7 @@
 mod compare;
 pub(in crate::transact) mod queue;
 
-use super::apply::{begin, decided};
+use super::apply::{begin, check_quorum, decided};
 use super::refusals::is_merely_full;
 use super::takeover::Role;
 use super::{change_id, takeover};
@@ -57,8 +57,7 @@ pub(in crate::transact) async fn fence(
     }
     let (mut put, mut decided) =
         (change.put.clone(), CommitInfo { is_fenced: true, ..decided(commit, change) });
-    coordinate::can_reach_w(node, partition, put.w.unwrap_or_else(|| node.settings(key.bucket()).w))
-        .map_err(refuse)?;
+    check_quorum(node, change).map_err(refuse)?;
     let read = put.context.as_ref().map(|context| context.clock.clone()).unwrap_or_default();
     let home = node.home(partition);
     let has_seen = |dot| home.as_ref().is_some_and(|home| home.seen().has(dot));
