@@ -72,11 +72,12 @@ def python(program):
 
 
 QUEUES = {
-    # rq looks after a minute for jobs that a worker took and did not begin.
+    # rq retries a job that a worker took and did not begin after up to 150 s: 90 s as a started job, then 60 s in its intermediate list.
+    # An idle worker looks for such jobs only when its pop times out, 15 s before --worker-ttl.
     "rq": Queue(
-        [python("rq"), "worker", "--config", "with_rq", "--with-scheduler", "--maintenance-interval", "5", "jobs"],
+        [python("rq"), "worker", "--config", "with_rq", "--with-scheduler", "--maintenance-interval", "5", "--worker-ttl", "20", "jobs"],
         [python("python"), PROGRAMS / "with_rq.py"],
-        patience=100,
+        patience=200,
     ),
     # Celery and Sidekiq take a job with BRPOP. With Redis, the job is lost if the answer is. Here one connection waits at the node
     # that is killed.
