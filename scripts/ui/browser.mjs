@@ -3,6 +3,7 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
+import { setImmediate } from 'node:timers/promises';
 import { chromium } from 'playwright-core';
 
 const { CHROMIUM, GRAMME, NODES, SOURCES } = process.env;
@@ -24,7 +25,10 @@ export async function ask(node, bucket, key, options = {}) {
   return fetch(`${nodes[node]}/v1/kv/${bucket}?key=${name}`, options);
 }
 
+/** Writes a value that is newer than all earlier ones. Two nodes' writes in one millisecond can have either order, so it begins in the next. */
 export async function put(node, bucket, key, body, headers = {}) {
+  const now = Date.now();
+  while (Date.now() === now) await setImmediate();
   const response = await ask(node, bucket, key, { method: 'PUT', body, headers });
   if (response.status !== 204) throw new Error(`${response.status} for ${key}: ${await response.text()}`);
 }

@@ -116,6 +116,26 @@ test('a version that has lost in a bucket of mode lww can be brought back', asyn
   assert.equal(await (await ask(1, 'default', 'last')).text(), 'second');
 });
 
+test('of two versions from the same millisecond, the one that readers get is shown first and edited', async () => {
+  await put(0, 'default', 'tied', 'first');
+  const old = (await ask(0, 'default', 'tied')).headers.get('gramme-context');
+  await put(0, 'default', 'tied', 'loser');
+  await put(0, 'default', 'tied', 'winner', { 'gramme-context': old });
+  const { page } = await open(browser, '#data');
+  await page.route(({ pathname, search }) => pathname === '/v1/kv/default' && search === '?key=tied', async (route) => {
+    if (route.request().headers().prefer) return route.continue();
+    const response = await route.fetch();
+    const json = await response.json();
+    json.siblings.forEach((sibling) => { sibling.time = json.siblings[0].time; });
+    return route.fulfill({ response, json });
+  });
+  await page.evaluate(() => { window.location.hash = '#data/default/tied'; });
+  await see(page, '#entry-body', 'Readers get version 1');
+  assert.deepEqual(await page.locator('.version .value').allTextContents(), ['winner', 'loser']);
+  await page.getByRole('button', { name: 'Edit', exact: true }).click();
+  assert.equal(await page.locator('#merged').inputValue(), 'winner');
+});
+
 test('a delete beside a version is told', async () => {
   await put(0, 'carts', 'both', 'first');
   const old = (await ask(0, 'carts', 'both')).headers.get('gramme-context');

@@ -101,13 +101,22 @@ pub(super) fn json_form<'r, T: Serialize>(
         context: Option<String>,
         siblings: Vec<T>,
     }
-    let form = Siblings { context, siblings: record.siblings().iter().map(to_json).collect() };
+    let form = Siblings { context, siblings: oldest_first(record).into_iter().map(to_json).collect() };
     let mut text = serde_json::to_vec_pretty(&form).unwrap_or_default();
     text.push(b'\n');
     let mut response = Response::new(Body::from(text));
     *response.status_mut() = status;
     put(response.headers_mut(), "content-type", SIBLINGS_JSON);
     response
+}
+
+/// Returns the siblings in the order of their stamps, ending with the one that wins in an `lww` bucket. A client cannot work this order
+/// out, since it gets only the milliseconds of each stamp.
+fn oldest_first(record: &Record) -> Vec<&Sibling> {
+    let winner = record.last_written().map(|sibling| sibling.dot);
+    let mut siblings = Vec::from_iter(record.siblings());
+    siblings.sort_by_key(|sibling| (sibling.stamp, Some(sibling.dot) == winner));
+    siblings
 }
 
 /// Returns one sibling as JSON. The value goes in the `text` field if it is valid UTF-8, and in `base64` otherwise. If the content type or
@@ -200,4 +209,33 @@ pub(crate) fn put_key(object: &mut Value, key: &[u8]) {
 /// Encodes a context as a signed token that is valid only for `key`.
 pub(crate) fn token(service: &crate::service::Service, context: &gramme_core::Context, key: &Key) -> String {
     context.to_token(key, &service.cluster.secrets().current)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gramme_commands::new_sibling;
+    use gramme_core::{Content, Dot, Incarnation, RequestId, Stamp};
+
+    /// Returns the incarnations of concurrent writes in the order of the JSON form. Each write has a stamp in the same millisecond.
+    fn listed(writes: &[(u64, u16, Content)]) -> Vec<u64> {
+        let record = writes.iter().fold(Record::new(), |record, (incarnation, counter, content)| {
+            let sibling = Sibling {
+                dot: Dot::new(Incarnation(*incarnation), 1),
+                stamp: Stamp(Stamp::from_ms(1000).0 + u64::from(*counter)),
+                request: RequestId(u128::from(*incarnation)),
+                ..new_sibling(content.clone(), 1000, 0)
+            };
+            record.join(&Record::with_only(sibling))
+        });
+        oldest_first(&record).iter().map(|sibling| sibling.dot.incarnation.0).collect()
+    }
+
+    #[test]
+    fn siblings_of_one_millisecond_end_with_the_last_writer() {
+        let value = || Content::Value("v".into());
+        assert_eq!(listed(&[(1, 2, value()), (2, 0, value()), (3, 1, value())]), [2, 3, 1]);
+        assert_eq!(listed(&[(1, 0, value()), (2, 0, value())]), [1, 2]);
+        assert_eq!(listed(&[(1, 0, value()), (2, 0, Content::Tombstone)]), [2, 1], "a value wins a tie");
+    }
 }

@@ -23,13 +23,11 @@ async function withHeaders(place, versions, isWritable) {
   return versions.map((version) => ({ ...version, headers: exact.get(version.id) || attributes.headers(version) }));
 }
 
-const isNewer = (a, b) => (a.time < b.time ? 1 : a.time > b.time ? -1 : 0);
-
 /** Reads a key: its versions, the newest first, and how the answer came to be. With `min`, the answer has seen that context. */
 export async function read(place, min) {
   const headers = { ...SUMMARY, 'gramme-explain': '1', ...(min && { 'gramme-min': min }) };
   const { headers: told, json } = await session.send(path('kv', place), { headers });
-  const all = [...json.siblings].sort(isNewer);
+  const all = [...json.siblings].reverse();
   // A bucket of mode lww shows only the version written last.
   const shown = Number(told.get('gramme-siblings'));
   const values = all.filter((version) => !version.deleted);
