@@ -16,6 +16,15 @@ async function collide(key, first, second, headers = JSON_TYPE) {
   assert.equal((await ask(2, 'carts', key)).status, 409);
 }
 
+/** Writes two concurrent versions to a bucket of mode lww. Returns a context that has seen neither. */
+async function collideInLww(key, loser, winner) {
+  await put(0, 'default', key, 'first');
+  const old = (await ask(0, 'default', key)).headers.get('gramme-context');
+  await put(0, 'default', key, loser);
+  await put(0, 'default', key, winner, { 'gramme-context': old });
+  return old;
+}
+
 test('a person finds a conflict and merges it', async () => {
   gramme(0, 'put', 'carts', 'ann', '{"pen":1,"ink":12345678901234567890,"paper":true}', '--content-type', 'application/json');
   gramme(1, 'put', 'carts', 'ann', '{"pen":2,"cap":"red","paper":true}', '--content-type', 'application/json');
@@ -97,10 +106,7 @@ test('the cluster part leads to the keys in conflict', async () => {
 });
 
 test('a version that has lost in a bucket of mode lww can be brought back', async () => {
-  await put(0, 'default', 'last', 'first');
-  const old = (await ask(0, 'default', 'last')).headers.get('gramme-context');
-  await put(0, 'default', 'last', 'second');
-  await put(0, 'default', 'last', 'third', { 'gramme-context': old });
+  const old = await collideInLww('last', 'second', 'third');
   const { page } = await open(browser, '#data/default/last');
   await see(page, '#entry-body', 'Readers get version 1');
   assert.equal(await page.locator('.version .value').first().textContent(), 'third');
@@ -117,10 +123,7 @@ test('a version that has lost in a bucket of mode lww can be brought back', asyn
 });
 
 test('of two versions from the same millisecond, the one that readers get is shown first and edited', async () => {
-  await put(0, 'default', 'tied', 'first');
-  const old = (await ask(0, 'default', 'tied')).headers.get('gramme-context');
-  await put(0, 'default', 'tied', 'loser');
-  await put(0, 'default', 'tied', 'winner', { 'gramme-context': old });
+  await collideInLww('tied', 'loser', 'winner');
   const { page } = await open(browser, '#data');
   await page.route(({ pathname, search }) => pathname === '/v1/kv/default' && search === '?key=tied', async (route) => {
     if (route.request().headers().prefer) return route.continue();
