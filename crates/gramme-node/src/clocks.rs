@@ -75,25 +75,27 @@ impl Clocks {
     pub(crate) fn update_peer(
         &mut self,
         from: NodeId,
-        update_peer: TimeReport,
+        report: TimeReport,
         round_trip_ns: u64,
+        wall_ms: u64,
         now: Mono,
     ) -> bool {
         let Some(peer) = self.peers.get_mut(&from) else { return false };
         // The peer read its clock at some moment between request and reply. A slow round trip, for example because a node was frozen, is
         // less precise, so the known value stays unless the reply rules it out. That value is imprecise too, so if it misses only narrowly,
-        // it moves no further than it must: the middle of a slow round trip would look like a jump.
+        // it moves no further than it must: the middle of a slow round trip would look like a jump. Until a value is known, this node's
+        // own clock stands in for it, or one slow reply would set the time wrong although all clocks are right.
         let half = (round_trip_ns / 2_000_000) as i64;
-        let then = in_ms(now) - half;
+        let (then, own) = (in_ms(now) - half, wall_ms as i64 - in_ms(now));
         let estimate = |known: Option<i64>, ms: u64| {
             let measured = ms as i64 - then;
-            let close = known.filter(|known| (measured - known).abs() <= half + NARROW_MISS_MS);
+            let close = known.or(Some(own)).filter(|known| (measured - known).abs() <= half + NARROW_MISS_MS);
             close.map_or(measured, |known| known.clamp(measured - half, measured + half))
         };
         let before = peer.wall;
-        let wall = estimate(before, update_peer.wall_ms);
+        let wall = estimate(before, report.wall_ms);
         peer.wall = Some(wall);
-        peer.agreed = update_peer.agreed_ms.map(|ms| estimate(peer.agreed, ms));
+        peer.agreed = report.agreed_ms.map(|ms| estimate(peer.agreed, ms));
         before.is_some_and(|before| wall - before > FREEZE_MS as i64)
     }
 
@@ -278,7 +280,7 @@ mod tests {
         for (correlation, &(peer, report)) in (1..).zip(report) {
             clocks.request_sent(peer, correlation, at(ms));
             let round_trip = clocks.reply_received(peer, correlation, at(ms)).expect("it was asked");
-            clocks.update_peer(peer, report, round_trip, at(ms));
+            clocks.update_peer(peer, report, round_trip, wall_ms, at(ms));
         }
         clocks.recompute(&OTHERS, wall_ms, at(ms));
     }
@@ -418,10 +420,27 @@ mod tests {
         for (correlation, peer) in (7..).zip(OTHERS) {
             clocks.request_sent(peer, correlation, at(1_000));
             let round_trip = clocks.reply_received(peer, correlation, at(3_400)).expect("it was asked");
-            assert!(!clocks.update_peer(peer, says(WALL + 1_001), round_trip, at(3_400)), "nothing leapt");
+            let has_jumped =
+                clocks.update_peer(peer, says(WALL + 1_001), round_trip, WALL + 3_400, at(3_400));
+            assert!(!has_jumped);
         }
         clocks.recompute(&OTHERS, WALL + 3_400, at(3_400));
         assert_eq!(clocks.time_ms(WALL + 3_400, at(3_400)), WALL + 3_400);
+    }
+
+    /// The time used to begin ahead by half of the round trip. When it stepped back, expired values reappeared.
+    #[test]
+    fn a_slow_first_reply_moves_the_time_from_the_own_clock_only_as_far_as_it_must() {
+        for (behind_ms, error_ms) in [(0, 0), (520, 500), (DAY, 250)] {
+            let (mut clocks, wall_ms) = (Clocks::default(), WALL + 500 - behind_ms);
+            clocks.request_sent(OTHERS[0], 1, at(0));
+            let round_trip = clocks.reply_received(OTHERS[0], 1, at(500)).expect("it was asked");
+            let read_ms = if behind_ms == 0 { WALL + 500 } else { WALL };
+            let report = TimeReport { wall_ms: read_ms, agreed_ms: Some(read_ms) };
+            clocks.update_peer(OTHERS[0], report, round_trip, wall_ms, at(500));
+            clocks.recompute(&OTHERS, wall_ms, at(500));
+            assert_eq!(clocks.time_ms(wall_ms, at(500)), WALL + 500 - error_ms, "{behind_ms} ms behind");
+        }
     }
 
     /// Otherwise a busy peer's late reply would make this node refuse its clients' writes, although it was not frozen.
@@ -435,7 +454,8 @@ mod tests {
                 clocks.request_sent(OTHERS[0], sent_ms, at(sent_ms));
                 let round_trip =
                     clocks.reply_received(OTHERS[0], sent_ms, at(received_ms)).expect("it was asked");
-                assert!(!clocks.update_peer(OTHERS[0], says(WALL + read_ms), round_trip, at(received_ms)));
+                let (report, wall_ms) = (says(WALL + read_ms), WALL + received_ms);
+                assert!(!clocks.update_peer(OTHERS[0], report, round_trip, wall_ms, at(received_ms)));
             }
         }
     }
@@ -450,7 +470,7 @@ mod tests {
         clocks.request_sent(OTHERS[0], 9, at(1_100));
         let round_trip = clocks.reply_received(OTHERS[0], 9, at(1_100)).expect("it was asked");
         assert!(
-            clocks.update_peer(OTHERS[0], says(WALL + 5_000), round_trip, at(1_100)),
+            clocks.update_peer(OTHERS[0], says(WALL + 5_000), round_trip, WALL + 100, at(1_100)),
             "this node missed five seconds"
         );
     }

@@ -160,7 +160,7 @@ impl Shard {
         if peer_was_paused {
             self.ask_clock(from);
         }
-        let jumped = self.env.clocks().update_peer(from, time, took_ns, now);
+        let jumped = self.env.clocks().update_peer(from, time, took_ns, self.env.wall_ms(), now);
         if jumped {
             self.suspect_pause(from, now);
         }
