@@ -38,6 +38,8 @@ pub(crate) struct RingChange {
     pub(crate) absent: RefCell<BTreeSet<NodeId>>,
     /// The latest layout that this process has fenced, whether or not it has reported that.
     pub(crate) fenced: Cell<Decree>,
+    /// The latest layout that this process has reported as emptied, whether or not that report is stored yet.
+    pub(crate) emptied: Cell<Decree>,
     /// Whether a task looks for strict buckets that have closed, to remove them from the layout.
     pub(crate) watches_strict_buckets: Cell<bool>,
 }

@@ -53,7 +53,9 @@ pub(crate) fn advance(node: &Membership) {
         return publish_progress(node, mine);
     }
     let absent = absent(node);
-    let stand = change_state(&node.chain.borrow(), node.id(), mine, &reported, &absent);
+    // A report cannot be taken back while it is being stored, so the node must not take new data that the report denies.
+    let promised = Progress { emptied: mine.emptied.max(change.emptied.get()), ..mine };
+    let stand = change_state(&node.chain.borrow(), node.id(), promised, &reported, &absent);
     let is_switching = mine.filled == stand.target && stand.live.len() > 1;
     change.absent.replace(if is_switching { absent } else { BTreeSet::new() });
     let fenced = if stand.step == Step::Fence { stand.target } else { mine.fenced };
@@ -153,8 +155,9 @@ fn install(node: &Membership, live: LiveLayouts) {
 
 /// Publishes this node's progress in the ring change, unless it has already done so.
 fn publish_progress(node: &Membership, progress: Progress) {
-    let stamp = node.stamp_after(Stamp::default());
-    node.cluster.publish_progress(node.id(), progress, stamp);
+    let (stamp, emptied) = (node.stamp_after(Stamp::default()), &node.ring_change.emptied);
+    emptied.set(emptied.get().max(progress.emptied));
+    node.cluster.publish_progress(node.id(), Progress { emptied: emptied.get(), ..progress }, stamp);
 }
 
 /// The nodes that were removed and have handed over everything.
