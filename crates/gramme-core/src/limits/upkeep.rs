@@ -25,7 +25,7 @@ pub const GATHER_FROM: usize = 10;
 pub const FULL_RETRY_MS: u64 = 200;
 /// Damaged rows that one shard queues for repair. Further ones are repaired when they are next requested.
 pub const DAMAGED_ROWS_MAX: usize = 4096;
-/// The interval between checks for partitions that have damaged rows with unknown keys, with up to 25 % jitter.
+/// How soon a search for the unknown keys of damaged rows is repeated if a home did not reply, with up to 25 % jitter.
 pub const UNKNOWN_KEYS_MS: u64 = 20_000;
 /// If a partition still has damaged rows with unknown keys after this time, the node compares its keys with those of the other homes again.
 pub const UNKNOWN_KEYS_RETRY_MS: u64 = 30 * 60 * 1000;

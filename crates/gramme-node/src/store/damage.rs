@@ -50,6 +50,7 @@ impl Store {
             && self.state.borrow_mut().damaged_partitions.insert(partition)
         {
             self.env.probe(Probe::PageDamaged);
+            self.damage.notify();
         }
         page
     }
@@ -62,6 +63,16 @@ impl Store {
     /// The home partitions that have damaged pages.
     pub(crate) fn partitions_with_damage(&self) -> Vec<PartitionId> {
         self.state.borrow().damaged_partitions.iter().copied().collect()
+    }
+
+    /// Waits until a partition with damaged pages turns up that is not known yet, or for the timer.
+    pub(crate) async fn await_new_damage(
+        &self,
+        is_known: impl Fn(&PartitionId) -> bool,
+        timer: impl Future<Output = ()>,
+    ) {
+        let has_new = || (!self.state.borrow().damaged_partitions.iter().all(&is_known)).then_some(());
+        self.damage.wait_or(timer, has_new).await;
     }
 
     /// Evicts a row from the cache, so that the next read goes to disk. The cache could otherwise hide that the disk has silently lost the

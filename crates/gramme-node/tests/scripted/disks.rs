@@ -368,11 +368,11 @@ fn the_rows_that_a_damaged_page_hides_are_found_by_the_keys_of_the_other_homes()
         options: Default::default(),
     };
     harness.receive(harness.list[1], 5, 500_000, pull);
-    harness.take_sent();
     assert_eq!((harness.node.status().damaged_partitions, harness.node.status().damaged), (1, 0));
     corrupt_reads(&harness);
     let mut asked = Vec::new();
-    for _ in 0..3 * UNKNOWN_KEYS_MS / 1000 {
+    for second in 0..3 * UNKNOWN_KEYS_MS / 1000 {
+        assert!(second < 2 || !asked.is_empty(), "the search begins at once, since a refill may wait for it");
         harness.pass_ms(1000);
         for sent in harness.take_sent().into_iter().filter(|sent| kind_of(&sent.body) == "copy") {
             asked.push(sent.to);

@@ -18,25 +18,32 @@ use gramme_core::limits::{
 };
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::{PeerReply, PeerRequest};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Searches the partitions with damaged pages for unreadable rows, forever.
 pub(crate) async fn run_loop(node: Healer) {
-    let (env, mut searched_at) = (&node.env, BTreeMap::<PartitionId, Mono>::new());
-    let step = async || {
+    // When each damaged partition may be searched again.
+    let (env, due_at) = (&node.env, RefCell::new(BTreeMap::<PartitionId, Mono>::new()));
+    let wait = async || {
+        let is_known = |partition: &PartitionId| due_at.borrow().contains_key(partition);
+        node.store.await_new_damage(is_known, node.sleep_with_jitter(UNKNOWN_KEYS_MS)).await;
+    };
+    let step = async |()| {
         let damaged = node.store.partitions_with_damage();
-        searched_at.retain(|partition, _| damaged.contains(partition));
+        due_at.borrow_mut().retain(|partition, _| damaged.contains(partition));
         for partition in damaged {
-            let again_at =
-                searched_at.get(&partition).map(|&at| at + Duration::from_millis(UNKNOWN_KEYS_RETRY_MS));
-            if again_at.is_none_or(|at| env.now() >= at) && read_all(&node, partition).await {
-                searched_at.insert(partition, env.now());
+            let is_due = *due_at.borrow_mut().entry(partition).or_default() <= env.now();
+            if is_due && read_all(&node, partition).await {
+                due_at
+                    .borrow_mut()
+                    .insert(partition, env.now() + Duration::from_millis(UNKNOWN_KEYS_RETRY_MS));
             }
         }
         Step::DONE
     };
-    Task::new("damage search").every(&node, UNKNOWN_KEYS_MS, step).await;
+    Task::new("damage search").run(&node, wait, step).await;
 }
 
 /// Asks all other homes of the partition for their keys, and reads each key from this node's disk. Returns whether each
