@@ -7,6 +7,7 @@
 //! Keys with the same prefix up to their first `/` form a *group*. A request must stay within one group, so each group is checked
 //! separately. All keys are absent when a history begins.
 
+mod components;
 mod durable;
 mod effects;
 mod exits;

@@ -1,6 +1,7 @@
 //! The checker of strict serializability. It searches depth-first for an order of the operations that respects real time, and in which the
 //! model gives the recorded replies. Each combination of a model state and remaining steps is visited only once.
 
+use super::components;
 use super::exits::Exits;
 use super::history::{Anomaly, AnomalyKind, Operation, Reply, Request, Verdict, Words, by_group};
 use super::model::{Execution, Interval, Model};
@@ -10,7 +11,8 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::rc::Rc;
 
 /// A search gives up after so many positions. All penalties get a short search before any gets a long one.
-const MAX_POSITIONS: [usize; 2] = [10_000, 500_000];
+const SHORT_SEARCH_POSITIONS: usize = 10_000;
+const LONG_SEARCH_POSITIONS: usize = 500_000;
 /// A search counts each `maybe_applied` step that it uses as so many steps backwards. Without a penalty, it tries all orders of those steps
 /// at a dead end, before it revises an earlier choice.
 const PENALTIES: [usize; 3] = [0, 4, 64];
@@ -23,32 +25,43 @@ const SHOWN: usize = 6;
 pub fn check_strict(history: &[Operation], clock_error: u64) -> Verdict {
     let mut verdict = Verdict::default();
     for (group, operations) in by_group(history) {
-        let search = Search { steps: steps(&operations), clock_error, exits: Exits::default() };
-        // An order without some optional steps, or in which lists are queues, is valid too. But the lack of one proves nothing.
-        let without_unseen =
-            |exits| Search { steps: steps(&without_unseen_writes(&operations)), clock_error, exits };
-        let likely = LazyCell::new(|| without_unseen(Exits::default()));
-        let as_queues = LazyCell::new(|| without_unseen(Exits::new(&operations)));
-        let run = |positions_max| {
-            let is_ordered =
-                |search: &Search<'_>| matches!(search.try_penalties(positions_max), Some(Outcome::Ordered));
-            search.try_penalties(positions_max).or_else(|| {
-                let has_order =
-                    likely.steps.len() < search.steps.len() && is_ordered(&likely) || is_ordered(&as_queues);
-                has_order.then_some(Outcome::Ordered)
-            })
-        };
-        match MAX_POSITIONS.into_iter().find_map(run) {
-            Some(Outcome::Ordered) => {}
-            None => verdict.undecided.push(group.to_owned()),
-            Some(Outcome::Stuck(furthest)) => verdict.anomalies.push(Anomaly {
-                kind: AnomalyKind::NotSerializable,
-                group: group.to_owned(),
-                description: search.describe(&furthest),
-            }),
-        }
+        check_group(group, &operations, clock_error, &mut verdict);
     }
+    verdict.undecided.dedup();
     verdict
+}
+
+fn check_group(group: &str, operations: &[&Operation], clock_error: u64, verdict: &mut Verdict) {
+    let search = Search { steps: steps(operations), clock_error, exits: Exits::default() };
+    // An order without some optional steps, or in which lists are queues, is valid too. But the lack of one proves nothing.
+    let without_unseen =
+        |exits| Search { steps: steps(&without_unseen_writes(operations)), clock_error, exits };
+    let likely = LazyCell::new(|| without_unseen(Exits::default()));
+    let as_queues = LazyCell::new(|| without_unseen(Exits::new(operations)));
+    let run = |positions_max| {
+        let is_ordered =
+            |search: &Search<'_>| matches!(search.try_penalties(positions_max), Some(Outcome::Ordered));
+        search.try_penalties(positions_max).or_else(|| {
+            let has_order =
+                likely.steps.len() < search.steps.len() && is_ordered(&likely) || is_ordered(&as_queues);
+            has_order.then_some(Outcome::Ordered)
+        })
+    };
+    let outcome = run(SHORT_SEARCH_POSITIONS);
+    if outcome.is_none()
+        && let Some(components) = components::split(group, operations)
+    {
+        return components.iter().for_each(|component| check_group(group, component, clock_error, verdict));
+    }
+    match outcome.or_else(|| run(LONG_SEARCH_POSITIONS)) {
+        Some(Outcome::Ordered) => {}
+        None => verdict.undecided.push(group.to_owned()),
+        Some(Outcome::Stuck(furthest)) => verdict.anomalies.push(Anomaly {
+            kind: AnomalyKind::NotSerializable,
+            group: group.to_owned(),
+            description: search.describe(&furthest),
+        }),
+    }
 }
 
 /// An atomic unit: an operation, or one command of a pipeline.

@@ -254,3 +254,13 @@ fn many_pushes_without_a_reply_are_ordered_as_the_list_shows_them() {
     let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
     assert_eq!(check_strict(&history(&lines), 0), Verdict::default());
 }
+
+/// Regression test: the search gave up on the interleavings of writes to different keys, which it tried before it revised the order of a merge.
+#[test]
+fn operations_that_share_no_key_are_ordered_apart() {
+    let mut lines =
+        vec!["0 0 2 | PFMERGE g/week g/recent | OK".to_owned(), "1 1 2 | PFADD g/recent v | :1".to_owned()];
+    lines.extend((2..22).map(|client| format!("{client} 3 4 | PFADD g/day{client} v | :1")));
+    lines.push("0 5 6 | PFCOUNT g/week | ?".to_owned());
+    only_one_reply_fits(&Vec::from_iter(lines.iter().map(String::as_str)), ":1", ":2");
+}
