@@ -124,6 +124,11 @@ impl MemoryLimits {
         (self.limit_bytes / 64 / shards as u64).clamp(256 << 10, 16 << 20) as usize
     }
 
+    /// The memory that the engine may take for the rows in which a shard lists the keys that absent nodes miss.
+    pub(crate) fn missed_keys_bytes(&self, shards: usize) -> u64 {
+        self.limit_bytes / 64 / shards as u64
+    }
+
     /// The memory in which a shard's view of a snapshot keeps old values. Further ones go to the disk.
     pub(crate) fn view_bytes(&self, shards: usize) -> usize {
         usize::try_from(self.limit_bytes / 32 / shards as u64).unwrap_or(usize::MAX)

@@ -26,6 +26,7 @@ mod hints;
 mod lists;
 mod losses;
 mod memory;
+mod missed_keys;
 mod new_keys;
 mod orphans;
 mod overload;

@@ -2,7 +2,7 @@
 //! Its pulls then read only those keys (`docs/protocol/repair.md#anti-entropy`).
 //!
 //! A list is only a shortcut. A session uses it if it names the key of every write that the receiver lacks, and otherwise scans the
-//! partition. So lists may be incomplete, and a restart drops them.
+//! partition. So lists may be incomplete, and a restart drops them. So does a long absence, since the engine may need memory for each row.
 
 use crate::heal::Healer;
 use crate::heal::runner::{Step, Task};
@@ -33,6 +33,8 @@ struct Progress {
     /// Where the log ended when every node was last found to be back.
     missed_until: u64,
     has_removed_leftovers: bool,
+    /// Whether the lists have outgrown their memory since every node was last found to be back. They would lack later writes, so all go.
+    has_given_up: bool,
 }
 
 pub(crate) async fn run_loop(node: Healer) {
@@ -58,13 +60,23 @@ async fn update(node: &Healer, progress: &mut Progress) -> Result<(), EngineErro
     let end = node.store.recent().end();
     let capacity = node.store.recent().capacity();
     progress.missed_until = if is_anyone_away { u64::MAX } else { progress.missed_until.min(end) };
+    progress.has_given_up = is_anyone_away && (progress.has_given_up || takes_too_much_memory(node));
     // The newest writes stay out, so that a short absence costs nothing.
     if progress.listed_until < progress.missed_until && end - progress.listed_until > capacity / 2 {
         let until = progress.missed_until.min(end - capacity / 4);
-        extend_lists(node, progress.listed_until, until)?;
+        if !progress.has_given_up {
+            extend_lists(node, progress.listed_until, until)?;
+        }
         progress.listed_until = until;
     }
-    remove_finished(node)
+    remove_finished(node, progress.has_given_up)
+}
+
+fn takes_too_much_memory(node: &Healer) -> bool {
+    let rows: u64 = node.exchange.missed.borrow().values().map(|list| u64::from(list.rows)).sum();
+    let key_bytes = rows * rows::missed_row(PartitionId(0), 0).len() as u64;
+    node.env.engine().memory_bytes(rows, key_bytes, 0)
+        > node.env.memory().limits.missed_keys_bytes(node.options.shards)
 }
 
 fn extend_lists(node: &Healer, from: u64, until: u64) -> Result<(), EngineError> {
@@ -99,11 +111,11 @@ fn extend_lists(node: &Healer, from: u64, until: u64) -> Result<(), EngineError>
 }
 
 /// Removes some of the lists that no home needs any more.
-fn remove_finished(node: &Healer) -> Result<(), EngineError> {
+fn remove_finished(node: &Healer, has_given_up: bool) -> Result<(), EngineError> {
     let mut lists = node.exchange.missed.borrow_mut();
     let is_finished = |partition: &PartitionId, list: &mut List| {
         let latest = Frontier::from_bases(list.latest.iter().map(|(incarnation, n)| (*incarnation, *n)));
-        node.home(*partition).is_none_or(|home| home.frontier().reaches(&latest))
+        has_given_up || node.home(*partition).is_none_or(|home| home.frontier().reaches(&latest))
     };
     for (partition, list) in lists.extract_if(.., is_finished).take(LISTS_REMOVED_AT_ONCE) {
         node.store.change_raw((0..list.rows).map(|number| (rows::missed_row(partition, number), None)))?;

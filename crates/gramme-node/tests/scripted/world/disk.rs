@@ -27,6 +27,7 @@ struct Faults {
     commit_error: RefCell<Option<EngineError>>,
     full: Cell<bool>,
     short: Cell<bool>,
+    memory_per_row: Cell<u64>,
     pages_damaged: Cell<bool>,
     corrupt_key: Cell<Option<&'static str>>,
     read_error: RefCell<Option<EngineError>>,
@@ -131,6 +132,10 @@ impl ScriptEngine {
         self.faults.short.set(short);
     }
 
+    pub fn set_memory_per_row(&self, bytes: u64) {
+        self.faults.memory_per_row.set(bytes);
+    }
+
     pub fn break_reads(&self, cause: Option<EngineError>) {
         *self.faults.read_error.borrow_mut() = cause;
     }
@@ -201,6 +206,10 @@ impl Engine for ScriptEngine {
 
     fn is_low_on_space(&self) -> bool {
         self.faults.short.get()
+    }
+
+    fn memory_bytes(&self, rows: u64, _key_bytes: u64, _value_bytes: u64) -> u64 {
+        rows * self.faults.memory_per_row.get()
     }
 
     fn stats(&self) -> Stats {
