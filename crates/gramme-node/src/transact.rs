@@ -32,8 +32,8 @@ pub(crate) use failover::deadlines::{
 pub(crate) use failover::deposed::{attach_terms, handle_deposed};
 pub(crate) use primary::evict::evict;
 pub(crate) use primary::expire::{read_majority, remove_expired_fields, watch_expiry};
-pub(crate) use primary::read::{empty_grant, grant_from_record};
 pub(crate) use primary::refusals::{report_capacity, report_usage};
+pub(crate) use primary::value::{empty_grant, grant_from_record};
 pub(crate) use send::announce_work;
 
 use crate::coordinate::Coordinator;

@@ -3,6 +3,7 @@
 //! ```text
 //! grant      grants locks, with the values under them
 //! read       reads these values, and checks them with other homes
+//! value      builds a grant from a record
 //! change_id  gives the changes their ids
 //! refusals   finds out what storing a change would refuse
 //! apply      stores the changes of a commit
@@ -21,6 +22,7 @@ pub(super) mod grant;
 pub(super) mod read;
 pub(super) mod refusals;
 pub(super) mod takeover;
+pub(super) mod value;
 
 use expire::Expiring;
 use fence::queue::Fences;

@@ -4,7 +4,7 @@
 //! and asks the shard for anything else.
 
 use crate::transact::Transactor;
-use crate::transact::primary::read::empty_grant;
+use crate::transact::primary::value::empty_grant;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use gramme_commands::round::{Conditions, Executed, Locks, Outside, Program, execute};

@@ -3,7 +3,7 @@
 use super::{Abort, Placement, Round};
 use crate::transact::Transactor;
 use crate::transact::executor::execute::{GUESSING_EXECUTIONS_MAX, conditions, execute_on_shard};
-use crate::transact::primary::read::{empty_grant, grant_from_record};
+use crate::transact::primary::value::{empty_grant, grant_from_record};
 use bytes::Bytes;
 use gramme_commands::round::{Executed, Outside, Program};
 use gramme_core::Key;
