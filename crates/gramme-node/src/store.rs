@@ -30,6 +30,7 @@ pub(crate) mod large;
 pub(crate) mod loss;
 mod outline;
 mod pages;
+mod pinned;
 mod recent;
 pub mod rows;
 mod stored_record;
@@ -46,6 +47,8 @@ use large::{BulkRows, Large};
 pub use outline::outline;
 pub(crate) use outline::{Detail, open_outline};
 pub(crate) use pages::{Pages, page_cost};
+use pinned::PinnedRows;
+pub(crate) use pinned::RowPin;
 pub(crate) use recent::Recent;
 pub(crate) use stored_record::{RowLock, StoredRecord, element_bytes, is_hint};
 pub(crate) use view::View;
@@ -84,6 +87,7 @@ pub(crate) struct Store {
     recent: RefCell<Recent>,
     conflicts: RefCell<Conflicts>,
     watched: RefCell<Watched>,
+    pinned: RefCell<PinnedRows>,
     views: RefCell<Vec<Rc<View>>>,
     has_closed_views: Cell<bool>,
     changed_rows: RefCell<ChangedRows>,
@@ -171,6 +175,7 @@ impl Store {
             recent: RefCell::new(recent),
             conflicts: RefCell::default(),
             watched: RefCell::default(),
+            pinned: RefCell::new(PinnedRows::new(seed)),
             views: RefCell::default(),
             has_closed_views: Cell::new(false),
             changed_rows: RefCell::default(),
@@ -234,7 +239,7 @@ impl Store {
     /// Returns the latest state of a row, durable or not, for a caller that will change it. The caller must hold the
     /// row's lock, from [`Store::lock`].
     pub(crate) async fn latest(&self, row: &Bytes) -> Result<Rc<StoredRecord>, EngineError> {
-        if let Some(stored) = self.cached(row) {
+        if let Some(stored) = self.cached(row).or_else(|| self.pinned.borrow().latest(row)) {
             return Ok(stored);
         }
         let fetched = self.fetch(row).await?;
@@ -332,6 +337,7 @@ impl Store {
         self.state.borrow_mut().journal.attach_entries();
         let batch = self.change_raw(others.into_iter().chain([(row.clone(), value)]))?;
         self.watched.borrow_mut().changed(&row);
+        self.pinned.borrow_mut().set(&row, Some(&stored));
         let mut state = self.state.borrow_mut();
         state.large.note_change(&row, &stored, || self.env.now());
         state.cache.remove(&row);

@@ -5,15 +5,16 @@
 //! has read, and readers merge the result with what has arrived since.
 
 use super::Replica;
-use crate::store::StoredRecord;
+use crate::store::{RowPin, StoredRecord};
 use gramme_core::{Context, Dot, Key, Record};
 use gramme_wire::{Op, Put};
 use std::rc::Rc;
 
-/// Keeps a key's snapshot until it is dropped, together with the key's exclusive lock.
+/// Keeps a key's snapshot, and its row pinned, until it is dropped together with the key's exclusive lock.
 pub(crate) struct SnapshotGuard {
     replica: Rc<Replica>,
     key: Key,
+    _pin: RowPin,
 }
 
 impl Drop for SnapshotGuard {
@@ -23,9 +24,14 @@ impl Drop for SnapshotGuard {
 }
 
 impl Replica {
-    pub(crate) fn keep_snapshot(self: Rc<Self>, key: &Key, read: Rc<StoredRecord>) -> SnapshotGuard {
+    pub(crate) fn keep_snapshot(
+        self: Rc<Self>,
+        key: &Key,
+        read: Rc<StoredRecord>,
+        pin: RowPin,
+    ) -> SnapshotGuard {
         self.snapshots.borrow_mut().insert(key.clone(), read);
-        SnapshotGuard { replica: self, key: key.clone() }
+        SnapshotGuard { replica: self, key: key.clone(), _pin: pin }
     }
 
     pub(super) fn has_snapshot(&self, key: &Key) -> bool {

@@ -101,6 +101,7 @@ impl Store {
                 self.env.probe(Probe::StoreBroken);
                 let in_doubt: BTreeSet<Bytes> = state.overlay.drain().map(|(row, _)| row).collect();
                 state.in_doubt.extend(in_doubt);
+                self.pinned.borrow_mut().forget_all(b"");
                 state.pending.clear();
                 state.sealed.clear();
                 state.bulk.clear();

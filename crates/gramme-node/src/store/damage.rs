@@ -80,6 +80,7 @@ impl Store {
     pub(crate) fn forget_cached(&self, row: &Bytes) {
         let state = &mut *self.state.borrow_mut();
         state.cache.remove(row);
+        self.pinned.borrow_mut().set(row, None);
         state.large.forget(row);
         state.large.discard_garbage(&self.env);
     }
@@ -88,6 +89,7 @@ impl Store {
     pub(crate) fn forget_all_cached(&self, prefix: &[u8]) {
         let state = &mut *self.state.borrow_mut();
         state.cache.remove_all(prefix);
+        self.pinned.borrow_mut().forget_all(prefix);
         state.large.forget_all(prefix);
         state.large.discard_garbage(&self.env);
     }

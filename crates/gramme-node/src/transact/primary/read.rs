@@ -11,7 +11,7 @@ use super::value::{grant_from_string, grant_with_metadata, omit_unread_value, wi
 use crate::coordinate;
 use crate::request::Health;
 use crate::store::rows::{self, KIND_DATA};
-use crate::store::{BatchId, StoredRecord};
+use crate::store::{BatchId, RowPin, StoredRecord};
 use crate::timeouts::REDIAL;
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::TICK;
@@ -197,10 +197,12 @@ pub(super) async fn read_slowly(
 ) -> (Vec<(Key, ReadResult)>, usize) {
     let (now_ms, finish, largest_bytes) = (node.reading_ms(), finisher(node, lock, keys), Cell::new(0));
     let read_key = async |&at: &usize| {
-        let (result, wanted) = (read_with_quorum(node, lock, at, &keys[at], quorum_check).await, &keys[at].1);
+        let (partition, wanted) = &keys[at];
+        let pin = node.store.pin(rows::key_row(*partition, KIND_DATA, &wanted.key), None);
+        let result = read_with_quorum(node, lock, at, &keys[at], quorum_check, &pin).await;
         let grant = result.map(|(record, batch)| {
             largest_bytes.set(largest_bytes.get().max(record.content_bytes()));
-            keep_snapshot(node, lock, wanted, &record, || Rc::new(StoredRecord::new(&record)));
+            keep_snapshot(node, lock, wanted, &record, || (Rc::new(StoredRecord::new(&record)), pin));
             finish(at, grant_with_metadata(node, &wanted.key, &record, wanted.read, now_ms), batch)
         });
         (wanted.key.clone(), grant)
@@ -224,9 +226,10 @@ fn read_from_memory(
     {
         return quorum_check.covers(position, &grant.clock).then_some((grant, batch));
     }
-    let (stored, batch) = node.store.cached_for_read(&home.row(&wanted.key))?;
+    let row = home.row(&wanted.key);
+    let (stored, batch) = node.store.cached_for_read(&row)?;
     let record = stored.record();
-    keep_snapshot(node, lock, wanted, record, || stored.clone());
+    keep_snapshot(node, lock, wanted, record, || (stored.clone(), node.store.pin(row, Some(&stored))));
     quorum_check
         .confirms(position, record)
         .then(|| (grant_with_metadata(node, &wanted.key, record, wanted.read, now_ms), batch))
@@ -238,7 +241,7 @@ fn keep_snapshot(
     lock: &Lock,
     wanted: &Wanted,
     record: &Record,
-    stored: impl FnOnce() -> Rc<StoredRecord>,
+    snapshot: impl FnOnce() -> (Rc<StoredRecord>, RowPin),
 ) {
     if lock.exclusive
         && wanted.read != Read::Nothing
@@ -246,7 +249,8 @@ fn keep_snapshot(
         && let Some(home) = node.home(wanted.partition)
         && let Some(lease) = node.locks.leases.borrow_mut().get_mut(&lock.owner)
     {
-        lease.snapshots.push(home.keep_snapshot(&wanted.key, stored()));
+        let (stored, pin) = snapshot();
+        lease.snapshots.push(home.keep_snapshot(&wanted.key, stored, pin));
     }
 }
 
@@ -270,12 +274,13 @@ async fn read_with_quorum(
     position: usize,
     (partition, wanted): &(PartitionId, Wanted),
     quorum_check: &QuorumCheck,
+    pin: &RowPin,
 ) -> Result<(Record, BatchId), Box<Failure>> {
     let (store, key) = (&node.store, &wanted.key);
     let mut own = None;
     if let Some(home) = node.home(*partition) {
         let row = home.row(key);
-        own = store.latest(&row).await.ok().map(|stored| (stored.record().clone(), store.batch_of(&row)));
+        own = pin.load().await.ok().map(|stored| (stored.record().clone(), store.batch_of(&row)));
         if let Some(own) = own.take_if(|(record, _)| {
             store.check().is_ok() && node.is_complete(&home) && quorum_check.confirms(position, record)
         }) {
