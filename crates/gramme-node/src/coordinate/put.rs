@@ -347,7 +347,10 @@ async fn prepare(
     let blind_delete = (put.op.is_delete() || put.op.removes_elements()) && put.context.is_none();
     let builds_on = builds_on(put, mode, own.hint_for.is_empty());
     let is_behind = match builds_on {
-        Some(context) => !own.replica.has_seen(&put.key, context).await,
+        Some(context) => {
+            let has_seen = within(node, deadline, own.replica.has_seen(&put.key, context)).await;
+            !has_seen.ok_or(Failure::not_applied(Reason::TooLate))?
+        }
         None => false,
     };
     if !blind_delete && !put.retry && !is_behind {

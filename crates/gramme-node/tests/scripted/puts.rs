@@ -178,6 +178,19 @@ fn a_put_that_came_before_a_pause_was_noticed_is_refused_however_long_its_disk_r
     );
 }
 
+/// Regression test: the check whether this node has what the client has read had no deadline.
+#[test]
+fn a_put_that_builds_on_a_read_is_refused_in_time_if_the_disk_hangs() {
+    let harness = Harness::at_home();
+    harness.world.disk.hold_reads(true);
+    let context = Some(Context { clock: foreign(7, 1, "v").clock, ..Context::default() });
+    let delete = Op::Delete { collection: Some(Kind::List) };
+    let put = harness.request(write(Put { op: delete, context, ..put("k", "", 1) }));
+    harness.pass_ms(1_001);
+    let late = put.failure();
+    assert_eq!((late.reason, late.outcome), (Reason::TooLate, Outcome::NotApplied));
+}
+
 #[test]
 fn a_put_whose_disk_read_takes_too_long_is_answered_in_time_and_leaves_nothing() {
     let harness = Harness::at_home();
