@@ -44,6 +44,11 @@ impl HostClock {
         (EPOCH_MS + true_ms + gained + self.wall_offset_ms).max(0) as u64
     }
 
+    /// Sets the wall clock to the true time.
+    pub fn correct(&mut self, now: u64) {
+        (self.wall_since_ms, self.wall_offset_ms) = (now as i64 / 1_000_000, 0);
+    }
+
     /// Restarts the monotonic clock with the process.
     pub fn start(&mut self, now: u64) {
         (self.since, self.shown, self.paused_at) = (now, 0, None);

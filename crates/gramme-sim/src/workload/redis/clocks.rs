@@ -1,8 +1,10 @@
-//! Bounds the errors of the clocks in a run, for the checkers of the Redis clients.
+//! Bounds the errors of the clocks in a run, for the checkers of the Redis clients, and corrects those that no majority can outvote.
 
+use crate::harness::cluster::Cluster;
 use crate::harness::run::Plan;
 use crate::harness::simulation::RIGHT_CLOCK_MS;
 use crate::workload::nemesis::{Fault, TimedFault};
+use gramme_core::limits::CLOCKS_AGREE_MS;
 
 /// Returns how far the clocks of two nodes can differ while clients work, unless a clock is clearly wrong.
 pub(super) fn clock_error_us(plan: &Plan) -> Option<u64> {
@@ -53,4 +55,21 @@ pub(super) fn lease_error_us(plan: &Plan) -> Option<u64> {
     };
     let latency_us = knobs.net.latency_max_us() + plan.faults.iter().map(delay_us).max().unwrap_or(0);
     clock_error_us(plan).or(is_known.then_some(2 * (offset_us + drift_us + latency_us)))
+}
+
+/// Corrects the clocks of each region that is left with two members which disagree on the time. Neither can know who is right, so this
+/// fault lasts until an operator ends it. Returns whether there was such a region.
+pub(super) fn correct_tied_clocks(cluster: &Cluster, members: &[usize]) -> bool {
+    let (world, options, mut has_corrected) = (cluster.world(), cluster.options(), false);
+    let wall_ms = |host: usize| world.hosts.borrow()[host].clock.wall_ms(world.now());
+    for region in 0..options.region_count() {
+        let hosts = Vec::from_iter(members.iter().copied().filter(|&host| options.region_of(host) == region));
+        if let [one, other] = hosts[..]
+            && wall_ms(one).abs_diff(wall_ms(other)) > CLOCKS_AGREE_MS
+        {
+            hosts.iter().for_each(|&host| world.set_clock(host, |clock| clock.correct(world.now())));
+            has_corrected = true;
+        }
+    }
+    has_corrected
 }

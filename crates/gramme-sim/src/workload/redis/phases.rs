@@ -1,7 +1,7 @@
 //! The phases of the Redis clients within a run: their work, the final reads, and, if the run had faults, a healthy phase at the end.
 
 use super::client::{RedisClient, Shared};
-use super::clocks::{clock_error_us, lease_error_us, stamp_skew_us};
+use super::clocks::{clock_error_us, correct_tied_clocks, lease_error_us, stamp_skew_us};
 use super::snapshots::{ReadSnapshot, SnapshotClient};
 use super::tracer::{Tracers, add_planned_outages};
 use super::{HEALTHY_REQUEST_MS, Phase, Promise, RedisHistory, RedisOptions};
@@ -155,7 +155,7 @@ impl<'a> Phases<'a> {
         let cluster = &self.work.cluster;
         cluster.world().net.borrow_mut().end_stragglers();
         self.pause(RELEASE_MS);
-        let shared = Rc::new(Shared::new(cluster, members, BTreeSet::new(), HEALTHY_REQUEST_MS));
+        let shared = Rc::new(Shared::new(cluster, members.clone(), BTreeSet::new(), HEALTHY_REQUEST_MS));
         let work = self.work.phase.take();
         let final_reads = self.read_all(&work, &shared);
         let mut since_opening = self.since_opening.phase.take();
@@ -164,6 +164,10 @@ impl<'a> Phases<'a> {
             cluster.world().run_for(PHASE_NS, self.tracers.clone().read_all(shared.clone()));
         }
         if !self.options.is_healthy {
+            // A strict bucket refuses TTLs while the time is in doubt.
+            if self.options.strict.is_some() && correct_tied_clocks(cluster, &members) {
+                self.pause(CLOCKS_SETTLE_MS);
+            }
             let from_ms = cluster.world().now() / 1_000_000;
             let (until_ms, period_ms) = (from_ms + AFTERWARDS_MS, AFTERWARDS_MS);
             let options = RedisOptions {
@@ -310,6 +314,8 @@ const BACKOFF_MS: u64 = 80;
 /// How many requests each client sends in the healthy phase after faults. `AFTERWARDS_MS` is how long that phase lasts.
 const AFTERWARDS_REQUESTS: usize = 12;
 const AFTERWARDS_MS: u64 = 2_000;
+/// Within this time, nodes ask each other for their clocks twice.
+const CLOCKS_SETTLE_MS: u64 = 2 * gramme_core::limits::CLOCK_POLL_MS + 500;
 /// How much longer than the others the clients work that begin at an opening.
 const SINCE_OPENING_MS: u64 = 1_500;
 /// The longest that one of the last phases may take.
