@@ -49,6 +49,16 @@ pub(crate) fn base_url(node: &str, scheme: Scheme) -> Result<String, Error> {
     }
 }
 
+/// Like [`base_url`], for an address that a node may have advertised. A client that uses TLS sends plaintext only to the `named` nodes,
+/// which its caller gave.
+pub(crate) fn advertised_url(node: &str, scheme: Scheme, named: &[String]) -> Result<String, Error> {
+    let base = base_url(node, scheme)?;
+    if scheme == Scheme::Https && base.starts_with("http://") && !named.contains(&base) {
+        return Err(Error::argument(format!("{node:?} has no TLS, which this client uses: write https://")));
+    }
+    Ok(base)
+}
+
 /// Returns whether an address reported by the node at `reporter` is usable from here. Nodes that share a machine may advertise addresses
 /// such as `127.0.0.1`, which would lead a remote client to itself.
 pub(crate) fn is_usable(base: &str, reporter: &str) -> bool {
@@ -93,6 +103,14 @@ mod tests {
         for elsewhere in ["http://10.0.0.1:1", "https://n1.example:1", "http://[fe80::1]:1"] {
             assert!(is_usable(elsewhere, "http://10.0.0.2:7400"), "{elsewhere}");
         }
+    }
+
+    #[test]
+    fn a_node_cannot_lead_a_client_from_tls_to_plaintext() {
+        let url = |node| advertised_url(node, Scheme::Https, &["http://n1:1".to_owned()]).ok();
+        assert_eq!(url("http://n2:1"), None);
+        assert_eq!(url("n2:1").unwrap(), "https://n2:1");
+        assert_eq!(url("http://n1:1").unwrap(), "http://n1:1");
     }
 
     #[test]

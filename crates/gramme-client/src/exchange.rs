@@ -48,6 +48,8 @@ pub(crate) struct Exchange {
     pub(crate) settings: Settings,
     /// The scheme for addresses that have none, such as those that nodes advertise.
     scheme: Scheme,
+    /// The nodes that the caller gave.
+    named: Vec<String>,
     /// Multiplies the timeout of each attempt.
     pub(crate) timeout_factor: u32,
     /// The caller's timeout for each call, if any.
@@ -141,14 +143,15 @@ impl Exchange {
             .pool_idle_timeout(IDLE_CONNECTION)
             .build(HttpsConnector::from((connector, tls)));
         let authorization = authorization.transpose()?;
+        let named = nodes.all();
         let nodes = nodes.with_jitter(getrandom::u64().unwrap_or_default());
         let (nodes, ring, settings) = (Mutex::new(nodes), Mutex::new(ring), Settings::default());
-        Ok(Exchange { http, authorization, nodes, ring, settings, scheme, timeout_factor: 1, limit })
+        Ok(Exchange { http, authorization, nodes, ring, settings, scheme, named, timeout_factor: 1, limit })
     }
 
     /// Returns a node's address in the form that [`Nodes`] uses.
     pub(crate) fn base_url(&self, node: &str) -> Result<String, Error> {
-        address::base_url(node, self.scheme)
+        address::advertised_url(node, self.scheme, &self.named)
     }
 
     pub(crate) fn nodes(&self) -> MutexGuard<'_, Nodes> {
