@@ -2,6 +2,11 @@
 #
 #   docker compose up --detach        # or podman compose
 #   docker compose exec n1 gramme status
+#
+# Programs on this machine reach n1 from another address, so they need TLS as well as the token:
+#
+#   docker compose cp n1:/etc/gramme/token . && docker compose cp n1:/etc/gramme/ca.pem .
+#   REDISCLI_AUTH=$(cat token) redis-cli --tls --cacert ca.pem -p 7401 incr visits
 
 x-hardened: &hardened
   image: gramme
@@ -21,6 +26,7 @@ x-settings: &settings
   GRAMME_TLS__CERT: /etc/gramme/node.pem
   GRAMME_TLS__KEY: /etc/gramme/node.key
   GRAMME_TLS__CA: /etc/gramme/ca.pem
+  GRAMME_TLS__CLIENTS: required
   # For the command line in the container.
   GRAMME_NODE: https://localhost:7400
   GRAMME_CA: /etc/gramme/ca.pem

@@ -4,8 +4,8 @@
     sudo scripts/statefulset.py            install, resize, lose volumes, upgrade, uninstall and install again
     sudo scripts/statefulset.py --adopt    begin with deploy/kubernetes/gramme.yaml, restart it, and adopt the chart
 
-Meanwhile plain Redis clients write through the Service, and none of their acknowledged writes may be lost. No container runs: the script
-starts the pods as processes. It needs iproute2, openssl, curl and redis-cli, and conda-forge's etcd, kubernetes-server, kubernetes-client and
+Meanwhile ordinary Redis clients write through the Service, and none of their acknowledged writes may be lost. No container runs: the script
+starts the pods as processes. It needs iproute2, openssl, curl, redis-cli with TLS, and conda-forge's etcd, kubernetes-server, kubernetes-client and
 kubernetes-helm.
 """
 
@@ -43,17 +43,16 @@ def require(holds: bool, claim: str) -> None:
 class Writers:
     """Clients that know only the Service, and reconnect after any error."""
 
-    def __init__(self, token: str, ca: Path | None = None) -> None:
+    def __init__(self, token: str, ca: Path) -> None:
         self.token, self.is_done, self.errors = token, False, 0
-        self.tls = ssl.create_default_context(cafile=ca) if ca else None
+        self.tls = ssl.create_default_context(cafile=ca)
         self.acknowledged: list[str] = []
         self.threads = [network.in_background(self.write) for _ in range(3)]
 
     def connect(self) -> Any:
         redis = Redis(7401, timeout=10)
-        if self.tls:
-            redis.socket = self.tls.wrap_socket(redis.socket, server_hostname="gramme")
-            redis.reader = redis.socket.makefile("rb")
+        redis.socket = self.tls.wrap_socket(redis.socket, server_hostname="gramme")
+        redis.reader = redis.socket.makefile("rb")
         redis.ask("AUTH", self.token)
         return redis
 
@@ -124,17 +123,21 @@ class Play:
         require(proxies.succeeded > 100 and not proxies.failures, f"none of {proxies.succeeded} requests has failed in a rolling restart")
         self.require_clean_stops()
 
-    def install(self) -> None:
+    def install(self) -> Path:
+        """Returns the file of the CA, which the lines in the notes write."""
         notes = self.helm(3)
         self.admin_token = self.token()
         zones = [member["zone"] for _, member in sorted(self.await_members(3).items())]
         require(zones == ["zone-0", "zone-1", "zone-2"], "the founders are in the zones of their machines")
-        lines = [line for line in notes.splitlines() if line.startswith(("  export", "  redis-cli"))]
-        require(self.plane.run("sh", "-c", "\n".join(lines)).strip() == "1", "the lines in the notes work")
-        require("NOAUTH" in self.plane.run("redis-cli", "-p", "7401", "ping"), "a client needs the token")
+        lines = [line for line in notes.splitlines() if "get secret" in line or line.startswith("  redis-cli")]
+        require(self.plane.run("sh", "-c", "\n".join([f"cd {self.plane.work}", *lines])).strip() == "1", "the lines in the notes work")
+        ca = self.plane.work / "gramme-ca.pem"
+        require("NOAUTH" in self.plane.run("redis-cli", "--tls", "--cacert", ca, "-p", "7401", "ping"), "a client needs the token")
+        require("rediss://" in self.plane.run("redis-cli", "-p", "7401", "ping"), "a client needs TLS")
         options = "backup.location=s3://a/b,backup.restorePoints.location=s3://a/c,antiAffinity=preferred"
         (self.plane.work / "all.yaml").write_text(self.plane.run("helm", "template", "other", CHART, "--set", options))
         self.plane.run("kubectl", "apply", "--dry-run=server", "-f", self.plane.work / "all.yaml")
+        return ca
 
     def resize(self) -> None:
         self.helm(5)
@@ -170,8 +173,8 @@ class Play:
         require(after == {name: member["id"] for name, member in before.items()}, "they return to the cluster of five")
 
     def chart(self) -> None:
-        self.install()
-        writers = Writers(self.admin_token)
+        ca = self.install()
+        writers = Writers(self.admin_token, ca)
         self.resize()
         pids = {process.pid for process in self.kubelet.processes("").values()}
         self.helm(5, "--set", "image.tag=next")
@@ -206,7 +209,7 @@ class Play:
         run(self.kubelet.program, "cluster", "seed", "--adopt", work / "shop", "--domain", "gramme-peers.default.svc", "--host", "gramme", "--out", work / "secret")
         run("kubectl", "create", "secret", "generic", "gramme-secret", f"--from-file={work}/secret")
         run("kubectl", "delete", "statefulset", "gramme", "--cascade=orphan")
-        values = "existingSecret=gramme-secret,settings.tls.clients=required"
+        values = "existingSecret=gramme-secret"
         self.helm(3, "--set", values, "--take-ownership", "--force-conflicts")
         require(all(member["id"] == before[name]["id"] for name, member in self.await_members(3).items()), "the chart has the same members")
         self.helm(4, "--set", values)

@@ -8,11 +8,13 @@
 #   podman compose --file deploy/container/compose.yaml exec n1 /bin/gramme status --node https://n1:7400 \
 #     --ca /etc/gramme/ca.pem --token-file /etc/gramme/token
 #
-# Only programs on this machine reach the ports of n1, and they need the token and the authority's ca.pem too.
+# Only programs on this machine reach the ports of n1, and they need the token, and TLS with the authority's ca.pem.
 
 x-node: &node
   image: gramme
   restart: on-failure
+  environment:
+    GRAMME_TLS__CLIENTS: required
   depends_on:
     prepare: { condition: service_completed_successfully }
   # At least 30 seconds more than server.drain_seconds.

@@ -137,6 +137,8 @@ spec:
               value: "[::]:7402"
             - name: GRAMME_STORAGE__DATA_DIR
               value: "/var/lib/gramme/data"
+            - name: GRAMME_TLS__CLIENTS
+              value: required
             # Otherwise a node starts a shard for each core of its machine, whatever CPU it requests.
             - name: GRAMME_SERVER__SHARDS
               value: "1"

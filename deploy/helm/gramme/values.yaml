@@ -35,6 +35,9 @@ settings:
     # Kubernetes needs a few seconds to send clients elsewhere.
     drain_seconds: 15
     redis_role: standalone
+  tls:
+    # `optional` also accepts clients without TLS, whose tokens then cross the network in plaintext.
+    clients: required
 
 # A restarted node first gets what it has missed. Only then may the next one stop.
 minReadySeconds: 10

@@ -350,7 +350,7 @@ impl Draft {
             drain_seconds: self.drain_seconds.unwrap_or(0),
             token: self.token.or(self.token_from_file),
             tls,
-            client_tls: self.client_tls.unwrap_or(ClientTls::Optional),
+            client_tls: self.client_tls.unwrap_or(ClientTls::Required),
             insecure: self.insecure.unwrap_or(false),
             log_level: self.log_level.unwrap_or_else(|| "info".into()),
             log_format: self.log_format.unwrap_or(LogFormat::Text),

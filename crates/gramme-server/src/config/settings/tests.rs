@@ -299,6 +299,11 @@ fn a_setting_without_effect_is_taken_and_says_so() {
 }
 
 #[test]
+fn clients_must_use_tls_by_default() {
+    assert_eq!(load(ID, &[], &[]).unwrap().client_tls, ClientTls::Required);
+}
+
+#[test]
 fn the_docs_page_has_every_key() {
     let page = include_str!("../../../../../docs/settings.md");
     for key in KEYS {
