@@ -41,6 +41,8 @@ pub(crate) struct Tls {
     unusable: Arc<Mutex<Option<String>>>,
     /// Whether clients on other machines must use TLS.
     is_required: Arc<AtomicBool>,
+    /// Whether the doors accept only plaintext.
+    is_off: Arc<AtomicBool>,
     /// The separate certificate for clients, if any.
     second: Option<Arc<Tls>>,
 }
@@ -99,6 +101,7 @@ impl Tls {
             replacements: watch::Sender::new(()),
             unusable: Arc::default(),
             is_required: Arc::default(),
+            is_off: Arc::default(),
             second,
         })
     }

@@ -14,6 +14,7 @@ mod outages;
 mod overload;
 mod problems;
 mod quotas;
+mod refusal;
 mod regions;
 mod revoked;
 mod secret;
@@ -23,6 +24,7 @@ mod votes;
 mod weakness;
 
 pub(crate) use margin::{Layouts, Requirements};
+pub(crate) use refusal::Refusal;
 
 use failures::Failures;
 use gramme_api::Verbatim;
@@ -44,9 +46,12 @@ struct Member<'a> {
 }
 
 fn state(described: &status::Member, result: &StatusResult) -> State {
-    let Ok(status) = result else {
+    let status = match result {
+        Ok(status) => status,
         // Peers may still reach a node whose HTTP door does not answer.
-        return if described.health == Health::Down { State::Down } else { State::NoAnswer };
+        Err(_) if described.health != Health::Down => return State::NoAnswer,
+        Err(error) if refusal::problem(error).is_some() => return State::CutOff,
+        Err(_) => return State::Down,
     };
     if status.store.broken.is_some() {
         State::Broken

@@ -2,13 +2,13 @@
 
 use crate::cluster::{Cluster, ClusterConfig, ONE};
 use crate::tls::{authority, tls_config, write_files};
-use gramme_testing::{HttpResponse, Redis, http_over, skip, until};
+use gramme_testing::{HttpResponse, Redis, http, http_over, poll, skip, until};
 use rcgen::{CertifiedIssuer, KeyPair};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use std::io::{Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -87,15 +87,70 @@ fn nodes_that_require_tls_ask_each_other_with_it_and_take_plain_clients_from_the
     assert_eq!(Redis::connect(cluster.resp(1)).call("PING"), "+PONG");
 }
 
+const BEARER: [(&str, &str); 1] = [("authorization", "Bearer correct-horse")];
+
+fn start_with_token(clients: &str) -> Cluster {
+    let mut config = tls_config();
+    config.flags.push(("security.token", "correct-horse".to_owned()));
+    let mut cluster = start(config, clients, &authority());
+    cluster.token = Some("correct-horse".to_owned());
+    cluster.wait_connected(&[0, 1, 2]);
+    cluster
+}
+
 #[test]
 fn nodes_without_tls_for_clients_query_each_other_in_plaintext() {
-    let cluster = start(tls_config(), "off", &authority());
-    cluster.wait_connected(&[0, 1, 2]);
-    let overview = cluster.get(0, "/v1/cluster/overview").is(200).json();
+    let cluster = start_with_token("off");
+    let overview = cluster.request(0, "GET", "/v1/cluster/overview", &BEARER, b"").is(200).json();
     let members = overview["nodes"].as_array().unwrap();
     assert_eq!(members.len(), 3);
     for member in members {
         assert!(member["says"].is_object(), "{member:#}");
+    }
+}
+
+/// Stops the last node, and lets a plain web server take its address. Returns what that server receives during an overview.
+fn received_in_place_of_a_member(cluster: &mut Cluster) -> Vec<Vec<u8>> {
+    let address = cluster.http(2);
+    cluster.stop(2);
+    let listener = poll(|| TcpListener::bind(address).ok()).unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let mut received = Vec::new();
+    std::thread::scope(|scope| {
+        let at = cluster.http(0);
+        let asking = scope.spawn(move || http(at, "GET", "/v1/cluster/overview", &BEARER, b"").status);
+        while !asking.is_finished() {
+            let Ok((mut socket, _)) = listener.accept() else {
+                std::thread::sleep(Duration::from_millis(5));
+                continue;
+            };
+            socket.set_nonblocking(false).unwrap();
+            let mut request = vec![0; 1 << 16];
+            let length = socket.read(&mut request).unwrap();
+            received.push(request[..length].to_vec());
+            socket.write_all(b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n").unwrap();
+        }
+        assert_eq!(asking.join().unwrap(), 200);
+    });
+    assert!(!received.is_empty());
+    received
+}
+
+#[test]
+fn a_web_server_at_the_address_of_a_member_gets_nothing_in_plaintext() {
+    let received = received_in_place_of_a_member(&mut start_with_token("optional"));
+    assert!(received.iter().all(|request| request.first() == Some(&0x16)), "only TLS handshakes");
+}
+
+#[test]
+fn without_tls_a_web_server_at_the_address_of_a_member_gets_no_token_and_no_proof_for_other_nodes() {
+    let mut cluster = start_with_token("off");
+    for request in received_in_place_of_a_member(&mut cluster) {
+        let request = String::from_utf8(request).unwrap();
+        assert!(!request.contains("correct-horse"), "{request}");
+        let proof = request.lines().find_map(|line| line.strip_prefix("peer-proof: ")).unwrap();
+        let replayed = cluster.request(1, "GET", "/v1/cluster/status", &[("peer-proof", proof)], b"");
+        assert_eq!(replayed.problem(401), "another node answers there");
     }
 }
 

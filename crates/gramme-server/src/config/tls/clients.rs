@@ -35,10 +35,16 @@ impl Tls {
     /// Returns what the doors need to accept TLS clients, or `None` if they accept only plaintext.
     pub(crate) fn for_clients(&self, clients: ClientTls) -> Option<Arc<Tls>> {
         self.is_required.store(clients == ClientTls::Required, Relaxed);
-        (clients != ClientTls::Off).then(|| Arc::new(self.clone()))
+        self.is_off.store(clients == ClientTls::Off, Relaxed);
+        self.is_offered().then(|| Arc::new(self.clone()))
     }
 
-    /// Returns whether clients on other machines must use TLS. If so, this node also requires it when it queries other nodes' HTTP doors.
+    /// Returns whether the doors accept TLS. If so, this node uses nothing else when it queries other nodes' HTTP doors.
+    pub(crate) fn is_offered(&self) -> bool {
+        !self.is_off.load(Relaxed)
+    }
+
+    /// Returns whether clients on other machines must use TLS.
     pub(crate) fn is_required(&self) -> bool {
         self.is_required.load(Relaxed)
     }

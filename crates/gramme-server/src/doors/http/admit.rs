@@ -7,6 +7,7 @@ use crate::config::settings::Token;
 use crate::net::caller::{self, Caller};
 use crate::service::{Service, node_auth};
 use crate::telemetry::audit;
+use crate::telemetry::health::Refusal;
 use crate::users::refusals::RefusalReason;
 use crate::users::{Credentials, Principal, Users};
 use axum::body::Body;
@@ -70,11 +71,14 @@ pub(super) fn may_read(service: &Service, headers: &HeaderMap, key: &Key) -> boo
 
 /// Identifies the sender of a request. Returns `None` if the headers have no valid credentials.
 pub(super) fn authenticate(service: &Service, headers: &HeaderMap) -> Option<Principal> {
-    let is_peer = || {
-        let mut proofs = headers.get_all(node_auth::HEADER).iter();
-        proofs.any(|proof| node_auth::is_valid(&service.cluster, proof.as_bytes())).then_some(Principal::Node)
-    };
+    let is_peer = || check_proofs(service, headers)?.ok().map(|()| Principal::Node);
     authenticate_among(&service.cluster.users, service.token.as_ref(), headers).or_else(is_peer)
+}
+
+/// Returns the result of the proof of membership that comes closest to being valid, or `None` if the headers have none.
+fn check_proofs(service: &Service, headers: &HeaderMap) -> Option<Result<(), Refusal>> {
+    let proofs = headers.get_all(node_auth::HEADER).iter();
+    proofs.map(|proof| node_auth::check(&service.cluster, proof.as_bytes())).min()
 }
 
 /// Identifies the sender of a request among `users`, or as the holder of the configured `token`.
@@ -106,9 +110,12 @@ fn is_open(path: &str) -> bool {
 fn unauthorized<B>(service: &Service, request: &axum::http::Request<B>) -> Problem {
     let request_line = format_args!("{} {}", request.method(), request.uri().path());
     service.refusals.log(RefusalReason::Unauthenticated, "nobody", Caller, request_line);
-    let detail = match request.headers().contains_key(header::AUTHORIZATION) {
-        true => "no user has this token: ask an administrator, or see `gramme user ls`",
-        false => "this node needs a token: send it as `Authorization: Bearer TOKEN`",
+    let detail = match check_proofs(service, request.headers()) {
+        Some(Err(refusal)) => refusal.reason(),
+        _ if request.headers().contains_key(header::AUTHORIZATION) => {
+            "no user has this token: ask an administrator, or see `gramme user ls`"
+        }
+        _ => "this node needs a token: send it as `Authorization: Bearer TOKEN`",
     };
     Problem::refused(StatusCode::UNAUTHORIZED, "unauthorized", detail)
 }

@@ -1,6 +1,6 @@
 //! Finds a node's problems, each with a remedy for the administrator. If a problem resolves itself, the text says so.
 
-use super::{Member, State, catch_up, memory, overload};
+use super::{Member, State, catch_up, memory, overload, refusal};
 use gramme_api::overview::Problem;
 use gramme_api::status::{Status, Trust};
 use gramme_core::gossip::level::Feature;
@@ -77,6 +77,9 @@ fn clock(status: &Status) -> Option<Problem> {
 
 fn state_problem(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> {
     let status = member.status.as_deref();
+    if let Some(problem) = status.err().and_then(|error| refusal::problem(error)) {
+        return Some(problem);
+    }
     let has_fallbacks = cluster.nodes > cluster.copies;
     Some(match member.state {
         State::Up | State::Filling | State::Suspect | State::Unknown(_) => return None,
@@ -136,6 +139,8 @@ fn no_answer(member: &Member<'_>) -> Problem {
         format!("the queried node reaches it as a peer, but not over HTTP at {http}: {reason}"),
         if reason.contains("certificate") {
             "give it a certificate for the address at which the others reach it (gramme cluster cert renew --host); docs/membership.md has the steps for a machine with another address"
+        } else if reason.contains("tls.clients") {
+            "set tls.clients to \"off\" on all nodes or on none, and check that no other program has its address"
         } else {
             "check that the other nodes can reach its listen.http; if the machine's address has changed and the node listens on all interfaces, set its listen.advertise"
         },

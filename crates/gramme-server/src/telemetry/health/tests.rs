@@ -166,6 +166,22 @@ fn most_nodes_cannot_be_slower_than_their_neighbours() {
 }
 
 #[test]
+fn a_node_that_refuses_the_proof_is_not_taken_for_down() {
+    for (health, refusal, state, remedy) in [
+        ("down", Refusal::Secret, "cut off", "latest cluster file"),
+        ("down", Refusal::Clock, "cut off", "time service"),
+        ("up", Refusal::Clock, "no answer", "time service"),
+        ("down", Refusal::OtherNode, "down", "start it again"),
+    ] {
+        let statuses = [status_with("continuous"), status_with("continuous"), Err(refusal.reason().into())];
+        let overview = overview(local_status(["up", "up", health]), &statuses, json!({}));
+        let node = &overview["nodes"][2];
+        assert_eq!(node["state"], state);
+        assert!(node["problems"][0]["remedy"].as_str().unwrap().contains(remedy), "{node}");
+    }
+}
+
+#[test]
 fn every_node_has_a_state_a_colour_and_its_share() {
     let overview = overview(
         local_status(["up", "down", "up"]),

@@ -1,10 +1,12 @@
-//! Sends one request to another node's HTTP door, on a new connection. If this node has TLS configured, the request uses it, so that the
-//! token is not sent in the clear. If the other node answers the handshake in plaintext (`tls.clients = "off"`), the request falls back to
-//! plaintext, unless this node requires TLS of its own clients. Any other handshake failure, such as an invalid certificate, is an error.
+//! Sends one request to another node's HTTP door, on a new connection.
+//!
+//! Invariant: only this node's own settings decide whether the request uses TLS, and the request never carries a token. Anything may be
+//! listening at the address of a member that has stopped.
 
 use crate::config::tls::{Secured, Tls};
 use crate::doors::http::admin::compact::Form;
 use crate::service::{Service, node_auth};
+use crate::telemetry::health::Refusal;
 use axum::body::Body;
 use axum::http::{HeaderValue, Request, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
@@ -17,9 +19,6 @@ use tokio::net::TcpStream;
 
 /// Sends `GET path` to node `id`, whose HTTP door is at `address` (`host:port`), and parses the response. The error is
 /// human-readable, and completes the sentence "it cannot be asked:".
-///
-/// The request carries a proof of cluster membership. It also carries the token, which the other node accepts even if their clocks
-/// disagree.
 pub(super) async fn get<T: DeserializeOwned>(
     service: &Service,
     id: &str,
@@ -40,29 +39,26 @@ async fn connect_and_get(
     form: Form,
 ) -> Result<Value, String> {
     let connect = || async { TcpStream::connect(address).await.map_err(|e| e.to_string()) };
-    if let Some(tls) = &service.cluster.tls {
+    if let Some(tls) = service.cluster.tls.as_ref().filter(|tls| tls.is_offered()) {
         // A node's certificate is issued for the host of its peer address.
         let ring = service.cluster.ring();
         let peer = ring.peers.iter().find(|(node, _)| node.to_string() == id);
         let named = peer.map_or(address, |(_, peer)| &peer.address);
-        if let Some(secured) = handshake(tls, named, connect().await?).await? {
-            return send_get(secured, service, address, path, form).await;
-        }
+        let secured = handshake(tls, named, connect().await?).await?;
+        return send_get(secured, service, id, address, path, form).await;
     }
-    send_get(connect().await?, service, address, path, form).await
+    send_get(connect().await?, service, id, address, path, form).await
 }
 
-/// Starts TLS with the node whose certificate is issued for the host of `named`. Returns `None` if the request may fall back to plaintext.
-async fn handshake(tls: &Tls, named: &str, socket: TcpStream) -> Result<Option<Secured>, String> {
-    match tls.connect(named, socket).await {
-        Ok(secured) => Ok(Some(secured)),
-        Err(e) if is_plaintext_reply(&e) && !tls.is_required() => Ok(None),
-        Err(e) => Err(format!("the TLS handshake on its HTTP port failed: {e}")),
-    }
+/// Starts TLS with the node whose certificate is issued for the host of `named`.
+async fn handshake(tls: &Tls, named: &str, socket: TcpStream) -> Result<Secured, String> {
+    tls.connect(named, socket).await.map_err(|e| match is_plaintext_reply(&e) {
+        true => "it answers without TLS, so it is another program, or has tls.clients = \"off\"".to_owned(),
+        false => format!("the TLS handshake on its HTTP port failed: {e}"),
+    })
 }
 
-/// Whether a handshake failed because the reply was not a TLS record. An HTTP door without TLS replies with status 400. A closed connection
-/// proves nothing: a door with TLS also closes connections, for example while its node shuts down.
+/// Whether a handshake failed because the reply was not a TLS record. An HTTP door without TLS replies with status 400.
 fn is_plaintext_reply(error: &std::io::Error) -> bool {
     matches!(
         error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()),
@@ -73,6 +69,7 @@ fn is_plaintext_reply(error: &std::io::Error) -> bool {
 async fn send_get(
     socket: impl AsyncRead + AsyncWrite + Unpin,
     service: &Service,
+    id: &str,
     address: &str,
     path: &str,
     form: Form,
@@ -82,13 +79,9 @@ async fn send_get(
     let mut request =
         Request::get(path).header(header::HOST, address).body(Body::empty()).map_err(|e| e.to_string())?;
     form.request(request.headers_mut());
-    if let Some(token) = &service.token {
-        let bearer = HeaderValue::from_str(&format!("Bearer {}", token.reveal()));
-        let mut bearer = bearer.map_err(|_| "the token cannot be sent in a header".to_owned())?;
-        bearer.set_sensitive(true);
-        request.headers_mut().insert(header::AUTHORIZATION, bearer);
-    }
-    for mut proof in node_auth::proofs(&service.cluster).filter_map(|proof| HeaderValue::try_from(proof).ok())
+    for mut proof in node_auth::proofs(&service.cluster, id)
+        .into_iter()
+        .filter_map(|proof| HeaderValue::try_from(proof).ok())
     {
         proof.set_sensitive(true);
         request.headers_mut().append(node_auth::HEADER, proof);
@@ -96,17 +89,30 @@ async fn send_get(
     let reading = async {
         let response = sender.send_request(request).await.map_err(|e| e.to_string())?;
         let status = response.status();
-        if status != StatusCode::OK {
-            return Err(format!("it answers with status {}", status.as_u16()));
-        }
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        serde_json::from_slice(&body.map_err(|e| e.to_string())?.to_bytes()).map_err(|e| e.to_string())
+        let body = body.map_err(|e| e.to_string())?.to_bytes();
+        if status != StatusCode::OK {
+            return Err(explain(status, &body));
+        }
+        serde_json::from_slice(&body).map_err(|e| e.to_string())
     };
     // Poll the connection too, since it makes no progress otherwise. It may close before the whole response has been read.
     let mut result = std::pin::pin!(reading);
     tokio::select! {
         result = result.as_mut() => result,
         _ = connection => result.await,
+    }
+}
+
+/// Explains an error response. The text of an unknown server is not passed on.
+fn explain(status: StatusCode, body: &[u8]) -> String {
+    let problem: Value = serde_json::from_slice(body).unwrap_or_default();
+    match (status, problem["detail"].as_str().and_then(Refusal::parse)) {
+        (StatusCode::UNAUTHORIZED, Some(refusal)) => refusal.reason().to_owned(),
+        (StatusCode::UPGRADE_REQUIRED, _) => {
+            "it requires TLS, but the queried node has tls.clients = \"off\"".to_owned()
+        }
+        _ => format!("it answers with status {}", status.as_u16()),
     }
 }
 
@@ -146,34 +152,36 @@ mod tests {
         Tls::load(&files).unwrap()
     }
 
-    /// Runs the handshake against a door that `serve` implements. Returns whether the request would fall back to plaintext.
-    async fn falls_back(tls: &Tls, serve: impl AsyncFnOnce(TcpStream)) -> Result<bool, String> {
+    /// Runs the handshake against a door that `serve` implements, and returns its error.
+    async fn handshake_error(tls: &Tls, serve: impl AsyncFnOnce(TcpStream)) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let socket = TcpStream::connect(&address).await.unwrap();
         let (accepted, _) = listener.accept().await.unwrap();
         let (result, ()) = tokio::join!(handshake(tls, &address, socket), serve(accepted));
-        result.map(|secured| secured.is_none())
+        result.map(drop).unwrap_err()
     }
 
     #[tokio::test]
     async fn an_invalid_certificate_or_a_closed_connection_never_falls_back_to_plaintext() {
         let (ours, foreign) = (new_tls(), new_tls());
-        let error = falls_back(&ours, async |socket| drop(foreign.accept(socket).await)).await.unwrap_err();
+        let error = handshake_error(&ours, async |socket| drop(foreign.accept(socket).await)).await;
         assert!(error.contains("invalid peer certificate"), "{error}");
-        falls_back(&ours, async |socket| drop(socket)).await.unwrap_err();
+        handshake_error(&ours, async |socket| drop(socket)).await;
     }
 
     #[tokio::test]
-    async fn a_plaintext_reply_falls_back_unless_tls_is_required() {
+    async fn a_plaintext_reply_never_falls_back_to_plaintext() {
         async fn plaintext_door(mut socket: TcpStream) {
             socket.write_all(b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n").await.unwrap();
             // The client may reset the connection.
             let _ = socket.read_to_end(&mut Vec::new()).await;
         }
         let tls = new_tls();
-        assert_eq!(falls_back(&tls, plaintext_door).await, Ok(true));
-        tls.for_clients(ClientTls::Required);
-        falls_back(&tls, plaintext_door).await.unwrap_err();
+        for clients in [ClientTls::Optional, ClientTls::Required] {
+            tls.for_clients(clients);
+            let error = handshake_error(&tls, plaintext_door).await;
+            assert!(tls.is_offered() && error.starts_with("it answers without TLS"), "{error}");
+        }
     }
 }
