@@ -124,9 +124,10 @@ impl Create {
         };
         let new =
             if written < manifest.bytes() { format!(" ({} new)", grouped(written)) } else { String::new() };
-        let compressed = match compressed.filter(|bytes| *bytes < written) {
-            Some(bytes) => format!(", compressed to {}", grouped(bytes)),
-            None => String::new(),
+        let compressed = if compressed < written {
+            format!(", compressed to {}", grouped(compressed))
+        } else {
+            String::new()
         };
         let encrypted = if keys.encrypts() { ", encrypted" } else { "" };
         print_text(&format!(

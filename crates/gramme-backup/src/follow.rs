@@ -131,8 +131,7 @@ impl Follow {
             }
             let source = Source::new(client, RecordsSource::Snapshot(snapshot.id));
             let created = job.run(client, &cluster, &source, Ok(snapshot), Some(followed)).await?;
-            let (records, bytes) =
-                (created.manifest.records(), created.compressed.unwrap_or(created.written));
+            let (records, bytes) = (created.manifest.records(), created.compressed);
             *chain = Chain::new(created.manifest, &Points::default());
             Ok(Stored { is_backup: true, records, bytes })
         };

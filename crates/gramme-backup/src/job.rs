@@ -26,7 +26,6 @@ use tokio::task::spawn_blocking;
 pub(super) struct ClusterInfo {
     pub(super) id: ClusterId,
     pub(super) partitions: u16,
-    pub(super) level: u32,
     region: Option<String>,
     /// A group that is still there at a restore has had all rows of its bucket.
     groups: BTreeMap<String, String>,
@@ -34,18 +33,13 @@ pub(super) struct ClusterInfo {
 
 impl ClusterInfo {
     pub(super) async fn read(client: &Client) -> Result<ClusterInfo, Failure> {
-        let mut status = super::status(client).await?;
-        // A new cluster is briefly at level 0, at which the backup would be neither compressed nor a snapshot.
-        if status.node.level == 0 {
-            users::wait_for_formats(client).await;
-            status = super::status(client).await?;
-        }
+        let status = super::status(client).await?;
         let partitions = u16::try_from(status.layout.partitions).ok().filter(|count| *count > 0);
         let (Ok(id), Some(partitions)) = (status.cluster.parse::<ClusterId>(), partitions) else {
             return Err(Failure::failed("the node does not say which cluster it belongs to"));
         };
         let Buckets::<Json> { groups, .. } = parse(&client.buckets().await?)?;
-        Ok(ClusterInfo { id, partitions, level: status.node.level, region: status.region_id, groups })
+        Ok(ClusterInfo { id, partitions, region: status.region_id, groups })
     }
 }
 
@@ -61,7 +55,7 @@ pub(super) struct Created {
     pub(super) manifest: Manifest,
     /// The size of the new files before compression.
     pub(super) written: u64,
-    pub(super) compressed: Option<u64>,
+    pub(super) compressed: u64,
     pub(super) time: Duration,
 }
 
@@ -111,15 +105,7 @@ impl Job {
         followed: Option<Followed>,
     ) -> Result<Created, Failure> {
         let (backup_dir, keys, time) = (self.backup_dir.clone(), self.keys.clone(), self.time_for_name()?);
-        let target = Target::begin(
-            backup_dir,
-            &time,
-            cluster.id,
-            cluster.partitions,
-            self.is_full,
-            keys,
-            cluster.level,
-        )?;
+        let target = Target::begin(backup_dir, &time, cluster.id, cluster.partitions, self.is_full, keys)?;
         let target = Arc::new(target);
         let mut progress = Progress::begin(Some(u64::from(cluster.partitions)), self.is_quiet);
         let copied = source.keep_open(copy_all(source, &target, &mut progress)).await;
@@ -127,8 +113,7 @@ impl Job {
         let completed = async {
             let saved = copied?;
             let written = saved.iter().map(|saved| saved.written).sum();
-            let compressed =
-                target.compresses.then(|| saved.iter().filter_map(|saved| saved.compressed_bytes).sum());
+            let compressed = saved.iter().map(|saved| saved.compressed_bytes).sum();
             let users = Some(users::save(client, &target.backup).await?);
             let Buckets::<Json> { buckets, .. } = parse(&client.buckets().await?)?;
             let manifest = Manifest {

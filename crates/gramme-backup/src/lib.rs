@@ -7,7 +7,7 @@
 //!
 //! A backup is read from a snapshot if the cluster can take one. `gramme backup follow` then adds restore points to it.
 //!
-//! If the cluster's format level allows it, the files of records are compressed with gzip.
+//! The files of records are compressed with gzip.
 //! An encrypted backup has the same files in the age format, and a public manifest that is enough to list and prune it.
 //!
 //! Invariant: a backup with a manifest and without the suffix `.partial` is complete. A local one needs no file of another backup.

@@ -9,7 +9,6 @@ use super::save::Target;
 use super::storage::{Listing, MANIFEST, STARTED, Storage, Upload, range_of};
 use bytes::Bytes;
 use gramme_cli::failure::Failure;
-use gramme_core::gossip::level::Feature;
 use gramme_core::{ClusterId, Key};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -151,7 +150,6 @@ impl Bucket {
                 1,
                 full,
                 Keys::default(),
-                Feature::Compression.level(),
             )?;
             let record = gramme_core::codec::encode_record(&gramme_core::Record::default());
             let rows = || [Ok((Key::new("b", b"k").unwrap(), record.clone()))].into_iter();

@@ -87,7 +87,6 @@ struct PendingRows {
     rows: Writer,
     /// Their positions in the backup.
     numbers: Vec<RangeInclusive<u64>>,
-    needs_origin: bool,
 }
 
 impl PendingRows {
@@ -102,9 +101,9 @@ impl PendingRows {
     }
 
     fn take(&mut self, origin: Option<&RowOrigin>) -> Chunk {
-        let PendingRows { rows, numbers, needs_origin } = std::mem::take(self);
+        let PendingRows { rows, numbers } = std::mem::take(self);
         let origin = origin.map(|origin| RowOrigin { rows: numbers, ..origin.clone() });
-        Chunk { rows: rows.into_bytes(), origin, needs_origin }
+        Chunk { rows: rows.into_bytes(), origin }
     }
 }
 
@@ -196,7 +195,6 @@ impl Restore {
     ) -> Result<(Count, KeySet), Failure> {
         let mut upload = Upload::begin(client, self.mode(), self.exact, self.json)?;
         let (mut count, mut pending, mut saved_keys) = <(Count, PendingRows, KeySet)>::default();
-        let was_strict = |bucket: &str| origin.is_some_and(|origin| origin.strict.contains_key(bucket));
         let (mut number, mut shown_bytes) = (0, 0);
         let restore_row = async |(key, record): (Key, bytes::Bytes), bytes| {
             number += 1;
@@ -213,9 +211,6 @@ impl Restore {
                 saved_keys.insert(&key);
             }
             pending.add(number, &key, &record);
-            pending.needs_origin |= self.mode() == Back::Joined
-                && was_strict(key.bucket())
-                && !settings.strict.contains(key.bucket());
             if pending.is_full() {
                 upload.send(pending.take(origin), |report| count.add(report)).await?;
                 progress.at(count.read, bytes);

@@ -2,14 +2,13 @@
 
 use super::dir::BackupDir;
 use super::keys::Keys;
-use super::manifest::{ChangeFile, Changes, FORMAT_COMPRESSED, Manifest, Part, format_of};
+use super::manifest::{ChangeFile, Changes, Manifest, Part, format_of};
 use super::notice::Notices;
 use super::open::OpenBackup;
 use super::read::{PartitionRows, Row};
 use super::write::{FileWriter, NewBackup, Tally};
 use gramme_cli::failure::Failure;
 use gramme_core::backup::{Head, encode_head};
-use gramme_core::gossip::level::Feature;
 use gramme_core::{ClusterId, PartitionId};
 
 /// The backup that is being written.
@@ -17,8 +16,6 @@ pub(super) struct Target {
     pub(super) backup: NewBackup,
     pub(super) cluster: ClusterId,
     pub(super) partitions: u16,
-    /// Whether new files are compressed. If not, the backup has no compressed file at all, so that earlier releases can restore it.
-    pub(super) compresses: bool,
     /// The newest backup of this cluster, if it has the same recipients, can be opened, and no prune is deleting its files.
     previous: Option<OpenBackup>,
 }
@@ -27,18 +24,17 @@ pub(super) struct Saved {
     pub(super) part: Part,
     /// The size of the new file before compression, if there is one.
     pub(super) written: u64,
-    /// Its size, if it is compressed.
-    pub(super) compressed_bytes: Option<u64>,
+    pub(super) compressed_bytes: u64,
 }
 
 impl Saved {
     fn without_new_file(part: Part) -> Saved {
-        Saved { part, written: 0, compressed_bytes: None }
+        Saved { part, written: 0, compressed_bytes: 0 }
     }
 }
 
 impl Target {
-    /// Begins a backup at this time. Unless it is `full`, it builds on the cluster's newest one. `level` is the cluster's format level.
+    /// Begins a backup at this time. Unless it is `full`, it builds on the cluster's newest one.
     pub(super) fn begin(
         backup_dir: BackupDir,
         time: &str,
@@ -46,9 +42,7 @@ impl Target {
         partitions: u16,
         full: bool,
         keys: Keys,
-        level: u32,
     ) -> Result<Target, Failure> {
-        let compresses = Feature::Compression.is_allowed_at(level);
         let notices = Notices::read(&backup_dir)?;
         let backup = NewBackup::begin(backup_dir.clone(), time, keys)?;
         let is_own =
@@ -58,9 +52,8 @@ impl Target {
             .filter(|previous| previous.recipients() == backup.keys.recipients())
             .filter(|previous| !previous.files().any(|(file, _)| notices.contain(file)))
             .inspect(|previous| backup.build_on(previous))
-            .and_then(|previous| OpenBackup::open(backup_dir, previous, backup.keys.identity.clone()).ok())
-            .filter(|previous| compresses || previous.manifest.format != FORMAT_COMPRESSED);
-        Ok(Target { backup, cluster, partitions, compresses, previous })
+            .and_then(|previous| OpenBackup::open(backup_dir, previous, backup.keys.identity.clone()).ok());
+        Ok(Target { backup, cluster, partitions, previous })
     }
 
     /// Returns the manifest of these parts, without a region, buckets or users.
@@ -112,7 +105,14 @@ impl Target {
         }
         let (records, bytes, checksum) = (summary.records, summary.bytes, summary.checksum);
         let (file, compressed_bytes) = file.finish()?;
-        let part = Part { file: Some(file), records, bytes, compressed_bytes, checksum, ..empty };
+        let part = Part {
+            file: Some(file),
+            records,
+            bytes,
+            compressed_bytes: Some(compressed_bytes),
+            checksum,
+            ..empty
+        };
         Ok(Saved { part, written: bytes, compressed_bytes })
     }
 
@@ -160,7 +160,7 @@ impl Target {
         let written = summary.bytes;
         let mut files = part.change_files().to_vec();
         let (file, compressed_bytes) = changes.finish()?;
-        files.push(ChangeFile { file, summary, compressed_bytes });
+        files.push(ChangeFile { file, summary, compressed_bytes: Some(compressed_bytes) });
         part.changes = Some(Changes { files, result });
         Ok(Some(Saved { part, written, compressed_bytes }))
     }
@@ -178,7 +178,6 @@ impl Target {
             &self.backup,
             &format!("p{partition:04}.{suffix}"),
             encode_head(&self.head(partition)),
-            self.compresses,
         )
     }
 

@@ -5,8 +5,7 @@ use gramme_api::restore::RestoreReport;
 use gramme_cli::api::parse;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::remark;
-use gramme_client::{Back, Client, Error, Kind, Restoring, RowOrigin};
-use serde_json::Value as Json;
+use gramme_client::{Back, Client, Kind, Restoring, RowOrigin};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -14,8 +13,6 @@ use tokio::task::JoinSet;
 pub(super) struct Chunk {
     pub(super) rows: Bytes,
     pub(super) origin: Option<RowOrigin>,
-    /// Whether a node that ignores the origin would lose keys: the rows of a strict bucket are merged into an ordinary one.
-    pub(super) needs_origin: bool,
 }
 
 pub(super) struct Upload {
@@ -87,7 +84,9 @@ impl Sender {
     async fn send_with_retries(&self, chunk: &Chunk) -> Result<RestoreReport, Failure> {
         let (mut attempt, mut changed_before) = (1, 0);
         loop {
-            let problem = match self.send(chunk).await {
+            let sent =
+                self.client.restore_rows_from(chunk.rows.clone(), &self.restoring, chunk.origin.as_ref());
+            let problem = match sent.await {
                 Ok(response) => {
                     let mut report: RestoreReport = parse(&response)?;
                     // A merge does not recognise the rows that an earlier attempt has changed, as a write with a request id does.
@@ -100,7 +99,6 @@ impl Sender {
                         _ => return Ok(report),
                     }
                 }
-                Err(error) if is_older_release(&error) => return Err(Failure::failed(NEEDS_UPGRADE)),
                 Err(error) if attempt < ATTEMPTS_MAX && error.kind() != Kind::Refused => error.to_string(),
                 Err(error) => return Err(error.into()),
             };
@@ -111,24 +109,8 @@ impl Sender {
             attempt += 1;
         }
     }
-
-    async fn send(&self, chunk: &Chunk) -> Result<Json, Error> {
-        match self.client.restore_rows_from(chunk.rows.clone(), &self.restoring, chunk.origin.as_ref()).await
-        {
-            Err(error) if is_older_release(&error) && !chunk.needs_origin => {
-                self.client.restore_rows(chunk.rows.clone(), &self.restoring).await
-            }
-            result => result,
-        }
-    }
 }
 
-/// Whether a node has refused a request because it knows no origins.
-fn is_older_release(error: &Error) -> bool {
-    error.status() == Some(400) && error.to_string().contains("unknown parameter \"backup\"")
-}
-
-const NEEDS_UPGRADE: &str = "a node of an older release would lose keys if it merged a strict bucket's backup into an ordinary bucket: upgrade all nodes, make the bucket strict, or add --anew";
 /// Enough for three chunks of small rows.
 const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
 const ATTEMPTS_MAX: u32 = 6;

@@ -7,7 +7,7 @@
 use super::manifest::{Manifest, UsersFile};
 use super::open::{OpenBackup, Unusable};
 use super::write::NewBackup;
-use gramme_api::settings::{self, Upgrade, Users};
+use gramme_api::settings::{self, Users};
 use gramme_api::status::Status;
 use gramme_cli::api;
 use gramme_cli::failure::Failure;
@@ -106,9 +106,8 @@ pub(super) async fn restore(
             users.iter().filter_map(|user| Some(user["user"].as_str()?.to_owned())).collect();
         return Ok(restored);
     }
-    wait_for_formats(client).await;
     for users in administrators_first(users).chunks(BATCH_SIZE) {
-        let response = client.restore_users(users).await.map_err(restore_error)?;
+        let response = client.restore_users(users).await?;
         let settings::RestoredUsers { added, kept } = api::parse(&response)?;
         restored.added.extend(added);
         restored.kept.extend(kept);
@@ -116,15 +115,6 @@ pub(super) async fn restore(
     // Wait even if the first node already required a token: an earlier restore may have stopped halfway.
     wait_until_closed(client, nodes).await?;
     Ok(restored)
-}
-
-fn restore_error(error: gramme_client::Error) -> Failure {
-    match error.status() {
-        Some(404 | 405) => Failure::failed(
-            "nothing was restored: the backup has users, and a node runs a release that cannot restore them; upgrade all nodes first",
-        ),
-        _ => error.into(),
-    }
 }
 
 /// Returns a warning for the operator, to print before the records are restored.
@@ -152,19 +142,6 @@ fn administrators_first(mut users: Vec<Json>) -> Vec<Json> {
     };
     users.sort_by_key(|user| !is_admin(user));
     users
-}
-
-/// Waits until a newly started cluster supports users, which requires its nodes to have learned each other's release. A timeout is not an
-/// error here: the cluster will report the problem when the users are sent to it.
-pub(super) async fn wait_for_formats(client: &Client) {
-    for _ in 0..POLLS_MAX {
-        match client.upgrade_status().await {
-            Ok(json) if api::parse::<Upgrade>(&json).is_ok_and(|status| status.level == 0) => {
-                tokio::time::sleep(PAUSE).await
-            }
-            _ => return,
-        }
-    }
 }
 
 /// Waits until every connected node requires a token. Users spread by gossip, so a node that is down receives them when it restarts.

@@ -159,7 +159,7 @@ fn storage_failure(error: io::Error) -> Failure {
     Failure::failed(error.to_string())
 }
 
-fn encode_row(key: &Key, record: &[u8]) -> Bytes {
+pub(super) fn encode_row(key: &Key, record: &[u8]) -> Bytes {
     let mut row = Writer::with_capacity(key.as_bytes().len() + record.len() + 16);
     write_row(&mut row, key, record);
     row.into_bytes()
@@ -204,16 +204,14 @@ pub(super) struct FileWriter<'b> {
     name: String,
     head: Bytes,
     output: Option<Output<'b>>,
-    /// `None` if the file is not compressed.
-    encoder: Option<Encoder>,
+    encoder: Encoder,
     pub(super) tally: Tally,
 }
 
 impl<'b> FileWriter<'b> {
-    pub(super) fn new(backup: &'b NewBackup, name: &str, head: Bytes, compresses: bool) -> FileWriter<'b> {
-        let name = format!("{name}{}", if compresses { COMPRESSED } else { "" });
-        let encoder = compresses.then(Encoder::default);
-        FileWriter { backup, name, tally: Tally::new(&head), head, output: None, encoder }
+    pub(super) fn new(backup: &'b NewBackup, name: &str, head: Bytes) -> FileWriter<'b> {
+        let name = format!("{name}{COMPRESSED}");
+        FileWriter { backup, name, tally: Tally::new(&head), head, output: None, encoder: Encoder::default() }
     }
 
     pub(super) fn add(&mut self, key: &Key, record: &[u8]) -> Result<(), Failure> {
@@ -224,10 +222,8 @@ impl<'b> FileWriter<'b> {
 
     /// Appends bytes that the tally does not count.
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        let mut write = |output: &mut Output<'_>, bytes: &[u8]| match &mut self.encoder {
-            Some(encoder) => encoder.write(bytes, |member| output.write(member)),
-            None => output.write(bytes),
-        };
+        let mut write =
+            |output: &mut Output<'_>, bytes: &[u8]| self.encoder.write(bytes, |member| output.write(member));
         let output = match &mut self.output {
             Some(output) => output,
             none => {
@@ -239,11 +235,10 @@ impl<'b> FileWriter<'b> {
         write(output, bytes)
     }
 
-    /// Returns the file's full name, and its size if it is compressed.
-    pub(super) fn finish(self) -> Result<(String, Option<u64>), Failure> {
+    /// Returns the file's full name, and its compressed size.
+    pub(super) fn finish(self) -> Result<(String, u64), Failure> {
         let mut output = self.output.expect("only a file with rows is finished");
-        let compressed_bytes =
-            self.encoder.map(|encoder| encoder.finish(|member| output.write(member))).transpose()?;
+        let compressed_bytes = self.encoder.finish(|member| output.write(member))?;
         Ok((output.finish()?, compressed_bytes))
     }
 }

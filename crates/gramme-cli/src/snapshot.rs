@@ -59,9 +59,6 @@ pub async fn take(client: &Client, follower: Option<Follower>) -> Result<Result<
         Err(error) if error.kind() == Kind::Unreachable || error.status() == Some(UNAUTHORIZED) => {
             return Err(error.into());
         }
-        Err(error) if error.status() == Some(NOT_FOUND) => {
-            return Ok(Err("the node is older than release 0.4.0".to_owned()));
-        }
         Err(error) => return Ok(Err(error.to_string())),
     };
     let (id, time_ms) = (u64::from_str_radix(&taken.id, 16).ok(), gramme_text::time::parse_iso(&taken.time));
@@ -79,4 +76,3 @@ impl Snapshot {
 }
 
 const UNAUTHORIZED: u16 = 401;
-const NOT_FOUND: u16 = 404;

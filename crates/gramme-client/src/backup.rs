@@ -185,12 +185,7 @@ impl Client {
         self.restore_rows_from(rows, restoring, None).await
     }
 
-    /// The name of [`Client::restore_rows`] in release 0.3.0.
-    pub async fn give_back(&self, rows: Bytes, restoring: &Restoring) -> Result<Json, Error> {
-        self.restore_rows(rows, restoring).await
-    }
-
-    /// Like [`Client::restore_rows`], for rows of a known origin. Nodes before release 0.4.0 refuse one with status 400.
+    /// Like [`Client::restore_rows`], for rows of a known origin.
     pub async fn restore_rows_from(
         &self,
         rows: Bytes,

@@ -15,7 +15,7 @@ pub(crate) struct PointWriter<'b>(FileWriter<'b>);
 
 impl<'b> PointWriter<'b> {
     pub(crate) fn new(backup: &'b NewBackup, cluster: ClusterId, point: &Point) -> PointWriter<'b> {
-        PointWriter(FileWriter::new(backup, &point.name(), header(cluster, point), true))
+        PointWriter(FileWriter::new(backup, &point.name(), header(cluster, point)))
     }
 
     pub(crate) fn add(&mut self, key: &Key, record: &[u8]) -> Result<(), Failure> {
@@ -26,7 +26,7 @@ impl<'b> PointWriter<'b> {
     pub(crate) fn finish(mut self) -> Result<(u64, u64), Failure> {
         let records = self.0.tally.summary().records;
         self.0.write(&trailer(&self.0.tally))?;
-        Ok((records, self.0.finish()?.1.unwrap_or(0)))
+        Ok((records, self.0.finish()?.1))
     }
 }
 

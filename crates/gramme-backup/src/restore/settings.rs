@@ -9,7 +9,7 @@ use gramme_cli::api::parse;
 use gramme_cli::conversion::follow_conversion;
 use gramme_cli::failure::Failure;
 use gramme_client::{Client, Kind};
-use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings};
+use gramme_core::bucket::BucketSettings;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
@@ -145,16 +145,9 @@ pub(super) fn strict_name(settings: &Json) -> Option<String> {
     (settings["consistency"] == "strict").then(|| name_of(settings).to_owned())
 }
 
-/// Whether no administrator has made a listed bucket's settings. Release 0.3.0 does not say so, but SELECT stores only one kind.
+/// Whether no administrator has made a listed bucket's settings.
 fn is_automatic(present: &Buckets<Json>, current: &Json) -> bool {
-    let name = name_of(current);
-    match &present.configured {
-        Some(configured) => !configured.iter().any(|configured| configured == name),
-        None => {
-            BUCKETS_OF_DATABASES[1..].contains(&name)
-                && differences(&defaults(name, true), current).is_empty()
-        }
-    }
+    !present.configured.iter().flatten().any(|configured| configured == name_of(current))
 }
 
 /// Returns the saved settings without what this cluster cannot have: a quorum above its N, and an unknown region.
@@ -244,9 +237,6 @@ mod tests {
         };
         assert!(is_automatic(&listed(Some(&[])), &selected));
         assert!(!is_automatic(&listed(Some(&["redis-db-1"])), &selected), "somebody has set it back");
-        assert!(is_automatic(&listed(None), &selected), "at a node of 0.3.0");
-        assert!(!is_automatic(&listed(None), &with(selected, "ttl", json!(5))));
-        assert!(!is_automatic(&listed(None), &defaults("carts", true)));
     }
 
     #[test]
