@@ -249,13 +249,12 @@ impl Client {
         self.json(&request).await
     }
 
-    /// Like [`Client::overview`], but without each member's view of its healthy peers, so it is much smaller in a large cluster. Earlier
-    /// releases send the full overview.
+    /// Like [`Client::overview`], but without each member's view of its healthy peers, so it is much smaller in a large cluster.
     pub async fn compact_overview(&self) -> Result<Json, Error> {
         self.json(&NodeRequest { timeout: Some(OVERVIEW_TIMEOUT), ..compact(OVERVIEW) }).await
     }
 
-    /// Like [`Client::status_of`], but without the members that are up. Earlier releases send the full status.
+    /// Like [`Client::status_of`], but without the members that are up.
     pub async fn compact_status_of(&self, node: &str) -> Result<Json, Error> {
         parse_json(self.exchange.call_at(&self.exchange.base_url(node)?, &compact(STATUS)).await?)
     }

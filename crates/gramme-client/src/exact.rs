@@ -8,39 +8,31 @@ use crate::problem::refusal;
 use crate::request::{NodeRequest, Read, Write};
 use crate::value::{Via, Written, context_of, text};
 use bytes::Bytes;
-use gramme_core::Outcome;
 use gramme_core::limits::{REQUEST_MS, REQUEST_MS_MAX};
 use hyper::header::HeaderName;
 use hyper::{Method, StatusCode};
 
 impl Client {
-    /// Lists the keys of a bucket with their values in the exact form. The values are only in [`crate::Entry::line`]. If no reachable node
-    /// supports that form, the lines are those of [`Client::list`], whose values have no `type`.
+    /// Lists the keys of a bucket with their values in the exact form. The values are only in [`crate::Entry::line`].
     pub fn list_exact(&self, bucket: &str, listing: Listing) -> Result<List, Error> {
         Ok(self.list(bucket, Listing { values: true, ..listing })?.exact())
     }
 
-    /// Writes a value that is given in the exact form. `write` must have no TTL, since the value has its own. Returns `None` without
-    /// writing if the node's release does not support that form.
+    /// Writes a value that is given in the exact form. `write` must have no TTL, since the value has its own.
     pub async fn put_exact(
         &self,
         bucket: &str,
         key: impl AsRef<[u8]>,
         json: Bytes,
         write: &Write,
-    ) -> Result<Option<Written>, Error> {
+    ) -> Result<Written, Error> {
         let timeout_ms = (REQUEST_MS + json.len() as u64 / ELEMENT_BYTES_PER_MS).min(REQUEST_MS_MAX);
         let consistency = write.consistency.clone().or_else(|| Some(format!("timeout={timeout_ms}ms")));
         let write = Write { consistency, ..write.clone() };
         let request =
             NodeRequest::write(Method::PUT, bucket, key.as_ref(), &write, json)?.header(EXACT, "1")?;
-        match self.write(request).await {
-            Ok(response) => {
-                Ok(Some(Written { context: context_of(&response)?, via: Via::from_response(&response) }))
-            }
-            Err(error) if error.outcome == Outcome::NotApplied && refuses_exact(&error.detail) => Ok(None),
-            Err(error) => Err(error),
-        }
+        let response = self.write(request).await?;
+        Ok(Written { context: context_of(&response)?, via: Via::from_response(&response) })
     }
 
     /// Returns `hash`, `set`, `zset`, `list` or `stream` if the key holds a collection, which reads show as JSON.
@@ -58,11 +50,6 @@ impl Client {
             _ => Err(refusal(&response).for_read()),
         }
     }
-}
-
-/// Whether an error comes from a release that does not support the exact form. All such releases use the same wording.
-pub(crate) fn refuses_exact(detail: &str) -> bool {
-    detail.starts_with("unknown header \"gramme-exact\"")
 }
 
 pub(crate) const EXACT: HeaderName = HeaderName::from_static("gramme-exact");

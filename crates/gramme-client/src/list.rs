@@ -4,7 +4,7 @@
 //! Invariant: a list has each key once. A list that cannot be finished ends with an error, never silently.
 
 use crate::error::{Error, Kind};
-use crate::exact::{EXACT, LARGE_READ_MS, refuses_exact};
+use crate::exact::{EXACT, LARGE_READ_MS};
 use crate::exchange::Exchange;
 use crate::lines::{IDLE_TIMEOUT, Line, Stream, read_problem};
 use crate::problem::Problem;
@@ -15,7 +15,6 @@ use gramme_core::Outcome;
 use gramme_core::limits::REQUEST_MS_MAX;
 use hyper::{Method, StatusCode};
 use serde_json::Value as Json;
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -56,7 +55,7 @@ pub struct List {
     broken: Vec<String>,
     resumed: u64,
     finished: bool,
-    /// Whether to request the exact form, from nodes that support it.
+    /// Whether to request the exact form.
     exact: bool,
 }
 
@@ -133,28 +132,22 @@ impl List {
         if let Some(after) = &self.after {
             path.push_str(&format!("&after={}", encoded(after)));
         }
-        let plain = NodeRequest::new(Method::GET, path);
-        let mut exact =
-            plain.clone().header(EXACT, "1")?.consistency(Some(&format!("timeout={LARGE_READ_MS}ms")))?;
-        // The first page may have a large collection, which the node fetches before it responds.
-        exact.timeout = Some(Duration::from_millis(REQUEST_MS_MAX));
+        let mut request = NodeRequest::new(Method::GET, path);
+        if self.exact {
+            request = request.header(EXACT, "1")?.consistency(Some(&format!("timeout={LARGE_READ_MS}ms")))?;
+            // The first page may have a large collection, which the node fetches before it responds.
+            request.timeout = Some(Duration::from_millis(REQUEST_MS_MAX));
+        }
         loop {
             let order = self.exchange.nodes().order(Instant::now(), &[]);
-            let first = if self.exact { &exact } else { &plain };
-            let mut attempts: VecDeque<(String, &NodeRequest)> =
-                order.into_iter().map(|node| (node, first)).collect();
-            while let Some((node, request)) = attempts.pop_front() {
-                match self.exchange.open(&node, request).await {
+            for node in order {
+                match self.exchange.open(&node, &request).await {
                     Err(reason) => self.broken.push(format!("{node}: {reason}")),
                     Ok(response) if response.status.is_success() => {
                         return Ok(Stream::new(node, response));
                     }
                     Ok(response) => {
                         let problem = read_problem(response).await;
-                        if request.headers.contains_key(EXACT) && refuses_exact(&problem.detail) {
-                            attempts.push_back((node, &plain));
-                            continue;
-                        }
                         if !problem.retryable {
                             return Err(self.end(Kind::Refused, problem.detail));
                         }

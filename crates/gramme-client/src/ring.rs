@@ -68,7 +68,7 @@ impl Ring {
     }
 
     /// Replaces the ring with a node's response. `base_url` returns a member's address as the client uses it, or `None` if it is unusable
-    /// from here. Older releases send no addresses; the ring is then empty, and the client uses any node.
+    /// from here. If the response is no ring, the ring is empty, and the client uses any node.
     pub(crate) fn update(
         &mut self,
         response: &Json,
@@ -242,11 +242,11 @@ mod tests {
     }
 
     #[test]
-    fn what_an_older_node_or_a_stranger_tells_is_no_ring() {
-        let older = json!({ "partitions": 1, "members": [{ "id": "a", "name": "n1" }], "homes": [[0]] });
+    fn what_a_stranger_tells_is_no_ring() {
+        let nowhere = json!({ "members": [{ "id": "a", "name": "n1" }], "homes": [[0]] });
         let odd = json!({ "members": [{ "id": "a", "http": "a:1" }], "homes": [[0], [0], [0]] });
         let beyond = json!({ "members": [{ "id": "a", "http": "a:1" }], "homes": [[1]] });
-        for response in [older, odd, beyond, json!({ "detail": "no" }), Json::Null] {
+        for response in [nowhere, odd, beyond, json!({ "detail": "no" }), Json::Null] {
             let mut ring = ring();
             ring.verify("a:1", "a");
             ring.update(&response, Some("tag".into()), |http| Some(http.to_string()));

@@ -35,11 +35,6 @@ impl Sink {
             Ok(values) => values,
             Err(reason) => return Ok(Outcome::Refused(reason)),
         };
-        if !values.iter().all(ExactValue::is_typed) {
-            return Err(Failure::failed(
-                "a node runs a release before 0.2.0, which cannot list values exactly: upgrade all nodes",
-            ));
-        }
         match (self, values.as_slice()) {
             (Sink::Entries(output), _) => {
                 output.write_all(&entry.line)?;

@@ -28,10 +28,7 @@ use gramme_cli::progress::Progress;
 use gramme_client::{Client, Listing};
 use gramme_core::Key;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
-use gramme_core::collection::{entries, groups};
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{DATABASES, KEY_BYTES_MAX};
-use gramme_core::record::Content;
 use report::{Difference, KeyName, Report};
 use serde_json::json;
 use upload::Upload;
@@ -81,8 +78,6 @@ struct RedisImport<'c> {
     progress: Progress,
     /// The databases whose buckets are ready for keys.
     is_open: [bool; DATABASES],
-    /// The cluster's format level, once a value has needed it.
-    level: u64,
 }
 
 impl<'c> RedisImport<'c> {
@@ -94,7 +89,6 @@ impl<'c> RedisImport<'c> {
             report: Report::default(),
             progress: Progress::begin(None, is_json),
             is_open: [false; DATABASES],
-            level: 0,
         })
     }
 
@@ -113,9 +107,8 @@ impl<'c> RedisImport<'c> {
     async fn store(&mut self, name: KeyName, value: Result<Value, String>) -> Result<(), Failure> {
         self.count_key();
         match key_for(&name).and_then(|key| Ok((key, value?))) {
-            Ok((key, mut value)) => {
+            Ok((key, value)) => {
                 self.open(name.database).await?;
-                self.downgrade_if_needed(&mut value).await?;
                 value.losses.iter().for_each(|loss| self.report.differs(*loss, &name));
                 self.upload.add(name, &key, Some(value), &mut self.report).await
             }
@@ -124,27 +117,6 @@ impl<'c> RedisImport<'c> {
                 Ok(())
             }
         }
-    }
-
-    /// Drops a stream's consumer groups and counters, or the TTLs of fields, if the cluster has not been upgraded to store them.
-    async fn downgrade_if_needed(&mut self, value: &mut Value) -> Result<(), Failure> {
-        let Content::Elements(elements) = &mut value.content else { return Ok(()) };
-        if entries::needs_level_3(elements) && self.lacks(Feature::Groups).await? {
-            value.losses.extend(groups::exist_in(elements).then_some(Difference::Groups));
-            *elements = stream::without_groups(elements).into();
-        } else if elements.next_expiry_ms().is_some() && self.lacks(Feature::FieldTtls).await? {
-            value.losses.push(Difference::FieldTtls);
-            *elements = copy::persist_fields(elements).into();
-        }
-        Ok(())
-    }
-
-    async fn lacks(&mut self, feature: Feature) -> Result<bool, Failure> {
-        // A new cluster is briefly at level 0, and holds a row that arrives then until it knows its level.
-        if self.level == 0 {
-            self.level = self.client.upgrade_status().await?["level"].as_u64().unwrap_or(0);
-        }
-        Ok((1..feature.level().into()).contains(&self.level))
     }
 
     /// Deletes a key that the source does not have, if an import of the same source wrote it.

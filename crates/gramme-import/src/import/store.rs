@@ -94,7 +94,7 @@ async fn try_store(
         unexpired.insert(0, unexpired[0].clone());
     }
     for value in unexpired {
-        let put = put(client, bucket, key, value, context.clone()).await.transpose().ok_or(OLD_NODE)?;
+        let put = put(client, bucket, key, value, context.clone()).await;
         let mut put = put.map(|written| written.via.retried);
         while backoff.should_retry(put.as_ref().err()).await {
             let Err(failed) = put else { break };
@@ -108,18 +108,18 @@ async fn try_store(
     Ok(RowOutcome::Stored { retried })
 }
 
-/// Writes one value. Returns `None` if the node is too old to accept it.
+/// Writes one value.
 async fn put(
     client: &Client,
     bucket: &str,
     key: &[u8],
     value: RowValue,
     context: Option<ContextToken>,
-) -> Result<Option<Written>, Error> {
+) -> Result<Written, Error> {
     let (write, json) = (Write { context, ..Write::default() }, Bytes::from(value.bytes));
     if value.exact.is_none() {
         let write = Write { content_type: Some("application/json".to_owned()), ..write };
-        return put_replacing(client, bucket, key, json, &write, &BTreeMap::new()).await.map(Some);
+        return put_replacing(client, bucket, key, json, &write, &BTreeMap::new()).await;
     }
     match client.put_exact(bucket, key, json.clone(), &write).await {
         // The key was never written, so the read returned no context.
@@ -168,7 +168,6 @@ impl Backoff {
     }
 }
 
-const OLD_NODE: &str = "its node runs a release before 0.2.0, which cannot import it: upgrade all nodes";
 /// A collection counts as this multiple of its size against the in-flight limit. A collection of 1 MiB keeps nodes so busy that concurrent
 /// rows would time out, so it is stored alone.
 const COLLECTION_WEIGHT: usize = 64;

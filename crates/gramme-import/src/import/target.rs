@@ -15,12 +15,8 @@ pub(super) async fn prepare(client: &Client, bucket: &str, has_collections: bool
     if database.is_none() && !has_collections {
         return Ok(());
     }
-    match client.bucket(bucket).await {
-        Ok(settings) if parse::<Bucket>(&settings)?.is_lww() => return Ok(()),
-        Ok(_) => {}
-        // Earlier releases hide the settings from a user whose permissions cover only a key prefix. The nodes check each write anyway.
-        Err(error) if error.status() == Some(FORBIDDEN) => return Ok(()),
-        Err(error) => return Err(error.into()),
+    if parse::<Bucket>(&client.bucket(bucket).await?)?.is_lww() {
+        return Ok(());
     }
     if let Some(number) = database
         && client.list(bucket, Listing::default())?.next().await?.is_none()

@@ -95,16 +95,6 @@ pub(super) fn expire_fields(content: &mut Content, times: impl IntoIterator<Item
     }
 }
 
-/// Removes the TTLs of a hash's fields.
-pub(super) fn persist_fields(hash: &Elements) -> Elements {
-    let mut persisted = Elements::new(Kind::Hash);
-    for (name, value) in hash.iter() {
-        let edit = Edit { name: name.clone(), to: EditOp::Value(value) };
-        persisted.edit(&edit, Dot::default(), Stamp::default(), None).expect("only an increment can fail");
-    }
-    persisted
-}
-
 fn in_pairs(texts: Vec<Bytes>) -> Vec<(Bytes, Bytes)> {
     texts.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
 }

@@ -49,7 +49,7 @@ pub(super) enum Difference {
     Extra,
     /// Keys in Gramme whose database is empty at the source
     Emptied,
-    /// Hashes whose fields expire at the source, but not in Gramme
+    /// Has no effect, since the TTLs of fields are always imported
     FieldTtls,
     /// Streams that were imported without their consumer groups
     Groups,
@@ -89,10 +89,8 @@ impl Difference {
             }
             Difference::Extra => "delete them here; if they came from another address, name it with --from",
             Difference::Emptied => "if it was emptied on purpose, add --allow-empty to delete them",
-            Difference::FieldTtls => "the TTLs of fields need `gramme cluster upgrade`",
-            Difference::Groups => {
-                "groups need `gramme cluster upgrade`, and XINFO STREAM FULL at the source or a dump of it"
-            }
+            Difference::FieldTtls => "import them again",
+            Difference::Groups => "groups need XINFO STREAM FULL at the source, or a dump of it",
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::source::RespReply;
 use bytes::Bytes;
 use gramme_core::collection::entries::{self, Header, Id};
-use gramme_core::collection::groups::{Consumer, Group, Pending};
+use gramme_core::collection::groups::{self, Consumer, Group, Pending};
 use gramme_core::collection::{Edit, EditOp, Elements, Kind};
 use gramme_core::{Dot, Stamp};
 use std::sync::Arc;
@@ -31,8 +31,8 @@ pub(super) fn edits(info: &RespReply, entries: RespReply) -> Option<Vec<Edit>> {
 
 /// Leaves out a stream's header where [`edits`] does, so that a dump and its server give equal values.
 pub(super) fn without_needless_header(mut stream: Arc<Elements>) -> Arc<Elements> {
-    if stream.kind() == Kind::Stream && !entries::needs_level_3(&stream) {
-        stream = without_groups(&stream).into();
+    if stream.kind() == Kind::Stream && !Header::read(&stream).has_counters() && !groups::exist_in(&stream) {
+        stream = only_entries(&stream).into();
     }
     stream
 }
@@ -63,8 +63,8 @@ fn add_group(info: &RespReply, edits: &mut Vec<Edit>) -> Option<()> {
     Some(())
 }
 
-/// Returns the stream as a cluster at format level 2 stores it: without counters and groups.
-pub(super) fn without_groups(stream: &Elements) -> Elements {
+/// Returns the entries of a stream, and a header only if they do not end with its last id.
+fn only_entries(stream: &Elements) -> Elements {
     let header = Header { last_id: entries::last_id(stream), ..Header::default() };
     let edits = stream.iter_from(entries::position(stream, Some(Id::ZERO)));
     let edits = edits.map(|(name, value)| Edit { name: name.clone(), to: EditOp::Value(value) });
