@@ -139,7 +139,7 @@ impl Server {
         let start = crate::os::clock::boot_time();
         let files_max = files::raise().map_err(RunError::Start)?;
         let warnings = settings.check().map_err(RunError::Settings)?;
-        for warning in warnings.iter().map(String::as_str).chain(settings.obsolete_warning) {
+        for warning in &warnings {
             tracing::warn!("{warning}");
         }
         let file = ClusterFile::read(&settings.cluster_file).map_err(RunError::ClusterFile)?;

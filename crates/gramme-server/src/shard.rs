@@ -310,7 +310,6 @@ async fn measure(
         metrics.refilling.set(from_usize(status.refilling.len()));
         metrics.unseen.set(from_u64(status.unseen));
         let known_for = status.behind.iter().map(|lag| lag.known_for).max().unwrap_or_default();
-        metrics.unseen_ms.set(i64::try_from(known_for.as_millis()).unwrap_or(i64::MAX));
         metrics.unseen_seconds.set(known_for.as_secs_f64());
         metrics.audit_oldest.set(from_u64(status.audits.oldest_ms / 1000));
         metrics.audits_missing.set(from_usize(status.audits.missing));

@@ -71,8 +71,6 @@ pub struct Settings {
     pub read_threads: u32,
     /// The most disk space that hints for other nodes may take, in MiB.
     pub hints_mb: u32,
-    /// The warning to log if an obsolete setting from an earlier release was given.
-    pub obsolete_warning: Option<&'static str>,
     /// The time between two audits of a partition with another home, in seconds.
     pub audit_seconds: u32,
     /// How long a full scrub of the stored data takes, in hours.

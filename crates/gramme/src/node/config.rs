@@ -71,7 +71,6 @@ fn problems(file: &std::path::Path) -> Result<Vec<String>, Vec<String>> {
     let mut errors = Vec::new();
     let checked = settings.check().and_then(|mut warnings| {
         warnings.extend(settings.check_tls()?);
-        warnings.extend(settings.obsolete_warning.map(str::to_owned));
         Ok(warnings)
     });
     let warnings = checked.unwrap_or_else(|error| {

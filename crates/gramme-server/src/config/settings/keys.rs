@@ -67,10 +67,6 @@ pub const KEYS: &[Key] = &[
     key("storage.reserve_mb", Kind::Number, |d, v| number(&mut d.reserve_mb, v, 1, RESERVE_MB_MAX)),
     key("storage.read_threads", Kind::Number, |d, v| number(&mut d.read_threads, v, 1, 1024)),
     key("storage.hints_mb", Kind::Number, |d, v| number(&mut d.hints_mb, v, 1, HINTS_MB_MAX)),
-    key("storage.reclaim", Kind::Flag, |d, v| {
-        d.obsolete_warning = Some(RECLAIM_WITHOUT_EFFECT);
-        one_of(&mut None, v, &[("true", true), ("false", false)])
-    }),
     key("repair.audit_seconds", Kind::Number, |d, v| number(&mut d.audit_seconds, v, 10, AUDIT_SECONDS_MAX)),
     key("repair.scrub_hours", Kind::Number, |d, v| number(&mut d.scrub_hours, v, 1, SCRUB_HOURS_MAX)),
     key("repair.region_audit_hours", Kind::Number, |d, v| {
@@ -162,7 +158,6 @@ pub(super) struct Draft {
     script_ms: Option<u32>,
     redis_role: Option<RedisRole>,
     timeout_factor: Option<u32>,
-    obsolete_warning: Option<&'static str>,
     audit_seconds: Option<u32>,
     scrub_hours: Option<u32>,
     region_audit_hours: Option<u32>,
@@ -212,7 +207,6 @@ impl Draft {
             script_ms: None,
             redis_role: None,
             timeout_factor: None,
-            obsolete_warning: None,
             audit_seconds: None,
             scrub_hours: None,
             region_audit_hours: None,
@@ -335,7 +329,6 @@ impl Draft {
             script_ms: self.script_ms.unwrap_or(SCRIPT_MS as u32),
             redis_role: self.redis_role.unwrap_or(RedisRole::Both),
             timeouts: self.timeout_factor.map(Timeouts::times).unwrap_or_default(),
-            obsolete_warning: self.obsolete_warning,
             audit_seconds: self.audit_seconds.unwrap_or((AUDIT_MS / 1000) as u32),
             scrub_hours: self.scrub_hours.unwrap_or((SCRUB_MS / MS_PER_HOUR) as u32),
             region_audit_hours: self.region_audit_hours.unwrap_or((REGION_AUDIT_MS / MS_PER_HOUR) as u32),
@@ -358,9 +351,6 @@ impl Draft {
         })
     }
 }
-
-/// The warning for `storage.reclaim`, an obsolete setting of release 5feb7bb that let nodes keep tombstones forever.
-const RECLAIM_WITHOUT_EFFECT: &str = "storage.reclaim has no effect: every node removes tombstones once all homes have seen them; remove it from the settings";
 
 const fn key(name: &'static str, kind: Kind, parse: fn(&mut Draft, &str) -> Result<(), String>) -> Key {
     Key { name, kind, parse }

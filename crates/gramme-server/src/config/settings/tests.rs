@@ -292,13 +292,6 @@ fn a_token_file_is_read_beside_the_settings_and_never_shown() {
 }
 
 #[test]
-fn a_setting_without_effect_is_taken_and_says_so() {
-    let old = load(&format!("{ID}[storage]\nreclaim = false\n"), &[], &[]).unwrap();
-    assert!(old.obsolete_warning.is_some_and(|warning| warning.starts_with("storage.reclaim has no effect")));
-    assert_eq!(load(ID, &[], &[]).unwrap().obsolete_warning, None);
-}
-
-#[test]
 fn clients_must_use_tls_by_default() {
     assert_eq!(load(ID, &[], &[]).unwrap().client_tls, ClientTls::Required);
 }
@@ -315,7 +308,7 @@ fn the_docs_page_has_every_key() {
 fn a_damaged_file_is_refused_with_sentences_or_has_settings() {
     let valid = [
         format!("{ID}name = \"n1\"\n[listen]\nhttp = \"127.0.0.1:1\"\npeer = \"[::1]:2\"\n[repair]\naudit_seconds = 60\n"),
-        format!("\u{feff}{ID}[storage]\nengine = \"log\" # the default\nreclaim = true\n"),
+        format!("\u{feff}{ID}[storage]\nengine = \"log\" # the default\nhints_mb = 64\n"),
     ]
     .map(String::into_bytes);
     let words: [&[u8]; 12] = [

@@ -30,7 +30,6 @@ pub(super) struct Families {
     pub(super) hint_oldest: Family<ShardLabel, Gauge>,
     pub(super) refilling: Family<ShardLabel, Gauge>,
     pub(super) unseen: Family<ShardLabel, Gauge>,
-    pub(super) unseen_ms: Family<ShardLabel, Gauge>,
     pub(super) unseen_seconds: Family<ShardLabel, Gauge<f64, AtomicU64>>,
     pub(super) audit_oldest: Family<ShardLabel, Gauge>,
     pub(super) audits_missing: Family<ShardLabel, Gauge>,
@@ -66,7 +65,6 @@ impl Families {
             hint_oldest: Family::default(),
             refilling: Family::default(),
             unseen: Family::default(),
-            unseen_ms: Family::default(),
             unseen_seconds: Family::default(),
             audit_oldest: Family::default(),
             audits_missing: Family::default(),
@@ -130,11 +128,6 @@ impl Families {
             "unseen_known_seconds",
             "Longest time that an unseen write has been known to be missing",
             f.unseen_seconds.clone(),
-        );
-        registry.register(
-            "unseen_known_milliseconds",
-            "Deprecated: use gramme_unseen_known_seconds",
-            f.unseen_ms.clone(),
         );
         registry.register(
             "audit_oldest_seconds",
