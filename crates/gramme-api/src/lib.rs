@@ -1,8 +1,8 @@
 //! The requests and responses of the admin API, as types that the server and the command line share. docs/http-operators.md and
 //! docs/http-ring.md describe the JSON, and `tests/golden/` has recorded responses. The schemas of `openapi.json` come from these types.
 //!
-//! Nodes of different releases read each other's responses, so parsing is lenient: a missing field gets its default, an unknown field is
-//! ignored, and an unknown enum value becomes `Unknown`. To pass a response on unchanged, wrap it in [`Verbatim`].
+//! Later releases may change the responses, so parsing is lenient: a missing field gets its default, an unknown field is
+//! ignored, and an unknown enum value becomes `Unknown`.
 //!
 //! Fields are serialized in the order of their declaration. Ids and hashes are hexadecimal strings.
 //!
@@ -102,9 +102,6 @@ pub mod strict;
 pub mod text_file;
 pub mod traffic;
 pub mod transfers;
-mod verbatim;
-
-pub use verbatim::Verbatim;
 
 /// An ALPN protocol name that asks a node for its certificate from the cluster's own certificate authority, even if it has a second
 /// certificate for clients. It is offered by nodes, and by clients that trust only that authority.

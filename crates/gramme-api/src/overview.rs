@@ -4,7 +4,6 @@ mod listing;
 
 pub use listing::{Area, ListedProblem};
 
-use crate::Verbatim;
 use crate::layout::{HistoryEntry, Layouts, Votes};
 use crate::plan::Plan;
 use crate::regions::RegionOverview;
@@ -20,14 +19,12 @@ use std::fmt;
 #[serde(default)]
 pub struct Overview {
     pub verdict: Verdict,
-    /// The problems in all other fields, causes first. Absent if there are none, and from releases up to 0.3.0.
+    /// The problems in all other fields, causes first. Absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<ListedProblem>,
     /// Sorted by name.
     pub nodes: Vec<NodeOverview>,
-    /// `None` from release 5ab0ddf3, which does not report outages.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub outages: Option<Vec<Outage>>,
+    pub outages: Vec<Outage>,
     /// Present while enough requests fail to lower the verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failures: Option<Problem>,
@@ -49,9 +46,8 @@ pub struct Overview {
 pub struct Verdict {
     pub level: Level,
     pub sentence: String,
-    /// How many more nodes may fail, whichever they are, without failing a request. `None` from releases up to 0.3.0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub may_fail: Option<u64>,
+    /// How many more nodes may fail, whichever they are, without failing a request.
+    pub may_fail: u64,
 }
 
 string_enum! {
@@ -85,7 +81,7 @@ pub struct NodeOverview {
     pub described: Member,
     /// The status that the member itself reports.
     #[serde(rename = "says")]
-    pub status: Option<Verbatim<Status>>,
+    pub status: Option<Status>,
 }
 
 string_enum! {
@@ -168,7 +164,7 @@ pub struct Outage {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Change {
-    /// Absent from release 0.3.0 and earlier.
+    /// Absent if the node cannot determine them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub votes: Option<Votes>,
     /// `None` if there is an `error`.

@@ -10,9 +10,8 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct RestoreReport {
     pub stored: u64,
-    /// How many keys have changed. `None` from a release that does not count them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub changed: Option<u64>,
+    /// How many keys have changed.
+    pub changed: u64,
     /// How many keys have a value that the row did not replace.
     pub kept: u64,
     pub failures: u64,

@@ -10,9 +10,8 @@ use std::fmt;
 #[serde(default)]
 pub struct Buckets<B = Bucket> {
     pub buckets: Vec<B>,
-    /// The buckets whose settings an administrator has made. The others have those that SELECT stores. `None` from releases before 0.4.0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub configured: Option<Vec<String>>,
+    /// The buckets whose settings an administrator has made. The others have those that SELECT stores.
+    pub configured: Vec<String>,
     /// The id of each strict bucket's Raft group, which a recovery changes. Omitted if there is none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub groups: BTreeMap<String, String>,
@@ -53,7 +52,7 @@ pub struct Bucket {
     pub ttl: u64,
     pub value_bytes_max: u64,
     pub siblings_max: u64,
-    /// `lru` or `volatile-lru`. Omitted if the bucket never evicts, so that older releases accept these settings.
+    /// `lru` or `volatile-lru`. Omitted if the bucket never evicts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evict: Option<String>,
     /// How many other regions must confirm a write: a number, or `all`. Omitted if none must.

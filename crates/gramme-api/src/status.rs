@@ -20,20 +20,14 @@ pub struct Status {
     pub behind: Vec<Lag>,
     pub members: Vec<Member>,
     pub store: Store,
-    /// `None` from release 5ab0ddf3, which does not report its memory use.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub memory: Option<Memory>,
+    pub memory: Memory,
     pub audits: Audits,
     pub latency: Latency,
     pub conflicts: Conflicts,
     pub load: LoadSummary,
     pub machine: Machine,
-    /// `None` from releases before 0.3.0, which cannot rotate the cluster secret.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub secret: Option<Secret>,
-    /// `None` from release 5ab0ddf3.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub recent: Option<Recent>,
+    pub secret: Secret,
+    pub recent: Recent,
     /// The name of the node's own region, once it has been linked with another.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub region: String,
@@ -98,20 +92,6 @@ pub struct Feed {
     pub resets: u64,
 }
 
-impl Status {
-    /// Returns how many writes the node lacks, each counted once. For releases up to 0.3.0, that is each partition's largest lag.
-    pub fn unseen_writes(&self) -> u64 {
-        self.node.unseen.unwrap_or_else(|| {
-            let mut largest: BTreeMap<u16, u64> = BTreeMap::new();
-            for lag in &self.behind {
-                let unseen = largest.entry(lag.partition).or_default();
-                *unseen = lag.unseen.max(*unseen);
-            }
-            largest.into_values().fold(0, u64::saturating_add)
-        })
-    }
-}
-
 /// The status that a user without the `metrics` permission gets.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -172,8 +152,6 @@ pub struct Node {
     pub trust: Trust,
     /// The store id, which identifies the node's data directory.
     pub store: String,
-    /// The format level that the cluster uses.
-    pub level: u32,
     pub draining: bool,
     pub uptime_ms: u64,
     pub shards: u64,
@@ -181,9 +159,8 @@ pub struct Node {
     pub homes: u64,
     /// The number of partitions that the node is receiving in a ring change.
     pub filling: u64,
-    /// The number of distinct writes in `behind`. `None` from releases up to 0.3.0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unseen: Option<u64>,
+    /// The number of distinct writes in `behind`.
+    pub unseen: u64,
     pub hints: u64,
     pub hint_bytes: u64,
     pub hint_bytes_max: u64,
@@ -320,8 +297,6 @@ pub struct Member {
     pub relayed_by: Option<String>,
     pub health: Health,
     pub colour: Colour,
-    /// Always `false` since 0.3.0. Earlier releases set it for a member that executes Redis commands without locks.
-    pub without_rounds: bool,
     /// Whether the member is much slower than its peers.
     pub degraded: bool,
     pub p50_us: u64,
@@ -363,9 +338,8 @@ pub struct Store {
     pub full: bool,
     pub damaged_rows: u64,
     pub damaged_partitions: u64,
-    /// Whether tombstones are removed. Only release 5feb7bb can turn that off.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reclaim: Option<bool>,
+    /// Whether tombstones are removed, which is always so.
+    pub reclaim: bool,
     pub tombstones: u64,
     /// The names of the nodes that have not seen all tombstones yet.
     pub reclaim_blocked_by: Vec<String>,
@@ -418,9 +392,8 @@ pub struct Audits {
     pub oldest_ms: u64,
     /// The age of the stalest successful comparison.
     pub verified_ms: Option<u64>,
-    /// The number of pairs of replicas. Release 5feb7bb reports neither this nor `verified_ms`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub pairs: Option<u64>,
+    /// The number of pairs of replicas.
+    pub pairs: u64,
     /// The pairs that have not been compared since the node started.
     pub missing: u64,
     pub different: u64,
@@ -451,8 +424,7 @@ pub struct Certificate {
     /// Its expiry, in Unix milliseconds.
     pub ends_ms: u64,
     pub problem: Option<Problem>,
-    /// Missing before release 0.4.0.
-    pub revoked: Option<Revoked>,
+    pub revoked: Revoked,
 }
 
 /// The keys in the `revoked.pem` that the node has loaded.
@@ -466,9 +438,9 @@ pub struct Revoked {
 }
 
 impl Status {
-    /// Returns the node's revoked keys, or `None` if it has no TLS or does not report them.
+    /// Returns the node's revoked keys, or `None` if it has no TLS.
     pub fn revoked(&self) -> Option<&Revoked> {
-        self.machine.certificate.as_ref()?.revoked.as_ref()
+        Some(&self.machine.certificate.as_ref()?.revoked)
     }
 }
 

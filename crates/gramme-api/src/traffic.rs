@@ -18,9 +18,7 @@ pub struct Latency {
     pub buffered: Histogram,
     /// A snapshot from five minutes ago.
     pub before: Option<LatencySample>,
-    /// `None` from release 5ab0ddf3.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub requests: Option<RequestCounts>,
+    pub requests: RequestCounts,
 }
 
 /// Redis commands and HTTP requests for data since the node started.
@@ -54,8 +52,7 @@ pub struct LatencySample {
     pub ms_ago: u64,
     pub get: Histogram,
     pub put: Histogram,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub requests: Option<RequestCounts>,
+    pub requests: RequestCounts,
 }
 
 /// `GET /v1/cluster/latency`.
@@ -76,7 +73,7 @@ pub struct LatencyHistory {
 #[serde(default)]
 pub struct ClusterLatency {
     /// The members that responded.
-    pub nodes: Vec<crate::Verbatim<LatencyHistory>>,
+    pub nodes: Vec<LatencyHistory>,
 }
 
 /// Counts of concurrent values since the node started.

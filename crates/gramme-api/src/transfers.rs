@@ -2,7 +2,6 @@
 
 use crate::layout::NodeName;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 /// `GET` and `POST /v1/cluster/transfers`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -23,40 +22,14 @@ pub struct Transfers {
     pub to: Vec<Pending>,
     pub incoming: Vec<Incoming>,
     pub outgoing: Vec<Outgoing>,
-    /// The fields of newer releases, which the overview passes on.
-    #[serde(flatten)]
-    pub unknown: Map<String, Value>,
 }
 
 impl Transfers {
     pub fn summary(self) -> TransferSummary {
-        let Transfers {
-            node,
-            name,
-            paused,
-            arrived,
-            bytes,
-            bytes_per_s,
-            from,
-            to,
-            incoming,
-            outgoing,
-            unknown,
-        } = self;
+        let Transfers { node, name, paused, arrived, bytes, bytes_per_s, from, to, incoming, outgoing } =
+            self;
         let (incoming, outgoing) = (incoming.len() as u64, outgoing.len() as u64);
-        TransferSummary {
-            node,
-            name,
-            paused,
-            arrived,
-            bytes,
-            bytes_per_s,
-            from,
-            to,
-            incoming,
-            outgoing,
-            unknown,
-        }
+        TransferSummary { node, name, paused, arrived, bytes, bytes_per_s, from, to, incoming, outgoing }
     }
 }
 
@@ -77,8 +50,6 @@ pub struct TransferSummary {
     pub incoming: u64,
     #[serde(rename = "handing_over")]
     pub outgoing: u64,
-    #[serde(flatten)]
-    pub unknown: Map<String, Value>,
 }
 
 /// A peer, and the number of partitions that still have to be fetched from it or handed over to it.

@@ -1,5 +1,5 @@
-//! Checks the types against responses that were recorded from `gramme dev`: `golden/current/` has those of this release, and the other
-//! directories those of earlier ones. A file is named `ROUTE.SITUATION.json`. Long lists are cut to their first two entries.
+//! Checks the types against responses of `gramme dev` in `golden/current/`. A file is named `ROUTE.SITUATION.json`. Long lists are cut to
+//! their first two entries.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it stands")]
 
@@ -13,10 +13,9 @@ use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
 
-/// Returns the route, the file name and the contents of each response of a release.
-fn responses(release: &str) -> Vec<(String, String, Value)> {
-    let files =
-        fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release)).unwrap();
+/// Returns the route, the file name and the contents of each response.
+fn responses() -> Vec<(String, String, Value)> {
+    let files = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/current")).unwrap();
     let read = |file: fs::DirEntry| {
         let name = file.file_name().into_string().unwrap();
         let json = serde_json::from_slice(&fs::read(file.path()).unwrap()).unwrap();
@@ -25,8 +24,8 @@ fn responses(release: &str) -> Vec<(String, String, Value)> {
     files.map(|file| read(file.unwrap())).collect()
 }
 
-fn response(release: &str, name: &str) -> Value {
-    responses(release).into_iter().find(|(_, file, _)| file == name).unwrap().2
+fn response(name: &str) -> Value {
+    responses().into_iter().find(|(_, file, _)| file == name).unwrap().2
 }
 
 /// Parses a response as the type of its route, and serializes it again.
@@ -78,32 +77,22 @@ fn contains(new: &Value, old: &Value) -> bool {
 
 #[test]
 fn current_responses_serialize_to_the_same_text() {
-    for (route, name, json) in responses("current") {
+    for (route, name, json) in responses() {
         assert_eq!(round_trip(&route, &json).to_string(), json.to_string(), "{name}");
     }
 }
 
 #[test]
-fn responses_of_the_last_release_parse_without_loss() {
-    for (route, name, json) in responses("5ab0ddf3") {
-        assert!(contains(&round_trip(&route, &json), &json), "{name}");
-    }
-}
-
-#[test]
-fn the_overview_passes_on_statuses_of_other_releases_unchanged() {
-    let mut overview = response("current", "overview.changing.json");
-    overview["nodes"][0]["says"] = response("5ab0ddf3", "status.healthy.json");
-    overview["nodes"][1]["says"]["node"]["new_field"] = json!({ "a": [1, null] });
+fn unknown_enum_values_are_kept() {
+    let mut overview = response("overview.changing.json");
     overview["nodes"][1]["says"]["memory"]["pressure"] = "new value".into();
     overview["nodes"][1]["state"] = "new state".into();
-    overview["change"]["transfers"][0]["new_field"] = 7.into();
     assert_eq!(round_trip("overview", &overview).to_string(), overview.to_string());
 }
 
 #[test]
 fn errors_in_the_overview_keep_their_shape() {
-    let mut overview = response("current", "overview.staged.json");
+    let mut overview = response("overview.staged.json");
     overview["change"]["plan"] = json!({ "error": "too few nodes" });
     assert_eq!(round_trip("overview", &overview).to_string(), overview.to_string());
     overview["change"] = json!({ "error": "timed out", "problems": [], "held_up_by": [] });
@@ -122,7 +111,7 @@ fn unknown_fields_are_ignored_on_every_route() {
             _ => {}
         }
     }
-    for (route, name, json) in responses("current") {
+    for (route, name, json) in responses() {
         let mut newer = json.clone();
         add_field(&mut newer);
         assert!(contains(&round_trip(&route, &newer), &json), "{name}");
@@ -150,7 +139,6 @@ fn restore_reports_names_and_removals_keep_their_shape() {
             "restore",
             json!({ "stored": 3, "changed": 0, "kept": 0, "failures": 0, "failed": [], "kept_keys": [] }),
         ),
-        ("restore", json!({ "stored": 3, "kept": 0, "failures": 0, "failed": [] })),
         ("bucket-names", json!({ "buckets": ["carts"] })),
         ("bucket-remove", json!({ "deleted": 7, "next": "3-61" })),
         ("bucket-remove", json!({ "deleted": 0, "next": null })),

@@ -91,8 +91,8 @@ impl Sender {
                     let mut report: RestoreReport = parse(&response)?;
                     // A merge does not recognise the rows that an earlier attempt has changed, as a write with a request id does.
                     if self.mode == Back::Joined {
-                        report.changed = report.changed.map(|changed| changed + changed_before);
-                        changed_before = report.changed.unwrap_or(0);
+                        report.changed += changed_before;
+                        changed_before = report.changed;
                     }
                     match report.retryable() {
                         Some(problem) if attempt < ATTEMPTS_MAX => problem.detail.clone(),

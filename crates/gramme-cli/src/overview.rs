@@ -5,7 +5,7 @@ use gramme_api::status::Status;
 
 /// Returns the statuses of the nodes that responded.
 pub fn statuses(nodes: &[NodeOverview]) -> impl Iterator<Item = &Status> + Clone {
-    nodes.iter().filter_map(|node| node.status.as_deref())
+    nodes.iter().filter_map(|node| node.status.as_ref())
 }
 
 /// Describes how many siblings reads have found (section 6.3 of the paper), if there were any reads.

@@ -1,5 +1,4 @@
-//! Lists the problems of an overview in the order in which an operator should read them. The server sends this list, and the command line
-//! derives it itself, so that it also has one for earlier releases.
+//! Lists the problems of an overview in the order in which an operator should read them.
 
 use super::{NodeOverview, Overview, Problem, State};
 use crate::status::Colour;
@@ -39,7 +38,7 @@ impl Overview {
                 self.nodes.iter().filter(move |node| !node.in_outage && rank(&node.colour) == rank(&colour));
             nodes.flat_map(node_problems)
         };
-        let outages = self.outages.iter().flatten();
+        let outages = self.outages.iter();
         let mut all =
             Vec::from_iter(outages.map(|outage| listed(Area::Nodes, &outage.subject, true, &outage.problem)));
         all.extend(of_nodes(Colour::Red).chain(of_nodes(Colour::Yellow)));

@@ -147,7 +147,7 @@ pub(super) fn strict_name(settings: &Json) -> Option<String> {
 
 /// Whether no administrator has made a listed bucket's settings.
 fn is_automatic(present: &Buckets<Json>, current: &Json) -> bool {
-    !present.configured.iter().flatten().any(|configured| configured == name_of(current))
+    !present.configured.iter().any(|configured| configured == name_of(current))
 }
 
 /// Returns the saved settings without what this cluster cannot have: a quorum above its N, and an unknown region.
@@ -231,12 +231,12 @@ mod tests {
     #[test]
     fn only_settings_that_nobody_has_chosen_yield() {
         let selected = defaults("redis-db-1", true);
-        let listed = |configured: Option<&[&str]>| Buckets::<Json> {
-            configured: configured.map(|names| names.iter().map(ToString::to_string).collect()),
+        let listed = |configured: &[&str]| Buckets::<Json> {
+            configured: configured.iter().map(ToString::to_string).collect(),
             ..Buckets::default()
         };
-        assert!(is_automatic(&listed(Some(&[])), &selected));
-        assert!(!is_automatic(&listed(Some(&["redis-db-1"])), &selected), "somebody has set it back");
+        assert!(is_automatic(&listed(&[]), &selected));
+        assert!(!is_automatic(&listed(&["redis-db-1"]), &selected), "somebody has set it back");
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub(super) struct Count {
 impl Count {
     pub(super) fn add(&mut self, report: RestoreReport) {
         self.stored += report.stored;
-        self.changed += report.changed.unwrap_or(report.stored);
+        self.changed += report.changed;
         self.kept += report.kept;
         self.empty += report.empty;
         self.failed += report.failures;

@@ -92,7 +92,7 @@ impl<'a> NewKeys<'a> {
                 break report;
             }
         };
-        let is_stored = report.is_some_and(|report| report.changed == Some(count as u64));
+        let is_stored = report.is_some_and(|report| report.changed == count as u64);
         self.restoring = is_stored.then_some(restoring);
         is_stored
     }

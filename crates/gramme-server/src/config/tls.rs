@@ -158,7 +158,7 @@ impl Tls {
             ends_ms: self.in_use().until.saturating_mul(1000),
             problem: worst
                 .map(|concern| Problem { what: concern.message, remedy: concern.remedy.to_string() }),
-            revoked: Some(self.in_use().revoked.status()),
+            revoked: self.in_use().revoked.status(),
         }
     }
 

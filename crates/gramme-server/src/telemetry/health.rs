@@ -27,7 +27,6 @@ pub(crate) use margin::{Layouts, Requirements};
 pub(crate) use refusal::Refusal;
 
 use failures::Failures;
-use gramme_api::Verbatim;
 use gramme_api::overview::{Change, Level, NodeOverview, Overview, State, Verdict};
 use gramme_api::status::{self, Health, Standing, Status, Trust};
 use links::BrokenLinks;
@@ -35,7 +34,7 @@ use problems::Cluster;
 use std::time::Duration;
 
 /// A member's status, or the reason why it could not be fetched.
-pub(crate) type StatusResult = Result<Verbatim<Status>, String>;
+pub(crate) type StatusResult = Result<Status, String>;
 
 /// A member, as the queried node describes it and as it reports itself.
 struct Member<'a> {
@@ -155,9 +154,8 @@ pub(crate) fn overview(
         .flat_map(|all| all.strict)
         .map(|assessed| strict::with_hidden_values(assessed.bucket, &members))
         .collect();
-    let (outages, problems) = (Some(outages), Vec::new());
     let mut overview =
-        Overview { verdict, problems, nodes, outages, failures, change, regions, strict, local };
+        Overview { verdict, problems: Vec::new(), nodes, outages, failures, change, regions, strict, local };
     votes::add(&mut overview);
     quotas::add(&mut overview);
     Overview { problems: overview.list_problems(), ..overview }
@@ -195,7 +193,7 @@ fn removed(name: &str) -> Verdict {
     let sentence = format!(
         "{name} was removed from this cluster and no longer sees it: query a member instead; to rejoin, it needs an empty directory and a new node.id"
     );
-    Verdict { level: Level::Critical, sentence, may_fail: Some(0) }
+    Verdict { level: Level::Critical, sentence, may_fail: 0 }
 }
 
 /// Parses a test's JSON, in which missing fields get their defaults.

@@ -114,7 +114,7 @@ pub(crate) fn latency(tallies: &[Arc<Tally>]) -> Latency {
         put: histogram(|tally| &tally.latencies[1]),
         buffered: histogram(|tally| &tally.buffered),
         before: None,
-        requests: Some(requests(tallies)),
+        requests: requests(tallies),
     }
 }
 
@@ -221,10 +221,11 @@ mod tests {
             history.record(start + Duration::from_secs(s), || gets(s));
         }
         let before = json!(history.oldest(start + Duration::from_secs(1000)));
-        assert_eq!(before, json!({ "ms_ago": 310_000, "get": [[32, 690]], "put": [] }));
+        let requests = json!({ "total": 0, "failed": 0 });
+        assert_eq!(before, json!({ "ms_ago": 310_000, "get": [[32, 690]], "put": [], "requests": requests }));
         let all = json!(history.samples(start + Duration::from_secs(1000), gets(1000)));
         assert_eq!((&all[0], &all[30]["ms_ago"]), (&before, &json!(10_000)));
-        assert_eq!(all[31], json!({ "ms_ago": 0, "get": [[32, 1000]], "put": [] }));
+        assert_eq!(all[31], json!({ "ms_ago": 0, "get": [[32, 1000]], "put": [], "requests": requests }));
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! The test fixture: a cluster of in-process servers.
 
-use gramme_core::gossip::level::LEVEL;
 use gramme_core::{Layout, Member, NodeId};
 use gramme_server::cluster_file::ClusterFile;
 use gramme_server::run::{Addresses, RunError, Server, Sockets};
@@ -69,7 +68,7 @@ pub(crate) fn with_strict_default(test: fn()) {
 }
 
 impl Cluster {
-    /// Starts all nodes, and waits until they are connected and use the newest formats. Requests may fail before that.
+    /// Starts all nodes, and waits until they are connected. Requests may fail before that.
     pub(crate) fn start(config: &ClusterConfig) -> Cluster {
         let is_strict = IS_DEFAULT_STRICT.get();
         let engine = if is_strict && config.engine == "memory" { "log" } else { config.engine };
@@ -81,7 +80,6 @@ impl Cluster {
             cluster.wait_with(node, &headers, |status| {
                 status["members"].as_array().unwrap().iter().all(|member| member["connected"] == true)
                     && status["node"]["standing"] == "continuous"
-                    && status["node"]["level"] == LEVEL
             });
         }
         if is_strict {

@@ -2,7 +2,6 @@
 //! replicas. The nodes do the work, so an audit continues if the command exits.
 
 use clap::{Args, Subcommand};
-use gramme_api::Verbatim;
 use gramme_api::repair::{self, Comparison, Partition, Verification};
 use gramme_api::status::{Member, Standing, Status as NodeStatus};
 use gramme_cli::api::{Responses, parse, silent_json};
@@ -138,15 +137,14 @@ type Print = fn(&str) -> Result<(), Failure>;
 /// The repair status of all nodes.
 struct RepairReports {
     /// The responses, by node name.
-    nodes: BTreeMap<String, Verbatim<repair::Repair>>,
+    nodes: BTreeMap<String, repair::Repair>,
     /// The addresses of the nodes that did not respond, each with the reason.
     silent: Vec<(String, String)>,
 }
 
 impl RepairReports {
     fn new(responses: Vec<(String, Result<Json, Error>)>) -> Result<RepairReports, Failure> {
-        let Responses { nodes, silent, .. } =
-            Responses::<Verbatim<repair::Repair>>::parse(responses).at_least_one()?;
+        let Responses { nodes, silent, .. } = Responses::<repair::Repair>::parse(responses).at_least_one()?;
         Ok(RepairReports {
             nodes: nodes.into_iter().map(|status| (status.name.clone(), status)).collect(),
             silent,

@@ -10,7 +10,6 @@ mod strict;
 
 use crate::ops::top::latency::Histogram;
 use clap::Args;
-use gramme_api::Verbatim;
 use gramme_api::layout::Layouts;
 use gramme_api::overview::{ListedProblem, NodeOverview, Overview, State};
 use gramme_api::status::Status as NodeStatus;
@@ -79,16 +78,16 @@ impl Status {
 
 /// The ring as the queried node sees it and, during a change, the transfers of all nodes.
 enum RingStatus {
-    Known { layout: Box<Verbatim<Layouts>>, transfers: Vec<TransferSummary> },
+    Known { layout: Box<Layouts>, transfers: Vec<TransferSummary> },
     Unknown(String),
 }
 
 impl RingStatus {
     async fn fetch(client: &Client) -> RingStatus {
         let response = client.layout().await.map_err(|error| error.to_string());
-        match response.and_then(|json| {
-            parse::<Verbatim<Layouts>>(&json).map_err(|failure| failure.message().to_owned())
-        }) {
+        match response
+            .and_then(|json| parse::<Layouts>(&json).map_err(|failure| failure.message().to_owned()))
+        {
             Ok(layout) => {
                 let transfers = if layout.changing { fetch_transfers(client).await } else { Vec::new() };
                 RingStatus::Known { layout: Box::new(layout), transfers }
@@ -162,7 +161,7 @@ fn render(overview: &Overview, ring: &[String]) -> String {
         "UPTIME",
     ]);
     for node in nodes {
-        let status = node.status.as_deref();
+        let status = node.status.as_ref();
         let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_string());
         let metric = |format: fn(&NodeStatus) -> String| or_dash(status.map(format));
         let star = if node.described.is_self { "*" } else { "" };
@@ -174,7 +173,7 @@ fn render(overview: &Overview, ring: &[String]) -> String {
             node.state.to_string(),
             format!("{:.1}%", node.share * 100.0),
             metric(|status| bytes(status.store.stored_bytes)),
-            or_dash(status.and_then(|status| Some(format!("{}%", status.memory.as_ref()?.percent()?)))),
+            or_dash(status.and_then(|status| Some(format!("{}%", status.memory.percent()?)))),
             metric(|status| status.node.hints.to_string()),
             metric(|status| status.node.in_flight.to_string()),
             or_dash(p99_us.map(micros)),
@@ -261,7 +260,7 @@ mod tests {
                 "says": {
                     "node": { "hints": 0, "in_flight": 2, "uptime_ms": 65_000 },
                     "store": { "stored_bytes": 1_536_000, "sync_mean_us": 850 },
-                    "memory": (index > 0).then(|| json!({ "used_bytes": 420, "limit_bytes": 1000 })),
+                    "memory": { "used_bytes": 420, "limit_bytes": if index > 0 { 1000 } else { 0 } },
                 },
                 "problems": [],
             })

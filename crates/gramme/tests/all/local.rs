@@ -1,7 +1,6 @@
 //! A real local cluster for a test: processes of this build, with their own directory and ports.
 #![allow(dead_code, reason = "each file of tests uses its own part")]
 
-use gramme_core::gossip::level::LEVEL;
 use gramme_testing::{Redis, TIMEOUT_FACTOR, http, until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value as Json;
@@ -40,8 +39,7 @@ impl Local {
         Local::start_with_flags(nodes, &format!("--engine {engine}"), environment)
     }
 
-    /// Starts the regions `us` and `eu`, each with this many nodes. Waits until all reach the other region and use the newest formats, which
-    /// `gramme dev` does not.
+    /// Starts the regions `us` and `eu`, each with this many nodes. Waits until all reach the other region, which `gramme dev` does not.
     pub(crate) fn start_regions(nodes: u16) -> Local {
         let (dir, port) = (tempfile::tempdir().unwrap(), free_ports(2 * nodes));
         let flags = format!("--regions us,eu --region-delay 20ms --nodes {nodes} --port {port}");
@@ -52,7 +50,7 @@ impl Local {
             let status =
                 http(cluster.address(node).parse().unwrap(), "GET", "/v1/cluster/status", &[], b"").json();
             let other = &status["regions"][0];
-            status["node"]["level"] == LEVEL && other["reachable"] == true && other["nodes_up"] == nodes
+            other["reachable"] == true && other["nodes_up"] == nodes
         };
         until(|| (0..2 * nodes).all(is_ready)).unwrap();
         cluster

@@ -170,7 +170,7 @@ async fn send_with_retries(
             Err(error) => Err(error),
         };
         // Count this attempt's changes now: a retry would find those keys unchanged.
-        *changed += response.as_ref().ok().and_then(|response| response.changed).unwrap_or(0);
+        *changed += response.as_ref().map_or(0, |response| response.changed);
         let is_transient =
             response.as_ref().map_or_else(Error::is_retryable, |response| response.retryable().is_some());
         if !is_transient || !backoff.pause().await {

@@ -206,7 +206,7 @@ async fn a_revocation_takes_effect_however_the_file_was_saved() {
         node.write("revoked.pem", &text);
         let tls = node.load().unwrap();
         assert!(connect_nodes(&thief, &tls).await.1.is_err(), "{text}");
-        assert_eq!(tls.status().revoked.unwrap().keys, 2);
+        assert_eq!(tls.status().revoked.keys, 2);
     }
     let lines: Vec<&str> = stolen.split_inclusive('\n').collect();
     node.write("revoked.pem", &format!("\n{}{}{other}", lines[..2].concat(), lines[3..].concat()));

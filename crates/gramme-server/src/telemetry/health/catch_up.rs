@@ -10,7 +10,7 @@ use gramme_text::figures::{counted, span};
 pub(super) fn is_catching_up(status: &Status) -> bool {
     let from_peers_that_are_up = || status.behind.iter().filter(|lag| !is_down(status, &lag.peer));
     let is_overdue = |lag: &Lag| {
-        lag.known_for_ms > OVERDUE_MS || lag.known_for_ms > LATE_MS && status.unseen_writes() >= MANY_WRITES
+        lag.known_for_ms > OVERDUE_MS || lag.known_for_ms > LATE_MS && status.node.unseen >= MANY_WRITES
     };
     // What a new home lacks is on its way, and no read needs it yet.
     from_peers_that_are_up().any(|lag| lag.backlog)
@@ -20,10 +20,7 @@ pub(super) fn is_catching_up(status: &Status) -> bool {
 
 pub(super) fn catching_up(status: &Status) -> Problem {
     problem(
-        format!(
-            "it is catching up on {} that it has missed",
-            counted(status.unseen_writes(), "write", "writes")
-        ),
+        format!("it is catching up on {} that it has missed", counted(status.node.unseen, "write", "writes")),
         "wait, and stop no other node meanwhile; it fetches them by itself, and faster with fewer clients",
     )
 }

@@ -19,7 +19,7 @@ impl<'a> Failures<'a> {
     pub(super) fn find(members: &[Member<'a>]) -> Option<Failures<'a>> {
         let mut all = Failures { requests: 0, failed: 0, nodes: Vec::new() };
         for member in members {
-            let Some(recent) = member.status.as_ref().ok().and_then(|status| status.recent) else { continue };
+            let Ok(recent) = member.status.as_ref().map(|status| status.recent) else { continue };
             all.requests = all.requests.saturating_add(recent.requests.max(recent.failed));
             all.failed = all.failed.saturating_add(recent.failed);
             all.nodes.extend((recent.failed > 0).then_some((recent.failed, member.name)));
@@ -46,7 +46,7 @@ impl<'a> Failures<'a> {
         };
         let is_critical = verdict.level == Level::Critical || self.reach(CRITICAL);
         let level = if is_critical { Level::Critical } else { Level::Degraded };
-        Verdict { level, sentence, may_fail: Some(0) }
+        Verdict { level, sentence, may_fail: 0 }
     }
 
     pub(super) fn problem(&self) -> Problem {

@@ -42,7 +42,7 @@ impl<'a> BrokenLinks<'a> {
             Level::Healthy => (Level::Degraded, format!("{summary}, but {links}")),
             level => (level, format!("{}; {links}", verdict.sentence)),
         };
-        Verdict { level, sentence, may_fail: Some(0) }
+        Verdict { level, sentence, may_fail: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {

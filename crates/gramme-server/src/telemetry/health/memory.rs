@@ -1,4 +1,4 @@
-//! Finds problems in a node's memory report. Earlier releases send no such report.
+//! Finds problems in a node's memory report.
 
 use super::problems::problem;
 use gramme_api::overview::Problem;
@@ -7,13 +7,12 @@ use gramme_text::figures::bytes;
 
 /// Whether a node refuses writes for lack of memory.
 pub(super) fn is_full(status: &Status) -> bool {
-    let pressure = status.memory.as_ref().map(|memory| &memory.pressure);
-    matches!(pressure, Some(Pressure::Full | Pressure::Critical | Pressure::Exhausted))
+    matches!(status.memory.pressure, Pressure::Full | Pressure::Critical | Pressure::Exhausted)
 }
 
 /// Reports a problem if the node's memory is low or full.
 pub(super) fn find(status: &Status) -> Option<Problem> {
-    let memory = status.memory.as_ref()?;
+    let memory = &status.memory;
     let (used, limit, full) = (memory.used_bytes, memory.limit_bytes, memory.full_bytes);
     let usage = format!("{} of {}", bytes(used), bytes(limit));
     let remedy = match memory.limit_source.as_str() {

@@ -3,7 +3,6 @@
 use super::{Member, State, catch_up, memory, overload, refusal};
 use gramme_api::overview::Problem;
 use gramme_api::status::{Status, Trust};
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::CLOCKS_AGREE_MS;
 use gramme_text::figures::{bytes, counted, span};
 use std::collections::BTreeSet;
@@ -30,8 +29,7 @@ pub(super) struct Cluster<'a> {
 pub(super) fn find(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
     let copies = cluster.copies;
     let mut found: Vec<Problem> = state_problem(member, cluster).into_iter().collect();
-    found.extend(member.status.as_ref().ok().and_then(|status| certificate(status)));
-    found.extend(lacks_counters(member));
+    found.extend(member.status.as_ref().ok().and_then(certificate));
     // Skip the other problems if the member is not serving, because they would only be consequences of that.
     if let (true, Ok(status)) = (member.state.serves(), member.status) {
         found.extend(memory::find(status));
@@ -46,17 +44,6 @@ pub(super) fn find(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
         found.extend(crowded_keys(status));
     }
     found
-}
-
-/// Reports a format level without counters and collections. It is cluster-wide, so it is reported only for the queried node.
-fn lacks_counters(member: &Member<'_>) -> Option<Problem> {
-    let level = member.status.as_ref().ok()?.node.level;
-    (member.described.is_self && !Feature::Counters.is_allowed_at(level)).then(|| {
-        problem(
-            "the cluster uses the formats of an earlier release, so it refuses counters and collections",
-            "run gramme cluster upgrade once all nodes have this release",
-        )
-    })
 }
 
 /// Reports a problem if the node's system clock is too far from those of most members.
@@ -76,7 +63,7 @@ fn clock(status: &Status) -> Option<Problem> {
 }
 
 fn state_problem(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> {
-    let status = member.status.as_deref();
+    let status = member.status.as_ref();
     if let Some(problem) = status.err().and_then(|error| refusal::problem(error)) {
         return Some(problem);
     }
@@ -367,21 +354,6 @@ mod tests {
         };
         assert!(remedy(&["n1", "n9"]).ends_with("(gramme cluster replace)"));
         assert!(remedy(&["n1"]).ends_with("commit any other ring change"));
-    }
-
-    #[test]
-    fn a_format_level_without_counters_is_named() {
-        let found = |described: Json, level: u64| {
-            let status = Ok(fixture(json!({ "node": { "level": level } })));
-            what(lacks_counters(&Member {
-                name: "n",
-                described: &fixture(described),
-                status: &status,
-                state: State::Up,
-            }))
-        };
-        assert!(found(json!({ "self": true }), 1).unwrap().starts_with("the cluster uses the formats"));
-        assert_eq!((found(json!({ "self": true }), 2), found(json!({ "self": false }), 1)), (None, None));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use gramme_api::status::Status;
 
 /// Returns the problem of the node with this `status`. `local` is the status of the queried node.
 pub(super) fn problem(status: &Status, local: &Status) -> Option<Problem> {
-    let (theirs, ours) = (status.secret.as_ref()?, local.secret.as_ref()?);
+    let (theirs, ours) = (&status.secret, &local.secret);
     let (what, remedy) = if let Some(error) = &theirs.error {
         (
             format!("it cannot reload its cluster file: {error}"),

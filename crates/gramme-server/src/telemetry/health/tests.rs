@@ -91,7 +91,7 @@ fn local_status(health: [&str; 3]) -> Json {
 
 fn status_with(standing: &str) -> StatusResult {
     Ok(json!({
-        "node": { "standing": standing, "level": 2, "draining": false, "hints": 0, "in_flight": 2, "uptime_ms": 65_000 },
+        "node": { "standing": standing, "draining": false, "hints": 0, "in_flight": 2, "uptime_ms": 65_000 },
         "store": { "stored_bytes": 1_536_000, "sync_mean_us": 850, "broken": null },
     }))
 }
@@ -305,7 +305,6 @@ fn full_memory_shows_in_the_state_the_problems_and_the_verdict() {
     let judge = |statuses: [StatusResult; 3]| overview(local_status(["up"; 3]), &statuses, json!({}));
     let what = |overview: &Json, node: usize| overview["nodes"][node]["problems"][0]["what"].clone();
 
-    // The first node runs a release that reports no memory.
     let low = judge([status_with("continuous"), with(10, "normal"), with(80, "high")]);
     assert!(first_line(&low).starts_with("healthy"));
     assert_eq!([what(&low, 0), what(&low, 1)], [Json::Null, Json::Null]);
@@ -337,7 +336,6 @@ fn failing_requests_lower_the_verdict_although_all_nodes_are_up() {
     let with = |requests: u64, failed: u64| {
         let mut failing = status_with("continuous").unwrap();
         failing["recent"] = json!({ "requests": requests, "failed": failed });
-        // The other two run a release that does not count failures.
         let statuses = [status_with("continuous"), Ok(failing), status_with("continuous")];
         overview(local_status(["up"; 3]), &statuses, json!({}))
     };

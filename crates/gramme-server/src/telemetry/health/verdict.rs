@@ -42,7 +42,7 @@ pub(super) fn verdict(facts: &Facts<'_>, summary: &str) -> Verdict {
     if ordinary.is_some() || strict.is_some() {
         let strict = strict.map(|outage| format!("; {outage}")).unwrap_or_default();
         let sentence = summary + &ordinary.unwrap_or_default() + &strict;
-        return Verdict { level: Level::Critical, sentence, may_fail: Some(0) };
+        return Verdict { level: Level::Critical, sentence, may_fail: 0 };
     }
     let margin = Margin::new(facts, &live);
     let is_whole = facts.count(|member| !member.state.serves() || member.state == State::Full) == 0;
@@ -199,7 +199,7 @@ fn healthy(facts: &Facts<'_>, margin: &Margin<'_>, summary: &str) -> Verdict {
         }
         None => format!("any {spare} may fail without failing a request at quorum"),
     };
-    Verdict { level: Level::Healthy, sentence: format!("{summary}; {claim}"), may_fail: Some(spare as u64) }
+    Verdict { level: Level::Healthy, sentence: format!("{summary}; {claim}"), may_fail: spare as u64 }
 }
 
 fn degraded(facts: &Facts<'_>, live: &Zones<'_>, margin: &Margin<'_>, mut summary: String) -> Verdict {
@@ -226,7 +226,7 @@ fn degraded(facts: &Facts<'_>, live: &Zones<'_>, margin: &Margin<'_>, mut summar
     parts.extend(
         margin.limiting_setting.as_ref().map(|setting| format!("{setting} needs more than a majority")),
     );
-    Verdict { level: Level::Degraded, sentence: parts.join("; "), may_fail: Some(spare as u64) }
+    Verdict { level: Level::Degraded, sentence: parts.join("; "), may_fail: spare as u64 }
 }
 
 /// Returns the members that count towards quorums, with their zones. A member that was declared lost gets no requests, even if it is

@@ -11,9 +11,9 @@ pub(super) fn add(overview: &mut Overview) {
     let what = format!("{} cannot vote on ring changes", votes.abstaining.join(", "));
     let (voting, members, needed) = (votes.voting, votes.members, votes.members / 2 + 1);
     let remedy = if voting >= needed {
-        "a node with a new disk regains its vote within seconds if all members are up and run 0.4.0 or later, and otherwise after its refill if it runs 0.4.0 itself"
+        "a node with a new disk regains its vote within seconds if all members are up, and otherwise after its refill"
     } else {
-        "the votes return within seconds once all members are up and run 0.4.0 or later; if some are lost for good, replace them with gramme cluster force-commit"
+        "the votes return within seconds once all members are up; if some are lost for good, replace them with gramme cluster force-commit"
     };
     overview.change.problems.push(Problem {
         what: format!("{what}: {voting} of {members} members can, and a change needs {needed}"),

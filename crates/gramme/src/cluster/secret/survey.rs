@@ -9,7 +9,6 @@ use gramme_cli::failure::Failure;
 use gramme_cli::nodes::Nodes;
 use gramme_client::Client;
 use gramme_core::context::Secret;
-use gramme_core::gossip::level::Feature;
 use gramme_core::secrets::Secrets;
 use gramme_server::cluster_file::secret_id;
 use std::time::{Duration, Instant};
@@ -57,7 +56,7 @@ impl Survey {
         Ok(Survey { clusters })
     }
 
-    /// Fails unless all nodes can read the files of a rotation, and `files` covers all linked regions.
+    /// Fails unless every cluster responds, and `files` covers all linked regions.
     pub(crate) async fn check_cluster(&mut self, files: &Files) -> Result<(), Failure> {
         let given: Vec<String> =
             files.clusters().iter().map(|file| file.layout.region_id().to_string()).collect();
@@ -68,12 +67,6 @@ impl Survey {
                 ))
             };
             let status = cluster.overview().await.map_err(unreachable)?.local;
-            if !Feature::Rotation.is_allowed_at(status.node.level) {
-                return Err(Failure::failed(format!(
-                    "{} still allows nodes of older releases, which cannot rotate the secret: upgrade all nodes, and run `gramme cluster upgrade`",
-                    cluster.label
-                )));
-            }
             let mut linked = status.regions.iter().filter(|region| region.link == Link::Linked);
             if let Some(region) = linked.find(|region| !given.contains(&region.id)) {
                 return Err(Failure::failed(format!(
@@ -140,19 +133,16 @@ impl Cluster {
 
 impl Progress {
     fn add(&mut self, node: &NodeOverview, is_ready: impl Fn(&status::Secret) -> bool) {
-        let (name, loaded) = (&node.name, node.status.as_deref().map(|status| &status.secret));
+        let (name, loaded) = (&node.name, node.status.as_ref().map(|status| &status.secret));
         let obstacle = match loaded {
             None if node.state == State::Down => return self.down.push(name.clone()),
             None => format!("cannot be asked ({})", node.error.as_deref().unwrap_or("it does not answer")),
-            Some(None) => "runs an older release".to_owned(),
-            Some(Some(loaded)) if is_ready(loaded) => return,
-            Some(Some(status::Secret { error: Some(error), .. })) => {
+            Some(loaded) if is_ready(loaded) => return,
+            Some(status::Secret { error: Some(error), .. }) => {
                 format!("cannot load its file ({error})")
             }
-            Some(Some(loaded)) if loaded.closing > 0 => {
-                "is closing the connections of the old secret".to_owned()
-            }
-            Some(Some(_)) => "has not loaded the latest file".to_owned(),
+            Some(loaded) if loaded.closing > 0 => "is closing the connections of the old secret".to_owned(),
+            Some(_) => "has not loaded the latest file".to_owned(),
         };
         self.waiting.push(format!("{name} {obstacle}"));
     }

@@ -26,7 +26,7 @@ pub(super) fn all(
 ) -> Vec<Finding> {
     let (own_status, nodes) = (&overview.local, &overview.nodes);
     let status: Vec<(&str, &Status)> =
-        nodes.iter().filter_map(|node| Some((&*node.name, node.status.as_deref()?))).collect();
+        nodes.iter().filter_map(|node| Some((&*node.name, node.status.as_ref()?))).collect();
     let for_each_node = |check: fn(&str, &Status) -> CheckResults| -> CheckResults {
         status.iter().flat_map(|(name, status)| check(name, status)).collect()
     };
@@ -40,7 +40,7 @@ pub(super) fn all(
         ("clocks", vec![clocks::judge(readings)], ""),
         ("syncs", for_each_node(syncs), "syncs are fast on all nodes that measured them"),
         ("space", for_each_node(space), "all disks have enough free space"),
-        ("memory", memory(&status), "no node reports its memory use (earlier releases do not)"),
+        ("memory", memory(&status), "no node reports its memory use"),
         ("files", for_each_node(files), "the open file limit is high enough on all nodes"),
         (
             "layout",
@@ -174,10 +174,8 @@ fn space(name: &str, status: &Status) -> CheckResults {
 
 /// Reports the node that is closest to its memory limit. The `nodes` check says what to do about it.
 fn memory(statuses: &[(&str, &Status)]) -> CheckResults {
-    let measured = statuses.iter().filter_map(|(name, status)| {
-        let memory = status.memory.as_ref()?;
-        Some((memory.percent()?, name, memory))
-    });
+    let measured =
+        statuses.iter().filter_map(|(name, status)| Some((status.memory.percent()?, name, &status.memory)));
     let fullest = measured.max_by_key(|(percent, _, memory)| (memory.pressure != Pressure::Normal, *percent));
     let Some((percent, name, memory)) = fullest else { return CheckResults::new() };
     let verdict = match memory.pressure {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 pub(crate) fn summary(overview: &Overview) -> Option<String> {
     let mut by_count: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
     for node in &overview.nodes {
-        if let Some(revoked) = node.status.as_deref().and_then(|status| status.revoked()) {
+        if let Some(revoked) = node.status.as_ref().and_then(|status| status.revoked()) {
             by_count.entry(revoked.keys).or_default().push(&node.name);
         }
     }
@@ -23,7 +23,7 @@ pub(crate) fn summary(overview: &Overview) -> Option<String> {
 
 /// Returns whether all nodes that report their revoked keys have the same.
 pub(crate) fn is_uniform(overview: &Overview) -> bool {
-    let mut all = overview.nodes.iter().filter_map(|node| node.status.as_deref()?.revoked());
+    let mut all = overview.nodes.iter().filter_map(|node| node.status.as_ref()?.revoked());
     all.next().is_none_or(|first| all.all(|other| other == first))
 }
 

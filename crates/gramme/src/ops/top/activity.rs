@@ -43,18 +43,14 @@ impl Activity {
             hints: sum(|status| status.node.hints),
             hint_oldest_ms: all().map(|status| status.node.hint_oldest_ms).max().unwrap_or(0),
             refilled: refilled.collect(),
-            // Nodes of release 5feb7bb report only `oldest_ms`, which counts from their start if there has been no audit.
-            audit_oldest_ms: match all().any(|status| status.audits.pairs.is_some()) {
-                true => all().filter_map(|status| status.audits.verified_ms).max(),
-                false => all().map(|status| status.audits.oldest_ms).max(),
-            },
+            audit_oldest_ms: all().filter_map(|status| status.audits.verified_ms).max(),
             audits_begin_ms: all()
                 .map(|status| status.audits.interval_ms)
                 .max()
                 .filter(|_| audits_missing > 0),
             audits_missing,
             audits_different: sum(|status| status.audits.different),
-            unseen: settled.map(Status::unseen_writes).sum(),
+            unseen: settled.map(|status| status.node.unseen).sum(),
             tombstones: sum(|status| status.store.tombstones),
             waits_for: all().flat_map(|status| &status.store.reclaim_blocked_by).cloned().collect(),
         }
@@ -141,7 +137,7 @@ mod tests {
     fn activity_with(status: Json) -> Activity {
         let overview = json!({ "nodes": [
             { "name": "n0", "says": status },
-            { "name": "n1", "says": { "node": { "hints": 2, "hint_oldest_ms": 1_000 }, "audits": { "oldest_ms": 9_000 } } },
+            { "name": "n1", "says": { "node": { "hints": 2, "hint_oldest_ms": 1_000 }, "audits": { "verified_ms": 9_000 } } },
             { "name": "n2", "says": null },
         ] });
         Activity::from_view(&View::next(None, fixture(&overview), Duration::ZERO))
@@ -154,11 +150,10 @@ mod tests {
     #[test]
     fn what_nodes_say_is_summed_and_the_oldest_is_told() {
         let activity = activity_with(json!({
-            "node": { "hints": 1200, "hint_oldest_ms": 65_000 },
+            "node": { "hints": 1200, "hint_oldest_ms": 65_000, "unseen": 5 },
             "refilling": [{ "partition": 3, "from": ["n1"] }],
-            "behind": [{ "partition": 3, "peer": "n1", "unseen": 4 }, { "partition": 4, "peer": "n1", "unseen": 1 }],
             "store": { "tombstones": 7, "reclaim_blocked_by": ["n2"] },
-            "audits": { "oldest_ms": 190_000, "missing": 3, "different": 1 },
+            "audits": { "verified_ms": 190_000, "missing": 3, "different": 1 },
         }));
         let expected = [
             "hints: 1,202 to hand over, the oldest kept for 1 min",
@@ -174,7 +169,7 @@ mod tests {
     fn an_audit_that_never_ran_and_writes_that_a_new_home_fetches_are_no_news() {
         let audits = |pairs: u64| json!({ "oldest_ms": 44_000, "pairs": pairs, "missing": pairs, "different": 0, "interval_ms": 300_000 });
         let status = json!({
-            "node": { "filling": 3 }, "behind": [{ "partition": 3, "peer": "n1", "unseen": 64_242 }],
+            "node": { "filling": 3, "unseen": 64_242 },
             "audits": audits(512),
         });
         let overview = json!({ "nodes": [{ "name": "n0", "says": status }] });
@@ -186,7 +181,7 @@ mod tests {
     #[test]
     fn a_quiet_cluster_says_so_in_three_lines() {
         let activity = activity_with(json!({
-            "node": { "hints": 0, "hint_oldest_ms": 0 }, "audits": { "oldest_ms": 5_000, "missing": 0, "different": 0 },
+            "node": { "hints": 0, "hint_oldest_ms": 0 }, "audits": { "verified_ms": 5_000, "missing": 0, "different": 0 },
         }));
         let quiet = Activity { hints: 0, ..activity };
         let expected = [

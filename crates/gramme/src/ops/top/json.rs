@@ -13,8 +13,8 @@ pub(super) fn response_line(view: &View, load: Option<&Load>, time_ms: u64) -> J
     let overview = &view.overview;
     let shares = load.map(|load| load.shares(view.nodes())).unwrap_or_default();
     let nodes = view.nodes().iter().zip(&view.rows).enumerate().map(|(index, (node, row))| {
-        let status = node.status.as_deref();
-        let memory = status.and_then(|status| status.memory.as_ref());
+        let status = node.status.as_ref();
+        let memory = status.map(|status| &status.memory);
         let silent = row.silent_for(view.at);
         json!({
             "name": node.name,

@@ -207,7 +207,7 @@ struct Member<'a> {
 
 impl Member<'_> {
     fn metric<T>(&self, metric: fn(&Status) -> T) -> Option<T> {
-        self.node.status.as_deref().map(metric)
+        self.node.status.as_ref().map(metric)
     }
 
     fn state(&self, now: Duration) -> Cell {
@@ -236,7 +236,7 @@ impl Member<'_> {
 
     /// Shows how much of its memory limit the node uses.
     fn memory(&self) -> Cell {
-        let Some(memory) = self.node.status.as_ref().and_then(|status| status.memory.as_ref()) else {
+        let Some(memory) = self.node.status.as_ref().map(|status| &status.memory) else {
             return no_value();
         };
         let Some(percent) = memory.percent() else { return no_value() };
@@ -297,7 +297,7 @@ fn columns_of(frame: &Frame<'_>, members: &[Member<'_>]) -> Vec<Column> {
         Some(value) => (paint, grouped(value)),
         None => no_value(),
     };
-    let statuses = frame.view.nodes().iter().filter_map(|node| node.status.as_deref());
+    let statuses = frame.view.nodes().iter().filter_map(|node| node.status.as_ref());
     let stored: u64 = statuses.map(|status| status.store.stored_bytes).sum();
     columns.extend([
         column("HINTS", false, 2, count_cell(Some(activity.hints), Style::Warn), &|member| {

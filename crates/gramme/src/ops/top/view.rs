@@ -51,7 +51,7 @@ impl View {
         let rows = overview.nodes.iter().map(|node| {
             let name = &*node.name;
             let earlier = before.and_then(|view| view.rows.iter().find(|row| row.name == name));
-            row(name, earlier, node.status.as_deref(), at)
+            row(name, earlier, node.status.as_ref(), at)
         });
         View { rows: rows.collect(), overview, at }
     }

@@ -51,7 +51,7 @@ pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Re
             .iter()
             .map(|(name, settings)| describe_with_consistency(&service, name, settings))
             .collect(),
-        configured: Some(configured),
+        configured,
         groups: groups.collect(),
     }))
 }

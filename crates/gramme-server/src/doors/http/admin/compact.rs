@@ -1,15 +1,12 @@
 //! The compact forms of the status and the overview. A full status describes every member, so a full overview grows with the square of the
 //! cluster. A compact one grows linearly.
 //!
-//! Clients and other nodes ask for them with `Prefer: return=minimal` (RFC 7240). Release 5ab0ddf3 ignores that header and sends the full
-//! form, which every reader of the compact form also understands.
+//! Clients and other nodes ask for them with `Prefer: return=minimal` (RFC 7240).
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, header};
-use gramme_api::Verbatim;
 use gramme_api::overview::Overview;
 use gramme_api::status::{Health, Member, Status};
-use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The form in which a client wants a response.
@@ -69,24 +66,15 @@ pub(super) fn overview(overview: &mut Overview) {
     }
     for node in &mut overview.nodes {
         node.carries_per_s = Some(carried.get(&node.name).copied().unwrap_or(0.0));
-        node.status = node.status.take().map(|status| trim(status, &responding));
+        node.status.iter_mut().for_each(|status| trim(status, &responding));
     }
 }
 
-/// Edits the status as JSON, which keeps the fields of other releases.
-fn trim(status: Verbatim<Status>, responding: &BTreeSet<String>) -> Verbatim<Status> {
-    let peers = status.members.iter().filter(|peer| is_impaired(peer) && responding.contains(&peer.id));
-    let mut peers: Vec<_> = peers.collect();
-    peers.sort_by_key(|peer| peer.health != Health::Down);
-    peers.truncate(PEERS_MAX);
-    let mut json = json!(status);
-    if let Some(members) = json.get_mut("members") {
-        *members = json!(peers);
-    }
-    if let Some(carries) = json.pointer_mut("/load/carries") {
-        *carries = json!({});
-    }
-    serde_json::from_value(json).unwrap_or(status)
+fn trim(status: &mut Status, responding: &BTreeSet<String>) {
+    status.members.retain(|peer| is_impaired(peer) && responding.contains(&peer.id));
+    status.members.sort_by_key(|peer| peer.health != Health::Down);
+    status.members.truncate(PEERS_MAX);
+    status.load.carries.clear();
 }
 
 const PREFER: &str = "prefer";
@@ -98,7 +86,7 @@ const PEERS_MAX: usize = 16;
 #[allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it stands")]
 mod tests {
     use super::*;
-    use serde_json::Value;
+    use serde_json::{Value, json};
 
     /// Returns the compact overview of nodes that sent their full status. The last node is down, and `sees_down` says which others a node
     /// cannot reach.
@@ -112,7 +100,6 @@ mod tests {
                 "node": { "id": name(node) },
                 "members": (0..nodes).map(member).collect::<Value>(),
                 "load": { "carries": carries, "window_ms": 2000 },
-                "new_field": 7,
             });
             json!({ "name": name(node), "says": (node < nodes - 1).then_some(status) })
         };
@@ -129,7 +116,6 @@ mod tests {
         assert_eq!(says(0)["members"].as_array().unwrap().len(), 1);
         assert_eq!(says(0)["members"][0]["name"], "n001");
         assert_eq!((&says(1)["members"], &says(1)["load"]["carries"]), (&json!([]), &json!({})));
-        assert_eq!((&says(1)["new_field"], says(1).get("store")), (&json!(7), None));
         assert_eq!(overview["nodes"][3]["carries_per_s"], 9.0);
     }
 

@@ -21,8 +21,8 @@ use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Response, header};
 use bytes::Bytes;
+use gramme_api::overview;
 use gramme_api::status::{Member, Status};
-use gramme_api::{Verbatim, overview};
 use gramme_core::LayoutHash;
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::request::{self, AdminRequest};
@@ -128,10 +128,9 @@ async fn gather(service: &Service, form: Form) -> overview::Overview {
 /// Returns the status of a member.
 async fn member_status(service: &Service, own_status: &Status, member: &Member, form: Form) -> StatusResult {
     if member.is_self {
-        return Ok(own_status.clone().into());
+        return Ok(own_status.clone());
     }
-    let status: Verbatim<Status> =
-        fetch::get(service, &member.id, &member.http, "/v1/cluster/status", form).await?;
+    let status: Status = fetch::get(service, &member.id, &member.http, "/v1/cluster/status", form).await?;
     if status.node.id != member.id || status.cluster != own_status.cluster {
         return Err("another node answers there".into());
     }

@@ -84,7 +84,6 @@ fn combine(node: NodeId, name: &str, shards: &[TransfersStatus], names: &Names) 
         to: counted(names, outgoing.iter().flat_map(|one| &one.pending)),
         incoming: incoming.into_iter().map(|one| describe_incoming(names, one)).collect(),
         outgoing: outgoing.into_iter().map(|one| describe_outgoing(names, one)).collect(),
-        unknown: Map::new(),
     }
 }
 

@@ -167,11 +167,12 @@ fn the_node_that_is_down_leads_and_all_its_strict_buckets_are_one_line() {
     );
 }
 
-/// Returns a cluster whose n2 lacks the same writes of both peers, and reports no sum, like release 0.3.0.
+/// Returns a cluster whose n2 lacks the same writes of both peers.
 fn lagging(unseen: u64, known_for_ms: u64, backlog: bool) -> Scene {
     let mut scene = Scene::new(3, 3);
     let lag = |peer| json!({ "partition": 7, "peer": peer, "unseen": unseen, "known_for_ms": known_for_ms, "backlog": backlog });
     scene.statuses[2]["behind"] = json!([lag("n0"), lag("n1")]);
+    scene.statuses[2]["node"]["unseen"] = unseen.into();
     scene
 }
 

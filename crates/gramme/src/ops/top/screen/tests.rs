@@ -14,7 +14,7 @@ fn node_status(uptime_ms: u64, gets: u64, puts: u64) -> Json {
     json!({
         "node": { "uptime_ms": uptime_ms, "hints": 0, "hint_oldest_ms": 0 },
         "store": { "tombstones": 3, "stored_bytes": 2 << 20 },
-        "audits": { "oldest_ms": 61_000, "missing": 0, "different": 0 },
+        "audits": { "verified_ms": 61_000, "missing": 0, "different": 0 },
         "machine": { "disk_free_bytes": 5u64 << 30, "disk_reserve_bytes": 1 << 30 },
         "memory": { "used_bytes": 420, "limit_bytes": 1000, "pressure": "normal" },
         "latency": { "get": [[400, gets], [12_400, gets / 50]], "put": [[1600, puts]] },

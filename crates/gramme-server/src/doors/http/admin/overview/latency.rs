@@ -13,7 +13,6 @@ use axum::extract::State;
 use axum::http::Response;
 use axum::http::request::Parts;
 use futures_util::future::join_all;
-use gramme_api::Verbatim;
 use gramme_api::traffic::{ClusterLatency, LatencyHistory};
 use gramme_core::Member;
 use std::sync::Arc;
@@ -49,12 +48,12 @@ fn own(service: &Service) -> LatencyHistory {
     LatencyHistory { id: service.node().to_string(), name: service.name.clone(), samples }
 }
 
-async fn for_member(service: &Service, member: &Member) -> Option<Verbatim<LatencyHistory>> {
+async fn for_member(service: &Service, member: &Member) -> Option<LatencyHistory> {
     if member.id == service.node() {
-        return Some(own(service).into());
+        return Some(own(service));
     }
     let (id, (address, _)) = (member.id.to_string(), cluster::doors_of(service, member));
-    let report: Verbatim<LatencyHistory> =
+    let report: LatencyHistory =
         fetch::get(service, &id, &address, "/v1/cluster/latency", Form::Full).await.ok()?;
     (report.id == id).then_some(report)
 }

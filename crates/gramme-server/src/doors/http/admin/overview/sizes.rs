@@ -1,5 +1,5 @@
 //! Reports the sizes of buckets. For the cluster's figures, the node asks the first home of each partition. It asks the next home if that
-//! one is down, runs an older release, or does not know the sizes.
+//! one is down or does not know the sizes.
 //!
 //! Invariant: each partition is counted exactly once, or else no numbers are reported.
 
@@ -159,7 +159,7 @@ fn incomplete(sum: &SizeSum, partitions: usize) -> Option<String> {
     let missing = partitions - sum.partitions().len();
     (missing > 0).then(|| {
         format!(
-            "the sizes of {missing} of {partitions} partitions are not known yet: their homes are counting after a start, catching up, down, or of an older release"
+            "the sizes of {missing} of {partitions} partitions are not known yet: their homes are counting after a start, catching up, or down"
         )
     })
 }

@@ -35,11 +35,7 @@ pub(super) fn report(written: Vec<Written>, mode: RestoreMode) -> RestoreReport 
             }
         }
     }
-    RestoreReport {
-        changed: Some(changed),
-        kept_keys: (mode == RestoreMode::Follow).then_some(kept_keys),
-        ..report
-    }
+    RestoreReport { changed, kept_keys: (mode == RestoreMode::Follow).then_some(kept_keys), ..report }
 }
 
 fn skip_reason(result: &Result<RowResult, Problem>, mode: RestoreMode) -> Option<SkipReason> {
