@@ -8,6 +8,11 @@ use std::path::Path;
 
 const DASHBOARD: &str = include_str!("../../../../deploy/grafana/gramme.json");
 const ALERTS: &str = include_str!("../../../../deploy/prometheus/alerts.yml");
+/// Documented metrics that no other test reads.
+const OTHERS: &str = "gramme_audit_oldest_seconds gramme_audits_different gramme_audits_missing gramme_damaged_rows
+    gramme_hints gramme_hint_bytes gramme_hint_oldest_seconds gramme_hint_stores gramme_hints_handed_off_total
+    gramme_in_flight gramme_inbox_events gramme_load_imbalance gramme_messages_dropped_total gramme_outgoing_bytes
+    gramme_refilling_partitions gramme_store_batches gramme_unseen_writes";
 
 /// Returns the metric names in a text.
 fn metrics_in(text: &str) -> BTreeSet<&str> {
@@ -37,7 +42,7 @@ fn every_metric_of_the_board_and_the_alerts_exists() {
     until(|| cluster.request(0, "POST", "/v1/feed/b", &[], b"").status == 200).unwrap();
     let report = "/v1/cluster/snapshot?id=0000000000000001&age_ms=5&interval_ms=60000";
     cluster.request(0, "DELETE", report, &[], b"").is(204);
-    let mut used: BTreeSet<&str> = metrics_in(DASHBOARD).union(&metrics_in(ALERTS)).copied().collect();
+    let mut used: BTreeSet<&str> = [DASHBOARD, ALERTS, OTHERS].into_iter().flat_map(metrics_in).collect();
     // Only a cluster with regions has these, so the end-to-end test of regions checks them.
     used.retain(|name| !name.starts_with("gramme_region_"));
     assert!(used.contains("gramme_requests_total") && used.contains("process_cpu_seconds_total"));

@@ -1,6 +1,7 @@
 //! Tests the HTTP door's responses to people who explore it with curl or a browser.
 
 use crate::cluster::{Cluster, ONE};
+use gramme_testing::Redis;
 
 const BROWSER: (&str, &str) = ("accept", "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8");
 
@@ -128,4 +129,27 @@ fn a_stored_page_runs_no_script_where_the_dashboard_keeps_its_token() {
         assert_eq!(response.header("content-security-policy"), "sandbox; script-src 'none'", "{path}");
         assert_eq!(response.header("x-content-type-options"), "nosniff", "{path}");
     }
+}
+
+#[test]
+fn mistakes_have_their_documented_problem_types() {
+    let cluster = Cluster::start(&ONE);
+    for (method, path, headers, body, status, kind) in [
+        ("PUT", "/v1/kv/carts/k", &[("gramme-context", "x")][..], "x", 400, "bad_context"),
+        ("GET", "/v1/kvs/carts/k", &[], "", 404, "unknown_path"),
+        ("POST", "/v1/kv/carts/k", &[], "", 405, "unknown_method"),
+        ("PUT", "/v1/buckets/few", &[], r#"{"n": 3}"#, 400, "n_is_per_cluster"),
+    ] {
+        let problem = cluster.request(0, method, path, headers, body.as_bytes()).is(status).json();
+        assert_eq!(problem["type"], format!("urn:gramme:problem:{kind}"));
+    }
+}
+
+#[test]
+fn both_doors_take_quorums_of_homes() {
+    let cluster = Cluster::start(&ONE);
+    let reply = Redis::connect(cluster.resp(0)).call("GRAMME.PUT k x BUCKET carts W one PW 1");
+    assert!(reply.contains("context"), "{reply}");
+    let quorum = [("gramme-consistency", "r=quorum; pr=1; timeout=20000ms")];
+    assert_eq!(cluster.request(0, "GET", "/v1/kv/carts/k", &quorum, b"").is(200).text(), "x");
 }

@@ -1,11 +1,6 @@
-//! Compatibility with releases (`docs/upgrade.md#releases`): the data of each stays usable, and so do programs that were written against the
-//! first.
+//! Compatibility with releases (`docs/upgrade.md#releases`): the data of each stays usable.
 
-mod client;
-mod command;
 mod data;
-mod http;
 mod level4;
 mod raw_http;
-mod redis;
 mod regions;
