@@ -40,7 +40,7 @@ def chapters() -> dict[str, list[str]]:
     """Returns the pages of each part of the book."""
     table = read("README.md").partition("## Documentation")[2]
     parts = {part: pages_in(cell) for part, cell in re.findall(r"^\| (\w+) \|(.*)$", table, re.MULTILINE)}
-    parts["Formats"] = [FORMATS, *pages_in(read(FORMATS), "docs/format/")]
+    parts["Formats"] = [FORMATS, *dict.fromkeys(pages_in(read(FORMATS), "docs/format/"))]
     parts["Internals"].remove(FORMATS)
     return parts
 
