@@ -63,7 +63,7 @@ test('the node that is down comes before its consequences', async () => {
     const { problems } = await import('/ui/model.js');
     const node = (name, colour, what) => ({ name, colour, problems: [{ what, remedy: 'start it' }] });
     const nodes = [node('node-0', 'green', 'it keeps 1 tombstone'), node('node-2', 'red', 'it is down')];
-    return problems({ nodes, problems: [{ area: 'strict', subject: 'strict buckets a, b' }] }).map((line) => line.node);
+    return problems({ nodes, outages: [], problems: [{ area: 'strict', subject: 'strict buckets a, b' }] }).map((line) => line.node);
   });
   assert.deepEqual(subjects, ['node-2', 'strict buckets a, b', 'node-0']);
 });
@@ -73,7 +73,7 @@ test('a problem of many nodes is one line, even if their figures differ', async 
   const lines = await page.evaluate(async () => {
     const { problems } = await import('/ui/model.js');
     const node = (at) => ({ name: `node-${at}`, colour: 'green', problems: [{ what: `it keeps ${at} tombstone${at > 1 ? 's' : ''}`, remedy: 'wait' }] });
-    return problems({ nodes: [1, 10, 11, 2, 3].map(node), change: { problems: [] } });
+    return problems({ nodes: [1, 10, 11, 2, 3].map(node), outages: [], change: { problems: [] } });
   });
   assert.deepEqual(lines, [{ node: 'node-1, node-2, node-3 and 2 more', what: 'it keeps 1 tombstone (figures of node-1)', remedy: 'wait' }]);
 });

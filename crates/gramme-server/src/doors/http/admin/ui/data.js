@@ -44,8 +44,8 @@ function row(line) {
   const versions = line.siblings > 1 ? [styled('span', 'several', `${line.siblings} versions`)] : [];
   const element = anchor(link({ ...place, key }), named(name(key)), ...versions);
   element.dataset.key = key;
-  const type = line.hasDetails ? entry.TYPES[line.type] || line.type || 'string' : '–';
-  const expires = line.expires ? `in ${roughly(Date.parse(line.expires) - Date.now())}` : line.hasDetails ? 'never' : '–';
+  const type = entry.TYPES[line.type] || line.type || 'string';
+  const expires = line.expires ? `in ${roughly(Date.parse(line.expires) - Date.now())}` : 'never';
   const typeCell = styled('span', 'quiet', type);
   typeCell.dataset.type = line.type || 'string';
   return made('li', element, typeCell, styled('span', 'quiet size', '…'), styled('span', 'quiet', expires));

@@ -33,7 +33,7 @@ let asking = false;
 const isData = () => address.read(window.location.hash) !== null;
 
 async function show() {
-  // Behind a balancer a node of an older release may answer, which does not tell the past.
+  // If this request fails, the charts begin empty.
   const recalled = history.hasGap(performance.now()) && session.ask('v1/cluster/overview/latency').catch(() => ({ nodes: [] }));
   const compact = session.send('v1/cluster/overview', { headers: { prefer: 'return=minimal' } });
   const [{ json: overview }, past] = await Promise.all([compact, recalled]);

@@ -57,21 +57,17 @@ export function load(overview) {
   const told = overview.nodes.filter((node) => at(node, 'says.load.requests') !== undefined);
   const total = told.reduce((all, node) => all + perSecond(node, at(node, 'says.load.requests')), 0);
   const hot = new Map();
-  // A compact overview has the sums. In a full one, which an older release sends, each node has its own counts.
-  const carried = new Map(overview.nodes.map((node) => [node.name, node.carries_per_s ?? 0]));
+  const carried = new Map(overview.nodes.map((node) => [node.name, node.carries_per_s]));
   for (const node of told) {
     for (const { partition, requests, homes } of at(node, 'says.load.hottest')) {
       const known = hot.get(partition) || { partition, requests: 0, homes };
       hot.set(partition, { ...known, requests: known.requests + perSecond(node, requests) });
     }
-    for (const [name, requests] of Object.entries(at(node, 'says.load.carries'))) {
-      carried.set(name, (carried.get(name) || 0) + perSecond(node, requests));
-    }
   }
   const all = [...carried.values()].reduce((one, other) => one + other, 0);
   const weights = overview.nodes.reduce((all, node) => all + (at(node, 'described.weight') || 0), 0);
   const shares = new Map(overview.nodes.map((node) => {
-    const carries = all > 0 ? (carried.get(node.name) || 0) / all : undefined;
+    const carries = all > 0 ? carried.get(node.name) / all : undefined;
     const fair = weights > 0 ? at(node, 'described.weight') / weights : undefined;
     // The paper, 6.2, allows the same deviation.
     return [node.name, { carries, fair, isOut: Math.abs(carries - fair) > 0.15 * fair }];
@@ -106,12 +102,7 @@ export function row(node, share) {
 
 /** Returns how many writes other homes have seen and this node has not. What a new home still fetches does not count. */
 export function unseen(node) {
-  if (at(node, 'says.node.filling') > 0) return undefined;
-  const behind = at(node, 'says.behind');
-  // Releases up to 0.3.0 report only the lag behind each peer, and the peers have mostly the same writes.
-  const largest = new Map();
-  for (const lag of behind ?? []) largest.set(lag.partition, Math.max(lag.unseen, largest.get(lag.partition) ?? 0));
-  return behind && (at(node, 'says.node.unseen') ?? [...largest.values()].reduce((sum, writes) => sum + writes, 0));
+  return at(node, 'says.node.filling') > 0 ? undefined : at(node, 'says.node.unseen');
 }
 
 const NAMED_MAX = 3;
@@ -143,7 +134,7 @@ export function problems(overview) {
   const ofNodes = (isWell) => grouped(worst.filter((node) => (node.colour === 'green') === isWell));
   const line = ({ subject, what, remedy }) => ({ node: subject, what, remedy });
   const about = (...areas) => (overview.problems ?? []).filter(({ area }) => areas.includes(area)).map(line);
-  return [...(overview.outages ?? []).map(line), ...ofNodes(false), ...about('strict', 'ring', 'requests'), ...ofNodes(true), ...about('regions')];
+  return [...overview.outages.map(line), ...ofNodes(false), ...about('strict', 'ring', 'requests'), ...ofNodes(true), ...about('regions')];
 }
 
 const sum = (nodes, path) => nodes.reduce((total, node) => total + (at(node, path) || 0), 0);
@@ -154,9 +145,7 @@ const most = (nodes, path) => {
 
 /** Returns the age of the oldest audit that found two copies the same, or `undefined` if there was none yet. */
 function verified(nodes) {
-  // Nodes of release 5feb7bb tell only `oldest_ms`, which counts from their start if there was no audit.
-  const isNew = nodes.some((node) => at(node, 'says.audits.pairs') !== undefined);
-  return most(nodes, isNew ? 'says.audits.verified_ms' : 'says.audits.oldest_ms');
+  return most(nodes, 'says.audits.verified_ms');
 }
 
 function audited(nodes) {

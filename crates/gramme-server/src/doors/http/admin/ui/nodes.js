@@ -32,7 +32,7 @@ const COLUMNS = [
 const DISK_WARNING = 0.85;
 
 /**
- * Returns the cells about a node's resources and requests. Older releases report only some of them.
+ * Returns the cells about a node's resources and requests. They are blank for a node that does not answer.
  * @param {Node} node
  * @returns {Record<string, Cell>}
  */

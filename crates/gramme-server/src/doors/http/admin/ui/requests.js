@@ -29,7 +29,7 @@ export class Rates {
 
   /**
    * Starts over with the history that the nodes keep.
-   * @param {{ name: string, looks: { ms_ago: number, requests?: Counts }[] }[]} nodes
+   * @param {{ name: string, looks: { ms_ago: number, requests: Counts }[] }[]} nodes
    * @param {number} now
    */
   recall(nodes, now) {
@@ -37,7 +37,7 @@ export class Rates {
     this.intervals = new Map(nodes.map(({ name, looks }) => [name, looks.slice(1).flatMap((after, i) => {
       const before = looks[i];
       const ms = before.ms_ago - after.ms_ago;
-      if (!before.requests || !after.requests || ms <= 0) return [];
+      if (ms <= 0) return [];
       return [{ from: now - before.ms_ago, to: now - after.ms_ago, ...perSecond(before.requests, after.requests, ms) }];
     })]));
   }
@@ -50,7 +50,7 @@ export class Rates {
     for (const node of overview.nodes) {
       const [counts, uptime] = [at(node, 'says.latency.requests'), at(node, 'says.node.uptime_ms')];
       const before = this.latest.get(node.name);
-      // Older releases report no counts, and a cached overview has no new ones.
+      // A node that does not answer has no counts, and a cached overview has no new ones.
       if (!counts || before?.uptime === uptime) continue;
       this.latest.set(node.name, { ...counts, uptime, now });
       if (!before || uptime < before.uptime) continue;

@@ -91,14 +91,9 @@ export async function bucketSizes(mayListNames) {
 /** Reads up to `limit` keys, and calls `each` with every one. */
 export function list({ bucket, prefix, conflicts, after }, limit, signal, each) {
   const query = [`limit=${limit}`, 'details=1', prefix && `prefix=${code(prefix)}`, conflicts && 'conflicts=1', after && `after=${after}`];
-  const send = (parameters, hasDetails) => session.lines(`v1/kv/${bucket}?${parameters.filter(Boolean).join('&')}`, signal, (line) => {
+  return session.lines(`v1/kv/${bucket}?${query.filter(Boolean).join('&')}`, signal, (line) => {
     if (line.problem) throw new session.Refused(line.problem.status, line.problem);
-    each({ ...line, hasDetails });
-  });
-  // Behind a balancer a node of an older release may answer, which rejects `details`.
-  return send(query, true).catch((error) => {
-    if (error.status !== 400) throw error;
-    return send(query.filter((parameter) => parameter !== 'details=1'), false);
+    each(line);
   });
 }
 

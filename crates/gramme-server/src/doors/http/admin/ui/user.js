@@ -51,7 +51,7 @@ export const describe = ({ bucket, prefix }) => (prefix === '' ? `the keys of ${
  */
 export const linkTo = ({ bucket, prefix }, text) => Object.assign(made('a', named(text)), { href: link({ bucket, prefix: name(prefix) }) });
 
-/** Asks who the token belongs to, and shows the name. If that is not known, as at a node of release 0.2.0, the page offers everything. */
+/** Asks who the token belongs to, and shows the name. If that is not known, the page offers everything. */
 export async function refresh() {
   const user = session.hasToken() ? await session.ask('v1/whoami').catch(() => null) : null;
   grants = user ? user.rights.map(grantOf) : EVERYTHING;
