@@ -147,7 +147,7 @@ func (x *exchange) askForRing() (nodes []*node, homes [][]*node, told told, tag 
 		return nil, nil, told, tag
 	}
 	if answer.status != http.StatusNotModified {
-		// Older nodes refuse, or name no addresses. Then the client asks the named nodes.
+		// A node may refuse, for example a token that it does not know. Then the client asks the named nodes.
 		told.Members, told.Homes, tag = nil, nil, answer.headers.Get("ETag")
 		if answer.status == http.StatusOK && answer.read(&told) != nil {
 			return x.named, nil, told, "" // the answer is not that of a node

@@ -1393,7 +1393,7 @@ class Exchange {
     const answer = await this.#askForRing(teller, this.#ring.tag);
     if (!answer) return;
     if (answer.status !== 304) {
-      // Older nodes refuse, or name no addresses. Then the client asks the named nodes.
+      // A node may refuse, for example a token that it does not know. Then the client asks the named nodes.
       this.#ring = answer.status === 200 ? readJson(answer, (said) => ({ ...said })) : {};
       this.#ring.tag = answer.headers.etag;
     }

@@ -34,7 +34,7 @@ def start(size: int = 3, engine: str = "log", **settings: str) -> Iterator[Local
     os.environ.update({"GRAMME_SERVER__SHARDS": "1", **settings})
     try:
         with Local(size, engine) as cluster:
-            # A new cluster takes a moment to reach the newest format level, and to checkpoint its empty trees.
+            # A new cluster takes a moment to checkpoint its empty trees.
             time.sleep(4)
             yield cluster
     finally:

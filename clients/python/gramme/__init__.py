@@ -1559,7 +1559,7 @@ class _Exchange:
         if answer is None:
             return
         if answer.status != 304:
-            # Older nodes refuse, or name no addresses. Then the client asks the named nodes.
+            # A node may refuse, for example a token that it does not know. Then the client asks the named nodes.
             self._ring = _read_json(answer, dict) if answer.status == 200 else {}
             self._ring["tag"] = answer.headers.get("ETag")
         members = [self._member(member, teller, answer) for member in self._ring.get("members", [])]
