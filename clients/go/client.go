@@ -30,7 +30,7 @@ import (
 )
 
 // Release is that of this client, and of the nodes that came with it.
-const Release = "0.4.0"
+const Release = "0.5.0"
 
 // A Client makes calls to one cluster. Connect makes it.
 type Client struct{ exchange *exchange }

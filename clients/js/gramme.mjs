@@ -32,7 +32,7 @@ import process from 'node:process';
 import { createSecureContext } from 'node:tls';
 import { inspect, isDeepStrictEqual } from 'node:util';
 
-export const version = '0.4.0';
+export const version = '0.5.0';
 
 // ---------------------------------------------------------------------------------------------------------------------
 // Limits. Times are in milliseconds, sizes in bytes.

@@ -39,7 +39,7 @@ spec:
               name: create
               args: ["backup", "create", "$(BACKUP_LOCATION)"]
               # Replace this with the name under which you have pushed the image.
-              image: registry.example/gramme:0.4.0
+              image: registry.example/gramme:0.5.0
               envFrom:
                 - secretRef: { name: gramme-backup }
               env:

@@ -122,7 +122,7 @@ spec:
       containers:
         - name: gramme
           # Yours: write the name here under which you have pushed the image.
-          image: registry.example/gramme:0.4.0
+          image: registry.example/gramme:0.5.0
           args: ["server", "--config", "/etc/gramme/$(POD_NAME)/gramme.toml"]
           env:
             - name: POD_NAME

@@ -52,7 +52,7 @@ from typing import (
     cast, overload,
 )
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 __all__ = [
     "AsyncBucket", "AsyncClient", "AsyncSession", "Bucket", "Client", "Conflict", "Error", "Event", "Session", "Version",
     "check", "connect", "connect_async",

@@ -1,4 +1,4 @@
-//! Cluster-wide settings: buckets, users, and the format level.
+//! Cluster-wide settings: buckets and users, and the releases of the members.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -173,14 +173,23 @@ pub struct RestoredUsers {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Upgrade {
-    /// The format level that the cluster uses.
-    pub level: u32,
-    /// The newest level that the responding node supports.
-    pub newest: u32,
     pub nodes: Vec<NodeRelease>,
 }
 
-/// A member's release, and the newest format level that it supports. Both are `None` until it has reported them.
+impl Upgrade {
+    /// Returns a sentence about the members that have yet to migrate, or `None` if all have.
+    pub fn pending(&self) -> Option<String> {
+        const NAMES_MAX: usize = 5;
+        let names: Vec<&str> =
+            self.nodes.iter().filter(|node| !node.migrated).map(|node| &*node.name).collect();
+        let more = if names.len() > NAMES_MAX { " and others" } else { "" };
+        let (count, named) = (names.len(), names[..names.len().min(NAMES_MAX)].join(", "));
+        (count > 0)
+            .then(|| format!("{count} of {} members have not migrated: {named}{more}", self.nodes.len()))
+    }
+}
+
+/// A member's release.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -188,6 +197,8 @@ pub struct NodeRelease {
     pub node: String,
     pub name: String,
     pub up: bool,
+    /// `None` until the member has reported it.
     pub release: Option<String>,
-    pub level: Option<u32>,
+    /// Whether it has started with the release of the responding node, and so has migrated its data.
+    pub migrated: bool,
 }

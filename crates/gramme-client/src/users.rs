@@ -1,4 +1,4 @@
-//! Calls that manage users, and that upgrade the cluster to a newer release's formats.
+//! Calls that manage users, and that follow an upgrade.
 
 use crate::client::Client;
 use crate::error::Error;
@@ -42,14 +42,14 @@ impl Client {
         self.json(&with_long_timeout(NodeRequest::new(Method::POST, path(name)? + "/remove"))).await
     }
 
-    /// Returns which releases the nodes run, and which formats the cluster uses; see docs/http-operators.md.
+    /// Returns which release each member runs, and whether it has migrated its data; see docs/http-operators.md.
     pub async fn upgrade_status(&self) -> Result<Json, Error> {
         self.json(&NodeRequest::new(Method::GET, UPGRADE.to_string())).await
     }
 
-    /// Switches the cluster to the newest release's formats. Returns the same as [`Client::upgrade_status`].
+    /// Like [`Client::upgrade_status`], but fails unless every member has migrated its data.
     pub async fn upgrade(&self) -> Result<Json, Error> {
-        self.json(&with_long_timeout(NodeRequest::new(Method::POST, UPGRADE.to_string()))).await
+        self.json(&NodeRequest::new(Method::POST, UPGRADE.to_string())).await
     }
 }
 

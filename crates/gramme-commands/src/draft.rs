@@ -17,7 +17,6 @@ use bytes::Bytes;
 pub use change::{Change, Expires, Replaces, Sum, new_sibling};
 use gramme_core::Key;
 use gramme_core::collection::{Elements, field_ttls};
-use gramme_core::gossip::level::Feature;
 use gramme_core::record::Sibling;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
@@ -78,8 +77,6 @@ pub struct Draft<'s> {
     pub(crate) may_publish: bool,
     /// The bucket's default TTL for new values.
     pub ttl_ms: u64,
-    /// The newest format level that commands may write.
-    pub level: u32,
     /// The keys of the running command, and whether it reads them.
     keys: Rc<[Option<Key>]>,
     reads_keys: bool,
@@ -105,7 +102,6 @@ impl<'s> Draft<'s> {
             query_replies: Vec::new(),
             may_publish: true,
             ttl_ms: 0,
-            level: Feature::Counters.level(),
             keys: Rc::default(),
             reads_keys: false,
             random: Cell::new(0),

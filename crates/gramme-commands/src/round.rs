@@ -20,7 +20,6 @@ use crate::{Budget, Change, Draft, Exceeded, Interrupt, Replaces, command_seed, 
 use bytes::Bytes;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Mode};
 use gramme_core::collection::{self, EditOp, elements_of};
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::ROUND_OUTPUT_BYTES;
 use gramme_core::notifications::{Event, Flags};
 use gramme_core::{Content, Key, Sibling};
@@ -262,7 +261,6 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
             Step::Keys(command) => {
                 let sent = &run.commands[position];
                 draft.ttl_ms = self.conditions.settings[&sent.database].ttl_ms;
-                draft.level = run.level;
                 draft.query_replies.clone_from(&sent.query_replies);
                 draft.may_publish = sent.may_publish;
                 draft.run(command, command_seed(run.seed, position))
@@ -319,9 +317,6 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         let puts_back = is_put_back(program.run());
         for (key, change) in self.draft.changed_since_checkpoint() {
             let settings = self.conditions.settings_for(key);
-            if !Feature::Counters.is_allowed_at(program.run().level) && change.requires_format_2() {
-                return Err(refuse(Reason::NeedsUpgrade(Feature::Counters)));
-            }
             if settings.mode == Mode::Siblings {
                 // A round writes each key once, so the earlier write would not become a sibling.
                 if self.draft.change_at_checkpoint(key).is_some() {

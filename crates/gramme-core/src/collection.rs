@@ -112,7 +112,7 @@ pub struct Retention<'f> {
     /// How many runs a counter or an incremented element may have before they are folded into one value. It is `None` if some home may not
     /// have seen them all, so that they cannot be folded.
     pub runs: Option<usize>,
-    /// `None` before format level 4.
+    /// `None` leaves out the metadata by which merges respect time.
     pub timed: Option<Horizon<'f>>,
     pub rehearsal: Option<&'f Rehearsal>,
     /// `None` if no other coordinator can store the write under another dot.
@@ -136,7 +136,7 @@ impl Rehearsal {
     }
 }
 
-/// Decides when metadata of format level 4 is dropped: once the frontier covers the write that stored it.
+/// Decides when the metadata of removals and expiries is dropped: once the frontier covers the write that stored it.
 #[derive(Clone, Copy, Debug)]
 pub struct Horizon<'f> {
     /// What all homes have seen.
@@ -172,10 +172,6 @@ pub fn elements_of(sibling: &Sibling) -> Option<&Arc<Elements>> {
 /// collection.
 pub fn has_history(record: &Record) -> bool {
     record.siblings().iter().any(|sibling| sibling.meta(NAME).is_some())
-}
-
-pub(crate) fn has_removed_totals(record: &Record) -> bool {
-    record.siblings().iter().any(|sibling| sibling.meta(removed::NAME).is_some())
 }
 
 /// Fills in the new sibling of a write in an `lww` bucket, with its elements and history. The sibling must already have its final dot.
@@ -319,7 +315,7 @@ fn apply_edits(
 }
 
 /// Fills in the history of the tombstone that replaces an expired value. Another home may have extended the TTL, so it removes a
-/// collection's elements only in format level 4, where that can be undone. The elements that an expired string
+/// collection's elements only if the record has lifetimes, where that can be undone. The elements that an expired string
 /// had replaced always stay replaced.
 pub(crate) fn tombstone_expired(record: &Record, tombstone: &mut Sibling, timed: Option<Horizon<'_>>) {
     let merged = Merged::from_record(record, 0);

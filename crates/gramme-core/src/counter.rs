@@ -93,7 +93,7 @@ struct Runs {
     all: BTreeMap<Dot, Run>,
     /// Whether the counter was created by increments alone. If so, it disappears once a DEL has replaced all of its increments.
     increments_only: bool,
-    /// How often the TTL was changed. Before format level 4, the higher version decides the TTL of two siblings with the same stamp.
+    /// How often the TTL was changed. In a record without lifetimes, the higher version decides the TTL of two siblings with the same stamp.
     ttl_version: u64,
 }
 

@@ -42,7 +42,7 @@ pub struct Pass {
 pub struct Position {
     /// The time up to which the consumer was current.
     pub current_ms: u64,
-    /// The mode in which it has got the keys. Release 0.3.0 does not say.
+    /// The mode in which it has got the keys. A cursor of release 0.3.0 does not say.
     pub mode: Option<Mode>,
 }
 

@@ -1,6 +1,5 @@
 //! The state that all nodes of a cluster share, with no node in charge (the paper, 4.8): the layouts so far, the staged changes, each
-//! node's facts, the users, and the format level. This module also finds out which entries each of two nodes lacks, without sending them
-//! all.
+//! node's facts, and the users. This module also finds out which entries each of two nodes lacks, without sending them all.
 //!
 //! The state is a set of [`Entry`]s, each under a [`Name`]. Of two entries under one name the greater wins, compared by `stamp`, then
 //! `tie`, then `bytes`. So merging is commutative, associative and idempotent, whatever the entries contain. A layout's name includes both
@@ -15,7 +14,6 @@
 //! belongs to the cluster.
 
 mod fact;
-pub mod level;
 pub mod user;
 
 pub use fact::NodeFact;
@@ -26,7 +24,7 @@ use crate::id::{NodeId, RegionId};
 use crate::layout::LayoutHash;
 use crate::limits::{
     CHAIN_MAX, DESCRIPTION_BYTES_MAX, DESCRIPTIONS_MAX, FACT_BYTES_MAX, GOSSIP_BYTES_MAX, LAYOUT_BYTES_MAX,
-    LEVELS_MAX, MEMBERS_MAX, NOTIFICATIONS_BYTES_MAX, STAGED_BYTES_MAX, STAGED_KEY_BYTES_MAX, STAGED_MAX,
+    MEMBERS_MAX, NOTIFICATIONS_BYTES_MAX, STAGED_BYTES_MAX, STAGED_KEY_BYTES_MAX, STAGED_MAX,
     USER_ENTRY_BYTES_MAX, USER_NAME_BYTES_MAX, USERS_MAX,
 };
 use crate::paxos::{Decree, read_decree, write_decree};
@@ -46,8 +44,6 @@ pub enum Name {
     Node(NodeId),
     /// A node's progress through ring changes ([`crate::change`]).
     Progress(NodeId),
-    /// Records that the cluster was raised to this format [`level`]. This entry is never removed.
-    Level(u32),
     /// A [`user`], by name.
     User(Bytes),
     /// The setting for [`crate::notifications`].
@@ -147,14 +143,6 @@ impl Gossip {
         self.entries.get(name).map(|hashed| &hashed.entry)
     }
 
-    /// Returns the level whose formats the cluster uses; see [`level`].
-    pub fn level(&self) -> u32 {
-        match self.entries.range(..=Name::Level(u32::MAX)).next_back() {
-            Some((Name::Level(level), _)) => *level,
-            _ => 0,
-        }
-    }
-
     fn oldest_layout(&self) -> Option<&Name> {
         self.entries.keys().next().filter(|name| matches!(name, Name::Layout(..)))
     }
@@ -227,7 +215,6 @@ impl Gossip {
             Name::Staged(_) => STAGED_MAX,
             // Twice the member limit, since nodes that ask to join and nodes that have left have entries too.
             Name::Node(_) | Name::Progress(_) => 2 * MEMBERS_MAX,
-            Name::Level(_) => LEVELS_MAX as usize,
             // Twice the limit that each node enforces, since several nodes may create users concurrently.
             Name::User(_) => 2 * USERS_MAX,
             Name::Notifications => 1,
@@ -342,7 +329,6 @@ impl Name {
             Name::Staged(_) => STAGED,
             Name::Node(_) => NODE,
             Name::Progress(_) => PROGRESS,
-            Name::Level(_) => LEVEL,
             Name::User(_) => USER,
             Name::Notifications => NOTIFICATIONS,
             Name::Region(_) => REGION,
@@ -378,7 +364,6 @@ pub fn read_entry(r: &mut Reader<'_>) -> Result<(Name, Entry), BadBytes> {
         STAGED => Name::Staged(Bytes::copy_from_slice(r.slice()?)),
         NODE => Name::Node(NodeId(r.u64()?)),
         PROGRESS => Name::Progress(NodeId(r.u64()?)),
-        LEVEL => Name::Level(r.count(LEVELS_MAX as usize)? as u32),
         USER => Name::User(Bytes::copy_from_slice(r.slice()?)),
         NOTIFICATIONS => Name::Notifications,
         REGION => Name::Region(RegionId(r.u64()?)),
@@ -397,7 +382,6 @@ fn write_name(w: &mut Writer, name: &Name) {
         }
         Name::Staged(bytes) | Name::User(bytes) => w.slice(bytes),
         Name::Node(node) | Name::Progress(node) => w.u64(node.0),
-        Name::Level(level) => w.varint((*level).into()),
         Name::Notifications => {}
         Name::Region(region) => w.u64(region.0),
     }
@@ -409,7 +393,6 @@ fn is_within_limits(name: &Name, entry: &Entry) -> bool {
         Name::Layout(..) => entry.bytes.len() <= LAYOUT_BYTES_MAX + 16 * MEMBERS_MAX,
         Name::Staged(key) => key.len() <= STAGED_KEY_BYTES_MAX && entry.bytes.len() <= STAGED_BYTES_MAX,
         Name::Node(_) | Name::Progress(_) => entry.bytes.len() <= FACT_BYTES_MAX,
-        Name::Level(level) => *level <= LEVELS_MAX && entry.bytes.is_empty(),
         Name::User(user) => user.len() <= USER_NAME_BYTES_MAX && entry.bytes.len() <= USER_ENTRY_BYTES_MAX,
         Name::Notifications => entry.bytes.len() <= NOTIFICATIONS_BYTES_MAX,
         Name::Region(_) => entry.bytes.len() <= DESCRIPTION_BYTES_MAX,
@@ -420,7 +403,6 @@ const LAYOUT: u8 = 1;
 const STAGED: u8 = 2;
 const NODE: u8 = 3;
 const PROGRESS: u8 = 4;
-const LEVEL: u8 = 5;
 const USER: u8 = 6;
 const NOTIFICATIONS: u8 = 7;
 const REGION: u8 = 8;

@@ -109,7 +109,7 @@ impl RequestId {
         RequestId((high as u128) << 64 | (now_ms.div_ceil(1000) as u32 as u128) << 32 | random as u128)
     }
 
-    /// Returns the time in an id from [`RequestId::for_removal`]. Release 0.3.0 has random bits there.
+    /// Returns the time in an id from [`RequestId::for_removal`]. A tombstone of release 0.3.0 has random bits there.
     pub fn removed_ms(self) -> Option<u64> {
         let is_removal = self.is_expiry() || (self.0 >> 64) as u64 == RequestId::REMOVAL;
         is_removal.then_some((self.0 as u64 >> 32) * 1000)

@@ -4,8 +4,8 @@
 //! - The later TTL change wins.
 //! - An expiry removes nothing that was written after it. To a sibling with such a write, it is a concurrent DEL.
 //!
-//! A sibling's stamp cannot serve for this, because increments and TTL changes keep it. So from format level 4 on, the times are stored in the
-//! sibling's metadata. A plain SET needs no entry, since all its times equal its stamp.
+//! A sibling's stamp cannot serve for this, because increments and TTL changes keep it. So the times are stored in the sibling's
+//! metadata. A plain SET needs no entry, since all its times equal its stamp.
 
 mod expired;
 mod merge;

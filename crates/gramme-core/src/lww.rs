@@ -1,7 +1,7 @@
 //! Completes the new sibling of a write in an `lww` bucket, and decides what it replaces.
 //!
 //! A key that is or was a counter, a collection or a HyperLogLog carries metadata for merging. Every write updates that metadata, even a
-//! plain SET. From format level 4 on, it also records the key's lifetime.
+//! plain SET. It also records the key's lifetime.
 
 use crate::bucket::Mode;
 use crate::collection::{self, EditError, Edits, Horizon, Retention};
@@ -218,11 +218,6 @@ pub fn includes(sibling: &Sibling, change_dot: Dot) -> bool {
 /// Returns the number of the last change of a series that a sibling includes, or 0. Each change includes the earlier ones.
 pub fn last_included(sibling: &Sibling, series: crate::Incarnation) -> u64 {
     counter::last_included(sibling, series).max(collection::last_included(sibling, series)).unwrap_or(0)
-}
-
-/// Whether a record has metadata of format level 4. All nodes can then read these formats, and further writes must use them too.
-pub fn has_timed_formats(record: &Record) -> bool {
-    lifetime::is_stored_in(record) || collection::has_removed_totals(record)
 }
 
 /// Completes the tombstone that replaces a record's expired values. Unlike a DEL, it yields to a concurrent extension of the TTL.

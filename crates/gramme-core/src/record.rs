@@ -336,7 +336,7 @@ impl Record {
         self.siblings.iter().max_by_key(|s| (s.stamp, s.content != Content::Tombstone, s.dot))
     }
 
-    /// Returns when a client last changed the key, in milliseconds since 1970; 0 for a counter that was only incremented, below format level 4.
+    /// Returns when a client last changed the key, in milliseconds since 1970; 0 for a counter that was only incremented, and has no lifetime.
     pub fn changed_ms(&self) -> u64 {
         self.siblings.iter().map(lifetime::changed_ms).max().unwrap_or(0)
     }

@@ -93,8 +93,6 @@ pub enum Event {
 pub enum Fact {
     /// The current bucket settings. Only shard 0 sends them.
     Buckets(Buckets),
-    /// The level of the cluster's formats. Only shard 0 sends it.
-    Level(u32),
     /// The roots of a peer's Merkle trees. Each shard compares those of its own partitions. Only shard 0 sends them.
     Roots {
         from: NodeId,
@@ -172,11 +170,9 @@ pub struct Ring {
     pub agreeing: BTreeSet<NodeId>,
 }
 
-/// The cluster's users and format level.
+/// The cluster's users.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Accounts {
-    /// The level whose formats the cluster uses ([`gramme_core::gossip::level`]).
-    pub level: u32,
     /// All users, by name.
     pub users: BTreeMap<String, Arc<User>>,
     /// The names of users that were removed.
@@ -198,7 +194,6 @@ pub struct Peer {
 pub struct Env {
     runtime: Rc<dyn Runtime>,
     clocks: Rc<RefCell<Clocks>>,
-    level: Rc<Cell<u32>>,
     paths: Rc<RefCell<Paths>>,
     quotas: Rc<RefCell<Quotas>>,
     /// For how many heartbeats no peer has been suspect or down.
@@ -214,7 +209,6 @@ impl Env {
         Env {
             runtime: Rc::new(runtime),
             clocks: Rc::default(),
-            level: Rc::default(),
             paths: Rc::default(),
             quotas: Rc::default(),
             beats_since_missed_peer: Rc::new(Cell::new(1)),
@@ -317,11 +311,6 @@ impl Env {
         self.has_lagging_region.set(is_lagging);
     }
 
-    /// Whether a peer is connected directly, and has this feature.
-    pub(crate) fn has_feature(&self, peer: NodeId, feature: u64) -> bool {
-        self.runtime.peer_features(peer) & feature != 0
-    }
-
     /// Waits for an event, then moves up to `max` events into `events`, in order of arrival.
     pub async fn recv_many(&self, events: &mut Vec<Event>, max: usize) {
         poll_fn(|cx| self.runtime.poll_events(cx, events, max)).await;
@@ -341,18 +330,6 @@ impl Env {
     /// Frees a large structure on another thread.
     pub(crate) fn discard(&self, garbage: impl Send + 'static) {
         drop(self.runtime.run_in_pool(Box::new(move || drop(garbage))));
-    }
-
-    /// Returns the level of the formats that this shard may write ([`gramme_core::gossip::level`]).
-    pub(crate) fn level(&self) -> u32 {
-        self.level.get()
-    }
-
-    pub(crate) fn raise_level(&self, level: u32) {
-        self.level.set(self.level().max(level));
-        if gramme_core::gossip::level::Feature::Compression.is_allowed_at(level) {
-            self.engine().upgrade(crate::outline);
-        }
     }
 }
 
@@ -389,9 +366,6 @@ pub trait Runtime: 'static {
     /// Queues a message for a peer without blocking. `false` guarantees that none of it is ever sent: there is no connection, or the queue
     /// is full. `true` does not guarantee delivery.
     fn send(&self, to: NodeId, message: &Message) -> bool;
-
-    /// The optional protocol features of a connected peer; 0 if there is no connection.
-    fn peer_features(&self, peer: NodeId) -> u64;
 
     /// The least common multiple of the peers' numbers of shards. Partitions that are this far apart belong to the same shard at every
     /// peer. Only speed depends on it, so it is 1 where all nodes have as many shards.
@@ -485,7 +459,7 @@ pub trait Runtime: 'static {
     /// Sets the layouts that this node uses, and the nodes that may be its peers. Only shard 0 calls this, at startup and on every change.
     fn set_ring(&self, ring: Arc<Ring>);
 
-    /// Sets the cluster's users and format level. Only shard 0 calls this, at startup and on every change.
+    /// Sets the cluster's users. Only shard 0 calls this, at startup and on every change.
     fn set_accounts(&self, _accounts: Accounts) {}
 
     /// The keyspace notification setting. Called for every write, so it must be cheap.

@@ -39,7 +39,7 @@ use crate::peers::Once;
 use crate::request::{Call, ClientState, Response};
 use crate::ring::{
     Membership, cluster_gossip, install, leave, lost_votes, notifications, startup, steps, strict_buckets,
-    upgrade, users, votes,
+    users, votes,
 };
 use crate::shard::{Layer, Options, Permit, Shard, layer};
 use crate::snapshot::Snapshots;
@@ -81,7 +81,6 @@ impl Node {
                     votes::forget(&node);
                 }
                 steps::update_runtime(&node);
-                upgrade::share_level(&node);
                 users::update_runtime(&node);
                 notifications::update_runtime(&node);
             }

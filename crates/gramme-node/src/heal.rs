@@ -37,7 +37,6 @@ use crate::snapshot::Snapshots;
 use closing::holes::Holes;
 use exchange::state::Exchange;
 use exchange::transfers::Transfers;
-use gramme_core::gossip::level::Feature;
 use runner::Outcomes;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -63,7 +62,7 @@ layer! {
 impl Healer {
     /// Whether the shard may store the journal of its Merkle trees, and lists of missed keys.
     fn keeps_journals(&self) -> bool {
-        Feature::Journals.is_allowed_at(self.env.level()) && !self.env.engine().is_volatile()
+        !self.env.engine().is_volatile()
     }
 
     pub(crate) fn new(below: Snapshots) -> Healer {

@@ -36,7 +36,6 @@ pub use status::{
 pub use strict::{Role, StrictGauges, StrictReplica, StrictStatus, Voters};
 
 use gramme_core::bucket::{BucketSettings, Level, Mode};
-use gramme_core::gossip::level::Feature;
 use gramme_core::record::tag_of;
 use gramme_core::{Context, Key, NodeId, Outcome, PartitionId, Record, RequestId, View};
 use gramme_wire::resp::Reply;
@@ -227,7 +226,7 @@ pub enum Response {
     Committed(Committed),
     /// For `Transfers` and `PauseTransfers`.
     Transfers(Box<TransfersStatus>),
-    /// For `Upgrade`, `SetUser`, `SetNotifications`, `MakeStrict` and `MakeOrdinary`: the change is durable here, and is spreading to all nodes.
+    /// For `SetUser`, `SetNotifications`, `MakeStrict` and `MakeOrdinary`: the change is durable here, and is spreading to all nodes.
     Published,
     /// For an admin operation that was not carried out, or only in part. The message says why, and what has changed, if anything.
     Declined(String),
@@ -284,12 +283,10 @@ impl Got {
     }
 
     /// Returns the tag that clients see and that conditions name. It equals [`Record::tag`] until a sibling expires, and changes with each
-    /// expiry. Nodes of release 0.2.0 know only the former, so expiries are ignored at a format `level` that admits such nodes.
-    pub fn etag(&self, level: u32) -> u64 {
+    /// expiry.
+    pub fn etag(&self) -> u64 {
         let siblings = self.record.siblings().iter();
-        let expired = siblings
-            .clone()
-            .filter(|sibling| Feature::Lifetimes.is_allowed_at(level) && sibling.expired(self.now_ms));
+        let expired = siblings.clone().filter(|sibling| sibling.expired(self.now_ms));
         tag_of(siblings.chain(expired).map(|sibling| sibling.dot))
     }
 }

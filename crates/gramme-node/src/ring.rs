@@ -19,7 +19,6 @@
 //! status          reports the state of the ring
 //! cluster_gossip  spreads layouts, users, and what each node publishes about itself
 //! bucket_gossip   spreads bucket settings
-//! upgrade         switches the cluster to newer formats, once every node can read them
 //! users           changes the users of the cluster
 //! notifications   changes the keyspace notification setting
 //! ```
@@ -47,7 +46,6 @@ pub(crate) mod steps;
 pub(crate) mod strict_buckets;
 pub(crate) mod strict_regions;
 pub(crate) mod transfers;
-pub(crate) mod upgrade;
 pub(crate) mod users;
 pub(crate) mod votes;
 

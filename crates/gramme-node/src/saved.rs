@@ -80,7 +80,7 @@ pub fn are_same(one: &[&Sibling], other: &[&Sibling], tolerance_ms: u64) -> bool
         && one.iter().all(|one| other.iter().any(|other| is_same(one, other, tolerance_ms)))
 }
 
-/// Compares two values. A value restored by an older release expires slightly later than the original, by the duration of the write;
+/// Compares two values. A value that release 0.1.0b has restored expires slightly later than the original, by the duration of the write;
 /// `tolerance_ms` allows for that. Collections are compared by their elements, which a restore rewrites.
 fn is_same(one: &Sibling, other: &Sibling, tolerance_ms: u64) -> bool {
     let has_same_expiry = match (one.expires_ms(), other.expires_ms()) {

@@ -26,8 +26,8 @@ mod unread;
 
 pub(crate) use arrivals::{AwaitedType, QueueEntry};
 pub(crate) use call::{Route, ShardHandle, expiring_at, get, put, put_in_regions, unless_condition_failed};
-pub(crate) use client::{KeyClient, require_format_2};
-pub(crate) use current::{current, etag, unchanged, written_at};
+pub(crate) use client::KeyClient;
+pub(crate) use current::{current, unchanged, written_at};
 pub(crate) use cursor::Cursor;
 pub(crate) use pages::Listing;
 pub(crate) use time_slice::TimeSlice;

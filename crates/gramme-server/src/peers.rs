@@ -227,7 +227,7 @@ impl Peers {
         let is_trunk = self.shard == 0 && (dialed || peer.shard == 0);
         let origin = Origin { is_dialed: dialed, is_trunk, is_preferred };
         self.forget_audience();
-        let connection = self.links.add(peer.node, peer.features, origin);
+        let connection = self.links.add(peer.node, origin);
         tokio::task::spawn_local(connection::write_loop(connection.clone(), writer));
         if self.shard == 0 {
             self.relay.compare_scripts(&connection);

@@ -1,7 +1,7 @@
 //! Starts and stops a server. It opens and closes its parts in this order:
 //!
 //! ```text
-//! settings -> cluster file -> ports -> data directory -> identity -> shards -> doors open
+//! settings -> cluster file -> ports -> migration, data directory -> identity -> shards -> doors open
 //!                                      (clients are told to wait)
 //! SIGTERM  -> /readyz says so, and the server still serves for server.drain_seconds
 //!          -> doors close -> new calls refused, calls in flight answered, all durable -> store closed, marked clean
@@ -10,6 +10,7 @@
 //! touched, and a directory that belongs to another member is detected before a shard opens it.
 
 mod error;
+mod migration;
 mod opening;
 mod place;
 mod removal;
@@ -44,7 +45,7 @@ use crate::telemetry::memory::MemoryGauge;
 use crate::telemetry::metrics::Metrics;
 use gramme_core::NodeId;
 use gramme_node::Upkeep;
-use gramme_wire::hello::{FEATURES, Hello, PROTOCOL_MAX, PROTOCOL_MIN};
+use gramme_wire::hello::{Hello, PROTOCOL};
 use place::{address_warning, advertised, http, name, place};
 use signals::Signals;
 use sockets::{accept_loop, warn_about_client_limit};
@@ -160,7 +161,8 @@ impl Server {
         }
         let opening = Opening::begin(&sockets, tls.as_ref(), files_max, Startup::Opening)?;
         let memory = MemoryGauge::new(&settings, heap);
-        let store = Store::open(&settings, files_max, memory.budget.cache_bytes).map_err(RunError::Store)?;
+        let open = || Store::open(&settings, files_max, memory.budget.cache_bytes).map_err(RunError::Store);
+        let store = migration::open_migrated(&settings, &file, &sockets, tls.as_ref(), open)?;
         let members: Vec<NodeId> = file.layout.members().iter().map(|member| member.id).collect();
         let identity = runtime()?.block_on(async {
             // A node that is not in the cluster file and has no seeds may still have joined earlier. If so, its store has an identity.
@@ -185,10 +187,8 @@ impl Server {
         let name = name(&settings, member.as_ref());
         let shards = Shards::new(settings.shards, file.layout.partitions());
         let hello = Hello {
-            protocol_min: PROTOCOL_MIN,
-            protocol_max: PROTOCOL_MAX,
-            features: FEATURES,
-            critical: 0,
+            protocol_min: PROTOCOL,
+            protocol_max: PROTOCOL,
             cluster: file.cluster,
             node: settings.node_id,
             layout: file.layout.hash(),

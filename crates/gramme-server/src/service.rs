@@ -20,13 +20,12 @@ use crate::telemetry::metrics::Metrics;
 use crate::users::refusals::Refusals;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::gossip::NodeFact;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Key, Layout, NodeId, Outcome, RegionId};
 use gramme_node::request::{AdminRequest, Call, Request, Response, Status};
 use gramme_wire::{Failure, Reason};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::sync::watch;
 
 /// Extracts the failure from a response that is not the expected success. A response of the wrong kind does not show whether the shard
@@ -171,7 +170,6 @@ impl Service {
             http: hello.http.clone(),
             zone: self.location.zone.clone(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
-            features: hello.features,
         }
     }
 
@@ -201,34 +199,6 @@ impl Service {
         Ok(self.bucket_settings(key.bucket()).await?.require_context)
     }
 
-    pub(crate) async fn allows(&self, feature: Feature) -> bool {
-        self.reaches_level(feature.level()).await
-    }
-
-    /// Returns whether the cluster has reached this format level. Waits briefly if it has not, because a new cluster raises its level only
-    /// after its nodes have exchanged their versions.
-    pub(crate) async fn reaches_level(&self, level: u32) -> bool {
-        let mut polls = 0;
-        while self.cluster.users.level() < level {
-            if polls >= LEVEL_POLLS && self.started.elapsed() >= JUST_STARTED {
-                return false;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-            polls += 1;
-        }
-        true
-    }
-
-    /// Gives a new cluster time to raise its format level, so that all Redis commands work from the start.
-    pub(crate) async fn await_first_level(&self) {
-        while !Feature::AllCommands.is_allowed_at(self.cluster.users.level())
-            && self.started.elapsed() < self.cluster.timeouts.scale(FIRST_LEVEL_TIMEOUT)
-            && self.statuses().await.iter().any(|shard| shard.is_first_upgrade_pending)
-        {
-            tokio::time::sleep(POLL_INTERVAL / 10).await;
-        }
-    }
-
     /// Returns whether this node is shutting down.
     pub(crate) fn is_draining(&self) -> bool {
         *self.phase.borrow() != Phase::Serving || self.cluster.presence.is_leaving()
@@ -249,12 +219,6 @@ impl Service {
         self.connection_limit.clients(door)
     }
 }
-
-/// How many times a request polls for a higher format level before it gives up. Within `JUST_STARTED` of startup, it keeps polling.
-const LEVEL_POLLS: usize = 20;
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const FIRST_LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
-const JUST_STARTED: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {

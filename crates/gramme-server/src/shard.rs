@@ -232,7 +232,7 @@ impl Receiver {
             Envelope::Client(permit, socket) => self.newcomers.push(permit, socket),
             Envelope::NewPeer(socket) => self.peers.accept(socket),
             Envelope::Peer(connection) => self.peers.adopt(*connection),
-            Envelope::Trunk { peer, features } => self.links.set_trunk(peer, features),
+            Envelope::Trunk { peer, is_up } => self.links.set_trunk(peer, is_up),
             Envelope::Outbound(outbound) => self.shard.relay.send_outbound(*outbound),
             Envelope::Drain(done) => {
                 let links = self.links.clone();

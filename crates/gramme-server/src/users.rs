@@ -14,8 +14,8 @@ use crate::config::settings::Token;
 use gramme_core::gossip::user::{Right, Scope, TokenHash, User};
 use gramme_node::Accounts;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, PoisonError, RwLock};
 
 /// This node's copy of a user.
@@ -129,7 +129,6 @@ pub(crate) struct Users {
     count: AtomicU64,
     /// Increases with every change, so that a connection knows when to recheck its user.
     revision: AtomicU64,
-    level: AtomicU32,
 }
 
 impl Users {
@@ -142,7 +141,6 @@ impl Users {
         let count = entries.len() as u64;
         *self.entries.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(entries);
         *self.removed.write().unwrap_or_else(PoisonError::into_inner) = accounts.removed;
-        self.level.store(accounts.level, Relaxed);
         self.count.store(count, Relaxed);
         self.revision.fetch_add(1, std::sync::atomic::Ordering::Release);
     }
@@ -170,11 +168,6 @@ impl Users {
     /// Returns a number that changes whenever the users do.
     pub(crate) fn revision(&self) -> u64 {
         self.revision.load(std::sync::atomic::Ordering::Acquire)
-    }
-
-    /// Returns the cluster's format level.
-    pub(crate) fn level(&self) -> u32 {
-        self.level.load(Relaxed)
     }
 
     /// Returns the identity of a client without credentials, or `None` if credentials are required.

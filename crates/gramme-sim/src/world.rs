@@ -116,8 +116,6 @@ pub trait Server {
 /// One simulated machine.
 pub(crate) struct Host {
     pub(crate) boot: u32,
-    /// The feature bits of the release that the host runs.
-    pub(crate) features: u64,
     pub(crate) up: bool,
     pub(crate) frozen: bool,
     /// Whether the host accepts connections from peers and clients.
@@ -154,7 +152,6 @@ impl World {
         let WorldOptions { seed, schedule, hosts, shards, net, disk, trace } = options;
         let host = |at| Host {
             boot: 0,
-            features: gramme_wire::hello::FEATURES,
             up: false,
             frozen: false,
             listening: false,

@@ -6,9 +6,7 @@
 //! A damaged row stays damaged: its value becomes `LOST`, which no node can decode. If the row were omitted, its node would treat it as
 //! deleted.
 
-use crate::directory::{
-    Kind, OpenError, io_error, is_upgraded, sync_directories, sync_directory, write_format,
-};
+use crate::directory::{Kind, OpenError, io_error, sync_directories, sync_directory, write_format};
 use crate::disk_engine::DiskEngine;
 use crate::engine::{Batch, Engine, EngineError, Outliner, Scan};
 use crate::fjall::FjallOptions;
@@ -88,15 +86,11 @@ pub async fn convert(
         return Err(ConvertError::Same(to));
     }
     let (new, database) = (path.join(NEW), path.join(to.database()));
-    let old = open(path, from)?;
+    let old = open(path, from, outliner)?;
     // Remove the leftovers of an interrupted conversion.
     remove(&new)?;
     remove(&database)?;
-    let target = open(&new, to)?;
-    let is_upgraded = is_upgraded(path, from);
-    if is_upgraded {
-        target.upgrade(outliner);
-    }
+    let target = open(&new, to, outliner)?;
     let copied = copy(&old, &target, &mut progress).await?;
     target.close();
     fs::rename(new.join(to.database()), &database).map_err(|e| io_error(&database, &e))?;
@@ -106,7 +100,7 @@ pub async fn convert(
     }
     sync_directories(&database)?;
     sync_directory(path)?;
-    write_format(path, to, is_upgraded).map_err(|e| io_error(path, &e))?;
+    write_format(path, to).map_err(|e| io_error(path, &e))?;
     sync_directory(path)?;
     old.close();
     if from == Kind::Fjall {
@@ -171,9 +165,9 @@ async fn copy(
     Ok(copied)
 }
 
-fn open(path: &Path, kind: Kind) -> Result<DiskEngine, OpenError> {
+fn open(path: &Path, kind: Kind, outliner: Outliner) -> Result<DiskEngine, OpenError> {
     match kind {
-        Kind::Fjall => DiskEngine::open_fjall(FjallOptions::new(path)),
-        Kind::Log => DiskEngine::open_log(LogOptions::new(path)),
+        Kind::Fjall => DiskEngine::open_fjall(FjallOptions { outliner, ..FjallOptions::new(path) }),
+        Kind::Log => DiskEngine::open_log(LogOptions { outliner, ..LogOptions::new(path) }),
     }
 }

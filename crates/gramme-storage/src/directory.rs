@@ -5,15 +5,17 @@
 //!
 //! ```text
 //! DIRECTORY/lock     empty; locked for as long as the store is open
-//! DIRECTORY/FORMAT   24 bytes, written before the database, and again by an upgrade:
+//! DIRECTORY/FORMAT   24 bytes, written before the database, and again by a migration:
 //!                    0  8  magic "GRAMSTOR"
 //!                    8  4  format version, big-endian
 //!                   12  4  zero
 //!                   16  8  XXH3-64 of bytes 0 to 15, big-endian
 //! DIRECTORY/SUSPECT  empty; there if merging tables failed: the next open reads everything before it goes on
-//! DIRECTORY/fjall/   the database of versions 1 and 3; of 2 and 4 it is DIRECTORY/log/
+//! DIRECTORY/fjall/   the database of the odd versions; of the even ones it is DIRECTORY/log/
 //! ```
 //! These 24 bytes mean the same in every version, so that an older release can tell which version a newer store has.
+
+pub mod migration;
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -22,7 +24,7 @@ use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The newest version of a store's directory that this program knows.
-pub const FORMAT_VERSION: u32 = 4;
+pub const FORMAT_VERSION: u32 = 6;
 
 /// The engine that wrote a directory, as given by the version in its FORMAT file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,15 +44,22 @@ impl fmt::Display for Kind {
 impl Kind {
     /// Returns the engine of the store in this directory, or `None` if there is no store that this program knows.
     pub fn detect(path: &Path) -> Option<Kind> {
-        let version = parse_format(&fs::read(path.join("FORMAT")).ok()?).ok()?;
-        [Kind::Fjall, Kind::Log].into_iter().find(|kind| kind.versions().contains(&version))
+        stored_version(path).and_then(Kind::from_version)
     }
 
-    /// The versions before and after [`crate::Engine::upgrade`].
-    fn versions(self) -> [u32; 2] {
+    fn from_version(version: u32) -> Option<Kind> {
+        (1..=FORMAT_VERSION).contains(&version).then_some(if version % 2 == 1 {
+            Kind::Fjall
+        } else {
+            Kind::Log
+        })
+    }
+
+    /// The version of this engine's stores.
+    fn version(self) -> u32 {
         match self {
-            Kind::Fjall => [1, 3],
-            Kind::Log => [2, 4],
+            Kind::Fjall => FORMAT_VERSION - 1,
+            Kind::Log => FORMAT_VERSION,
         }
     }
 
@@ -74,6 +83,8 @@ pub enum OpenError {
         /// The version in its FORMAT file.
         found: u32,
     },
+    /// An earlier release wrote the store, and no node has [migrated](migration) it.
+    Unmigrated { path: PathBuf },
     /// The directory has a database, but its FORMAT file is missing or corrupt.
     Garbled { path: PathBuf, cause: &'static str },
     /// The database's own files are damaged.
@@ -101,6 +112,11 @@ impl fmt::Display for OpenError {
             OpenError::Newer { path, found } => write!(
                 f,
                 "the store in {} has format version {found}, and this program supports versions up to {FORMAT_VERSION}; start the newer program on it",
+                path.display()
+            ),
+            OpenError::Unmigrated { path } => write!(
+                f,
+                "the store in {} is from an earlier release; start its node with this release first, which migrates it",
                 path.display()
             ),
             OpenError::Garbled { path, cause } => write!(
@@ -152,15 +168,7 @@ impl Directory {
     pub(crate) fn open(path: &Path, kind: Kind) -> Result<Directory, OpenError> {
         let created: Vec<&Path> = path.ancestors().take_while(|directory| !directory.exists()).collect();
         create_private(path).map_err(|e| io_error(path, &e))?;
-        let lock_path = path.join("lock");
-        let lock = OpenOptions::new().create(true).write(true).truncate(false).open(&lock_path);
-        let lock = lock.map_err(|e| io_error(&lock_path, &e))?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Err(OpenError::InUse { path: path.to_owned() }),
-            Err(TryLockError::Error(e)) => return Err(io_error(&lock_path, &e)),
-        }
-        let directory = Directory { path: path.to_owned(), kind, lock };
+        let directory = Directory::lock(path, kind)?;
         directory.check_format()?;
         for parent in created.iter().filter_map(|directory| directory.parent()) {
             sync_directory(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })?;
@@ -171,6 +179,18 @@ impl Directory {
         Ok(directory)
     }
 
+    fn lock(path: &Path, kind: Kind) -> Result<Directory, OpenError> {
+        let lock_path = path.join("lock");
+        let lock = OpenOptions::new().create(true).write(true).truncate(false).open(&lock_path);
+        let lock = lock.map_err(|e| io_error(&lock_path, &e))?;
+        match lock.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => return Err(OpenError::InUse { path: path.to_owned() }),
+            Err(TryLockError::Error(e)) => return Err(io_error(&lock_path, &e)),
+        }
+        Ok(Directory { path: path.to_owned(), kind, lock })
+    }
+
     pub(crate) fn database_path(&self) -> PathBuf {
         self.path.join(self.kind.database())
     }
@@ -179,7 +199,10 @@ impl Directory {
         let path = self.path.join("FORMAT");
         match fs::read(&path) {
             Ok(bytes) => match parse_format(&bytes) {
-                Ok(found) if self.kind.versions().contains(&found) => Ok(()),
+                Ok(found) if found == self.kind.version() => Ok(()),
+                Ok(found) if Kind::from_version(found) == Some(self.kind) => {
+                    Err(OpenError::Unmigrated { path: self.path.clone() })
+                }
                 Ok(found) if found > FORMAT_VERSION => {
                     Err(OpenError::Newer { path: self.path.clone(), found })
                 }
@@ -191,7 +214,7 @@ impl Directory {
                 if self.database_path().exists() {
                     return Err(OpenError::Garbled { path, cause: "is missing" });
                 }
-                write_format(&self.path, self.kind, false).map_err(|e| io_error(&path, &e))?;
+                write_format(&self.path, self.kind).map_err(|e| io_error(&path, &e))?;
                 sync_directory(&self.path)
             }
             Err(e) => Err(io_error(&path, &e)),
@@ -220,20 +243,15 @@ impl Directory {
     }
 }
 
-pub(crate) fn is_upgraded(path: &Path, kind: Kind) -> bool {
-    fs::read(path.join("FORMAT")).is_ok_and(|bytes| bytes == format_bytes(kind.versions()[1]))
-}
-
-/// Makes older releases refuse a store, by its version. Returns whether that is durable.
-pub(crate) fn mark_upgraded(path: &Path, kind: Kind) -> bool {
-    (is_upgraded(path, kind) || write_format(path, kind, true).is_ok()) && sync_directory(path).is_ok()
+fn stored_version(path: &Path) -> Option<u32> {
+    parse_format(&fs::read(path.join("FORMAT")).ok()?).ok()
 }
 
 /// Writes the FORMAT file for this engine. It renames a temporary file, so that a crash leaves either the old file or the new one.
-pub(crate) fn write_format(path: &Path, kind: Kind, is_upgraded: bool) -> io::Result<()> {
+pub(crate) fn write_format(path: &Path, kind: Kind) -> io::Result<()> {
     let partial = path.join("FORMAT.tmp");
     let mut file = File::create(&partial)?;
-    file.write_all(&format_bytes(kind.versions()[usize::from(is_upgraded)]))?;
+    file.write_all(&format_bytes(kind.version()))?;
     file.sync_all()?;
     fs::rename(&partial, path.join("FORMAT"))
 }

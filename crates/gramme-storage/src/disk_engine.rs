@@ -2,16 +2,15 @@
 //! So no call waits for the disk on the caller's thread.
 
 use crate::committer::{Bounds, Committer, Fault, Log};
-use crate::directory::{Directory, Kind, OpenError, io_error, mark_upgraded};
+use crate::directory::{Directory, Kind, OpenError, io_error};
 use crate::engine::{Batch, Engine, EngineError, Outliner, Page, Scan, Stats, Values};
 use crate::log::LogFiles;
 use crate::packed::{Detail, Packer};
 use crate::read_pool::{ReadPool, Tables};
 use bytes::Bytes;
 use std::future::Future;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
 
 /// A handle to one store on disk, from [`DiskEngine::open_log`] or `open_fjall`. Clones share the store and may be used on any thread. When
 /// the last handle is dropped, the store is closed as by [`DiskEngine::close`].
@@ -26,8 +25,6 @@ struct Store {
     /// With the log engine, whose index answers some calls at once.
     log: Option<LogFiles>,
     journal_check: JournalCheck,
-    /// Set by [`Engine::upgrade`].
-    outliner: Arc<OnceLock<Outliner>>,
     /// `None` once the store is closed.
     running: Mutex<Option<Running>>,
 }
@@ -70,7 +67,6 @@ pub struct JournalCheck {
 const BOUNDS: Bounds =
     Bounds { waiting_bytes_max: 64 << 20, waiting_batches_max: 16 << 10, group_bytes_max: 8 << 20 };
 const WAITING_READS_MAX: usize = 4 << 10;
-const UPGRADE_RETRY: Duration = Duration::from_secs(10);
 /// The default limit on the reads that run at once.
 pub const READ_THREADS: usize = 32;
 
@@ -82,17 +78,19 @@ impl DiskEngine {
             impl FnOnce() -> Result<(), Fault> + Send + 'static,
         >,
         read_threads: usize,
+        outliner: Outliner,
     ) -> Result<DiskEngine, OpenError> {
         let Opened { directory, mut writer, tables, log, journal_check, compaction, closing } = opened;
         let (committer, reads) =
             (Arc::new(Committer::new(BOUNDS)), ReadPool::new(tables, WAITING_READS_MAX, read_threads));
         committer.check_space(&mut writer);
-        let outliner = Arc::new(OnceLock::new());
-        let pack = pack_once_upgraded(&directory, outliner.clone(), log.clone());
         let running = Mutex::new(Some(Running { threads: Vec::new(), closing, directory }));
-        let store = Store { committer: committer.clone(), reads, log, journal_check, outliner, running };
+        let store = Store { committer: committer.clone(), reads, log, journal_check, running };
         let failed = committer.clone();
-        store.spawn("gramme-commit", move || committer.run(&mut writer, pack))?;
+        store.spawn("gramme-commit", move || {
+            let mut packer = Packer::new(outliner);
+            committer.run(&mut writer, |batch| packer.pack_all(batch));
+        })?;
         store.spawn(compaction.0, move || (compaction.1)().unwrap_or_else(|fault| failed.poison(&fault)))?;
         Ok(DiskEngine { store: Arc::new(store) })
     }
@@ -166,10 +164,6 @@ impl Engine for DiskEngine {
         self.store.reads.scan(scan, Detail::Outlines)?.await.unwrap_or(Err(EngineError::Closed))
     }
 
-    fn upgrade(&self, outliner: Outliner) {
-        self.store.outliner.get_or_init(|| outliner);
-    }
-
     fn has_read_backlog(&self) -> Option<bool> {
         Some(self.store.reads.has_backlog())
     }
@@ -188,26 +182,6 @@ impl Engine for DiskEngine {
 
     fn stats(&self) -> Stats {
         self.store.committer.counts.stats()
-    }
-}
-
-/// Returns what the committer does to each batch. The new formats begin only once the FORMAT file names them, which a full disk may delay.
-fn pack_once_upgraded(
-    directory: &Directory,
-    outliner: Arc<OnceLock<Outliner>>,
-    log: Option<LogFiles>,
-) -> impl FnMut(&mut Batch) + Send + use<> {
-    let (path, kind) = (directory.path.clone(), directory.kind);
-    let (mut packer, mut tried_at) = (None::<Packer>, None::<Instant>);
-    move |batch| {
-        if let (None, Some(&outliner)) = (&packer, outliner.get())
-            && tried_at.is_none_or(|at| at.elapsed() >= UPGRADE_RETRY)
-        {
-            tried_at = Some(Instant::now());
-            packer = mark_upgraded(&path, kind).then(|| Packer::new(outliner));
-            log.iter().filter(|_| packer.is_some()).for_each(LogFiles::upgrade);
-        }
-        packer.iter_mut().for_each(|packer| packer.pack_all(batch));
     }
 }
 

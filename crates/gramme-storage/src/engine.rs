@@ -6,7 +6,7 @@
 //! other.)
 //!
 //! An engine does not know what a key, a version or a replica is. It only knows that the first two bytes of every
-//! key, big-endian, name a partition. The partition `ff fe` is reserved, and so are the values that look [packed](Engine::upgrade).
+//! key, big-endian, name a partition. The partition `ff fe` is reserved, and so are the values that look packed (`packed.rs`).
 
 use bytes::Bytes;
 use std::fmt;
@@ -243,10 +243,6 @@ pub trait Engine: Clone + 'static {
         self.scan(scan)
     }
 
-    /// Lets the engine write what release 0.3.0 cannot read: values that are packed with their outline and compressed, and a log with gaps.
-    /// It lasts until the store is closed. Never blocks.
-    fn upgrade(&self, _outliner: Outliner) {}
-
     /// Whether the rows are only in memory, so that a scan is cheap and a restart finds nothing.
     fn is_volatile(&self) -> bool {
         false
@@ -301,9 +297,6 @@ pub trait AnyEngine {
     /// See [`Engine::scan_outlines`].
     fn scan_outlines(&self, scan: Scan) -> Pending<'_, Page>;
 
-    /// See [`Engine::upgrade`].
-    fn upgrade(&self, outliner: Outliner);
-
     /// See [`Engine::is_volatile`].
     fn is_volatile(&self) -> bool;
 
@@ -350,10 +343,6 @@ impl<E: Engine> AnyEngine for E {
 
     fn scan_outlines(&self, scan: Scan) -> Pending<'_, Page> {
         Box::pin(Engine::scan_outlines(self, scan))
-    }
-
-    fn upgrade(&self, outliner: Outliner) {
-        Engine::upgrade(self, outliner);
     }
 
     fn is_volatile(&self) -> bool {

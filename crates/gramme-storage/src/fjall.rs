@@ -54,6 +54,8 @@ pub struct FjallOptions {
     /// The free disk space reserved for work that frees space. At least three quarters of it are available to removals and, temporarily, to
     /// compactions.
     pub reserve_bytes: u64,
+    /// Makes the outlines of large rows. By default they have none.
+    pub outliner: crate::Outliner,
 }
 
 impl FjallOptions {
@@ -66,6 +68,7 @@ impl FjallOptions {
             open_tables_max: 900,
             read_threads: crate::READ_THREADS,
             reserve_bytes: 256 << 20,
+            outliner: |_, _| None,
         }
     }
 }
@@ -103,7 +106,7 @@ impl DiskEngine {
         let background = move || run_beside_collector(compact, collector, &shared);
         let (tables, compaction) = (Arc::new(rows), (COMPACTION_THREAD, background));
         let opened = Opened { directory, writer, tables, log: None, journal_check, compaction, closing };
-        DiskEngine::start(opened, options.read_threads)
+        DiskEngine::start(opened, options.read_threads, options.outliner)
     }
 }
 

@@ -58,8 +58,7 @@ use recover::Refusal;
 use segments::{Segments, Sizes};
 use std::ops::Bound;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -72,6 +71,8 @@ pub struct LogOptions {
     pub read_threads: usize,
     /// The free disk space reserved for work that frees space.
     pub reserve_bytes: u64,
+    /// Makes the outlines of large rows. By default they have none.
+    pub outliner: crate::Outliner,
     /// How many bytes of overwritten and removed rows the log tolerates before it compacts, however small the store. Without this minimum,
     /// compaction would constantly move the rows of a small store.
     pub dead_bytes_min: u64,
@@ -84,6 +85,7 @@ impl LogOptions {
             path: path.into(),
             read_threads: crate::READ_THREADS,
             reserve_bytes: 256 << 20,
+            outliner: |_, _| None,
             dead_bytes_min: 128 << 20,
         }
     }
@@ -95,8 +97,6 @@ struct Shared<D: Disk> {
     segments: Segments<D>,
     moves: Moves,
     reserve_bytes: u64,
-    /// Whether new segments have version 2, and compaction may take other segments than the oldest.
-    is_upgraded: AtomicBool,
     /// The number of the group after the last one that the index may point to. That one need not be durable yet.
     appended: AtomicU64,
     /// Damage found at startup that destroyed rows along with their keys.
@@ -189,7 +189,7 @@ impl DiskEngine {
         let compaction = ("gramme-clean", move || compactor.compaction_loop());
         let (log, journal_check) = (Some(LogFiles(shared)), Default::default());
         let opened = Opened { directory, writer, tables, log, journal_check, compaction, closing };
-        DiskEngine::start(opened, options.read_threads)
+        DiskEngine::start(opened, options.read_threads, options.outliner)
     }
 }
 
@@ -197,10 +197,6 @@ impl LogFiles {
     /// Reads a row from the page cache, or returns `None` if that would wait for the disk.
     pub(crate) fn get_cached(&self, key: &[u8]) -> Option<Result<Option<Bytes>, EngineError>> {
         self.0.look_up(key, true)
-    }
-
-    pub(crate) fn upgrade(&self) {
-        self.0.is_upgraded.store(true, Relaxed);
     }
 
     pub(crate) fn lacks(&self, key: &[u8]) -> bool {

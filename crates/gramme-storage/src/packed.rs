@@ -1,4 +1,4 @@
-//! Packs the large values of an upgraded store: compresses them, and puts their outline in front (`docs/format/rows.md#packed-rows`).
+//! Packs large values: compresses them, and puts their outline in front (`docs/format/rows.md#packed-rows`).
 //!
 //! ```text
 //!  0  2  ff 01

@@ -28,10 +28,16 @@ fn set(key: &[u8], value: impl Into<Bytes>) -> Batch {
     batch
 }
 
+/// Returns 600 bytes that do not compress.
+fn value(number: u8) -> Bytes {
+    let mut rng = fastrand::Rng::with_seed(number.into());
+    (0..600).map(|_| rng.u8(1..)).collect()
+}
+
 /// Each batch in a sync of its own, so that the journal holds them one by one.
 fn write_batches(engine: &DiskEngine, numbers: std::ops::Range<u8>) {
     for number in numbers {
-        block_on(engine.commit(set(&[0, 1, number], vec![number; 600]))).unwrap();
+        block_on(engine.commit(set(&[0, 1, number], value(number)))).unwrap();
     }
 }
 
@@ -100,7 +106,7 @@ fn a_store_closed_and_opened_again_has_every_row() {
     let engine = open(dir.path());
     assert!(engine.journal_check().was_clean);
     for number in 0..50u8 {
-        assert_eq!(block_on(engine.get(&[0, 1, number])), Ok(Some(Bytes::from(vec![number; 600]))));
+        assert_eq!(block_on(engine.get(&[0, 1, number])), Ok(Some(value(number))));
     }
     assert_eq!(block_on(engine.get(b"\0\x02gone")), Ok(None));
 }
@@ -158,7 +164,7 @@ fn a_disk_that_is_short_of_room_says_so_and_takes_what_makes_room() {
         DiskEngine::open_fjall(FjallOptions { reserve_bytes: u64::MAX, ..options(dir.path()) }).unwrap();
     assert!(engine.is_low_on_space());
     write_batches(&engine, 0..2);
-    assert_eq!(block_on(engine.get(&[0, 1, 1])), Ok(Some(Bytes::from(vec![1; 600]))));
+    assert_eq!(block_on(engine.get(&[0, 1, 1])), Ok(Some(value(1))));
     engine.close();
     assert!(!open(dir.path()).is_low_on_space());
 }
@@ -213,12 +219,12 @@ fn a_torn_last_group_after_a_crash_is_cut_and_all_before_it_stays() {
         assert_eq!(engine.journal_check().truncated_bytes > 0, case != 0, "case {case}");
         for number in 0..5u8 {
             let read = block_on(engine.get(&[0, 1, number]));
-            assert_eq!(read, Ok(Some(Bytes::from(vec![number; 600]))), "case {case}");
+            assert_eq!(read, Ok(Some(value(number))), "case {case}");
         }
         assert_eq!(block_on(engine.get(&[0, 1, 5])), Ok(None), "case {case}: whole or absent");
         write_batches(&engine, 6..8);
         engine.close();
-        assert_eq!(block_on(open(dir.path()).get(&[0, 1, 7])), Ok(Some(Bytes::from(vec![7; 600]))));
+        assert_eq!(block_on(open(dir.path()).get(&[0, 1, 7])), Ok(Some(value(7))));
     }
 }
 
@@ -232,7 +238,7 @@ fn a_journal_cut_short_by_a_crash_opens_with_a_prefix() {
     let end = journal_end(dir.path());
     change_journal(dir.path(), |bytes| bytes.truncate(end - 100));
     let engine = open(dir.path());
-    assert_eq!(block_on(engine.get(&[0, 1, 4])), Ok(Some(Bytes::from(vec![4; 600]))));
+    assert_eq!(block_on(engine.get(&[0, 1, 4])), Ok(Some(value(4))));
     assert_eq!(block_on(engine.get(&[0, 1, 5])), Ok(None));
 }
 
@@ -255,7 +261,7 @@ fn damage_before_a_synced_group_is_refused_wherever_it_lies() {
         fs::write(journal(dir.path()), &intact).unwrap();
     }
     let engine = open(dir.path());
-    assert_eq!(block_on(engine.get(&[0, 1, 3])), Ok(Some(Bytes::from(vec![3; 600]))));
+    assert_eq!(block_on(engine.get(&[0, 1, 3])), Ok(Some(value(3))));
 }
 
 #[test]
@@ -283,7 +289,7 @@ fn damage_in_a_journal_is_refused_if_a_later_journal_holds_anything() {
             continue;
         }
         let engine = open(dir.path());
-        assert_eq!(block_on(engine.get(&[0, 1, 1])), Ok(Some(Bytes::from(vec![1; 600]))));
+        assert_eq!(block_on(engine.get(&[0, 1, 1])), Ok(Some(value(1))));
         assert_eq!(block_on(engine.get(&[0, 1, 2])).unwrap().is_some(), !is_damaged);
         assert_eq!(block_on(engine.get(&[0, 1, 3])).unwrap().is_some(), !is_later_empty);
     }
@@ -344,7 +350,7 @@ fn a_row_damaged_in_its_table_is_an_error_and_never_not_found() {
     let mut errors = 0;
     for number in 0..255u8 {
         match block_on(engine.get(&[0, 1, number])) {
-            Ok(Some(value)) => assert_eq!(value, vec![number; 600]),
+            Ok(Some(read)) => assert_eq!(read, value(number)),
             Ok(None) => panic!("row {number} is damaged and was reported as not found"),
             Err(EngineError::Corrupt(_)) => errors += 1,
             Err(other) => panic!("{other}"),

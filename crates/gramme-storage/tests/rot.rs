@@ -19,6 +19,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 
 fn options(path: &Path) -> FjallOptions {
     FjallOptions {
+        outliner: |_, value| Some(value[..4].to_vec()),
         memtable_bytes: 64 << 10,
         cache_bytes: 0,
         reserve_bytes: 0,
@@ -45,9 +46,6 @@ fn value(n: u16) -> Vec<u8> {
 fn populate(path: &Path) {
     let engine = DiskEngine::open_fjall(options(path)).unwrap();
     for (round, rows) in [(0, 0..ROWS), (1, 0..ROWS / 2), (2, ROWS / 3..ROWS)] {
-        if round == 2 {
-            engine.upgrade(|_, value| Some(value[..4].to_vec()));
-        }
         for from in rows.clone().step_by(40) {
             let mut batch = Batch::new();
             for n in from..(from + 40).min(rows.end) {

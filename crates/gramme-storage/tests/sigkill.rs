@@ -163,12 +163,11 @@ fn open(path: &Path, kind: &str) -> Box<dyn AnyEngine> {
                 .unwrap(),
         );
     }
-    let options = FjallOptions { memtable_bytes: 256 << 10, reserve_bytes: 0, ..FjallOptions::new(path) };
-    let engine: Box<dyn AnyEngine> = Box::new(DiskEngine::open_fjall(options).unwrap());
+    let mut options = FjallOptions { memtable_bytes: 256 << 10, reserve_bytes: 0, ..FjallOptions::new(path) };
     if kind == "value log" {
-        engine.upgrade(|_, value| Some(value[..4].to_vec()));
+        options.outliner = |_, value| Some(value[..4].to_vec());
     }
-    engine
+    Box::new(DiskEngine::open_fjall(options).unwrap())
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {

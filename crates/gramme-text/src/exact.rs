@@ -74,8 +74,8 @@ impl<'j> ExactValue<'j> {
         self.type_name.is_some()
     }
 
-    /// Whether the value is a stream with fields that require cluster format 3.
-    pub fn needs_groups(&self) -> bool {
+    /// Whether the value is a stream with consumer groups or removal counters.
+    fn has_groups_or_counters(&self) -> bool {
         self.type_name.as_deref() == Some(Kind::Stream.name())
             && (self.groups.is_some() || self.max_deleted_id.is_some() || self.entries_added.is_some())
     }

@@ -35,7 +35,6 @@ use crate::refusal::{self, Refusal};
 use bytes::{Bytes, BytesMut};
 use gramme_core::codec::{BadBytes, Reader, Writer};
 use gramme_core::context::Secret;
-use gramme_core::gossip::level::{COUNTERS, GROUPS, LIFETIMES, QUOTAS, USERS};
 use gramme_core::secrets::Secrets;
 use gramme_core::{ClusterId, LayoutHash, NodeId, StoreId};
 use siphasher::sip128::{Hasher128, SipHasher24};
@@ -46,14 +45,10 @@ use std::hash::Hasher;
 /// A node's description of itself in the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// The oldest peer protocol that the node speaks; see [`PROTOCOL_MIN`].
+    /// The oldest peer protocol that the node speaks.
     pub protocol_min: u16,
-    /// The newest peer protocol that the node speaks; see [`PROTOCOL_MAX`].
+    /// The newest peer protocol that the node speaks.
     pub protocol_max: u16,
-    /// The node's optional features, one bit each. A connection uses those that both sides have.
-    pub features: u64,
-    /// The features that the other side must have too.
-    pub critical: u64,
     pub cluster: ClusterId,
     pub node: NodeId,
     /// The layout that the node reads from. A different layout is no reason to refuse a peer, since layouts change while nodes are
@@ -77,14 +72,6 @@ pub struct Hello {
 
 /// What nodes of two different regions send as [`Hello::cluster`]. No cluster has this id.
 pub const REGIONS: ClusterId = ClusterId(u128::from_be_bytes(*b"gramme  regions "));
-
-/// What both sides of a connection have agreed on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Negotiated {
-    /// The newest protocol that both speak.
-    pub protocol: u16,
-    pub features: u64,
-}
 
 /// Why a handshake failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,11 +141,11 @@ impl Dialer {
         let welcome_bytes = r.bytes_of(body)?;
         let proofs = [Some(r.u128()?), r.u128().ok()];
         let peer = Hello::from_bytes(&welcome_bytes)?;
-        let agreed = check_hello(&self.mine, &peer, decommissioned)?;
+        let protocol = check_hello(&self.mine, &peer, decommissioned)?;
         let secrets = secrets.into();
         let mut handshake = Handshake {
             peer,
-            agreed,
+            protocol,
             role: Role::Dialer,
             hello: self.hello_bytes,
             welcome: welcome_bytes,
@@ -181,10 +168,10 @@ pub fn accept(
 ) -> Result<Handshake, HandshakeError> {
     let hello = expect(frame, Kind::Hello)?.clone();
     let peer = Hello::from_bytes(&hello)?;
-    let agreed = check_hello(mine, &peer, decommissioned)?;
+    let protocol = check_hello(mine, &peer, decommissioned)?;
     let handshake = Handshake {
         peer,
-        agreed,
+        protocol,
         role: Role::Acceptor,
         hello,
         welcome: mine.to_bytes(),
@@ -202,8 +189,8 @@ pub fn accept(
 pub struct Handshake {
     /// The peer's description of itself.
     pub peer: Hello,
-    /// What both sides have agreed on.
-    pub agreed: Negotiated,
+    /// The newest protocol that both sides speak.
+    pub protocol: u16,
     role: Role,
     /// Both sides' encoded `Hello`, as they were sent.
     hello: Bytes,
@@ -262,13 +249,8 @@ impl Handshake {
     }
 }
 
-/// Returns the protocol and features that both nodes have, or the refusal to send to the other side. Does not check
-/// proofs.
-pub fn check_hello(
-    mine: &Hello,
-    theirs: &Hello,
-    decommissioned: &BTreeSet<NodeId>,
-) -> Result<Negotiated, Refusal> {
+/// Returns the newest protocol that both nodes speak, or the refusal to send to the other side. Does not check proofs.
+pub fn check_hello(mine: &Hello, theirs: &Hello, decommissioned: &BTreeSet<NodeId>) -> Result<u16, Refusal> {
     if mine.cluster != theirs.cluster {
         return Err(Refusal::OtherCluster { mine: mine.cluster, theirs: theirs.cluster });
     }
@@ -283,11 +265,7 @@ pub fn check_hello(
     if protocol < mine.protocol_min.max(theirs.protocol_min) {
         return Err(Refusal::Protocol { min: mine.protocol_min, max: mine.protocol_max });
     }
-    let lacking = (mine.critical & !theirs.features) | (theirs.critical & !mine.features);
-    if lacking != 0 {
-        return Err(Refusal::Features(lacking));
-    }
-    Ok(Negotiated { protocol, features: mine.features & theirs.features })
+    Ok(protocol)
 }
 
 impl Hello {
@@ -303,8 +281,7 @@ impl Hello {
         let mut w = Writer::with_capacity(128 + self.http.len() + self.resp.len());
         w.varint(self.protocol_min.into());
         w.varint(self.protocol_max.into());
-        w.u64(self.features);
-        w.u64(self.critical);
+        w.raw(&[0; RESERVED_BYTES]);
         w.u128(self.cluster.0);
         w.u64(self.node.0);
         w.u128(self.layout.0);
@@ -321,11 +298,12 @@ impl Hello {
     /// Ignores any bytes after the last known field, so that a newer release can add fields.
     fn from_bytes(bytes: &[u8]) -> Result<Hello, BadBytes> {
         let mut r = Reader::new(bytes);
+        let (protocol_min, protocol_max) =
+            (r.count(u16::MAX.into())? as u16, r.count(u16::MAX.into())? as u16);
+        r.raw(RESERVED_BYTES)?;
         let hello = Hello {
-            protocol_min: r.count(u16::MAX.into())? as u16,
-            protocol_max: r.count(u16::MAX.into())? as u16,
-            features: r.u64()?,
-            critical: r.u64()?,
+            protocol_min,
+            protocol_max,
             cluster: ClusterId(r.u128()?),
             node: NodeId(r.u64()?),
             layout: LayoutHash(r.u128()?),
@@ -381,17 +359,10 @@ impl Role {
     }
 }
 
-/// The feature bits of release 0.3.0 (`docs/format/wire.md`). Nodes refuse peers that lack any of them.
-pub const REQUIRED: u64 = 1 | USERS | 1 << 3 | COUNTERS | 1 << 6 | GROUPS | 0b1111 << 10 | LIFETIMES;
-/// Feature bit: the node reports its Paxos acceptor's state to a member that has lost its own.
-pub const ACCEPTOR_STATES: u64 = 1 << 14;
-/// Feature bit: as the leader of a strict bucket, the node reports and kills its scripts.
-pub const SCRIPT_KILLS: u64 = 1 << 15;
-pub const FEATURES: u64 = REQUIRED | ACCEPTOR_STATES | SCRIPT_KILLS | QUOTAS;
-/// The oldest peer protocol of this release.
-pub const PROTOCOL_MIN: u16 = 1;
-/// The newest peer protocol of this release.
-pub const PROTOCOL_MAX: u16 = 1;
+/// The peer protocol of this release.
+pub const PROTOCOL: u16 = 2;
+/// A `Hello` has the same layout in every protocol, so that any two releases can tell each other which ones they speak.
+const RESERVED_BYTES: usize = 16;
 /// The largest frame that an unauthenticated peer may send: enough for a [`Hello`] with two long addresses.
 pub const HELLO_BYTES_MAX: usize = 4096;
 const PROOF_LABEL: &[u8] = b"gramme peer handshake 1";

@@ -22,9 +22,9 @@ pub mod transact;
 pub use frame::{Frame, FrameReader, Kind, WireError};
 pub use message::{
     Acks, Appended, Body, Compared, Deltas, Difference, Digest, Done, Entry, Expect, Failure, Generation,
-    Greeting, Handover, Message, NamedBucket, Op, Overwritten, PartitionReport, PeerReply, PeerRequest,
-    PullOptions, PullPage, PullSource, Pulled, Purge, Put, Reason, Reconcile, RegionCall, RegionReply,
-    RegionRequest, Relay, Relayed, Remembered, Replicated, SurveyReport, TimeReport, TreeRoot,
+    Greeting, Message, NamedBucket, Op, Overwritten, PartitionReport, PeerReply, PeerRequest, PullPage,
+    PullSource, Pulled, Purge, Put, Reason, Reconcile, RegionCall, RegionReply, RegionRequest, Relay,
+    Relayed, Remembered, Replicated, SurveyReport, TimeReport, TreeRoot,
 };
 pub use outgoing::Outgoing;
 pub use refusal::Refusal;

@@ -17,18 +17,17 @@ pub use client::{Acks, Done, Expect, Failure, Put, Reason};
 pub use op::Op;
 pub use reconcile::Reconcile;
 pub use region::{
-    Appended, Deltas, Greeting, Handover, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply,
+    Appended, Deltas, Greeting, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply,
     RegionRequest, SurveyReport,
 };
 pub use relay::{Relay, Relayed};
 pub use replica::{
-    Compared, Difference, Digest, Entry, Generation, PullOptions, PullPage, PullSource, Pulled, Purge,
-    Remembered, Replicated, TimeReport, TreeRoot,
+    Compared, Difference, Digest, Entry, Generation, PullPage, PullSource, Pulled, Purge, Remembered,
+    Replicated, TimeReport, TreeRoot,
 };
 pub use reply::PeerReply;
 pub use request::PeerRequest;
 
-use crate::hello::ACCEPTOR_STATES;
 use gramme_core::PartitionId;
 use gramme_core::limits::BULK_BYTES_MIN;
 
@@ -92,23 +91,6 @@ impl Body {
             Body::Reply(PeerReply::Fetch { page }) => page.len() > BULK_BYTES_MIN,
             Body::Request(PeerRequest::Region(call)) => call.request.is_bulk(),
             _ => false,
-        }
-    }
-
-    /// Returns the features beyond [`crate::hello::REQUIRED`] that a peer needs in order to read the message correctly.
-    pub fn required_features(&self) -> u64 {
-        match self {
-            Body::Request(PeerRequest::Acceptor) => ACCEPTOR_STATES,
-            Body::Request(PeerRequest::Strict(call)) => call.required_features(),
-            Body::Request(PeerRequest::Region(call)) => match &call.request {
-                RegionRequest::Strict(call) => call.required_features(),
-                _ => 0,
-            },
-            Body::Request(PeerRequest::Relay(relay)) => match &relay.content {
-                Relayed::Message(message) => message.body.required_features(),
-                _ => 0,
-            },
-            _ => 0,
         }
     }
 }

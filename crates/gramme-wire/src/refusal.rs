@@ -4,7 +4,7 @@
 //! A refusal includes its message text, so that an older node that does not know the reason can still log what to do.
 
 use crate::frame::Kind;
-use crate::hello::{REQUIRED, append};
+use crate::hello::append;
 use bytes::{Bytes, BytesMut};
 use gramme_core::codec::{BadBytes, Reader, Writer};
 use gramme_core::{ClusterId, NodeId};
@@ -31,8 +31,6 @@ pub enum Refusal {
         /// The newest protocol that the refusing side speaks.
         max: u16,
     },
-    /// One side lacks features that the other requires; carries their bits.
-    Features(u64),
     /// The other side does not know the cluster's secret.
     BadProof,
     /// The member that responded is not the one that was dialed.
@@ -68,10 +66,6 @@ impl Refusal {
                 detail.varint((*max).into());
                 6
             }
-            Refusal::Features(bits) => {
-                detail.u64(*bits);
-                7
-            }
             Refusal::BadProof => 8,
             Refusal::OtherNode { expected, found } => {
                 detail.u64(expected.0);
@@ -105,7 +99,6 @@ pub(crate) fn decode(body: &Bytes) -> Result<Refusal, BadBytes> {
             min: detail.count(u16::MAX.into())? as u16,
             max: detail.count(u16::MAX.into())? as u16,
         },
-        7 => Refusal::Features(detail.u64()?),
         8 => Refusal::BadProof,
         9 => Refusal::OtherNode { expected: NodeId(detail.u64()?), found: NodeId(detail.u64()?) },
         10 => Refusal::Removed(NodeId(detail.u64()?)),
@@ -129,18 +122,8 @@ impl fmt::Display for Refusal {
             ),
             Refusal::Protocol { min, max } => write!(
                 f,
-                "the refusing node speaks peer protocols {min} to {max}, the other none of them: upgrade the older node"
+                "the refusing node speaks peer protocols {min} to {max}, the other none of them: upgrade the older node, see docs/upgrade.md"
             ),
-            Refusal::Features(bits) if bits & REQUIRED != 0 => write!(
-                f,
-                "one node runs a release before 0.3.0, which the other cannot work with: upgrade all nodes to 0.3.0 first, see docs/upgrade.md"
-            ),
-            Refusal::Features(bits) => {
-                write!(
-                    f,
-                    "one node lacks features {bits:#x} that the other cannot do without: upgrade the older node"
-                )
-            }
             Refusal::BadProof => write!(
                 f,
                 "the other node does not know the refusing node's cluster secret: give every node the same cluster file"

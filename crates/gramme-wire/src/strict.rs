@@ -92,12 +92,6 @@ pub struct StrictCall {
     pub request: StrictRequest,
 }
 
-impl StrictCall {
-    pub(crate) fn required_features(&self) -> u64 {
-        if matches!(self.request, StrictRequest::Script { .. }) { crate::hello::SCRIPT_KILLS } else { 0 }
-    }
-}
-
 #[derive(Clone, Debug, PartialEq)]
 pub enum StrictRequest {
     /// From one replica to another. A node refuses it unless its replica has the id `to`.

@@ -83,7 +83,7 @@ enum Action {
     History(History),
     /// Commit although a majority of the members is permanently lost
     ForceCommit(ForceCommit),
-    /// Show which release each node runs, and let the cluster use the newest formats
+    /// Wait until every member runs the new release, and has migrated its data
     Upgrade(Upgrade),
 }
 

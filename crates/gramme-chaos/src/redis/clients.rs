@@ -61,7 +61,7 @@ impl Clients {
     ) -> Clients {
         let shared = Rc::new(Shared {
             workloads: RefCell::new(
-                Mix::OF_FORMATS_2.iter().map(|mix| Workload::new(seed, prefix, &[*mix])).collect(),
+                Mix::COMMON.iter().map(|mix| Workload::new(seed, prefix, &[*mix])).collect(),
             ),
             history: RefCell::new(History::new(nodes.len())),
             first_mix: earlier_requests.div_ceil(REQUESTS_PER_MIX),
@@ -168,7 +168,7 @@ impl Client {
         while !shared.is_stopped.get() {
             if !self.is_watching {
                 let turn = shared.history.borrow().operations.len() / REQUESTS_PER_MIX;
-                mix = (shared.first_mix + turn) % Mix::OF_FORMATS_2.len();
+                mix = (shared.first_mix + turn) % Mix::COMMON.len();
                 if self.left_at.take_if(|left_at| left_at.elapsed() > FAILOVER_TIME).is_some() {
                     (self.node, self.connection) = (self.index % self.nodes.len(), None);
                 }

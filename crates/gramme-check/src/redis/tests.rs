@@ -234,15 +234,6 @@ fn an_addition_of_a_transaction_must_not_count_twice() {
     assert_eq!(check_with_faults(&transaction, &finals, 0).anomalies[0].kind, AnomalyKind::Duplicated);
 }
 
-#[test]
-fn the_mixes_for_a_cluster_of_formats_2_need_no_later_format() {
-    let mut workload = Workload::new(1, "test", Mix::OF_FORMATS_2);
-    for _ in 0..2_000 {
-        let request = format!("{:?}", workload.next(0));
-        assert!(["PFADD", "PFMERGE", "XGROUP"].iter().all(|name| !request.contains(name)), "{request}");
-    }
-}
-
 /// Regression test: the search gave up on the orders of the pushes.
 #[test]
 fn many_pushes_without_a_reply_are_ordered_as_the_list_shows_them() {

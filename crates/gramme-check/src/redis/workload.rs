@@ -56,10 +56,8 @@ impl Mix {
         Mix::Stream,
         Mix::Sessions,
     ];
-    /// The mixes that work at format level 3. The TTLs of fields need level 4.
-    pub const OF_FORMATS_3: &[Mix] = Mix::ALL.split_at(Mix::ALL.len() - 1).0;
-    /// The mixes that work at format level 2. HyperLogLogs and consumer groups need level 3.
-    pub const OF_FORMATS_2: &[Mix] = Mix::ALL.split_at(Mix::ALL.len() - 3).0;
+    /// All but `Sessions`, which has scenarios of its own.
+    pub const COMMON: &[Mix] = Mix::ALL.split_at(Mix::ALL.len() - 1).0;
 
     pub fn as_str(self) -> &'static str {
         match self {

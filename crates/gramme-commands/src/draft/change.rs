@@ -98,11 +98,6 @@ impl Change {
             ..Put::with_op(key, op, request)
         }
     }
-
-    /// Whether this writes a counter or a collection, which older releases cannot read.
-    pub(crate) fn requires_format_2(&self) -> bool {
-        self.sum.is_some() || self.edits.is_some()
-    }
 }
 
 /// What a change replaces.

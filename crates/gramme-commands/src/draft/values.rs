@@ -6,7 +6,6 @@ use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::collection::Edits;
 use gramme_core::counter::{self, IncrementError};
-use gramme_core::gossip::level::Feature;
 use gramme_core::record::{Content, Sibling};
 
 impl Draft<'_> {
@@ -33,7 +32,7 @@ impl Draft<'_> {
     pub(crate) fn rewrite<T>(&mut self, at: usize, write: impl FnOnce(&mut Self) -> (T, bool)) -> T {
         let was_unchanged = self.changed(at).is_none_or(|change| change.is_no_op) && self.exists(at);
         let (result, has_changed) = write(self);
-        let is_no_op = was_unchanged && !has_changed && Feature::NoOps.is_allowed_at(self.level);
+        let is_no_op = was_unchanged && !has_changed;
         if is_no_op && let Some(change) = self.keys[at].as_ref().and_then(|key| self.changes.get_mut(key)) {
             change.is_no_op = true;
         }

@@ -10,7 +10,6 @@ use crate::table::{self, Entry, Run};
 use crate::{Draft, Exceeded, Interrupt, KeyCommand, word};
 use bytes::Bytes;
 use gramme_core::Key;
-use gramme_core::gossip::level::Feature;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 pub use queries::{Query, scan_page};
@@ -188,10 +187,7 @@ impl<'r> Calls<'r> {
         let is_used =
             *self.uses_publish_reply.get_or_init(|| results::may_use_publish_reply(&self.rules.source));
         let query = self.query(name, std::slice::from_ref(channel));
-        if is_used
-            && Feature::NoOps.is_allowed_at(draft.level)
-            && queries::may_ask(draft, &query, PUBLISH_QUERIES_MAX)
-        {
+        if is_used && queries::may_ask(draft, &query, PUBLISH_QUERIES_MAX) {
             return queries::door_reply(draft, name, query);
         }
         Ok(Reply::Integer(here as i64))

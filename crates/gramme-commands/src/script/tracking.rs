@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 /// The first word of the query. The names of the keys follow.
 pub const QUERY: &str = "track";
 
-/// Returns what a door adds to a script's query replies to ask for the names. It is no query, so release 0.3.0 ignores it.
+/// Returns what a door adds to a script's query replies to ask for the names.
 pub fn request() -> (Bytes, Reply) {
     (Bytes::new(), Reply::Ok)
 }

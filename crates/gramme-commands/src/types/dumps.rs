@@ -1,14 +1,12 @@
 //! DUMP and RESTORE, in Redis's format.
 
 use super::collections::change;
-use super::{hashes, streams};
 use crate::action::Action;
 use crate::numbers::{ExpiryOption, integer};
 use crate::round::collection_too_large;
 use crate::{Draft, Expiry, word};
 use bytes::Bytes;
 use gramme_core::Content;
-use gramme_core::collection::entries;
 use gramme_core::limits::COLLECTION_BYTES_MAX;
 use gramme_rdb::{Limits, Refusal};
 use gramme_wire::resp::Reply;
@@ -80,18 +78,13 @@ fn parse(draft: &Draft<'_>, payload: &Bytes) -> Result<Content, Reply> {
     } else {
         bytes_max.min(payload.len().saturating_mul(gramme_rdb::LZF_RATIO_MAX)) / 64
     });
-    let content = parsed.map_err(|refusal| match refusal {
+    parsed.map_err(|refusal| match refusal {
         Refusal::Checksum | Refusal::Malformed => Reply::err(refusal),
         Refusal::UnknownType(_) | Refusal::TooLarge(_) => Reply::Unsupported(refusal.to_string()),
         Refusal::OutOfMemory => Reply::Failed(Box::new(Failure::not_applied(Reason::OutOfMemory(
             collection_too_large(memory_max),
         )))),
-    })?;
-    if let Content::Elements(elements) = &content {
-        entries::needs_level_3(elements).then(|| streams::require_level(draft)).transpose()?;
-        elements.next_expiry_ms().map(|_| hashes::ttls::require_level(draft)).transpose()?;
-    }
-    Ok(content)
+    })
 }
 
 /// An element can take as few as two bytes, and costs more to parse than to visit.

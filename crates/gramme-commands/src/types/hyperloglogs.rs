@@ -5,7 +5,6 @@ mod estimate;
 use crate::Draft;
 use crate::action::{Action, WRONG_TYPE};
 use bytes::Bytes;
-use gramme_core::gossip::level::Feature;
 use gramme_core::hyperloglog::{Corrupt, HyperLogLog, REGISTERS, Union};
 use gramme_core::limits::VISIT_BYTES;
 use gramme_wire::resp::Reply;
@@ -29,7 +28,6 @@ pub(crate) fn pfmerge(_: &[Bytes]) -> Result<Action, Reply> {
 }
 
 fn add(draft: &mut Draft<'_>, elements: &[Bytes]) -> Result<Reply, Reply> {
-    require_level(draft)?;
     let found = read(draft, 0)?;
     let (mut has_changed, mut value) = (found.is_none(), found.unwrap_or_default());
     draft.budget.visit(elements.iter().map(|element| 1 + element.len() / VISIT_BYTES).sum())?;
@@ -60,24 +58,11 @@ fn count(draft: &Draft<'_>) -> Result<i64, Reply> {
 }
 
 fn merge(draft: &mut Draft<'_>) -> Result<Reply, Reply> {
-    require_level(draft)?;
     let union = union(draft)?;
     let mut value = read(draft, 0)?.unwrap_or_default();
     value.include(&union).map_err(corrupt)?;
     draft.add_registers(0, value.into_bytes());
     Ok(Reply::Ok)
-}
-
-/// Refuses the write until the cluster's format level supports HyperLogLogs. A node of an older release would not merge two siblings: it
-/// would show one, and drop the other at the next EXPIRE.
-fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
-    if Feature::HyperLogLogs.is_allowed_at(draft.level) {
-        return Ok(());
-    }
-    Err(Reply::Unsupported(format!(
-        "PFADD and PFMERGE need a bucket of mode lww, and formats that older releases cannot read: {}",
-        Feature::REMEDY
-    )))
 }
 
 /// Returns the union of all keys of the command.

@@ -25,7 +25,6 @@ use bytes::Bytes;
 use gramme_core::collection::entries::{self, Header, Id};
 use gramme_core::collection::groups::exist_in;
 use gramme_core::collection::{Edit, EditOp, Elements, Kind};
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{GROUPED_STREAM_BYTES_MAX, GROUPED_STREAM_ELEMENTS_MAX};
 use gramme_core::notifications::Event;
 use gramme_wire::resp::Reply;
@@ -42,16 +41,6 @@ fn edit(draft: &mut Draft<'_>, at: usize, edits: Vec<Edit>) -> Result<(), Reply>
         return Ok(());
     }
     draft.edit_members(at, Kind::Stream, edits).map_err(error_reply)
-}
-
-pub(super) fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
-    if Feature::Groups.is_allowed_at(draft.level) {
-        return Ok(());
-    }
-    Err(Reply::Unsupported(format!(
-        "consumer groups and XSETID need a bucket of mode lww, and formats that older releases cannot read: {}",
-        Feature::REMEDY
-    )))
 }
 
 fn blocking(timeout: Option<Option<Duration>>, read: Action) -> Action {
@@ -129,10 +118,8 @@ impl Stream {
     /// Removes entries. For XDEL, `max_deleted` is the highest id among them.
     fn remove(&self, draft: &mut Draft<'_>, names: Vec<Bytes>, max_deleted: Id) -> Result<(), Reply> {
         let (before, mut header) = (Header::read(&self.0), Header::read(&self.0));
-        if Feature::Groups.is_allowed_at(draft.level) {
-            header.removed = header.removed.saturating_add(names.len() as u64);
-            header.max_deleted = header.max_deleted.max(max_deleted);
-        }
+        header.removed = header.removed.saturating_add(names.len() as u64);
+        header.max_deleted = header.max_deleted.max(max_deleted);
         let header = (header != before || names.last() == Some(&header.last_id.name())).then(|| header.put());
         edit(
             draft,

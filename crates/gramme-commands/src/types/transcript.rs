@@ -7,9 +7,7 @@ use gramme_wire::resp::Reply;
 
 pub(super) fn with_draft<T>(test: impl FnOnce(&mut Draft<'_>) -> T) -> T {
     let mut source = TestSource::new();
-    let mut draft = draft(&mut source, 1000);
-    draft.level = gramme_core::gossip::level::LEVEL;
-    test(&mut draft)
+    test(&mut draft(&mut source, 1000))
 }
 
 pub(super) fn call<W: AsRef<[u8]>>(draft: &mut Draft<'_>, words: impl IntoIterator<Item = W>) -> Reply {

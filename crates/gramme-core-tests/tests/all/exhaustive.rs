@@ -23,7 +23,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 const HOMES: [usize; 2] = [0, 1];
 const FALLBACK: usize = 2;
 const WRITES_MAX: usize = 3;
-/// Explored by an ordinary test run. The campaign explores two more.
+/// Explored by an ordinary test run. The campaign explores one more, and the release check two.
 const EVENTS: usize = 5;
 
 #[derive(Clone, Debug, Default)]

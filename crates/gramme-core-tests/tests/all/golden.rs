@@ -12,7 +12,6 @@ use gramme_core::change::Progress;
 use gramme_core::codec::{BadBytes, Reader, Writer, decode_record, encode_record};
 use gramme_core::collection::fetch::{Wanted, reply};
 use gramme_core::collection::{Changes, Elements, Kind, Version};
-use gramme_core::gossip::level::Levels;
 use gramme_core::layout::plan::plan;
 use gramme_core::layout::staged::{CLUSTER, Change, Staged};
 use gramme_core::paxos::{Acceptor, Ballot, Decree, Proposal, Request, Settled};
@@ -335,16 +334,15 @@ fn the_formats_of_regions_open_and_are_written_alike() {
     let (own, regions) =
         ((layout().region_id(), Decree { lineage: 0, version: 2 }), linked.regions().clone());
     let mut description = Description::new(own, &linked, regions, |member| member.address.clone());
-    let bytes = golden("region_description_v1.bin", &description.encode());
-    assert_eq!(description.encode(), bytes);
-    assert_eq!(Description::decode(&bytes), Ok(description.clone()));
-
-    description.levels = Some(Levels { used: 3, readable: 4, founded: 2 });
-    let bytes = Bytes::from(golden("region_description_v1_levels.bin", &description.encode()));
-    assert_eq!((description.encode(), Description::decode(&bytes)), (bytes, Ok(description.clone())));
-
+    for stored in ["region_description_v1.bin", "region_description_v1_levels.bin"] {
+        assert_eq!(Description::decode(&golden(stored, &[])), Ok(description.clone()), "{stored}");
+    }
     description.strict = crate::strict::sample_buckets();
-    let bytes = Bytes::from(golden("region_description_v1_strict.bin", &description.encode()));
+    assert_eq!(
+        Description::decode(&golden("region_description_v1_strict.bin", &[])),
+        Ok(description.clone())
+    );
+    let bytes = Bytes::from(golden("region_description_v1_zeros.bin", &description.encode()));
     assert_eq!((description.encode(), Description::decode(&bytes)), (bytes, Ok(description)));
 
     let (name, mut fact) = bucket_fact();

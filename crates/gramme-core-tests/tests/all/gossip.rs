@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use gramme_core::codec::{Reader, Writer};
-use gramme_core::gossip::level::{LEVEL, Levels, features_of, level_of};
 use gramme_core::gossip::user::{Grant, Right, Scope, User, is_user_name};
 use gramme_core::gossip::{Entry, Gossip, Line, Name, NodeFact, entry_bytes, read_entry, write_entry};
 use gramme_core::limits::{
@@ -151,7 +150,6 @@ fn a_node_s_facts_are_read_back_and_later_ones_win() {
         http: "ada.example:7400".into(),
         zone: "north".into(),
         release: "0.1.0".into(),
-        features: 5,
     };
     let (name, first) = fact.entry(NodeId(7), Stamp(10), 1);
     assert_eq!(NodeFact::read(&first), Ok(fact.clone()));
@@ -165,36 +163,6 @@ fn a_node_s_facts_are_read_back_and_later_ones_win() {
         let (_, strange) = NodeFact { zone, ..fact.clone() }.entry(NodeId(7), Stamp(12), 1);
         assert!(NodeFact::read(&strange).is_err(), "it would be shown to people");
     }
-}
-
-#[test]
-fn an_order_for_a_level_is_never_taken_back() {
-    let entry = |stamp| Entry { stamp: Stamp(stamp), tie: 0, bytes: Bytes::new() };
-    let one = gossip_of(&[(Name::Level(2), entry(1))]);
-    let other = gossip_of(&[(Name::Level(1), entry(9))]);
-    assert_eq!((Gossip::new().level(), one.level(), other.level()), (0, 2, 1));
-    assert_eq!(joined(&other, &one).level(), 2, "whichever was given last");
-}
-
-#[test]
-fn linked_regions_share_one_level() {
-    let (new, old) =
-        (Levels { used: 0, readable: 4, founded: 4 }, Levels { used: 3, readable: 4, founded: 3 });
-    let (upgraded, unknown) = (Levels { used: 4, ..old }, Levels::default());
-    assert_eq!([new.automatic(&[]), new.automatic(&[new]), new.automatic(&[upgraded])], [4; 3]);
-    assert_eq!([new.automatic(&[old]), new.automatic(&[new, unknown])], [3; 2]);
-    assert_eq!([old.automatic(&[]), old.automatic(&[new]), old.automatic(&[old, upgraded])], [3, 3, 4]);
-    assert_eq!(Levels { readable: 3, ..old }.automatic(&[upgraded]), 3);
-}
-
-#[test]
-fn each_level_needs_the_features_of_those_below() {
-    assert_eq!((features_of(0), level_of(0)), (0, 0));
-    for level in 1..=LEVEL {
-        assert_eq!(level_of(features_of(level)), level);
-        assert_eq!(features_of(level) & features_of(level - 1), features_of(level - 1));
-    }
-    assert_ne!(features_of(LEVEL + 1) & !features_of(LEVEL), 0, "this release cannot read it");
 }
 
 #[test]
@@ -245,18 +213,4 @@ fn names_of_users_are_plain() {
         assert_eq!(is_user_name(name), is_valid, "{name}");
     }
     assert!(!is_user_name(&"x".repeat(USER_NAME_BYTES_MAX + 1)));
-}
-
-#[test]
-fn the_manual_has_the_table_of_format_levels() {
-    use gramme_core::gossip::level::{Feature, LEVEL};
-    let row = |level| {
-        let features = Feature::ALL.iter().filter(|feature| feature.level() == level);
-        format!("| {level} | {} |\n", Vec::from_iter(features.map(|feature| feature.summary())).join("; "))
-    };
-    let table = String::from_iter((1..=LEVEL).map(row));
-    assert!(
-        include_str!("../../../../docs/upgrade.md").contains(&table),
-        "docs/upgrade.md should have:\n\n{table}"
-    );
 }

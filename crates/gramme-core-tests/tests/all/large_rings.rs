@@ -1,13 +1,12 @@
-//! Tests of rings at the limit of members: their plans, their gossip entries, and what older releases may be sent.
+//! Tests of rings at the limit of members: their plans, and their gossip entries.
 
 use crate::rings::{assert_laws, member};
 use gramme_core::change::{Cause, Chain, Link};
 use gramme_core::gossip::Gossip;
-use gramme_core::gossip::level::Feature;
 use gramme_core::layout::plan::{Plan, plan};
-use gramme_core::layout::size::{needs_upgrade, partitions_for};
+use gramme_core::layout::size::partitions_for;
 use gramme_core::layout::staged::{Change, Staged};
-use gramme_core::limits::{MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, PARTITIONS_MAX};
+use gramme_core::limits::{MEMBERS_MAX, PARTITIONS_MAX};
 use gramme_core::paxos::{Ballot, Certificate, Decree};
 use gramme_core::{Layout, Member, NodeId, Stamp};
 use std::sync::Arc;
@@ -74,27 +73,4 @@ fn gossip_carries_a_layout_with_the_votes_of_the_most_members() {
     assert!(Gossip::new().merge_one(&name, &entry));
     let link = Link::read(&name, &entry).expect("the entry is valid");
     assert_eq!(Chain::new(Arc::new(first)).add(&link), Ok(true));
-}
-
-#[test]
-fn a_ring_outgrows_older_releases_only_after_an_upgrade() {
-    let needs = |head: &Layout, changes: Vec<(u64, Change)>, level| {
-        needs_upgrade(head, planned(head, changes).chain(), level)
-    };
-    let (old, full) = (Feature::LargeRings.level() - 1, ring(256, 256));
-    assert!(!needs(&ring(255, 256), vec![join(300)], old));
-    assert!(needs(&full, vec![join(300)], old));
-    assert!(!needs(&full, vec![join(300)], Feature::LargeRings.level()));
-    assert!(
-        !needs(&ring(257, 256), vec![join(300)], old),
-        "no older release could have started this cluster"
-    );
-}
-
-#[test]
-fn a_layout_with_too_many_bytes_for_older_releases_needs_an_upgrade_too() {
-    let text = |id: u64| format!("{id:0>MEMBER_TEXT_BYTES_MAX$}");
-    let wordy = |id| Member { name: text(id), address: text(id), http: text(id), ..member(id, &text(0), 1) };
-    let large = Layout::first((1..=256).map(wordy).collect(), 7, 2048).expect("within every limit");
-    assert!(needs_upgrade(&ring(3, 4), &[large], Feature::LargeRings.level() - 1));
 }

@@ -30,7 +30,7 @@ pub enum EditOp {
     Value(Bytes),
     /// Adds this number to the value. Concurrent additions on several nodes all count.
     Sum(i64),
-    /// Sets when a field of a hash expires, in Unix milliseconds; 0 means never. Needs format level 4.
+    /// Sets when a field of a hash expires, in Unix milliseconds; 0 means never.
     Expire(u64),
     Remove,
 }
@@ -57,11 +57,6 @@ impl Edits {
     /// Returns the edits that remove the expired fields of a hash.
     pub fn remove_expired() -> Edits {
         Edits { kind: Kind::Hash, clears: false, list: Vec::new() }
-    }
-
-    /// Whether the edits need format level 4.
-    pub fn has_ttls(&self) -> bool {
-        self.list.iter().any(|edit| matches!(edit.to, EditOp::Expire(_)))
     }
 
     /// Whether the edits only remove elements. An edit of a stream's header is allowed too, because the header counts the removals.

@@ -2,7 +2,7 @@
 //! the fields and values. The element with the empty name is the stream's [`Header`]. The elements of [`super::groups`] sort between the
 //! header and the first entry.
 
-use super::{Edit, EditOp, Elements, Kind, groups};
+use super::{Edit, EditOp, Elements};
 use crate::codec::{BadBytes, Reader, Writer};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -68,9 +68,9 @@ pub const HEADER_NAME: Bytes = Bytes::new();
 pub struct Header {
     /// The last id that the stream has assigned. It is never reused.
     pub last_id: Id,
-    /// The highest id that XDEL has deleted. Needs format level 3.
+    /// The highest id that XDEL has deleted.
     pub max_deleted: Id,
-    /// How many entries were deleted or trimmed. Needs format level 3.
+    /// How many entries were deleted or trimmed.
     pub removed: u64,
 }
 
@@ -144,11 +144,6 @@ pub fn added(stream: &Elements) -> u64 {
 /// Returns the ids of the entries after an id.
 pub fn ids_after(stream: &Elements, id: Id) -> impl Iterator<Item = Id> {
     stream.versions_from(position(stream, id.next())).filter_map(|(name, _)| Id::from_name(name))
-}
-
-/// Whether a collection is a stream that needs format level 3, because it has consumer groups or removal counters.
-pub fn needs_level_3(elements: &Elements) -> bool {
-    elements.kind() == Kind::Stream && (Header::read(elements).has_counters() || groups::exist_in(elements))
 }
 
 /// Encodes an entry's value from alternating fields and values.

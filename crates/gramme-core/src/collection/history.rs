@@ -11,7 +11,7 @@ use bytes::Bytes;
 pub(super) struct History {
     /// `None` if the sibling is not a collection, but overwrote one.
     pub(super) kind: Option<Kind>,
-    /// How often the TTL was changed. Before format level 4, the higher version decides the TTL of two siblings.
+    /// How often the TTL was changed. In a record without lifetimes, the higher version decides the TTL of two siblings.
     pub(super) ttl_version: u64,
     pub(super) writes: Clock,
 }

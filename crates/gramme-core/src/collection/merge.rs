@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 pub(super) struct Merged<'r> {
     /// Whether readers see a string, because it was written last.
     pub(super) is_string: bool,
-    /// Whether the rules of format level 4 apply.
+    /// Whether the record stores its lifetimes, which then decide the merge.
     is_timed: bool,
     /// The siblings, each with its history. Empty if the collection has expired.
     parts: Vec<(&'r Sibling, History)>,

@@ -19,8 +19,6 @@ pub struct NodeFact {
     /// The node's zone: the nodes of a zone can fail together.
     pub zone: String,
     pub release: String,
-    /// Which optional features this node's release has, one bit each.
-    pub features: u64,
 }
 
 impl NodeFact {
@@ -32,11 +30,10 @@ impl NodeFact {
         for text in [&self.name, &self.address, &self.http, &self.zone, &self.release] {
             w.slice(text.as_bytes());
         }
-        w.varint(self.features);
         (Name::Node(node), Entry { stamp, tie: boot, bytes: w.into_bytes() })
     }
 
-    /// Reads the bytes of an entry that [`NodeFact::entry`] made. Skips what a newer release appends. Refuses the
+    /// Reads the bytes of an entry that [`NodeFact::entry`] made. Skips any bytes after the last field. Refuses the
     /// whole entry if a text is too long or has control characters, which could disturb a terminal.
     pub fn read(entry: &Entry) -> Result<NodeFact, BadBytes> {
         let mut r = Reader::new(&entry.bytes);
@@ -47,6 +44,6 @@ impl NodeFact {
             text => Ok(text.to_string()),
         };
         let (name, address, http, zone, release) = (text()?, text()?, text()?, text()?, text()?);
-        Ok(NodeFact { name, address, http, zone, release, features: r.varint()? })
+        Ok(NodeFact { name, address, http, zone, release })
     }
 }

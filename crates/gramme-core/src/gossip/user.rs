@@ -4,7 +4,6 @@ mod edits;
 
 pub use edits::join;
 
-use super::level::Feature;
 use super::{Entry, Name};
 use crate::codec::{BadBytes, Reader, Writer};
 use crate::hlc::Stamp;
@@ -49,15 +48,6 @@ impl Right {
     /// Whether this permission allows clients to read or write keys.
     pub fn covers_keys(self) -> bool {
         matches!(self, Right::Read | Right::Write | Right::Admin)
-    }
-
-    /// Returns the format level from which all nodes know this permission.
-    pub fn level(self) -> u32 {
-        if matches!(self, Right::Backup | Right::NoScripts) {
-            Feature::UserEdits.level()
-        } else {
-            Feature::Users.level()
-        }
     }
 
     /// Parses the output of [`Right::as_str`].
@@ -152,7 +142,7 @@ impl User {
     }
 
     /// Returns a gossip entry that changes the user of the entry `before` into this one, or `None` if that entry has no user. The change
-    /// loses to a concurrent removal ([`join`]). `stamp` must be later than that of `before`. Needs format level [`Feature::UserEdits`].
+    /// loses to a concurrent removal ([`join`]). `stamp` must be later than that of `before`.
     pub fn edit_entry(&self, before: &Entry, stamp: Stamp, author: NodeId) -> Option<Entry> {
         Some(Edited::from_entry(before)?.edit(self, stamp).entry(stamp, author.0))
     }

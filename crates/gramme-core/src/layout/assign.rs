@@ -16,7 +16,6 @@
 
 use super::flow::Network;
 use super::placement::{fair_shares, integer_bounds, members_by_zone, zone_numbers};
-use super::size::{OLD_MEMBERS_MAX, OLD_PARTITIONS_MAX};
 use super::{Member, rendezvous};
 use crate::limits::{N_MAX, PARTITIONS_MAX};
 use alloc::collections::BTreeSet;
@@ -208,8 +207,8 @@ impl Topology<'_> {
     }
 }
 
-/// Up to this many pairs of partition and member, every pair gets an edge. So older releases compute the same plans.
-const ALL_PAIRS_MAX: usize = OLD_MEMBERS_MAX * OLD_PARTITIONS_MAX;
+/// Up to this many pairs of partition and member, every pair gets an edge.
+const ALL_PAIRS_MAX: usize = 1 << 20;
 /// The first sample gives each partition about this many members with room, and as many others.
 const SAMPLE_SIZE: u128 = 12;
 

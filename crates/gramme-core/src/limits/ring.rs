@@ -22,12 +22,10 @@ pub const STAGED_BYTES_MAX: usize = 1024;
 pub const FACT_BYTES_MAX: usize = 1536;
 /// Bytes of the entries in one message of gossip. A single entry may be larger.
 pub const GOSSIP_BYTES_MAX: usize = 256 << 10;
-/// Gossip entries that a node can hold. They cover layouts, staged changes, format levels, users, the keyspace notification setting,
+/// Gossip entries that a node can hold. They cover layouts, staged changes, users, the keyspace notification setting,
 /// other regions, and two entries (facts and progress) for each current, former or prospective member.
 pub const GOSSIP_ENTRIES_MAX: usize =
-    CHAIN_MAX + STAGED_MAX + 4 * MEMBERS_MAX + LEVELS_MAX as usize + 2 * USERS_MAX + 1 + DESCRIPTIONS_MAX;
-/// The highest format level that gossip can carry.
-pub const LEVELS_MAX: u32 = 255;
+    CHAIN_MAX + STAGED_MAX + 4 * MEMBERS_MAX + 2 * USERS_MAX + 1 + DESCRIPTIONS_MAX;
 /// Users of a cluster, including removed ones. Nodes remember the names of removed users, so that a node that was offline does not bring
 /// them back.
 pub const USERS_MAX: usize = 2048;

@@ -4,7 +4,6 @@
 
 use super::{Region, Regions, read_regions, write_regions};
 use crate::codec::{BadBytes, Writer, seal, unseal};
-use crate::gossip::level::Levels;
 use crate::id::{PartitionId, RegionId};
 use crate::layout::{Layout, Member};
 use crate::limits::{MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, N_MAX, PARTITIONS_MAX, REGION_ADDRESSES_MAX};
@@ -23,8 +22,6 @@ pub struct Description {
     pub decree: Decree,
     /// The region's name, and its own links.
     pub regions: Regions,
-    /// `None` while a member of the region runs release 0.2.0, so that all its members send the same description.
-    pub levels: Option<Levels>,
     /// The strict buckets of its newest layout.
     pub strict: StrictBuckets,
     /// The peer addresses of its members.
@@ -47,16 +44,7 @@ impl Description {
         let homes =
             (0..layout.partitions()).flat_map(|partition| layout.homes(PartitionId(partition as u16)));
         let (addresses, slots) = (members.iter().map(address).collect(), homes.map(index).collect());
-        Description {
-            id,
-            decree,
-            regions,
-            levels: None,
-            strict: StrictBuckets::default(),
-            addresses,
-            n: layout.n(),
-            slots,
-        }
+        Description { id, decree, regions, strict: StrictBuckets::default(), addresses, n: layout.n(), slots }
     }
 
     pub fn addresses(&self) -> &[String] {
@@ -108,13 +96,8 @@ impl Description {
         w.varint(self.n as u64);
         w.varint(self.partitions() as u64);
         self.slots.iter().for_each(|&slot| w.varint(slot.into()));
-        let has_strict = self.strict.next_number() > 0;
-        if let Some(Levels { used, readable, founded }) = self.levels.or(has_strict.then(Levels::default)) {
-            [used, readable, founded].into_iter().for_each(|level| w.varint(level.into()));
-        }
-        if has_strict {
-            self.strict.write(&mut w);
-        }
+        w.raw(&[0; UNUSED_BYTES]);
+        self.strict.write(&mut w);
         seal(&mut w, 0);
         w.into_bytes()
     }
@@ -131,11 +114,11 @@ impl Description {
             return Err(BadBytes::Malformed);
         }
         let slots = r.list(n * partitions, |r| Ok(r.count(members - 1)? as u16))?;
-        let mut level = || u32::try_from(r.varint().ok()?).ok();
-        let levels = level().and_then(|used| Some(Levels { used, readable: level()?, founded: level()? }));
-        let strict = levels.and_then(|_| StrictBuckets::read(&mut r).ok()).unwrap_or_default();
-        Ok(Description { id, decree, regions, levels, strict, addresses, n, slots })
+        // A stored description may end here, or after the unused bytes.
+        let strict = r.raw(UNUSED_BYTES).and_then(|_| StrictBuckets::read(&mut r)).unwrap_or_default();
+        Ok(Description { id, decree, regions, strict, addresses, n, slots })
     }
 }
 
 const FORMAT: u8 = 1;
+const UNUSED_BYTES: usize = 3;

@@ -45,13 +45,13 @@ pub(crate) async fn check(
         None => reading.await,
     };
     let got = result.map_err(|failure| Failure { outcome: Outcome::NotApplied, ..failure })?;
-    let holds = put.find_in(&got.record).is_some() || is_met(put, &got, node.env.level());
+    let holds = put.find_in(&got.record).is_some() || is_met(put, &got);
     if holds { Ok(got) } else { Err(Failure::not_applied(Reason::ConditionFailed)) }
 }
 
 /// Whether what was read satisfies the put's condition, if it has one.
-pub(crate) fn is_met(put: &Put, got: &Got, level: u32) -> bool {
-    let has_tag = |tag| !got.record.siblings().is_empty() && got.etag(level) == tag;
+pub(crate) fn is_met(put: &Put, got: &Got) -> bool {
+    let has_tag = |tag| !got.record.siblings().is_empty() && got.etag() == tag;
     put.expect.is_none_or(|expect| match expect {
         Expect::Absent => !got.record.has_visible_value(got.mode, got.now_ms),
         Expect::Present => got.record.has_visible_value(got.mode, got.now_ms),
@@ -66,7 +66,6 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use gramme_core::bucket::Mode;
-    use gramme_core::gossip::level::{Feature, LEVEL};
     use gramme_core::record::checksum;
     use gramme_core::{Content, Context, Dot, Incarnation, Key, Record, RequestId, Sibling, Stamp};
 
@@ -81,7 +80,7 @@ mod tests {
     }
 
     fn satisfies(record: &Record, expect: Expect, now_ms: u64) -> bool {
-        is_met(&expecting(expect), &read(record, Mode::Siblings, now_ms), LEVEL)
+        is_met(&expecting(expect), &read(record, Mode::Siblings, now_ms))
     }
 
     /// Returns a record whose only value expires after 5 ms.
@@ -140,7 +139,7 @@ mod tests {
         let both = written(1, Content::Value(Bytes::from_static(b"v"))).put(&Context::blind(), delete);
         let put = expecting(Expect::Absent);
         assert_eq!(
-            [Mode::Lww, Mode::Siblings].map(|mode| is_met(&put, &read(&both, mode, 10), LEVEL)),
+            [Mode::Lww, Mode::Siblings].map(|mode| is_met(&put, &read(&both, mode, 10))),
             [true, false]
         );
     }
@@ -155,20 +154,12 @@ mod tests {
     fn a_tag_ends_when_any_of_its_values_expires() {
         let lasting = written(2, Content::Value(Bytes::from_static(b"w")));
         for record in [expiring(), expiring().join(&lasting)] {
-            let [before, after] = [5, 100].map(|now_ms| read(&record, Mode::Siblings, now_ms).etag(LEVEL));
+            let [before, after] = [5, 100].map(|now_ms| read(&record, Mode::Siblings, now_ms).etag());
             assert_eq!(before, record.tag());
             let conditions =
                 [Expect::Tag(before), Expect::NotTag(before), Expect::Tag(after), Expect::NotTag(after)];
             assert_eq!(conditions.map(|expect| satisfies(&record, expect, 5)), [true, false, false, true]);
             assert_eq!(conditions.map(|expect| satisfies(&record, expect, 100)), [false, true, true, false]);
         }
-    }
-
-    /// A node of release 0.2.0 may hand out the tag that this node checks, or check the one that this node hands out.
-    #[test]
-    fn an_expiry_keeps_the_tag_while_older_nodes_may_be_members() {
-        let (got, level) = (read(&expiring(), Mode::Siblings, 100), Feature::Lifetimes.level() - 1);
-        assert_eq!(got.etag(level), got.record.tag());
-        assert!(is_met(&expecting(Expect::Tag(got.record.tag())), &got, level));
     }
 }

@@ -12,7 +12,6 @@ use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::request::Health;
 use futures_util::future::join_all;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::CREATE_PUTS_MAX;
 use gramme_core::{NodeId, Outcome, PartitionId};
 use gramme_wire::{Expect, PeerReply, PeerRequest, Put};
@@ -27,7 +26,7 @@ pub(crate) async fn create(
 ) -> Vec<Outcome> {
     let mut outcomes = vec![Outcome::NotApplied; puts.len()];
     node.confirm_time(deadline).await;
-    if !Feature::BulkWrites.is_allowed_at(node.env.level()) || node.may_have_waited(arrival) {
+    if node.may_have_waited(arrival) {
         return outcomes;
     }
     let mut by_home: BTreeMap<NodeId, Vec<(usize, Put)>> = BTreeMap::new();

@@ -8,7 +8,6 @@ use crate::replica::Flush;
 use crate::request::{Flushed, Health};
 use crate::store::disk;
 use futures_util::future::join_all;
-use gramme_core::gossip::level::Feature;
 use gramme_core::id::check_bucket;
 use gramme_core::limits::FLUSH_PAGE_KEYS_MAX;
 use gramme_core::reclaim::stable;
@@ -88,10 +87,8 @@ pub(crate) async fn delete_below(
 /// copy, so a key that a client has seen vanish stays away.
 fn homes_in_order(node: &Coordinator, partition: PartitionId) -> Option<Vec<NodeId>> {
     let live = node.live();
-    let is_possible = Feature::BulkWrites.is_allowed_at(node.env.level())
-        && usize::from(partition.0) < live.partitions()
-        && live.is_stable()
-        && node.current_regions().is_empty();
+    let is_possible =
+        usize::from(partition.0) < live.partitions() && live.is_stable() && node.current_regions().is_empty();
     let mut homes = is_possible.then(|| live.homes(partition))?;
     let primary = node.first_reachable(partition, &[]);
     homes.sort_by_key(|&home| Some(home) != primary);

@@ -6,8 +6,7 @@ use crate::heal::exchange;
 use crate::heal::trees::repair;
 use crate::request::{AdminRequest, Response};
 use crate::ring::{
-    self, bucket_gossip, commit, notifications, stage, strict_buckets, strict_regions, transfers, upgrade,
-    users,
+    self, bucket_gossip, commit, notifications, stage, strict_buckets, strict_regions, transfers, users,
 };
 use crate::shard::Layer;
 use crate::strict;
@@ -91,9 +90,6 @@ impl Node {
             AdminRequest::Abort => {
                 let abort = async |node: &Node| commit::abort(node).await.map(|()| node.ring());
                 self.change("abort", abort).await?
-            }
-            AdminRequest::Upgrade => {
-                self.publish("upgrade", async |node| upgrade::upgrade(node).await).await?
             }
             AdminRequest::SetUser { name, before, after } => {
                 self.publish("user", async move |node| {

@@ -30,7 +30,6 @@ impl Node {
                 trees::roots::compare(self, from, reply, &roots);
             }
             Event::Fact(Fact::Directory(state)) => set_directory_state(self, state),
-            Event::Fact(Fact::Level(level)) => self.env.raise_level(level),
             Event::Fact(Fact::Layouts(installing)) => self.layout_switch.enqueue(installing),
             Event::Fact(Fact::NewestLayout(newest)) => startup::on_newest_layout(self, newest),
             Event::Fact(Fact::StrictBucketsLost) => self.startup.are_strict_buckets_lost.set(true),

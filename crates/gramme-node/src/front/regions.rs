@@ -16,9 +16,7 @@ use crate::{strict, transact};
 use gramme_core::limits::{REGION_REQUEST_MS, SERVED_MAX};
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::resp::Reply;
-use gramme_wire::{
-    Body, Failure, Handover, Message, PeerReply, PeerRequest, Reason, RegionCall, RegionRequest,
-};
+use gramme_wire::{Body, Failure, Message, PeerReply, PeerRequest, Reason, RegionCall, RegionRequest};
 use std::time::Duration;
 
 /// Starts the background tasks once a layout names a region, or a region asks to be linked.
@@ -119,11 +117,10 @@ async fn serve(
         RegionRequest::Read { key, min, needs_all_homes } => {
             requests::answer_read(node, key, min, needs_all_homes, deadline).await
         }
-        RegionRequest::Run { id, expires_ms, run, handover } => {
-            let confirmer = (handover == Handover::Confirmed).then_some((from, id));
+        RegionRequest::Run { id, expires_ms, run } => {
             match route(node, Scope::Run(&run)) {
                 Route::Ordinary(_ordinary) => {
-                    Ok(commands::serve_run(node, *run, expires_ms, confirmer).await)
+                    Ok(commands::serve_run(node, *run, expires_ms, (from, id)).await)
                 }
                 // The sender has yet to learn of the conversion.
                 Route::Strict(bucket) => Err(strict::being_converted(&bucket)),

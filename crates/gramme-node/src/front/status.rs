@@ -4,7 +4,6 @@ use crate::front::Node;
 use crate::heal::trees::repair;
 use crate::heal::{exchange, reclaim};
 use crate::request::{BucketConflicts, BusyCollection, Health, PeerStatus, Status};
-use crate::ring::upgrade;
 use crate::store::rows;
 use gramme_core::bucket::Mode;
 use gramme_core::{Key, NodeId};
@@ -30,7 +29,6 @@ impl Node {
             complete: self.all_complete(),
             is_verifying: self.is_verifying(),
             directory: self.directory.get(),
-            is_first_upgrade_pending: upgrade::is_first_upgrade_pending(self),
             refilling: exchange::refilling(self),
             filling: self.homes.borrow().values().filter(|replica| replica.is_filling()).count(),
             behind: exchange::behind(self),

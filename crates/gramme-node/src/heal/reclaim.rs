@@ -26,7 +26,6 @@ use crate::store::rows::{self, KIND_DATA};
 use crate::store::{DueEntry, Pages};
 use crate::{caches, transact};
 use futures_util::future::join_all;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{
     COLLECTION_IDLE_MS, RECLAIM_MS, RECLAIM_QUIET_ROUNDS, RECLAIM_SLICE_BYTES, RECLAIM_URGENT_MS,
     ROW_COST_BYTES,
@@ -124,7 +123,7 @@ async fn settled(node: &Healer, partition: PartitionId, replica: &Replica) -> Re
     if !generation.complete {
         return Ok(Frontier::none());
     }
-    if node.eviction.is_enabled() && Feature::CacheFrontiers.is_allowed_at(node.env.level()) {
+    if node.eviction.is_enabled() {
         update_absence(node, replica, &seen);
     }
     let Report { all, any } = regions::with_regions(node, partition, report_of_homes(node, replica, &seen));

@@ -3,8 +3,8 @@
 //! record that a disk has silently lost, a sibling that only one home has removed, or a corrupt value.
 //!
 //! The shard builds a tree by scanning the partition once, page by page ([`scan`]), and then updates it in memory together with each
-//! record. To survive a restart, the tree is saved in a row, the *checkpoint*. The partition's next write either clears that row
-//! in the same batch, or from format level 5 on adds its change to a journal. A partition without a valid checkpoint is scanned again.
+//! record. To survive a restart, the tree is saved in a row, the *checkpoint*. The partition's next write adds its change to
+//! a journal, or clears that row, in the same batch. A partition without a valid checkpoint is scanned again.
 //!
 //! Invariant: a tree is the XOR of the hashes ([`gramme_core::merkle::Item`]) of all records of its partition in their latest state,
 //! durable or not. A wrong tree costs extra work, but cannot hide a difference forever, because the scrub rebuilds every tree and compares

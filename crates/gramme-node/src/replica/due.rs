@@ -8,8 +8,8 @@
 //! Invariant: every record that holds only tombstones, or an expiring value, has at least one entry that comes due no later than the time
 //! at which the record should be checked.
 //!
-//! An older release that keeps no queue may have run on this data directory in the meantime. To detect that, the queue stores the home's
-//! last incarnation in a row called the *bookmark*. If the home has had another incarnation since, the queue is rebuilt from the records.
+//! The queue stores the last incarnation for which it is complete in a row called the *bookmark*. If that row is missing, or the home has
+//! had another incarnation since, the queue is rebuilt from the records.
 
 use crate::env::Mono;
 use crate::store::rows::{self, KIND_DUE};

@@ -9,7 +9,6 @@ use crate::store::{Detail, StoredRecord, disk, open_outline, rows};
 use bytes::Bytes;
 use gramme_core::cache::{self, CacheFrontier, Outline, Stale};
 use gramme_core::codec::decode_record;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::LIST_PAGE_BYTES_MAX;
 use gramme_core::{Frontier, Key, Record, Stamp};
 use gramme_storage::{EngineError, Scan};
@@ -170,7 +169,7 @@ impl Replica {
     /// one, even if the source loses its disk.
     pub(super) fn record_purge(&self, bucket: &str, source: &Frontier) -> Result<(), EngineError> {
         let own = self.frontier_in(bucket);
-        if !Feature::BulkWrites.is_allowed_at(self.env.level()) || own.is_crowded() {
+        if own.is_crowded() {
             return Ok(());
         }
         let seen = source.meet(&self.bases_of(&self.seen()));

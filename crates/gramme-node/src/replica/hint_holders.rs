@@ -6,7 +6,6 @@
 use crate::env::Mono;
 use crate::replica::{Replica, Role};
 use crate::store::rows::{self, KIND_HINT_HOLDERS};
-use gramme_core::gossip::level::Feature;
 use gramme_core::{NodeId, Record};
 use std::collections::BTreeMap;
 
@@ -40,7 +39,7 @@ impl Replica {
 
     /// Notes that these fallbacks have hints, or are about to get one.
     pub(crate) fn note_hint_holders(&self, fallbacks: &[NodeId]) {
-        if self.role != Role::Home || !Feature::Lifetimes.is_allowed_at(self.env.level()) {
+        if self.role != Role::Home {
             return;
         }
         let now = self.env.now();

@@ -18,7 +18,6 @@ use apply::PendingWrite;
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::collection::{Horizon, Retention, elements_of};
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{
     COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
 };
@@ -138,12 +137,9 @@ impl Replica {
         }
         let stamp = decided.map_or_else(|| self.hlc.borrow_mut().next(now_ms), |decided| decided.stamp);
         let frontier = self.reclaim.frontier();
-        let is_timed =
-            Feature::Lifetimes.is_allowed_at(self.env.level()) || lww::has_timed_formats(local.record());
         let (keeps_attempts, doubts) = (self.env.has_missed_a_peer_lately(), self.in_doubt.borrow());
         let horizon =
             Horizon { frontier: &frontier, dot: self.next_dot(), keeps_attempts, in_doubt: &doubts };
-        let timed = is_timed.then_some(horizon);
         let id = id.filter(|_| matches!(put.op, Op::Add { .. } | Op::Edit { .. }));
         // Every primary that stores a change must make the same choice.
         let runs = match id {
@@ -159,7 +155,7 @@ impl Replica {
             stored: base,
             standing,
             settings,
-            retention: Retention { runs, timed, rehearsal: rehearsal.as_ref(), attempt },
+            retention: Retention { runs, timed: Some(horizon), rehearsal: rehearsal.as_ref(), attempt },
             change_dot: id.map(|id| id.dot),
             stamp,
             now_ms,

@@ -226,7 +226,7 @@ impl Trees {
 
 const ROWS_REMOVED_AT_ONCE: u64 = 1024;
 
-/// Reads the bucket sizes that belong to a tree. Nothing ever invalidates their row, which older releases do not know. Instead it names the
+/// Reads the bucket sizes that belong to a tree. Nothing ever invalidates their row. Instead it names the
 /// root of its tree, and the same root means the same sizes ([`gramme_core::size`]).
 async fn load_sizes(env: &Env, partition: PartitionId, tree: &Tree) -> Option<BucketSizes> {
     if tree.keys() == 0 {

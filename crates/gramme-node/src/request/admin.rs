@@ -59,9 +59,6 @@ pub enum AdminRequest {
     ForceCommit(LayoutHash),
     /// Cancel all running and pending ring changes, by committing a return to the layout that reads use; shard 0 only.
     Abort,
-    /// Switch the cluster to the newest formats that this release supports. Declined while a member is down or does not support these
-    /// formats; shard 0 only.
-    Upgrade,
     /// Create, change or remove a user. `None` stands for no user. Declined if the user is no longer as `before` says; shard 0 only.
     SetUser { name: String, before: Option<Box<User>>, after: Option<Box<User>> },
     /// Show which partitions this shard is receiving and handing over in a ring change.

@@ -16,8 +16,6 @@ pub struct Status {
     /// Whether a replica would count toward quorums, but for its startup check for data loss.
     pub is_verifying: bool,
     pub directory: DataState,
-    /// Whether the cluster is new, and has yet to enable the formats that some commands need. Only shard 0 knows.
-    pub is_first_upgrade_pending: bool,
     /// Partitions whose local replica has lost data, and is not yet complete again.
     pub refilling: Vec<Refilling>,
     /// The number of home replicas here that are being filled for the first time, because the ring changes.

@@ -5,8 +5,7 @@ use crate::env::Fact;
 use crate::ring::Membership;
 use crate::shard::state::bucket_row;
 use crate::store::disk;
-use gramme_core::bucket::{BucketFact, BucketSettings, Evict};
-use gramme_core::gossip::level::Feature;
+use gramme_core::bucket::{BucketFact, BucketSettings};
 use gramme_core::limits::{BUCKETS_MAX, GOSSIP_MS, N_MAX};
 use gramme_core::{NodeId, Stamp};
 use gramme_wire::{Failure, Message, PeerRequest};
@@ -107,18 +106,6 @@ async fn store_and_send(
                 "a strict bucket stays in the region that has made it strict, which `gramme status` shows: leave commands_in out",
             ));
         }
-    }
-    if settings.evict != Evict::None && !Feature::Eviction.is_allowed_at(node.cluster.known().level()) {
-        return Err(Failure::invalid(Feature::Eviction.refusal()));
-    }
-    if settings.uses_regions() && !Feature::Regions.is_allowed_at(node.cluster.known().level()) {
-        return Err(Failure::invalid(Feature::Regions.refusal()));
-    }
-    if settings.feed_s > 0 && !Feature::Feed.is_allowed_at(node.cluster.known().level()) {
-        return Err(Failure::invalid(Feature::Feed.refusal()));
-    }
-    if settings.uses_quotas() && !Feature::Quotas.is_allowed_at(node.cluster.known().level()) {
-        return Err(Failure::invalid(Feature::Quotas.refusal()));
     }
     if !node.buckets.borrow().has_capacity_for(name) {
         return Err(Failure::invalid(format!(

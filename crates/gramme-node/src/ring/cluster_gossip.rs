@@ -12,7 +12,7 @@
 //! and entries about nodes that were removed long ago.
 
 use crate::probe::Probe;
-use crate::ring::{Membership, bucket_gossip, notifications, startup, steps, upgrade, users, votes};
+use crate::ring::{Membership, bucket_gossip, notifications, startup, steps, users, votes};
 use crate::shard::state::row;
 use crate::store::rows::{self, KIND_CLUSTER};
 use gramme_core::NodeId;
@@ -52,7 +52,6 @@ pub(crate) async fn run_loop(node: Membership) {
 pub(crate) async fn apply_loop(node: Membership) {
     let gossip = &node.cluster;
     loop {
-        upgrade::upgrade_automatically(&node);
         let arrived = gossip.dequeue_all().await;
         let mut updated = gossip.known().clone();
         let mut chain = node.chain.borrow().clone();
@@ -78,7 +77,6 @@ pub(crate) async fn apply_loop(node: Membership) {
         let before = node.chain.borrow().settled();
         let after = chain.settled();
         gossip.set_known(updated);
-        upgrade::share_level(&node);
         users::update_runtime_if_changed(&node, &accepted);
         notifications::update_runtime(&node);
         *node.chain.borrow_mut() = chain;
@@ -174,7 +172,7 @@ fn is_obsolete(chain: &Chain, name: &Name) -> bool {
         at.is_some_and(|at| at.version + REMOVED_KNOWN_VERSIONS < head.0.version)
     };
     match name {
-        Name::Layout(..) | Name::Level(_) | Name::User(_) | Name::Notifications => false,
+        Name::Layout(..) | Name::User(_) | Name::Notifications => false,
         Name::Region(region) => head.1.regions().state(*region) == Some(LinkState::Removed),
         Name::Staged(key) => {
             let node = key.get(..8).and_then(|id| <[u8; 8]>::try_from(id).ok()).map(u64::from_le_bytes);
@@ -275,7 +273,7 @@ pub(super) fn receive_entry(node: &Membership, name: Name, entry: Entry) {
         return;
     }
     if name == Name::Node(node.id()) {
-        return gossip.superseded_by(&entry);
+        return gossip.superseded_at(entry.stamp);
     }
     if name == Name::Progress(node.id()) {
         return gossip.progress_superseded_by(&entry);
@@ -301,7 +299,7 @@ fn republish_if_superseded(node: &Membership) {
         gossip.enqueue(name, entry);
     }
     let Some(outdone) = gossip.superseded.take() else { return };
-    let (name, entry) = gossip.fact().entry(node.id(), node.stamp_after(outdone), gossip.boot);
+    let (name, entry) = node.options.fact.entry(node.id(), node.stamp_after(outdone), gossip.boot);
     node.env.probe(Probe::NodeFactOutdone);
     gossip.enqueue(name, entry);
 }

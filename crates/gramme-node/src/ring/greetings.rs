@@ -7,13 +7,12 @@
 use crate::env::{Fact, Mono};
 use crate::heal::regions::reply;
 use crate::request::{Contact, Contacts, Health};
-use crate::ring::{Membership, bucket_gossip, cluster_gossip, stage, strict_regions, upgrade};
+use crate::ring::{Membership, bucket_gossip, cluster_gossip, stage, strict_regions};
 use crate::shard::Layer;
 use crate::shard::state::Remote;
 use crate::timeouts::Timeouts;
 use bytes::Bytes;
 use gramme_core::RegionId;
-use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::{Entry, Name, NodeFact};
 use gramme_core::layout::Member;
 use gramme_core::limits::GREET_MS;
@@ -192,13 +191,6 @@ pub(crate) fn answer(
     if stage::head(node).1.regions().state(from) == Some(LinkState::Removed) {
         return refuse("it has removed this region for good");
     }
-    if !Feature::Regions.is_allowed_at(node.cluster.known().level()) {
-        // A cluster whose first layout names regions raises its level by itself, once its nodes have met.
-        return refuse(match node.has_regions() {
-            true => "it is new, and some of its nodes have not started yet: run `gramme status` there",
-            false => "it uses older formats, which have no regions: run `gramme cluster upgrade` there",
-        });
-    }
     description.map(|description| store_description(node, from, description)).transpose()?;
     let own = own_description(node);
     let stored = node.cluster.known().get(&Name::Region(from)).map(|entry| Description::digest(&entry.bytes));
@@ -233,7 +225,7 @@ fn store_description(node: &Membership, region: RegionId, bytes: Bytes) -> Resul
         entry.bytes == bytes
             || is_newer && node.env.time_ms() < entry.stamp.ms().saturating_add(OLDER_AFTER_MS)
     };
-    if Feature::Regions.is_allowed_at(known.level()) && !known.get(&name).is_some_and(is_better) {
+    if !known.get(&name).is_some_and(is_better) {
         let stamp = node.stamp_after(known.get(&name).map(|entry| entry.stamp).unwrap_or_default());
         node.cluster.enqueue(name, Entry { stamp, tie: node.id().0, bytes: Bytes::copy_from_slice(&bytes) });
     }
@@ -249,12 +241,6 @@ fn own_description(node: &Membership) -> Bytes {
     };
     let mut description =
         Description::new((node.region_id(), decree), &node.layout(), head.regions().clone(), address);
-    let mut levels = upgrade::own_levels(node);
-    if head.version() > 1 {
-        // A member that started from a later layout takes it for the first, but all members must send the same description.
-        levels.founded = 0;
-    }
-    description.levels = Some(levels).filter(|levels| Feature::Lifetimes.is_allowed_at(levels.readable));
     description.strict = head.strict_buckets().clone();
     description.encode()
 }

@@ -8,13 +8,10 @@
 use super::{commit, stage, votes};
 use crate::data_state::DataState;
 use crate::peers::{PeerOutcome, Step, refused};
-use crate::request::Health;
 use crate::ring::Membership;
 use gramme_core::NodeId;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{COMMIT_RETRY_MS, GOSSIP_MS};
 use gramme_core::paxos::Acceptor;
-use gramme_wire::hello::ACCEPTOR_STATES;
 use gramme_wire::{Message, PeerReply, PeerRequest, Reason};
 use std::time::Duration;
 
@@ -55,7 +52,8 @@ async fn recover(node: &Membership, failures: u64) {
         commit_if_quorate(node).await;
     } else if change.acceptor.borrow().is_none()
         && failures >= FAILURES_BEFORE_COMMIT
-        && can_finish_change(node)
+        // Otherwise the nodes cannot move to the new layout at once, and while they move, requests cannot take the fast path.
+        && node.directory.get() == DataState::Complete
         && commit_if_quorate(node).await
     {
         let settled = node.chain.borrow().settled();
@@ -67,8 +65,7 @@ async fn recover(node: &Membership, failures: u64) {
 async fn rebuild(node: &Membership, failures: u64) -> Option<Acceptor> {
     let mut others = votes::member_ids(&stage::head(node).1);
     others.retain(|&id| id != node.id());
-    let can_answer = |&id: &NodeId| node.reaches(id) && node.env.has_feature(id, ACCEPTOR_STATES);
-    if !others.iter().all(can_answer) {
+    if !others.iter().all(|&id| node.reaches(id)) {
         return None;
     }
     let rebuilt = merge_twice(node, &others).await;
@@ -119,13 +116,6 @@ fn own_state(node: &Membership) -> Option<Acceptor> {
     let settled = node.chain.borrow().settled();
     let state = change.acceptor.borrow().clone().unwrap_or_else(|| Acceptor::new(settled));
     (change.published.get() <= settled.decree).then_some(state)
-}
-
-/// Whether the nodes could move to a layout without changes at once. While they move, requests cannot take the fast path.
-fn can_finish_change(node: &Membership) -> bool {
-    let may_skip = Feature::Skipping.is_allowed_at(node.cluster.known().level());
-    node.directory.get() == DataState::Complete
-        && (may_skip || node.peers().all(|peer| node.health(peer) != Health::Down))
 }
 
 /// Proposes a layout without changes, unless that would only keep an administrator's commit waiting. Returns whether this has settled a

@@ -3,7 +3,6 @@
 use crate::peers::Step;
 use crate::ring::{Membership, cluster_gossip};
 use gramme_core::NodeId;
-use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::{Entry, Name};
 use gramme_core::notifications::{Flags, Notifications};
 use gramme_wire::{Message, PeerReply, PeerRequest};
@@ -11,12 +10,6 @@ use gramme_wire::{Message, PeerReply, PeerRequest};
 /// Sets the flags durably. Waits for all reachable peers, so that the client's next write publishes its events whichever node coordinates
 /// it.
 pub(crate) async fn set(node: &Membership, flags: Flags) -> Result<(), String> {
-    if !Feature::Notifications.is_allowed_at(node.cluster.known().level()) {
-        return match flags == Flags::default() {
-            true => Ok(()),
-            false => Err(Feature::Notifications.refusal()),
-        };
-    }
     let before = node.cluster.known().get(&Name::Notifications).map(|entry| entry.stamp);
     let setting = current_setting(node).with_flags(flags, node.reading_ms());
     let (name, entry) = setting.entry(node.stamp_after(before.unwrap_or_default()), node.id());

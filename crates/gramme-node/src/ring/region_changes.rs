@@ -3,7 +3,6 @@
 use crate::request::RegionChange;
 use crate::ring::Membership;
 use gramme_core::gossip::Name;
-use gramme_core::gossip::level::Feature;
 use gramme_core::layout::staged::Change;
 use gramme_core::region::{Description, LinkState, Region, Regions};
 use gramme_core::{Layout, NodeId, RegionId};
@@ -15,9 +14,6 @@ pub(super) fn change_of(
     query: &str,
     change: RegionChange,
 ) -> Result<(NodeId, Change), String> {
-    if !Feature::Regions.is_allowed_at(node.cluster.known().level()) {
-        return Err(Feature::Regions.refusal());
-    }
     if query == head.regions().name {
         return Err(format!(
             "this node is in region {query} itself: run the command at a node of another region"

@@ -3,10 +3,8 @@
 
 use crate::request::{ChangeRequest, Health, Planned};
 use crate::ring::{Membership, cluster_gossip, commit, copies, region_changes};
-use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::{Entry, Name, NodeFact};
 use gramme_core::layout::plan::{self, BadPlan, min_zones};
-use gramme_core::layout::size;
 use gramme_core::layout::staged::{CLUSTER, Change, Staged};
 use gramme_core::{Layout, Member, NodeId, Stamp};
 use std::sync::Arc;
@@ -45,21 +43,6 @@ pub(crate) fn planned(node: &Membership) -> Result<Planned, String> {
         }
         error => error.to_string(),
     })?;
-    if size::needs_upgrade(&head, plan.chain(), node.cluster.known().level()) {
-        return Err(format!(
-            "older releases cannot read a layout with more than {} members or {} KiB: {}",
-            size::OLD_MEMBERS_MAX,
-            size::OLD_LAYOUT_BYTES_MAX >> 10,
-            Feature::REMEDY
-        ));
-    }
-    if plan.last().n() != head.n() && !Feature::Copies.is_allowed_at(node.cluster.known().level()) {
-        return Err(format!(
-            "only {} of the {} members that N needs would be left, and older releases cannot change N: stage a join, or replace the lost members",
-            plan.last().members().len(),
-            head.n()
-        ));
-    }
     let live_homes_kept = plan.live_homes_kept(|id| is_up(node, id));
     let zones = (min_zones(&head), min_zones(plan.last()));
     let mut bucket_warnings = copies::bucket_warnings(&node.buckets.borrow(), head.n(), plan.last().n());
@@ -180,9 +163,6 @@ fn change_of(node: &Membership, head: &Layout, request: &ChangeRequest) -> Resul
         }
         ChangeRequest::Zone { node: name, zone } => {
             (find_node(node, head, name)?, Change::Zone(zone.clone()))
-        }
-        ChangeRequest::Copies { .. } if !Feature::Copies.is_allowed_at(node.cluster.known().level()) => {
-            return Err(Feature::Copies.refusal());
         }
         ChangeRequest::Copies { n } => (CLUSTER, Change::Copies(*n)),
         ChangeRequest::Region { region, change } => region_changes::change_of(node, head, region, *change)?,

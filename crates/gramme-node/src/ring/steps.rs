@@ -18,7 +18,6 @@ use crate::request::Health;
 use crate::ring::{Membership, cluster_gossip};
 use crate::shard::load::{all_progress, progress_of};
 use gramme_core::change::{Chain, ChangeState, Progress, Step, catch_up, change_state, skip};
-use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::{Gossip, Name, NodeFact};
 use gramme_core::{NodeId, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,9 +87,7 @@ pub(crate) fn advance(node: &Membership) {
 /// Returns the members that a ring change should skip if it does not involve them.
 pub(crate) fn absent(node: &Membership) -> BTreeSet<NodeId> {
     let mut absent = node.ring_change.absent.borrow().clone();
-    if Feature::Skipping.is_allowed_at(node.cluster.known().level()) {
-        absent.extend(node.peers().filter(|&peer| node.health(peer) == Health::Down));
-    }
+    absent.extend(node.peers().filter(|&peer| node.health(peer) == Health::Down));
     absent
 }
 

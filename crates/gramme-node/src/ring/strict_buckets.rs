@@ -9,7 +9,6 @@ use crate::ring::Membership;
 use crate::shard::Layer;
 use crate::strict;
 use futures_util::future::try_join_all;
-use gramme_core::gossip::level::Feature;
 use gramme_core::id::check_bucket;
 use gramme_core::limits::{STAGE_MS, STRICT_BUCKETS_MAX};
 use gramme_core::region::LinkState;
@@ -49,9 +48,7 @@ pub(crate) async fn make_strict(node: &Membership, name: &str) -> Result<(), Str
 
 fn check_cluster(node: &Membership, head: &Layout) -> Result<(), String> {
     let strict = head.strict_buckets();
-    Err(if !Feature::Strict.is_allowed_at(node.cluster.known().level()) {
-        Feature::Strict.refusal()
-    } else if strict.all().len() >= STRICT_BUCKETS_MAX {
+    Err(if strict.all().len() >= STRICT_BUCKETS_MAX {
         format!("{STRICT_BUCKETS_MAX} buckets are strict already, which is the maximum: use one of them")
     } else if strict.next_number() >= NUMBERS_MAX {
         format!(

@@ -7,7 +7,6 @@ use crate::request::{Health, Planned, StrictStatus};
 use crate::ring::Membership;
 use crate::shard::Layer;
 use crate::strict;
-use gramme_core::gossip::level::Feature;
 use gramme_core::region::{LinkState, Region};
 use gramme_core::strict::{StrictBucket, StrictBuckets};
 use gramme_core::{Layout, RegionId};
@@ -16,7 +15,7 @@ use gramme_wire::strict::Stage;
 /// Commits a layout if another region has made a bucket strict or ordinary, or has recovered one.
 pub(super) fn follow(node: &Membership) {
     let (_, head) = stage::head(node);
-    if !Feature::Strict.is_allowed_at(node.cluster.known().level()) || wanted(node, &head).is_none() {
+    if wanted(node, &head).is_none() {
         return;
     }
     // The others rarely step in, since concurrent commits hinder each other.

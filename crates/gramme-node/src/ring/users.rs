@@ -2,7 +2,6 @@
 
 use crate::env::Accounts;
 use crate::ring::{Membership, cluster_gossip, stage};
-use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::user::{User, is_user_name};
 use gramme_core::gossip::{Entry, Gossip, Name};
 use gramme_core::limits::{USER_BYTES_MAX, USER_GRANTS_MAX, USER_NAME_BYTES_MAX, USER_TOKENS_MAX, USERS_MAX};
@@ -26,23 +25,6 @@ pub(crate) async fn set(
     }
     let entry = {
         let known = node.cluster.known();
-        if known.level() == 0 {
-            let unheard = Vec::from_iter(node.cluster.unheard(&head).into_iter().map(|id| node.name_of(id)));
-            return Err(match unheard.is_empty() {
-                true => "this cluster does not use the formats that users need yet, so that nodes of an older release can come back: enable them with `gramme cluster upgrade`".to_string(),
-                false => format!(
-                    "a new cluster can have users only once all its members have started, and it has never heard from {}: start what is missing; if these are the files of a cluster that has changed since, write new ones with `gramme cluster init --rebuild`",
-                    unheard.join(", ")
-                ),
-            });
-        }
-        let mut rights = user.iter().flat_map(|user| &user.grants).map(|grant| grant.right);
-        if let Some(right) = rights.find(|right| right.level() > known.level()) {
-            return Err(format!(
-                "nodes of older releases do not know `{}`, and may still be in this cluster: upgrade all nodes, and run `gramme cluster upgrade`",
-                right.as_str()
-            ));
-        }
         let key = Name::User(name.to_string().into());
         let before = known.get(&key);
         // A change that was derived from an older state could undo a removal that has just arrived.
@@ -60,7 +42,7 @@ pub(crate) async fn set(
         let stamp = node.stamp_after(before.map(|before| before.stamp).unwrap_or_default());
         let (_, whole) = User::entry(name, user, stamp, node.id());
         check(name, user, &whole)?;
-        let edited = user.zip(before).filter(|_| Feature::UserEdits.is_allowed_at(known.level()));
+        let edited = user.zip(before);
         (key, edited.and_then(|(user, before)| user.edit_entry(before, stamp, node.id())).unwrap_or(whole))
     };
     cluster_gossip::publish(node, vec![entry]).await
@@ -87,13 +69,13 @@ pub(crate) fn update_runtime(node: &Membership) {
 
 /// Passes the users to the runtime, if one of these entries affects them.
 pub(crate) fn update_runtime_if_changed(node: &Membership, accepted: &[(Name, Entry)]) {
-    if accepted.iter().any(|(name, _)| matches!(name, Name::User(_) | Name::Level(_))) {
+    if accepted.iter().any(|(name, _)| matches!(name, Name::User(_))) {
         update_runtime(node);
     }
 }
 
 fn accounts(known: &Gossip) -> Accounts {
-    let mut accounts = Accounts { level: known.level(), ..Accounts::default() };
+    let mut accounts = Accounts::default();
     for (name, entry) in known.entries() {
         let Name::User(name) = name else { continue };
         let name = String::from_utf8_lossy(name).into_owned();

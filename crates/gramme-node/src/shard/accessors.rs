@@ -28,11 +28,6 @@ impl Shard {
         BTreeSet::from_iter(names).into_iter().map(|name| (name.to_string(), self.settings(name))).collect()
     }
 
-    /// The format level at which this shard writes.
-    pub fn level(&self) -> u32 {
-        self.env.level()
-    }
-
     /// The layout that reads use.
     pub fn layout(&self) -> Arc<Layout> {
         self.live().reads().clone()

@@ -7,7 +7,6 @@ use crate::probe::Probe;
 use crate::request::Snapshot;
 use crate::strict;
 use futures_util::future::{join_all, try_join_all};
-use gramme_core::gossip::level::Feature;
 use gramme_core::paxos::majority;
 use gramme_core::strict::{StrictBucket, StrictBuckets};
 use gramme_core::{NodeId, PartitionId};
@@ -24,9 +23,6 @@ pub(super) async fn take(
     follow: Option<Follow>,
     deadline: Mono,
 ) -> Result<Snapshot, String> {
-    if !Feature::Snapshots.is_allowed_at(node.env.level()) {
-        return Err(Feature::Snapshots.refusal());
-    }
     let mut pause_ms = PAUSE_MS_MIN;
     loop {
         let id = node.env.random();
@@ -47,9 +43,7 @@ pub(super) async fn take(
 
 /// Tells all nodes to drop their views. Those that miss this do so later by themselves.
 pub(super) async fn close(node: &Snapshots, id: u64) {
-    if Feature::Snapshots.is_allowed_at(node.env.level()) {
-        _ = at_all_nodes(node, &reachable(node), id, Step::Close).await;
-    }
+    _ = at_all_nodes(node, &reachable(node), id, Step::Close).await;
 }
 
 async fn attempt(node: &Snapshots, id: u64, follow: Option<Follow>) -> Result<Snapshot, String> {

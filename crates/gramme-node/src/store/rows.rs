@@ -413,10 +413,10 @@ pub fn encode_tree(tree: &Tree) -> Bytes {
     finish_sealed(w)
 }
 
-/// Decodes the output of [`encode_tree`]. Rejects a tree that includes tombstones (`SKIPS_TOMBSTONES`), so that the home rebuilds it.
+/// Decodes the output of [`encode_tree`]. Rejects a tree with other flags, so that the home rebuilds it.
 pub fn decode_tree(bytes: &[u8]) -> Result<Tree, BadBytes> {
     let mut r = unseal(bytes, VERSION)?;
-    if r.u8()? | 2 != SKIPS_TOMBSTONES {
+    if r.u8()? != SKIPS_TOMBSTONES {
         return Err(BadBytes::Malformed);
     }
     let tree = read_tree(&mut r)?;
@@ -489,10 +489,9 @@ fn finish_sealed(mut w: Writer) -> Bytes {
 }
 
 const VERSION: u8 = 1;
-/// The flags byte of [`encode_tree`]: bit 0 means that the tree excludes tombstones, and bit 1 is always set. With
-/// `storage.reclaim = false`, release 5feb7bb wrote trees that include tombstones.
+/// The flags byte of [`encode_tree`]: the tree excludes tombstones.
 const SKIPS_TOMBSTONES: u8 = 3;
-/// The flag of [`encode_bookmark`]: the list has tombstones too. Release 5feb7bb wrote 0 with `storage.reclaim = false`.
+/// The flag of [`encode_bookmark`]: the list has tombstones too.
 const LISTS_TOMBSTONES: u8 = 1;
 /// The version of [`encode_replica`]. Version 1 had only the incarnation.
 const REPLICA_VERSION: u8 = 2;

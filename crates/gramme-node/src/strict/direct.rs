@@ -41,7 +41,7 @@ pub(super) fn put(records: &mut Records<'_>, put: &Put, index: u64) -> WorkResul
     }
     let (context, acks, explain) = (Context::blind(), Default::default(), Vec::new());
     let got = Got { record: record.clone(), mode: Mode::Lww, now_ms, context, acks, explain };
-    if !is_met(put, &got, records.node.env.level()) {
+    if !is_met(put, &got) {
         return Err(Box::new(Failure::not_applied(Reason::ConditionFailed)));
     }
     let (dot, after) = records.stage(put, index).map_err(Failure::not_applied)?;

@@ -167,10 +167,6 @@ fn withdraw(node: &Strict, group: &Rc<Group>, numbered: Numbered) {
     let withdrawal = async move {
         while !group.is_retired.get() {
             match background(&node, &group).send(|| Submission::Write(numbered.ticket(), WITHDRAWAL)).await {
-                // A leader of 0.3.0 only repeats the result.
-                Some(Served::Done(result)) => {
-                    return drop(taken_by(&result).map(|taken| Delivery::begin(&node, taken.clone())));
-                }
                 Some(_) => return,
                 None => drop(in_flight.take()),
             }
@@ -184,7 +180,7 @@ fn background<'s>(node: &'s Strict, group: &'s Rc<Group>) -> Sender<'s> {
     Sender { node, group, options: Options::read(node.env.now() + timeout) }
 }
 
-/// A door that confirms its deliveries numbers its runs above this. Those of 0.3.0 do not.
+/// Doors number their runs above this. A stored result with a lower number is from release 0.3.0, and counts as delivered.
 pub(super) const CONFIRMING_ABOVE: u64 = 1 << 32;
 /// Sent with the ticket of a pop, this withdraws it.
 pub(super) const WITHDRAWAL: Work = Work::Inspect;

@@ -65,8 +65,7 @@ async fn restore_row(
         let Some((saved, _)) = put_of(key.clone(), record.clone(), got.now_ms) else {
             return Ok(RowResult::Empty);
         };
-        let expect =
-            if got.record.is_empty() { Expect::Absent } else { Expect::Tag(got.etag(node.env.level())) };
+        let expect = if got.record.is_empty() { Expect::Absent } else { Expect::Tag(got.etag()) };
         // Redis commands all have the same request id, so with the saved one this put could pass for a retry.
         let (request, ignores_quota) =
             (node.env.new_request_id(), node.settings(key.bucket()).quota().is_set());

@@ -106,10 +106,6 @@ impl Runtime for Polling {
         false
     }
 
-    fn peer_features(&self, _: NodeId) -> u64 {
-        0
-    }
-
     fn poll_events(&self, _: &mut Context<'_>, _: &mut Vec<Event>, _: usize) -> Poll<()> {
         Poll::Pending
     }

@@ -1,6 +1,6 @@
 //! What happens to a command that an attempt has not completed.
 //!
-//! On the wire, [`Reason::Locked`] stands for a retry, as 0.3.0 expects. Only this file translates between the two.
+//! On the wire, [`Reason::Locked`] stands for a retry. Only this file translates between the two.
 
 use gramme_core::Outcome;
 use gramme_wire::{Failure, Reason};

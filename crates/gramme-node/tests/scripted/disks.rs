@@ -318,13 +318,7 @@ fn a_page_with_a_damaged_place_is_told_and_proves_nothing() {
         harness.list[1],
         5,
         500_000,
-        PeerRequest::Pull {
-            generation,
-            seen,
-            source: PullSource::Home,
-            full: true,
-            options: Default::default(),
-        },
+        PeerRequest::Pull { generation, seen, source: PullSource::Home, full: true, root: None },
     );
     match &harness.take_sent()[0].body {
         Body::Reply(PeerReply::Pull(PullPage { unreadable, pulled, .. })) => {
@@ -365,7 +359,7 @@ fn the_rows_that_a_damaged_page_hides_are_found_by_the_keys_of_the_other_homes()
         seen: gramme_core::Seen::new(),
         source: PullSource::Home,
         full: true,
-        options: Default::default(),
+        root: None,
     };
     harness.receive(harness.list[1], 5, 500_000, pull);
     assert_eq!((harness.node.status().damaged_partitions, harness.node.status().damaged), (1, 0));

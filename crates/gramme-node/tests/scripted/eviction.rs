@@ -6,13 +6,12 @@ use gramme_core::bucket::{BucketFact, BucketSettings, Evict, Mode};
 use gramme_core::cache::{CacheFrontier, CacheFrontiers};
 use gramme_core::codec::encode_record;
 use gramme_core::{Content, Frontier, Incarnation, Key, Record, Sibling, Stamp};
-use gramme_node::request::AdminRequest;
 use gramme_node::rows::{self, KIND_CACHE_FRONTIERS, KIND_DUE};
 use gramme_node::{DataState, Memory, MemoryLimits, Probe};
 use gramme_storage::memory::MemoryEngine;
 use gramme_storage::{Batch, Engine};
 use gramme_wire::transact::{CacheRoom, Capacity, Latest, Read, Shortage, Transact};
-use gramme_wire::{Body, PeerReply, PeerRequest, Put, Reason};
+use gramme_wire::{Body, PeerReply, PeerRequest, Put};
 
 /// Gives the bucket a policy, as gossip does. The node has not acted on it yet.
 fn receive_policy(harness: &Harness, evict: Evict) {
@@ -248,14 +247,4 @@ fn a_cache_that_is_full_at_any_home_refuses_its_own_writes_and_no_others() {
             harness.request(write(Put { key: Key::new("orders", b"a").unwrap(), ..put("a", "1", 2) }));
         assert_eq!(take(&harness, "merge").len(), 2, "it neither waits nor fails");
     }
-}
-
-#[test]
-fn no_bucket_may_evict_while_an_older_release_could_rejoin() {
-    let settings = BucketSettings { evict: Evict::Lru, ..BucketSettings::default_for("b") };
-    let failure = Harness::at_home().request(AdminRequest::SetBucket("b".into(), settings).into()).failure();
-    assert!(
-        matches!(&failure.reason, Reason::Invalid(text) if text.contains("gramme cluster upgrade")),
-        "{failure:?}"
-    );
 }

@@ -78,7 +78,7 @@ fn start_pull(peer: usize, seen: Seen, full: bool, source: PullSource, harness: 
         harness.list[peer],
         50,
         500_000,
-        PeerRequest::Pull { generation: generation(5), seen, source, full, options: Default::default() },
+        PeerRequest::Pull { generation: generation(5), seen, source, full, root: None },
     );
     only(harness, "pull reply").body
 }
@@ -210,7 +210,7 @@ fn the_sender_says_what_it_had_seen_once_that_is_durable_and_sends_what_was_not(
         seen: up_to(1),
         source: PullSource::Home,
         full: false,
-        options: Default::default(),
+        root: None,
     };
     harness.receive(harness.list[1], 50, 500_000, pull);
     assert!(harness.take_sent().is_empty(), "a crash could still take the third back");
@@ -297,7 +297,7 @@ fn a_home_pulls_a_hint_store_as_it_pulls_a_home() {
             seen: Seen::new(),
             source: PullSource::Hints,
             full: false,
-            options: Default::default(),
+            root: None,
         },
     );
     only(&harness, "refused");
@@ -344,7 +344,7 @@ fn a_home_that_has_just_started_gives_nobody_everything_before_the_others_have_s
             seen: Seen::new(),
             source: PullSource::Home,
             full: true,
-            options: Default::default(),
+            root: None,
         };
         harness.receive(harness.list[1], 5, 500_000, pull);
         harness.take_kinds().into_iter().rfind(|(to, _)| *to == harness.list[1]).map(|(_, word)| word)

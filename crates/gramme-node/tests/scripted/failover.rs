@@ -271,10 +271,10 @@ fn an_increment_counts_once_if_another_primarys_copy_overtakes_its_commit() {
 #[test]
 fn a_counter_does_not_grow_with_its_increments() {
     use gramme_wire::transact::{Command, Run};
-    let (harness, level) = (primary(), gramme_core::gossip::level::LEVEL);
+    let harness = primary();
     let increment = |_| {
         let run = Run::pipeline(vec![Command::new(0, vec!["INCR".into(), "k".into()])]);
-        let _reply = harness.request(Request::Run(Box::new(Run { level, ..run })));
+        let _reply = harness.request(Request::Run(Box::new(run)));
         let merges = confirm_absence(&harness, &harness.take_sent());
         merges.iter().for_each(|merge| harness.reply(merge, PeerReply::Merge));
         record_in(&merges[0])

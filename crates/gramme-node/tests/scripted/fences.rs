@@ -169,7 +169,7 @@ fn a_resent_addition_stays_removed_when_the_copy_of_a_fallback_arrives() {
         collection::visible(&harness.peer_read("k").1, 0).is_some_and(|fields| fields.contains(b"pen"))
     };
 
-    let fallback = Harness::at_fallback().upgraded();
+    let fallback = Harness::at_fallback();
     fallback.lose(&fallback.list[..3]);
     let owner = Owner { executor: Address { node: fallback.list[4], shard: 0 }, ..round(&fallback) };
     request_lock(&fallback, owner, wanted(Read::Nothing, Latest::Unknown), Stamp(0));
@@ -185,7 +185,7 @@ fn a_resent_addition_stays_removed_when_the_copy_of_a_fallback_arrives() {
     fallback.world.unreachable.borrow_mut().clear();
     assert!(has_field(&fallback));
 
-    let home = Harness::at_home().upgraded();
+    let home = Harness::at_home();
     resend(&home, round(&home), add);
     first_result(&home, &Record::new()).unwrap();
     assert!(has_field(&home));

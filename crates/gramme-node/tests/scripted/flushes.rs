@@ -20,7 +20,7 @@ fn store(harness: &Harness, name: &str, record: &Record) {
 
 /// Returns a first home that has the writes 1 to 3, in the keys a, b and c.
 fn filled_home() -> Harness {
-    let harness = Harness::at_home().upgraded();
+    let harness = Harness::at_home();
     (1..).zip(["a", "b", "c"]).for_each(|(n, name)| store(&harness, name, &foreign(WRITER, n, "old")));
     harness
 }

@@ -243,7 +243,7 @@ fn a_store_that_a_home_is_pulling_is_not_destroyed_under_it() {
         seen: Seen::new(),
         source: PullSource::Hints,
         full: true,
-        options: Default::default(),
+        root: None,
     };
     harness.receive(harness.list[1], 5, 1_000_000, pull);
     let reply =

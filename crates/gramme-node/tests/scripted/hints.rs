@@ -200,7 +200,12 @@ fn a_home_that_stays_silent_gets_a_fallback_at_the_deadline_and_a_silent_one_is_
     );
     harness.reply(&next[0], PeerReply::Merge);
     harness.pass_ms(3_000);
-    assert!(harness.take_sent().is_empty());
+    // The home only asks the fallbacks whether they still have their hints.
+    let later = harness.take_sent();
+    assert!(
+        later.iter().all(|sent| matches!(sent.body, Body::Request(PeerRequest::Survey { .. }))),
+        "{later:?}"
+    );
 }
 
 #[test]

@@ -8,7 +8,7 @@ use gramme_node::{Memory, MemoryLimits, rows};
 /// They used to grow for as long as the node was away, and took the memory of a cache.
 #[test]
 fn the_lists_are_dropped_once_they_outgrow_their_memory() {
-    let harness = Harness::at_home().upgraded();
+    let harness = Harness::at_home();
     let limits = MemoryLimits { limit_bytes: 64 << 20, ceiling_bytes: 128 << 20 };
     harness.world.memory.set(Memory { limits, ..Memory::UNLIMITED });
     harness.world.disk.set_memory_per_row(600 << 10);

@@ -37,7 +37,7 @@ fn outcomes(pending: &Pending) -> Vec<Outcome> {
 
 #[test]
 fn only_keys_of_which_no_home_has_a_record_go_into_the_batch() {
-    let harness = Harness::at_home().upgraded();
+    let harness = Harness::at_home();
     harness.receive(harness.list[2], 9, 500_000, merge("here", encode_record(&foreign(7, 1, "old"))));
     let created = create(&harness, &["a", "here", "there", "unknown", "b", "a"]);
     let (nothing, write) = (Latest::Nothing, Latest::Write(Dot::new(Incarnation(7), 2)));
@@ -56,7 +56,7 @@ fn only_keys_of_which_no_home_has_a_record_go_into_the_batch() {
 
 #[test]
 fn a_write_that_arrives_during_the_check_keeps_its_key() {
-    let harness = Harness::at_home().upgraded();
+    let harness = Harness::at_home();
     let created = create(&harness, &["a", "b", "c"]);
     let checks = take(&harness, "check");
     harness.receive(harness.list[2], 9, 500_000, merge("b", encode_record(&foreign(7, 1, "first"))));
@@ -70,7 +70,7 @@ fn a_write_that_arrives_during_the_check_keeps_its_key() {
 
 #[test]
 fn a_batch_without_a_quorum_may_have_been_applied() {
-    let harness = Harness::at_home().upgraded();
+    let harness = Harness::at_home();
     let created = create(&harness, &["a", "b"]);
     answer_checks(&harness, [vec![Latest::Nothing; 2], vec![Latest::Nothing; 2]]);
     harness.pass_ms(2_000);
@@ -91,7 +91,7 @@ fn restore_outcomes(pending: &Pending) -> Vec<Outcome> {
 
 #[test]
 fn a_backups_records_of_new_keys_go_into_one_batch_that_all_homes_acknowledge() {
-    let harness = Harness::at_home().upgraded();
+    let harness = Harness::at_home();
     let restored = restore(&harness, &["a", "there", "b"]);
     let (nothing, write) = (Latest::Nothing, Latest::Write(Dot::new(Incarnation(7), 2)));
     answer_checks(&harness, [vec![nothing, write, nothing], vec![nothing; 3]]);
@@ -108,7 +108,7 @@ fn a_backups_records_of_new_keys_go_into_one_batch_that_all_homes_acknowledge() 
 /// The caller then finds the records stored. It used to count them as unchanged, and to report that their values were not restored.
 #[test]
 fn a_backups_records_are_left_to_the_caller_if_a_home_does_not_acknowledge_them() {
-    let harness = Harness::at_home().upgraded();
+    let harness = Harness::at_home();
     let restored = restore(&harness, &["a", "b"]);
     answer_checks(&harness, [vec![Latest::Nothing; 2], vec![Latest::Nothing; 2]]);
     harness.reply(&take(&harness, "merge batch")[0], PeerReply::Merge);

@@ -8,16 +8,13 @@ use gramme_core::{NodeId, Stamp};
 use gramme_wire::transact::{Latest, Read, Transact};
 
 #[test]
-fn a_primary_reports_the_locks_of_a_lost_executor_once_all_members_can_read_that() {
-    let has_reported = |harness: Harness| {
-        let owner = round(&harness);
-        request_lock(&harness, owner, wanted(Read::Nothing, Latest::Unknown), Stamp(0));
-        harness.lose(&[owner.executor.node]);
-        harness.pass_ms(60);
-        has_sent(&harness.take_sent(), |message| *message == Transact::Orphaned { owners: vec![owner] })
-    };
-    assert!(has_reported(Harness::at_home().upgraded()));
-    assert!(!has_reported(Harness::at_home()));
+fn a_primary_reports_the_locks_of_a_lost_executor() {
+    let harness = Harness::at_home();
+    let owner = round(&harness);
+    request_lock(&harness, owner, wanted(Read::Nothing, Latest::Unknown), Stamp(0));
+    harness.lose(&[owner.executor.node]);
+    harness.pass_ms(60);
+    assert!(has_sent(&harness.take_sent(), |message| *message == Transact::Orphaned { owners: vec![owner] }));
 }
 
 #[test]

@@ -5,7 +5,6 @@ use crate::rounds::{exchange, wall_ms};
 use crate::world::*;
 use gramme_core::bucket::{BucketFact, BucketSettings, Evict, Mode};
 use gramme_core::codec::encode_record;
-use gramme_core::gossip::level::Feature;
 use gramme_core::quota::Usage;
 use gramme_core::{Content, Key, Outcome, RequestId, Stamp};
 use gramme_node::Probe;
@@ -190,17 +189,4 @@ fn a_home_refuses_clients_on_the_report_of_a_peer_but_never_replication() {
     assert_refused(call(&harness, write(put("new", "v", 1))), "keys_max", "a put");
     harness.receive(harness.list[0], 9, 500_000, merge("new", encode_record(&foreign(7, 1, "replicated"))));
     assert_eq!(values_of(&harness.peer_read("new").1), ["replicated"]);
-}
-
-#[test]
-fn quotas_and_shares_wait_for_the_upgrade_of_the_cluster() {
-    let (harness, plain) = (Harness::at_home(), BucketSettings::default_for("b"));
-    for settings in [
-        BucketSettings { bytes_max: 1, ..plain.clone() },
-        BucketSettings { keys_max: 1, ..plain.clone() },
-        BucketSettings { shares: 2, ..plain },
-    ] {
-        let failure = harness.request(AdminRequest::SetBucket("b".to_owned(), settings).into()).failure();
-        assert_eq!(failure.reason.to_string(), Feature::Quotas.refusal());
-    }
 }

@@ -191,11 +191,11 @@ fn agree_while_fallbacks(harness: &Harness, have_hints: bool) {
 /// Regression test: the fallback was cut off, changed a hash of which it had a hint, and brought the deleted fields back.
 #[test]
 fn a_tombstone_waits_for_the_fallback_that_was_given_a_hint_even_after_a_restart() {
-    let harness = Harness::at_home().upgraded();
+    let harness = Harness::at_home();
     let (home, fallback) = (harness.list[2], harness.list[3]);
     harness.lose(&[home]);
     deleted(&harness);
-    let harness = harness.restarted().upgraded();
+    let harness = harness.restarted();
     harness.lose(&[fallback]);
     agree_while_fallbacks(&harness, false);
     assert_eq!(status(&harness).tombstones, 1);
@@ -212,7 +212,7 @@ fn a_tombstone_waits_for_the_fallback_that_was_given_a_hint_even_after_a_restart
 
 #[test]
 fn after_a_write_that_a_fallback_has_coordinated_a_tombstone_waits_for_all_fallbacks() {
-    let harness = Harness::at_home().upgraded();
+    let harness = Harness::at_home();
     let written = Sibling { author: harness.list[3], ..foreign(99, 1, "v").siblings()[0].clone() };
     let written = Record::with_only(written);
     harness.receive(harness.list[1], 78, 1_000_000, merge_of(&written, Frontier::none()));

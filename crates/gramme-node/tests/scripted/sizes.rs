@@ -63,7 +63,7 @@ fn sizes_follow_overwrites_siblings_and_deletes() {
 }
 
 #[test]
-fn sizes_survive_a_clean_restart_and_are_counted_again_after_a_crash() {
+fn sizes_survive_a_clean_restart_and_a_crash() {
     let memory = MemoryEngine::new();
     let harness = home_with_one_key(&memory);
     stop_cleanly(&harness);
@@ -72,10 +72,10 @@ fn sizes_survive_a_clean_restart_and_are_counted_again_after_a_crash() {
     replicate(&again, "b", &foreign(77, 2, "ink"));
     let crashed = Harness::reopened(&again, memory);
     crashed.pass_ms(2000);
-    assert_eq!((reported(&crashed), crashed.world.probed(Probe::PartitionScanned)), (Some((2, 8)), 1));
+    assert_eq!((reported(&crashed), crashed.world.probed(Probe::PartitionScanned)), (Some((2, 8)), 0));
 }
 
-/// An older release writes records and checkpoints of the tree, but leaves the row of the sizes as it was.
+/// Release 0.1.0c wrote records and checkpoints of the tree, but left the row of the sizes as it was.
 #[test]
 fn stored_sizes_are_not_trusted_after_an_older_release_has_written() {
     let memory = MemoryEngine::new();

@@ -273,7 +273,7 @@ fn after_repair_now_roots_are_sent_again_until_the_copies_are_verified() {
 }
 
 #[test]
-fn a_tree_is_kept_over_a_clean_restart_and_built_anew_after_a_write_and_a_crash() {
+fn a_tree_is_kept_over_a_clean_restart_and_over_a_write_and_a_crash() {
     let memory = MemoryEngine::new();
     let harness = Harness::open(0, memory.clone(), DataState::Complete);
     let peer = harness.list[1];
@@ -308,7 +308,7 @@ fn a_tree_is_kept_over_a_clean_restart_and_built_anew_after_a_write_and_a_crash(
 
     let crashed = Harness::reopened(&again, memory);
     crashed.pass_ms(2000);
-    assert_eq!(counted(&crashed, Probe::PartitionScanned), 1, "the write had emptied the checkpoint");
+    assert_eq!(counted(&crashed, Probe::PartitionScanned), 0, "the journal had the write");
     assert_eq!(root(&crashed), after);
 }
 

@@ -15,11 +15,10 @@ pub use state::World;
 
 use gramme_core::codec::decode_record;
 use gramme_core::gossip::NodeFact;
-use gramme_core::gossip::level::{LEVEL, features_of};
 use gramme_core::layout::Member;
 use gramme_core::{Layout, NodeId, PartitionId, Record, Seen, StoreId};
 use gramme_node::env::Task;
-use gramme_node::request::{AdminRequest, Call, Request, Response};
+use gramme_node::request::{Call, Request, Response};
 use gramme_node::{DataState, Env, Event, Fact, Memory, Mono, Node, Options, Probe, Runtime, Upkeep};
 use gramme_storage::AnyEngine;
 use gramme_storage::memory::MemoryEngine;
@@ -178,14 +177,9 @@ impl Harness {
         let layout =
             Layout::first(Harness::layout(1).members()[..1].to_vec(), 1, 4).expect("one member is enough");
         let id = layout.members()[0].id;
-        let mut options = Harness::options(id, layout, DataState::Complete);
-        options.fact.features = features_of(LEVEL);
-        let harness = Harness::run(World::new(memory, 1), options, vec![id], 1).upgraded();
-        harness.pass_ms(10);
-        let upgrade = harness.request(AdminRequest::Upgrade.into());
+        let options = Harness::options(id, layout, DataState::Complete);
+        let harness = Harness::run(World::new(memory, 1), options, vec![id], 1);
         harness.pass_ms(100);
-        let response = upgrade.response();
-        assert!(matches!(response, Response::Published), "{response:?}");
         harness
     }
 
@@ -239,12 +233,6 @@ impl Harness {
             };
             self.reply(&sent, PeerReply::Digests { compared: digests.iter().map(equal).collect() });
         }
-    }
-
-    /// Raises the node to the newest format level.
-    pub fn upgraded(self) -> Harness {
-        self.post(Event::Fact(gramme_node::Fact::Level(LEVEL)));
-        self
     }
 
     /// Every other member.

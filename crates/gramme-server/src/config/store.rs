@@ -8,7 +8,7 @@ use gramme_storage::directory::Kind;
 use gramme_storage::fjall::{FjallOptions, OpenError};
 use gramme_storage::log::LogOptions;
 use gramme_storage::memory::MemoryEngine;
-use gramme_storage::{Batch, DiskEngine, Engine, EngineError, Outliner, Page, Scan, Stats, Values};
+use gramme_storage::{Batch, DiskEngine, Engine, EngineError, Page, Scan, Stats, Values};
 use std::future::Future;
 
 /// A handle to this process's store. Clones share the store, on any thread.
@@ -43,6 +43,7 @@ impl Store {
             let engine = DiskEngine::open_log(LogOptions {
                 reserve_bytes,
                 read_threads,
+                outliner: gramme_node::outline,
                 ..LogOptions::new(&settings.data_dir)
             })?;
             let losses = engine.losses();
@@ -52,7 +53,8 @@ impl Store {
             tracing::info!(%directory, "the store is open");
             return Ok(Store::Disk(engine));
         }
-        let mut options = FjallOptions::new(&settings.data_dir);
+        let mut options =
+            FjallOptions { outliner: gramme_node::outline, ..FjallOptions::new(&settings.data_dir) };
         options.cache_bytes = cache_bytes as u64 / 2;
         (options.reserve_bytes, options.read_threads) = (reserve_bytes, read_threads);
         options.open_tables_max = files::for_tables(files_max).min(options.open_tables_max);
@@ -150,12 +152,6 @@ impl Engine for Store {
         match self {
             Store::Disk(engine) => engine.scan_outlines(scan).await,
             Store::Memory(engine) => engine.scan(scan).await,
-        }
-    }
-
-    fn upgrade(&self, outliner: Outliner) {
-        if let Store::Disk(engine) = self {
-            engine.upgrade(outliner);
         }
     }
 

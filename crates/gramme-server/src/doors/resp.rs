@@ -45,7 +45,6 @@ pub(crate) async fn serve(
         Some(Negotiated::Forbidden(socket)) => return Box::pin(permit.dismiss(socket, TLS_REQUIRED)).await,
         None => return,
     };
-    Box::pin(shard.service.await_first_level()).await;
     let mut draining = std::pin::pin!(phase.wait_for(|phase| *phase != Phase::Serving));
     let mut evicted = std::pin::pin!(permit.evicted());
     let (Ok(address), Ok(door)) = (socket.peer_addr(), socket.local_addr()) else { return };

@@ -72,14 +72,7 @@ pub(super) fn node() -> Node {
     let add = |(name, permissions): (&'static str, &[&str])| {
         let body = serde_json::json!({ "add": true, "grant": permissions, "token": true }).to_string();
         let path = format!("/v1/users/{name}");
-        // A new cluster takes a moment to establish that it has never had an older release.
-        let (status, response) = loop {
-            let (status, response) = http(addresses.http, "POST", &path, Some(ADMIN), &body);
-            if status != 409 {
-                break (status, response);
-            }
-            std::thread::yield_now();
-        };
+        let (status, response) = http(addresses.http, "POST", &path, Some(ADMIN), &body);
         assert_eq!(status, 200, "{response}");
         let (_, body) = response.split_once("\r\n\r\n").unwrap();
         let json: Value = serde_json::from_str(body).unwrap();

@@ -6,7 +6,6 @@ use crate::peers::Relay;
 use crate::service::{Service, failure_of};
 use crate::telemetry::metrics::ShardMetrics;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::ring::partition_of;
 use gramme_core::{Dot, Key, Outcome};
@@ -123,11 +122,9 @@ pub(crate) async fn get(route: &impl Route, timeout_ms: u64, get: Get) -> Result
     }
 }
 
-/// Sets a write's absolute expiry time, or no expiry. Older releases accept only a relative TTL. They count it from the moment of the
-/// write, so the value expires a few milliseconds late.
+/// Sets a write's absolute expiry time, or no expiry.
 pub(crate) fn expiring_at(service: &Service, put: Put, expires_ms: Option<u64>) -> Put {
     let ttl_ms = expires_ms.map_or(0, |at| at.saturating_sub(service.cluster.time_ms()).max(1));
-    let expires_ms = expires_ms.filter(|_| Feature::Counters.is_allowed_at(service.cluster.users.level()));
     Put { ttl_ms: Some(ttl_ms), expires_ms: expires_ms.map(|at| at.max(1)), ..put }
 }
 

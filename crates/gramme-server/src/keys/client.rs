@@ -2,17 +2,15 @@
 //! that the nodes took.
 
 use super::call::{self, ShardHandle};
-use crate::service::Service;
 use gramme_commands::Expiry;
 use gramme_core::Key;
 use gramme_core::bucket::Level;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::record::Content;
 use gramme_core::ring::partition_of;
 use gramme_node::request::{Get, Got};
 use gramme_wire::transact::Receipt;
-use gramme_wire::{Done, Failure, Put, Reason};
+use gramme_wire::{Done, Failure, Put};
 use std::cell::RefCell;
 
 pub(crate) struct KeyClient<'s> {
@@ -77,8 +75,7 @@ impl KeyClient<'_> {
     pub(crate) fn put_until(&self, key: &Key, content: Content, expiry: Expiry) -> Put {
         let cluster = &self.shard.service.cluster;
         let expires_ms = match expiry {
-            // Older releases accept only the relative TTL. They count it from the moment of the write, a few milliseconds from now.
-            Expiry::At(at) if Feature::Counters.is_allowed_at(cluster.users.level()) => Some(at),
+            Expiry::At(at) => Some(at),
             _ => None,
         };
         Put { ttl_ms: expiry.ttl_ms(cluster.time_ms()), expires_ms, ..self.put(key, content) }
@@ -91,12 +88,4 @@ impl KeyClient<'_> {
             lines.borrow_mut().extend(steps.iter().map(|step| format!("{key}: {step}")));
         }
     }
-}
-
-/// Fails while the cluster may have nodes that cannot read counters and collections.
-pub(crate) async fn require_format_2(service: &Service) -> Result<(), Box<Failure>> {
-    if service.allows(Feature::Counters).await {
-        return Ok(());
-    }
-    Err(Box::new(Failure::not_applied(Reason::NeedsUpgrade(Feature::Counters))))
 }

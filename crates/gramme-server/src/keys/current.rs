@@ -1,6 +1,5 @@
 //! Derives a key's current value from the result of a read.
 
-use crate::service::Service;
 use gramme_commands::Current;
 use gramme_core::Sibling;
 use gramme_node::request::Got;
@@ -12,17 +11,12 @@ pub(crate) fn current(got: &Got) -> Current<'_> {
     Current::from_record(&got.record, got.mode, got.now_ms)
 }
 
-/// Returns the tag that clients see of what was read.
-pub(crate) fn etag(service: &Service, got: &Got) -> u64 {
-    got.etag(service.cluster.users.level())
-}
-
 /// Returns the condition that a key is unchanged since it was read. For a deleted key the condition is "absent" rather than the tombstone's
 /// tag: homes reclaim tombstones at different times, so the coordinator may no longer have the tombstone.
-pub(crate) fn unchanged(got: &Got, level: u32) -> Expect {
+pub(crate) fn unchanged(got: &Got) -> Expect {
     match got.record.values(got.now_ms).next() {
         None => Expect::Absent,
-        Some(_) => Expect::Tag(got.etag(level)),
+        Some(_) => Expect::Tag(got.etag()),
     }
 }
 
@@ -36,7 +30,6 @@ mod tests {
     use super::*;
     use gramme_commands::new_sibling;
     use gramme_core::bucket::Mode;
-    use gramme_core::gossip::level::LEVEL;
     use gramme_core::{Content, Context, Dot, Incarnation, Record};
 
     fn read(content: Content) -> Got {
@@ -50,7 +43,7 @@ mod tests {
     /// key must not fail with TRYAGAIN then: that error stops rq's workers.
     #[test]
     fn a_command_that_finds_a_key_deleted_does_not_rely_on_its_tombstone() {
-        assert_eq!(unchanged(&read(Content::Tombstone), LEVEL), Expect::Absent);
-        assert!(matches!(unchanged(&read(Content::Value("v".into())), LEVEL), Expect::Tag(_)));
+        assert_eq!(unchanged(&read(Content::Tombstone)), Expect::Absent);
+        assert!(matches!(unchanged(&read(Content::Value("v".into()))), Expect::Tag(_)));
     }
 }

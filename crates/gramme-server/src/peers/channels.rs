@@ -141,8 +141,7 @@ impl Channels {
         clients
     }
 
-    /// Like [`Channels::publish`], for a message from another node. Drops messages on the reserved Sentinel channels, on which nodes of
-    /// earlier releases still let clients publish.
+    /// Like [`Channels::publish`], for a message from a script or another node. Drops messages on the reserved Sentinel channels.
     pub(crate) fn publish_relayed(&self, subject: Subject, channel: &Bytes, message: &Bytes) -> u64 {
         if sentinel_events::is_reserved(channel) { 0 } else { self.publish(subject, channel, message) }
     }

@@ -38,7 +38,6 @@ pub(crate) struct ClusterState {
     is_large: AtomicBool,
     /// The state of this node and its peers that `/readyz` needs.
     pub(crate) presence: Arc<Presence>,
-    /// The cluster's users, and its format level.
     pub(crate) users: Users,
     /// What the clients of this node have subscribed to.
     pub(crate) channels: Channels,

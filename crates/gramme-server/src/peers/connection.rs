@@ -35,8 +35,6 @@ pub(super) struct Origin {
 pub(super) struct Connection {
     pub(super) number: u64,
     pub(super) peer: NodeId,
-    /// The optional protocol features that the peer supports.
-    pub(super) features: u64,
     pub(super) origin: Origin,
     /// Whether the connection has carried traffic in either direction in the current interval.
     pub(super) was_used: Cell<bool>,
@@ -60,11 +58,10 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(number: u64, peer: NodeId, features: u64, origin: Origin) -> Connection {
+    pub(super) fn new(number: u64, peer: NodeId, origin: Origin) -> Connection {
         Connection {
             number,
             peer,
-            features,
             origin,
             was_used: Cell::new(true),
             is_retired: Cell::new(false),
@@ -83,11 +80,8 @@ impl Connection {
         }
     }
 
-    /// Queues a message. Returns `false` if the queue is full, the connection has closed, or the peer would misread the message.
+    /// Queues a message. Returns `false` if the queue is full, or the connection has closed.
     pub(super) fn queue(&self, message: &Message) -> bool {
-        if message.body.required_features() & !self.features != 0 {
-            return false;
-        }
         self.note_use(message);
         self.is_urgent.set(self.is_urgent.get() || is_urgent(&message.body));
         self.put(PEER_QUEUE_MESSAGES_MAX, self.queue_bytes_max, |queued| peer::queue(message, queued))

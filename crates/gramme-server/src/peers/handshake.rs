@@ -5,13 +5,10 @@ use super::dial::ExpectedPeer;
 use super::{Absence, ClusterState, Peers, Registration};
 use bytes::{Buf, BytesMut};
 use gramme_core::context::Secret;
-use gramme_core::gossip::level::features_of;
 use gramme_core::{NodeId, StoreId};
 use gramme_node::Fact;
 use gramme_storage::EngineError;
-use gramme_wire::hello::{
-    self, Dialer, HELLO_BYTES_MAX, Handshake, HandshakeError, Hello, REGIONS, REQUIRED,
-};
+use gramme_wire::hello::{self, Dialer, HELLO_BYTES_MAX, Handshake, HandshakeError, Hello, REGIONS};
 use gramme_wire::{Frame, FrameReader, Refusal, WireError};
 use std::collections::BTreeSet;
 use std::{fmt, io};
@@ -248,8 +245,7 @@ async fn accept_region<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 fn region_hello(cluster: &ClusterState) -> Hello {
-    let critical = REQUIRED | features_of(cluster.users.level());
-    Hello { cluster: REGIONS, critical, nonce: nonce(), ..cluster.hello.clone() }
+    Hello { cluster: REGIONS, nonce: nonce(), ..cluster.hello.clone() }
 }
 
 fn nonce() -> [u8; 16] {
@@ -259,9 +255,7 @@ fn nonce() -> [u8; 16] {
 fn own_hello(peers: &Peers) -> Hello {
     let nonce = nonce();
     let layout = peers.cluster.ring().reads.hash();
-    // Peers must support these features. That excludes nodes older than release 0.3.0, and nodes that cannot read this cluster's formats.
-    let critical = REQUIRED | features_of(peers.cluster.users.level());
-    Hello { layout, critical, shard: peers.shard as u8, nonce, ..peers.cluster.hello.clone() }
+    Hello { layout, shard: peers.shard as u8, nonce, ..peers.cluster.hello.clone() }
 }
 
 fn check_expected(expected_peer: ExpectedPeer, found: NodeId) -> Result<(), HandshakeError> {

@@ -90,12 +90,6 @@ impl Links {
         is_sent
     }
 
-    /// The optional protocol features of a peer; 0 if it is not connected.
-    pub(crate) fn features(&self, peer: NodeId) -> u64 {
-        let own = self.by_peer.borrow().get(&peer).and_then(|all| best_of(all)).map(|best| best.features);
-        own.unwrap_or_else(|| self.trunks.features(peer))
-    }
-
     /// Whether shard 0 may still have messages of this shard to send.
     pub(crate) fn needs_flush(&self) -> bool {
         !self.trunks.is_flushed()
@@ -143,14 +137,14 @@ impl Links {
 
     /// Adds a connection after its handshake. Of two connections that the same node has opened, the newer is preferred,
     /// since the older may be broken already.
-    pub(super) fn add(&self, peer: NodeId, features: u64, origin: Origin) -> Rc<Connection> {
+    pub(super) fn add(&self, peer: NodeId, origin: Origin) -> Rc<Connection> {
         static NUMBER: AtomicU64 = AtomicU64::new(1);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let mut connection = Connection::new(number, peer, features, origin);
+        let mut connection = Connection::new(number, peer, origin);
         connection.queue_bytes_max = self.queue_bytes_max.get();
         let connection = Rc::new(connection);
         if !self.is_connected(peer) {
-            self.report(peer, Some(features));
+            self.report(peer, true);
         }
         let mut by_peer = self.by_peer.borrow_mut();
         let connections = by_peer.entry(peer).or_default();
@@ -173,38 +167,38 @@ impl Links {
             }
         }
         if !self.is_connected(peer) {
-            self.report(peer, None);
+            self.report(peer, false);
         }
         if self.is_large() {
             self.wake_dialer(peer);
         }
     }
 
-    /// Records that shard 0 is connected to a peer with these features, or with `None`, that it no longer is.
-    pub(crate) fn set_trunk(&self, peer: NodeId, features: Option<u64>) {
+    /// Records whether shard 0 is connected to a peer.
+    pub(crate) fn set_trunk(&self, peer: NodeId, is_up: bool) {
         let was_connected = self.is_connected(peer);
-        self.trunks.set(peer, features);
+        self.trunks.set(peer, is_up);
         if self.is_connected(peer) != was_connected {
-            self.report(peer, features);
+            self.report(peer, is_up);
         }
         if self.is_large() {
             self.wake_dialer(peer);
         }
     }
 
-    /// Reports that a peer with these features has connected, or with `None`, that it has disconnected.
-    fn report(&self, peer: NodeId, features: Option<u64>) {
-        match (&self.names, features) {
+    /// Reports that a peer has connected, or disconnected.
+    fn report(&self, peer: NodeId, is_up: bool) {
+        match (&self.names, is_up) {
             // Log only the name: a node that has moved may connect before it advertises its new address.
-            (Some(names), Some(_)) => tracing::info!(%peer, "{} is connected", names.name_of(peer)),
-            (Some(names), None) => {
+            (Some(names), true) => tracing::info!(%peer, "{} is connected", names.name_of(peer)),
+            (Some(names), false) => {
                 tracing::warn!(%peer, "{} is gone: no connection to it is open", names.describe(peer))
             }
             (None, _) => {}
         }
-        self.inbox.push(if features.is_some() { Event::PeerUp(peer) } else { Event::PeerDown(peer) });
+        self.inbox.push(if is_up { Event::PeerUp(peer) } else { Event::PeerDown(peer) });
         if self.shard == 0 {
-            self.trunks.announce(peer, features);
+            self.trunks.announce(peer, is_up);
         }
     }
 
@@ -291,32 +285,15 @@ fn best_lasting(connections: &[Rc<Connection>]) -> Option<&Rc<Connection>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gramme_wire::PeerRequest;
-    use gramme_wire::hello::{FEATURES, REQUIRED};
-
-    #[test]
-    fn a_peer_is_sent_nothing_that_it_cannot_read() {
-        let links = Links::new(Rc::new(Inbox::default()), 0, Shards::new(1, 1), None);
-        let (older, newer) = (NodeId(1), NodeId(2));
-        links.add(older, REQUIRED, Origin::default());
-        links.add(newer, FEATURES, Origin::default());
-        for (request, to_older) in [(PeerRequest::Ping, true), (PeerRequest::Acceptor, false)] {
-            let partition = Message::NO_PARTITION;
-            let message =
-                Message { correlation: 1, partition, remaining_us: 1, sent_ns: 1, body: request.into() };
-            assert_eq!(links.send(older, &message), to_older);
-            assert!(links.send(newer, &message));
-        }
-    }
 
     #[test]
     fn a_peer_is_up_from_its_first_connection_to_its_last() {
         let inbox = Rc::new(Inbox::default());
         let links = Links::new(inbox.clone(), 0, Shards::new(1, 1), None);
         let peer = NodeId(1);
-        let spare = links.add(peer, 0, Origin::default());
-        let best = links.add(peer, 0, Origin { is_preferred: true, ..Origin::default() });
-        let newer = links.add(peer, 0, Origin::default());
+        let spare = links.add(peer, Origin::default());
+        let best = links.add(peer, Origin { is_preferred: true, ..Origin::default() });
+        let newer = links.add(peer, Origin::default());
         let first = |links: &Links| links.by_peer.borrow()[&peer][0].number;
         assert_eq!(first(&links), best.number, "the one that the smaller id dialled carries everything");
         links.remove(&best);

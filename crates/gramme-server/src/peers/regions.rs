@@ -91,7 +91,7 @@ impl RegionSender {
     fn outbound(self: &Rc<Self>, address: &str, is_bulk: bool) -> Option<Rc<Outbound>> {
         let mut connections = self.connections[usize::from(is_bulk)].borrow_mut();
         if !connections.contains_key(address) && connections.len() < DESTINATIONS_MAX {
-            let mut connection = Connection::new(0, NodeId::default(), u64::MAX, Origin::default());
+            let mut connection = Connection::new(0, NodeId::default(), Origin::default());
             connection.queue_bytes_max = QUEUE_BYTES_MAX;
             let outbound = Rc::new(Outbound {
                 address: address.to_owned(),

@@ -12,7 +12,6 @@ use crate::telemetry::metrics::Metrics;
 use gramme_core::{ClusterId, Layout, LayoutHash, Member, NodeId, StoreId};
 use gramme_node::{Event, Peer, Ring};
 use gramme_storage::memory::MemoryEngine;
-use gramme_wire::hello::FEATURES;
 use std::collections::BTreeSet;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
@@ -37,14 +36,14 @@ async fn host_with(id: u64, seeds: &[&str], tls: Option<Tls>) -> Host {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let seeds = seeds.iter().map(|seed| seed.replace("SELF", &address)).collect();
-    let mut cluster = cluster_state(id, 1, FEATURES, seeds).await;
+    let mut cluster = cluster_state(id, 1, seeds).await;
     Arc::get_mut(&mut cluster).unwrap().tls = tls;
     let host = start_shard(cluster, 0, Shards::new(1, 4), address);
     tokio::task::spawn_local(listen(listener, host.peers.clone()));
     host
 }
 
-async fn cluster_state(id: u64, shards: u8, features: u64, seeds: Vec<String>) -> Arc<ClusterState> {
+async fn cluster_state(id: u64, shards: u8, seeds: Vec<String>) -> Arc<ClusterState> {
     let member = |id: u64| Member {
         id: NodeId(id),
         name: format!("n{id}"),
@@ -57,8 +56,6 @@ async fn cluster_state(id: u64, shards: u8, features: u64, seeds: Vec<String>) -
     let hello = Hello {
         protocol_min: 1,
         protocol_max: 1,
-        features,
-        critical: 0,
         cluster: ClusterId(7),
         node: NodeId(id),
         layout: LayoutHash(0),

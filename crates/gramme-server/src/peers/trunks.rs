@@ -19,8 +19,6 @@ pub(super) struct Trunks {
 }
 
 struct Trunk {
-    /// The optional protocol features that the peer supports.
-    features: u64,
     /// How many messages about partitions this shard has sent on the trunk in the current interval.
     sent: u32,
 }
@@ -30,18 +28,17 @@ impl Trunks {
         Trunks { shards, open: RefCell::default(), posted: Cell::new(0), flushed: Cell::new(0) }
     }
 
-    /// Tells the other shards that shard 0 is connected to a peer with these features, or with `None`, that it no longer is.
-    pub(super) fn announce(&self, peer: NodeId, features: Option<u64>) {
-        (1..self.shards.count())
-            .for_each(|shard| self.shards.post(shard, Envelope::Trunk { peer, features }));
+    /// Tells the other shards whether shard 0 is connected to a peer.
+    pub(super) fn announce(&self, peer: NodeId, is_up: bool) {
+        (1..self.shards.count()).for_each(|shard| self.shards.post(shard, Envelope::Trunk { peer, is_up }));
     }
 
     /// Applies what shard 0 has announced.
-    pub(super) fn set(&self, peer: NodeId, features: Option<u64>) {
+    pub(super) fn set(&self, peer: NodeId, is_up: bool) {
         let mut open = self.open.borrow_mut();
-        match features {
-            Some(features) => open.insert(peer, Trunk { features, sent: 0 }),
-            None => open.remove(&peer),
+        match is_up {
+            true => open.insert(peer, Trunk { sent: 0 }),
+            false => open.remove(&peer),
         };
     }
 
@@ -49,22 +46,18 @@ impl Trunks {
         self.open.borrow().contains_key(&peer)
     }
 
-    pub(super) fn features(&self, peer: NodeId) -> u64 {
-        self.open.borrow().get(&peer).map_or(0, |trunk| trunk.features)
-    }
-
     pub(super) fn peers(&self) -> Vec<NodeId> {
         self.open.borrow().keys().copied().collect()
     }
 
-    /// Passes a message to shard 0. Returns `false` if there is no trunk, shard 0 is far behind, or the peer would misread the message.
+    /// Passes a message to shard 0. Returns `false` if there is no trunk, or shard 0 is far behind.
     pub(super) fn send(&self, to: NodeId, message: Message) -> bool {
         let mut open = self.open.borrow_mut();
         let Some(trunk) = open.get_mut(&to) else { return false };
         if is_traffic(&message) {
             trunk.sent = trunk.sent.saturating_add(1);
         }
-        message.body.required_features() & !trunk.features == 0 && self.post(Outbound::Message(to, message))
+        self.post(Outbound::Message(to, message))
     }
 
     pub(super) fn post(&self, outbound: Outbound) -> bool {

@@ -29,6 +29,8 @@ pub enum RunError {
     },
     /// The TLS files cannot be used.
     Tls(String),
+    /// The data directory needs a migration, and this member still runs an older release.
+    OlderMember(String),
     /// The store cannot be opened.
     Store(OpenError),
     /// The identity in the data directory cannot be used, for example because it is another member's.
@@ -64,6 +66,10 @@ impl fmt::Display for RunError {
                 write!(f, "{key} = {address:?} cannot be listened on: {cause}")
             }
             RunError::Tls(e) => write!(f, "{e}"),
+            RunError::OlderMember(member) => write!(
+                f,
+                "{member} still runs an older release, which this one cannot work beside, so the data directory was not migrated and is unchanged: stop all nodes, and then start them with this release; see docs/upgrade.md"
+            ),
             RunError::Store(e) => write!(f, "{e}"),
             RunError::Identity(directory, e) => {
                 write!(f, "the data directory {} cannot be used: {e}", directory.display())

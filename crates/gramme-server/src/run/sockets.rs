@@ -47,6 +47,11 @@ impl Sockets {
         Ok([(Door::Http, self.http.try_clone()?), (Door::Resp, self.resp.try_clone()?)])
     }
 
+    /// Returns a clone of the peer door's socket.
+    pub(super) fn for_peers(&self) -> io::Result<TcpListener> {
+        self.peer.try_clone()
+    }
+
     pub(super) fn client_tls(&self) -> ClientTls {
         self.client_tls
     }

@@ -36,8 +36,8 @@ pub(crate) enum Envelope {
     Peer(Box<MovedConnection>),
     /// A request to refuse new calls, and to report when none is in flight and everything is durable.
     Drain(oneshot::Sender<()>),
-    /// Shard 0 is now connected to a peer with these features, or with `None`, no longer is.
-    Trunk { peer: NodeId, features: Option<u64> },
+    /// Shard 0 is now connected to a peer, or no longer is.
+    Trunk { peer: NodeId, is_up: bool },
     /// Something that shard 0 sends for another shard.
     Outbound(Box<Outbound>),
 }

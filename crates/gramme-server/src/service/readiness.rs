@@ -33,7 +33,7 @@ pub(crate) struct Readiness {
     /// Whether enough members are available for a quorum.
     pub(crate) has_quorum: bool,
     /// Each check's name, whether it passed, and an explanation.
-    pub(crate) checks: [(&'static str, bool, String); 5],
+    pub(crate) checks: [(&'static str, bool, String); 4],
 }
 
 impl Readiness {
@@ -49,7 +49,7 @@ impl Readiness {
 }
 
 /// Returns each check's name, whether it passed, and an explanation.
-pub(crate) async fn checks(service: &Service) -> [(&'static str, bool, String); 5] {
+pub(crate) async fn checks(service: &Service) -> [(&'static str, bool, String); 4] {
     evaluate(service).await.checks
 }
 
@@ -83,11 +83,6 @@ pub(crate) async fn evaluate(service: &Service) -> Readiness {
     let broken = shards.iter().find_map(|shard| shard.broken.clone());
     let verified_shards = shards.iter().filter(|shard| !shard.is_verifying).count();
     let has_verified = presence.has_verified(verified_shards == service.shards.count());
-    let ring = service.cluster.ring();
-    let lacks_founder =
-        uptime >= START_TIMEOUT && unreachable.iter().any(|member| ring.unheard.contains(member));
-    let (has_formats, formats) =
-        formats(shards.iter().any(|shard| shard.is_first_upgrade_pending), lacks_founder);
     let checks = [
         (
             "shards",
@@ -102,7 +97,6 @@ pub(crate) async fn evaluate(service: &Service) -> Readiness {
             }),
         ),
         ("quorum", has_quorum || is_first, detail),
-        ("formats", has_formats, formats.into()),
         ("serving", !service.is_draining() && !presence.is_leaving(), "not shutting down".into()),
     ];
     Readiness { members, reachable, unreachable, has_quorum, checks }
@@ -138,15 +132,6 @@ fn quorum(shards: &[Status], reachable: usize, needed: usize) -> (bool, String) 
                 "{detail}; {count} of them count toward read quorums, as the others are new or have lost data"
             ),
         ),
-    }
-}
-
-/// Returns the result of the `formats` check, with an explanation. `lacks_founder` means that a member has not been started.
-fn formats(is_upgrade_pending: bool, lacks_founder: bool) -> (bool, &'static str) {
-    match (is_upgrade_pending, lacks_founder) {
-        (false, _) => (true, "the members have agreed on them"),
-        (true, false) => (false, "the cluster is new, and its members have not agreed on them yet"),
-        (true, true) => (true, "counters, collections and users need every member to have started once"),
     }
 }
 

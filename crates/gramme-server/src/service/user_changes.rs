@@ -3,7 +3,6 @@
 
 use crate::service::{Service, failure_of};
 use crate::users::{DEFAULT, UserEntry};
-use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::user::User;
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::request::{AdminRequest, Response};
@@ -33,8 +32,6 @@ pub(crate) async fn change<T>(
                 .to_owned(),
         ));
     }
-    // Wait briefly for the format level that supports users. If it is not reached, the shard declines the change with an explanation.
-    service.allows(Feature::Users).await;
     let _guard = service.user_changes.lock().await;
     let before = service.cluster.users.get(name).map(|known| User::clone(&known.user));
     let (after, result) = change(before.clone())?;
@@ -42,9 +39,6 @@ pub(crate) async fn change<T>(
         return Ok(result);
     }
     check_administrator(service, name, after.as_ref()).map_err(UserChangeError::Declined)?;
-    if let Some(level) = after.iter().flat_map(|user| &user.grants).map(|grant| grant.right.level()).max() {
-        service.reaches_level(level).await;
-    }
     let request = AdminRequest::SetUser {
         name: name.to_owned(),
         before: before.map(Box::new),

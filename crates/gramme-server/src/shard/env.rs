@@ -91,10 +91,6 @@ impl Runtime for TokioEnv {
         tokio::task::spawn_local(task);
     }
 
-    fn peer_features(&self, peer: NodeId) -> u64 {
-        self.links.features(peer)
-    }
-
     fn shard_stride(&self) -> usize {
         self.cluster.shard_counts.stride()
     }

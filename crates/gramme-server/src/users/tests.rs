@@ -15,7 +15,7 @@ fn user(tokens: &[&str], rights: &[&str]) -> Arc<User> {
 fn users(all: &[(&str, Arc<User>)]) -> Users {
     let users = Users::default();
     let all = all.iter().map(|(name, user)| ((*name).to_owned(), user.clone())).collect();
-    users.set(Accounts { level: 1, users: all, ..Accounts::default() });
+    users.set(Accounts { users: all, ..Accounts::default() });
     users
 }
 
@@ -70,7 +70,7 @@ fn a_client_loses_its_rights_with_its_token_or_its_user() {
     let revision = users.revision();
     let set = |user: Option<Arc<User>>| {
         let all = user.into_iter().map(|user| ("shop".to_owned(), user)).collect();
-        users.set(Accounts { level: 1, users: all, ..Accounts::default() });
+        users.set(Accounts { users: all, ..Accounts::default() });
     };
     set(Some(user(&["shop.one"], &["write"])));
     assert_ne!(users.revision(), revision);

@@ -10,7 +10,7 @@ use gramme_core::paxos::{Ballot, Certificate, Decree};
 use gramme_core::{Layout, NodeId, Stamp, StoreId};
 use gramme_server::cluster_file::ClusterFile;
 use gramme_testing::until;
-use gramme_wire::hello::{Dialer, Hello, PROTOCOL_MAX, PROTOCOL_MIN};
+use gramme_wire::hello::{Dialer, Hello, PROTOCOL};
 use gramme_wire::{Body, Frame, FrameReader, Message, Outgoing, PeerRequest, Reconcile, peer};
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -19,10 +19,8 @@ use std::net::TcpStream;
 /// Connects to the first node as a non-member that knows the secret, and sends `body`. Returns the open connection.
 fn send_as_peer(cluster: &Cluster, file: &ClusterFile, body: Body) -> TcpStream {
     let hello = Hello {
-        protocol_min: PROTOCOL_MIN,
-        protocol_max: PROTOCOL_MAX,
-        features: gramme_wire::hello::FEATURES,
-        critical: 0,
+        protocol_min: PROTOCOL,
+        protocol_max: PROTOCOL,
         cluster: file.cluster,
         node: NodeId(0xb1),
         layout: file.layout.hash(),

@@ -86,20 +86,20 @@ fn a_disk_that_is_lost_before_all_have_started_is_not_taken_for_a_new_one() {
     assert_eq!(cluster.get(0, "/v1/kv/b/k").is(200).text(), "x");
 }
 
-/// In the first moments of a new cluster, a script must not be refused halfway through.
+/// Such a cluster once refused counters, collections and users until every member had started.
 #[test]
-fn a_script_that_counts_waits_for_the_formats_as_incr_does() {
-    let (mut cluster, late) = two_of_three();
-    let script = b"redis.call('set', 'seen', 'yes') return redis.call('incr', 'hits')";
-    let (mut plain, mut scripted) = (Redis::connect(cluster.resp(0)), Redis::connect(cluster.resp(0)));
-    let mut eval = || scripted.call_raw(&[b"EVAL", script, b"0"]);
-    assert!(plain.call("INCR hits").contains("older releases cannot read counters"));
-    assert!(eval().contains("older releases cannot read counters"));
-    assert_eq!(plain.call("GET seen"), "(nil)");
-
-    let sockets = bind_again(&late).unwrap();
-    cluster.add((late, sockets));
-    until(|| cluster.get(0, "/v1/cluster/upgrade").json()["level"] == gramme_core::gossip::level::LEVEL)
-        .unwrap();
-    assert_eq!(eval(), ":1");
+fn a_new_cluster_serves_every_kind_of_command_before_its_last_member_starts() {
+    let (cluster, _late) = two_of_three();
+    let mut client = Redis::connect(cluster.resp(0));
+    for (command, reply) in [
+        ("INCR n", ":1"),
+        ("HSET h f v", ":1"),
+        ("RPUSH l a", ":1"),
+        ("PFADD p a", ":1"),
+        ("XGROUP CREATE x g $ MKSTREAM", "+OK"),
+    ] {
+        assert_eq!(client.call(command), reply, "{command}");
+    }
+    let script = b"redis.call('set', 'seen', 'yes') return redis.call('incr', 'n')";
+    assert_eq!(client.call_raw(&[b"EVAL", script, b"0"]), ":2");
 }

@@ -2,7 +2,6 @@
 
 use crate::cluster::{Cluster, ClusterConfig, ONE, Prepared, THREE, bind_again};
 use gramme_core::Layout;
-use gramme_core::gossip::level::LEVEL;
 use gramme_server::cluster_file::ClusterFile;
 use gramme_testing::{Redis, until};
 use std::io::{Read, Write};
@@ -21,7 +20,6 @@ fn nodes_that_are_started_one_after_the_other_become_ready_in_turn() {
         checks.contains("[+] quorum: 1 members reachable, 2 needed; the others have not been started yet"),
         "{checks}"
     );
-    assert!(checks.contains("[+] formats: counters, collections and users need every member"), "{checks}");
     for settings in later {
         let sockets = bind_again(&settings).unwrap();
         let node = cluster.add((settings, sockets));
@@ -53,7 +51,6 @@ fn a_new_cluster_is_ready_only_once_all_commands_work() {
                 scope.spawn(move || {
                     let get = |path| gramme_testing::http(http, "GET", path, &[], b"");
                     until(|| get("/readyz").status == 200).unwrap();
-                    assert_eq!(get("/v1/cluster/upgrade").json()["level"], LEVEL);
                     assert_eq!(
                         Redis::connect(resp).call(&format!("XGROUP CREATE jobs{node} workers $ MKSTREAM")),
                         "+OK"

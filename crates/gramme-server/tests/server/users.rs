@@ -20,16 +20,10 @@ pub(crate) fn request_as(
     cluster.request(node, method, path, &[("authorization", &bearer)], body.as_bytes())
 }
 
-/// Adds a user at the first node, retrying until the new cluster's format level allows users. Returns the token.
+/// Adds a user at the first node. Returns the token.
 pub(crate) fn add(cluster: &Cluster, token: &str, name: &str, permissions: &[&str]) -> String {
     let body = json!({ "add": true, "grant": permissions, "token": true });
-    let mut response = request_as(cluster, 0, token, "POST", &format!("/v1/users/{name}"), &body);
-    let _ = until(|| {
-        if response.status == 409 && response.text().contains("gramme cluster upgrade") {
-            response = request_as(cluster, 0, token, "POST", &format!("/v1/users/{name}"), &body);
-        }
-        response.status != 409
-    });
+    let response = request_as(cluster, 0, token, "POST", &format!("/v1/users/{name}"), &body);
     response.is(200).json()["token"].as_str().unwrap().to_owned()
 }
 
@@ -214,15 +208,7 @@ fn the_users_of_a_backup_come_back_and_nobody_who_was_removed_does() {
         assert!(refused.contains("give the token of an administrator of the backup (ada)"), "{refused}");
     }
     to.get(0, "/v1/kv/b/k").is(404);
-    // A new cluster needs a moment to reach the format level that allows users.
-    let mut restored = restore(&admin);
-    let _ = until(|| {
-        if restored.status != 200 {
-            restored = restore(&admin);
-        }
-        restored.status == 200
-    });
-    assert_eq!(restored.is(200).json(), json!({ "added": ["ada", "shop"], "kept": [] }));
+    assert_eq!(restore(&admin).is(200).json(), json!({ "added": ["ada", "shop"], "kept": [] }));
     to.get(0, "/v1/kv/b/k").problem(401);
     request_as(&to, 0, &shop, "GET", "/v1/kv/carts/u%201", &Value::Null).is(404);
 

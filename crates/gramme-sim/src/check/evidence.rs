@@ -104,8 +104,6 @@ pub struct Claims {
     pub buries: bool,
     /// Whether the run has regions. One of them may keep a tombstone that another has removed, until their next audit.
     pub has_regions: bool,
-    /// Whether the cluster begins below format level 4, and so cannot mark two writes as attempts at one request.
-    pub lacks_marks: bool,
     /// Whether all clocks were right and the nodes had time to replace every expired value.
     pub buried: bool,
     /// Whether at most one host ever had a wrong clock, so that the other hosts could correct it.

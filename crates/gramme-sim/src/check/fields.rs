@@ -19,7 +19,6 @@ struct FieldState {
     set: Option<Outcome>,
     is_single: bool,
     spans_unlinked_regions: bool,
-    may_lack_mark: bool,
     may_be_cleared: bool,
     removed: Option<Outcome>,
 }
@@ -43,7 +42,6 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
                 (known.set, known.is_single, known.may_be_cleared) =
                     (Some(op.outcome), op.is_single, may_be_cleared);
                 known.spans_unlinked_regions = op.spans_unlinked_regions;
-                known.may_lack_mark = op.may_lack_mark;
             }
             EditOp::Remove => {
                 let removed = &mut known.entry(&edit.name).or_default().removed;
@@ -67,10 +65,8 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         let (least, most) = range(state.set.unwrap_or(Outcome::NotApplied));
         let least = if state.removed > Some(Outcome::NotApplied) || state.may_be_cleared { 0 } else { least };
         let is_back = state.removed == Some(Outcome::Applied) && value_of(name).is_some();
-        let may_return = (evidence.claims.lacks_marks || state.may_lack_mark) && !state.is_single;
-        let is_wrongly_back = is_back
-            && !evidence.excuse(Exemption::TwoCoordinators, may_return)
-            && !evidence.excuse(Exemption::UnlinkedRetry, state.spans_unlinked_regions);
+        let is_wrongly_back =
+            is_back && !evidence.excuse(Exemption::UnlinkedRetry, state.spans_unlinked_regions);
         let most = if is_wrongly_back { 0 } else { most };
         if !(least..=most).contains(&i64::from(value_of(name).is_some())) {
             let removed = state.removed.map_or("never".to_string(), |outcome| outcome.to_string());

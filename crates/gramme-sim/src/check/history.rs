@@ -93,8 +93,6 @@ pub struct FieldsOp {
     pub is_single: bool,
     /// Whether its attempts went to two regions that were not linked yet.
     pub spans_unlinked_regions: bool,
-    /// Whether a node was still at format level 3 during an attempt, and so may have stored it without a mark.
-    pub may_lack_mark: bool,
     /// When the client began the change.
     pub invoked: u64,
     /// When the client got its last response.

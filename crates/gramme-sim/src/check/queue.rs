@@ -111,9 +111,7 @@ impl Rules<'_> {
 
     /// Whether an item may have a second copy that its pop did not see. Each coordinator may give a stream's entry another id.
     fn excuse_copy(&self, item: &QueueOp) -> bool {
-        let may_lack_mark = self.evidence.claims.lacks_marks || item.may_lack_mark;
-        let may_be_doubled =
-            (item.action == QueueAction::Append || may_lack_mark) && !item.has_one_coordinator;
+        let may_be_doubled = item.action == QueueAction::Append && !item.has_one_coordinator;
         self.evidence.excuse(Exemption::TwoCoordinators, may_be_doubled)
     }
 

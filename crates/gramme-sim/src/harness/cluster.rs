@@ -16,14 +16,12 @@ use crate::world::{Server, World, name, node_id};
 use bytes::Bytes;
 pub use calls::CallResult;
 use gramme_core::gossip::NodeFact;
-use gramme_core::gossip::level::{Feature, LEVEL, features_of, made_with};
 use gramme_core::region::{LinkState, Region, Regions};
 use gramme_core::strict::StrictBuckets;
 use gramme_core::{Layout, Member, NodeId, RegionId, StoreId};
 use gramme_node::data_state::{DataState, Directory, Hearsay, KnownStores};
 use gramme_node::request::Response;
 use gramme_node::{Env, Event, Fact, Node, Options, Ring};
-use gramme_wire::hello;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
@@ -138,13 +136,6 @@ impl Cluster {
         self.0.hosts.borrow()[host].nodes.iter().flatten().cloned().collect()
     }
 
-    /// Whether a running node writes collections without marks. A new region does so until it has heard which formats the others use.
-    pub fn lacks_marks(&self) -> bool {
-        let mut levels =
-            (0..self.options().machines()).flat_map(|host| self.nodes(host)).map(|node| node.level());
-        levels.any(|level| Feature::Regions.is_allowed_at(level) && !Feature::Lifetimes.is_allowed_at(level))
-    }
-
     /// Whether an admin command is still in progress.
     pub fn has_admin_commands(&self) -> bool {
         self.0.admin_commands.get() > 0
@@ -185,8 +176,6 @@ impl Cluster {
             return;
         }
         let boot = world.start(host);
-        let is_older = boot == 1 && self.0.options.older_hosts.contains(&host);
-        world.hosts.borrow_mut()[host].features = if is_older { hello::REQUIRED } else { hello::FEATURES };
         let (store, directory) = {
             let mut hosts = self.0.hosts.borrow_mut();
             (hosts[host].needs_restart, hosts[host].draining) = (false, false);
@@ -330,7 +319,6 @@ impl Cluster {
             address: member.address,
             http: member.http,
             zone: member.zone,
-            features: features_of(LEVEL) | made_with(self.0.options.first_level()),
             ..NodeFact::default()
         }
     }

@@ -22,7 +22,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
 }
 
 /// The events that a batch of at least [`BATCH`] runs must cover.
-pub const MUST_BE_SEEN: [&str; 62] = [
+pub const MUST_BE_SEEN: [&str; 61] = [
     "get answered",
     "put answered",
     "list answered",
@@ -77,7 +77,6 @@ pub const MUST_BE_SEEN: [&str; 62] = [
     "watch timed out",
     "incarnation_closed",
     "node_fact_taken",
-    "upgraded",
     "voted",
     "layout_taken",
     "ring changed",

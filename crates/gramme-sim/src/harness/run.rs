@@ -53,7 +53,6 @@ impl Plan {
         let mut options = RunOptions::draw(seed);
         options.draw_copies(seed);
         options.draw_timeout_factor(seed);
-        options.draw_releases(seed);
         let faults = nemesis::draw(seed, &options);
         let clients = workload::draw(seed, &options);
         Plan { seed, schedule: seed, knobs: options, faults, clients }

@@ -77,7 +77,7 @@ pub(super) const FAULTS: Scenario = Scenario {
     set: |options, rng| {
         *options = RunOptions::draw(rng.draw());
         (options.hosts, options.partitions, options.spares) = (HOSTS, PARTITIONS, 2);
-        (options.length_ms, options.newest_formats) = (options.length_ms.max(6_000), true);
+        options.length_ms = options.length_ms.max(6_000);
         options.healer = Healer::Exchange;
         // With N=2, a damaged row at one home blocks the other's refill, and so the ring change.
         options.classes.retain(|&class| class != FaultClass::Rot || options.n > 2);
@@ -119,7 +119,6 @@ pub(super) const REDIS: Scenario = Scenario {
 fn sparse(options: &mut RunOptions, rng: &mut Rng) {
     (options.hosts, options.partitions, options.n, options.shards) =
         (HOSTS, PARTITIONS, 3, options.shards.min(2));
-    options.newest_formats = true;
     ring(options, rng, 1);
 }
 

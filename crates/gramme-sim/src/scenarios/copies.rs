@@ -84,7 +84,7 @@ pub(super) const FAULTS: Scenario = Scenario {
 pub(super) const REDIS: Scenario = Scenario {
     set: |options, rng| {
         (redis::RING.set)(options, rng);
-        (options.hosts, options.newest_formats) = (5, true);
+        options.hosts = 5;
         options.grow_machines(rng);
     },
     must_cover: &["ring committed", "home_came"],
@@ -107,7 +107,7 @@ fn change_at_random(s: &mut Script, least: u64) {
 
 /// Added homes need anti-entropy, and the rule *queue* derives majorities from a fixed N.
 fn allow_changing_n(options: &mut RunOptions) {
-    (options.newest_formats, options.healer, options.queue_clients) = (true, Healer::Exchange, 0);
+    (options.healer, options.queue_clients) = (Healer::Exchange, 0);
 }
 
 fn ends_with_copies(evidence: &Evidence, expected: usize) -> Vec<Violation> {

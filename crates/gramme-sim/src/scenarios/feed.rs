@@ -103,7 +103,6 @@ fn add_writer(options: &mut RunOptions, rng: &mut Rng, length_ms: u64) {
 }
 
 fn add_consumer(options: &mut RunOptions, rng: &mut Rng, buckets: &[&str]) {
-    options.newest_formats = true;
     options.feed = Some(FeedOptions {
         buckets: buckets.iter().map(|&bucket| bucket.to_owned()).collect(),
         retention_s: rng.pick(&[1, 1, 3]),

@@ -53,7 +53,7 @@ pub(super) const RING: Scenario = Scenario {
 /// Sets up three members. Fallbacks would let Redis commands miss writes, so a run that gets a fourth has no hashes.
 fn add_flushes(options: &mut RunOptions, rng: &mut Rng, has_hashes: bool) {
     (options.hosts, options.partitions, options.length_ms) = (3, 4, 8_000);
-    (options.newest_formats, options.clients, options.think_ms) = (true, 2, 200);
+    (options.clients, options.think_ms) = (2, 200);
     options.classes = vec![FaultClass::Crash, FaultClass::Wipe];
     options.flush = Some(FlushOptions {
         page_records_max: rng.pick(&[1, 3, 10]),

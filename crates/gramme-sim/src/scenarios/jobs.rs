@@ -148,7 +148,7 @@ fn kill(s: &mut Script) {
 fn without_clients(options: &mut RunOptions, rng: &mut Rng, length_ms: u64) {
     redis::healthy(options, rng, length_ms, 0);
     (options.n, options.r, options.w) = (3, 0, 0);
-    (options.redis, options.newest_formats, options.partitions) = (None, true, options.partitions.max(4));
+    (options.redis, options.partitions) = (None, options.partitions.max(4));
 }
 
 fn with_workers(options: &mut RunOptions, rng: &mut Rng, fate: Fate) {

@@ -48,5 +48,5 @@ pub(super) const MISSED: Scenario = Scenario {
 };
 
 fn use_journals(options: &mut RunOptions) {
-    (options.newest_formats, options.has_short_journals) = (true, true);
+    options.has_short_journals = true;
 }

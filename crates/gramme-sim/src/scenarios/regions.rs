@@ -367,8 +367,7 @@ const REDIS_FROM_MS: u64 = 8_000;
 pub(super) fn set_regions(options: &mut RunOptions, rng: &mut Rng, count: usize) {
     options.regions = Some(RegionOptions { count, are_linked: true, ..RegionOptions::default() });
     (options.hosts, options.spares) = (count * if count == 2 { rng.pick(&[3, 4]) } else { 3 }, 0);
-    (options.newest_formats, options.healer, options.partitions) =
-        (true, Healer::Exchange, options.partitions.min(8));
+    (options.healer, options.partitions) = (Healer::Exchange, options.partitions.min(8));
     (options.buffered, options.n) = (false, options.n.min(3));
     (options.r, options.w) = (options.r.min(3), options.w.min(3));
     options.length_ms += 3_000;

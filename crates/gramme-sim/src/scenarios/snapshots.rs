@@ -86,7 +86,6 @@ pub(super) const SLOW: Scenario = Scenario {
 };
 
 fn add_snapshots(options: &mut RunOptions, rng: &mut Rng) {
-    (options.newest_formats, options.older_hosts) = (true, Vec::new());
     options.redis.as_mut().expect("the scenario has Redis clients").snapshots = Some(SnapshotOptions {
         view_bytes_max: rng.pick(&[0, 500, 1 << 20]),
         page_keys_max: rng.pick(&[2, 10, 1_000]),

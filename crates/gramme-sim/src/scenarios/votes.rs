@@ -115,7 +115,7 @@ pub(super) const CONTESTED: Scenario = Scenario {
 
 fn wiping(options: &mut RunOptions, rng: &mut Rng, hosts: usize, length_ms: u64) {
     (options.hosts, options.n, options.length_ms) = (hosts, hosts.min(3), length_ms);
-    (options.classes, options.newest_formats) = (vec![FaultClass::Wipe], true);
+    options.classes = vec![FaultClass::Wipe];
     (options.buffered, options.writes_until_ms) = (false, Some(1_000));
     ring(options, rng, 1);
 }

@@ -7,7 +7,6 @@ use crate::world::traffic::Activity;
 use bytes::Bytes;
 use clap::Args;
 use futures_util::future::join_all;
-use gramme_core::gossip::level::LEVEL;
 use gramme_core::{Content, Key, RequestId};
 use gramme_node::request::{Call, Get, Request, Response};
 use gramme_wire::Put;
@@ -63,8 +62,7 @@ pub fn run_cli(&CountsArguments { nodes, delay_us, json }: &CountsArguments) -> 
 /// Sends a command once for each key. The clients are spread over the nodes, and each waits for its reply.
 fn count(command: &'static str, nodes: usize, clients: usize, delay_us: u64) -> Counts {
     let (world, cluster) = start_cluster(|options| {
-        (options.hosts, options.n, options.newest_formats, options.cache_bytes) =
-            (nodes, nodes, true, 16 << 20);
+        (options.hosts, options.n, options.cache_bytes) = (nodes, nodes, 16 << 20);
         options.usual_paths = true;
         (options.wall_offset_ms, options.drift_ppm) = (vec![0; nodes], vec![0; nodes]);
         (options.net.base_us, options.net.jitter_us, options.net.straggler_permille) = (delay_us, 50, 0);
@@ -132,7 +130,7 @@ fn request(command: &str, name: String) -> Request {
         "HSET" => vec!["HSET".into(), name.into(), "field".into(), value],
         _ => vec!["SET".into(), name.into(), value, "NX".into()],
     };
-    Request::Run(Box::new(Run { level: LEVEL, ..Run::pipeline(vec![Command::new(0, words)]) }))
+    Request::Run(Box::new(Run::pipeline(vec![Command::new(0, words)])))
 }
 
 const COMMANDS: [&str; 5] = ["GET", "SET", "INCR", "HSET", "SET NX"];

@@ -170,7 +170,7 @@ fn on_links_between_regions(cluster: &Cluster, fault: impl Fn(usize, usize) -> F
 
 fn region_options(regions: usize) -> RunOptions {
     let mut options = options(NODES);
-    (options.hosts, options.spares, options.newest_formats) = (regions * NODES, 0, true);
+    (options.hosts, options.spares) = (regions * NODES, 0);
     options.regions = (regions > 1).then_some(RegionOptions {
         count: regions,
         are_linked: true,

@@ -12,7 +12,6 @@ use crate::workload::options::RunOptions;
 use crate::world::name;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
-use gramme_core::gossip::level::LEVEL;
 use gramme_node::request::{AdminRequest, Call, ChangeRequest, RegionChange, Request, Response};
 use serde::{Deserialize, Serialize};
 
@@ -76,8 +75,6 @@ pub enum AdminCommand {
     Force,
     /// Aborts the change in progress.
     Abort,
-    /// Raises the cluster to the newest format level.
-    Upgrade,
     /// Converts the Redis clients' bucket, converts it back, or recovers it.
     MakeStrict,
     MakeOrdinary,
@@ -109,7 +106,6 @@ impl AdminCommand {
             }
             AdminCommand::Unstage => return Some(AdminRequest::Unstage.into()),
             AdminCommand::Abort => return Some(AdminRequest::Abort.into()),
-            AdminCommand::Upgrade => return Some(AdminRequest::Upgrade.into()),
             AdminCommand::MakeStrict => {
                 return Some(AdminRequest::MakeStrict(STRICT_BUCKET.to_owned()).into());
             }
@@ -129,7 +125,6 @@ impl AdminCommand {
             AdminCommand::Force => "ring forced",
             AdminCommand::Abort => "ring aborted",
             AdminCommand::Unstage => "ring unstaged",
-            AdminCommand::Upgrade => "upgraded",
             AdminCommand::MakeStrict => "made strict",
             AdminCommand::MakeOrdinary => "made ordinary",
             AdminCommand::Recover => "strict recovered",
@@ -218,15 +213,6 @@ pub fn draw(seed: u64, options: &RunOptions) -> Vec<TimedFault> {
         at += generator.rng.between(200, 1_800);
     }
     generator.faults
-}
-
-/// Generates an upgrade for half of the runs that begin at an older format level.
-pub fn draw_upgrade(seed: u64, options: &RunOptions) -> Option<TimedFault> {
-    let mut rng = Rng::stream(seed, "upgrade", 0);
-    (options.first_level() < LEVEL && rng.chance(500)).then(|| TimedFault {
-        at_ms: rng.between(BEGIN_MS, options.length_ms),
-        fault: Fault::Order { host: rng.index(options.hosts), order: AdminCommand::Upgrade },
-    })
 }
 
 struct Generator<'a> {

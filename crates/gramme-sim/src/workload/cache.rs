@@ -178,7 +178,7 @@ impl CacheClient {
         }
     }
 
-    /// Sets the buckets' policies, as soon as the cluster has reached the format level that allows it.
+    /// Sets the buckets' policies, as soon as a node accepts them.
     async fn configure(&mut self) {
         let policies =
             [(Mode::Lww, Evict::Lru), (Mode::Lww, Evict::VolatileLru), (Mode::Siblings, Evict::Lru)];

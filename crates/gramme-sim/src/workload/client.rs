@@ -118,7 +118,7 @@ impl Client {
         let coordinator = answered.zip(boot).map(|(host, boot)| (node_id(host), boot, shard));
         let before = if let Some(got) = &found {
             let live = got.record.siblings().iter().map(|s| s.request).collect();
-            let tag = Some(got.etag(self.options().first_level()));
+            let tag = Some(got.etag());
             let state = KeyState { context: got.context.clone(), shown: got.record.clock.clone(), live, tag };
             self.known.insert(key, state)
         } else {

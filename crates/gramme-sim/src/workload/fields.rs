@@ -159,7 +159,6 @@ impl FieldsClient {
             outcome: Outcome::NotApplied,
             is_single: true,
             spans_unlinked_regions: false,
-            may_lack_mark: false,
             invoked,
             returned: invoked,
         };
@@ -170,7 +169,6 @@ impl FieldsClient {
         let first_region = options.region_of(host % options.machines());
         for nth in 0..attempts {
             let host = (host + nth) % options.machines();
-            let lacked_marks = self.cluster.lacks_marks();
             let response = response_to(&self.cluster, host, Request::Put(Box::new(put.clone()))).await;
             let is_forwarded_twice = matches!(&response, Some(Response::Done(done)) if self.cluster.world().has_other_coordinator(request, done.coordinator));
             let outcome = outcome_of(response.as_ref());
@@ -178,7 +176,6 @@ impl FieldsClient {
             op.returned = self.cluster.world().now();
             op.is_single &= nth == 0 && !is_forwarded_twice;
             op.spans_unlinked_regions |= are_unlinked(&self.cluster, [first_region, options.region_of(host)]);
-            op.may_lack_mark |= lacked_marks || self.cluster.lacks_marks();
             let late = if op.is_single && outcome == Outcome::Applied { 0 } else { 2 * request_ns };
             op.clears_until = clears.then_some(op.returned + late);
             op.outcome = op.outcome.max(outcome);

@@ -224,7 +224,6 @@ pub fn draw(seed: u64, options: &RunOptions) -> Vec<TimedFault> {
         plan.clocks(rng, options.length_ms);
     }
     plan.faults.extend(admin::draw(seed, options));
-    plan.faults.extend(admin::draw_upgrade(seed, options));
     plan.faults.sort_by_key(|timed| timed.at_ms);
     plan.faults
 }

@@ -12,7 +12,6 @@ use crate::world::log::Trace;
 use crate::world::net::NetProfile;
 use crate::world::rng::Rng;
 use crate::world::{World, WorldOptions};
-use gramme_core::gossip::level::LEVEL;
 use gramme_core::limits::{AUDIT_MS, N_MAX, SCRUB_MS};
 use gramme_node::Timeouts;
 use serde::{Deserialize, Serialize};
@@ -43,9 +42,6 @@ pub struct RunOptions {
     /// The nodes' `server.timeout_factor`. It also stretches `request_ms`.
     #[serde(default = "timeout_factor_usual")]
     pub timeout_factor: u32,
-    /// The hosts that have only the feature bits of the previous release, until they restart.
-    #[serde(default)]
-    pub older_hosts: Vec<usize>,
     /// Whether the log of recent writes and the journal of Merkle trees fill up within a run.
     #[serde(default)]
     pub has_short_journals: bool,
@@ -152,12 +148,6 @@ pub struct RunOptions {
     /// The consumer of change feeds, which only scenarios have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feed: Option<crate::workload::feed::FeedOptions>,
-    /// Whether the cluster uses the newest format level, as a new one does. Runs with caches always do.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub newest_formats: bool,
-    /// Otherwise, the level of the release that created the cluster. It stays at that level until an administrator upgrades it.
-    #[serde(default)]
-    pub older_level: u32,
     /// Whether requests take the paths that they would take in production. Otherwise nodes also choose rare paths at random.
     #[serde(default)]
     pub usual_paths: bool,
@@ -288,7 +278,6 @@ impl RunOptions {
             hot_percent: rng.pick(&[0, 30, 60]),
             request_ms: rng.pick(&[300, 600, 1000, 1000]),
             timeout_factor: 1,
-            older_hosts: Vec::new(),
             attempt_ms: rng.pick(&[150, 300, 300]),
             think_ms: rng.pick(&[20, 40, 80]),
             cache_bytes: rng.pick(&[0, 4096, 1 << 20]),
@@ -346,10 +335,8 @@ impl RunOptions {
             cache: None,
             flush: None,
             feed: None,
-            newest_formats: Rng::stream(seed, "formats", 0).chance(NEWEST_FORMATS_PERMILLE),
             usual_paths: false,
             has_short_journals: Rng::stream(seed, "short journals", 0).chance(500),
-            older_level: Rng::stream(seed, "older level", 0).below(LEVEL.into()) as u32,
             regions: None,
         };
         // A home that detects a lost row needs a refill, which `Healer::Reads` would switch off.
@@ -391,14 +378,6 @@ impl RunOptions {
         let rng = &mut Rng::stream(seed, "timeout factor", 0);
         if rng.chance(TIMEOUT_FACTOR_PERMILLE) {
             self.timeout_factor = rng.pick(&[2, 3, Timeouts::FACTOR_MAX]);
-        }
-    }
-
-    /// Puts some runs in the middle of a rolling upgrade.
-    pub fn draw_releases(&mut self, seed: u64) {
-        let rng = &mut Rng::stream(seed, "releases", 0);
-        if rng.chance(MIXED_RELEASES_PERMILLE) {
-            self.older_hosts = (0..self.machines()).filter(|_| rng.chance(500)).collect();
         }
     }
 
@@ -462,11 +441,6 @@ impl RunOptions {
         World::new(WorldOptions { seed, schedule, hosts, shards: self.shards, net, disk, trace })
     }
 
-    /// Returns the format level at which the cluster begins.
-    pub fn first_level(&self) -> u32 {
-        if self.newest_formats || self.cache.is_some() { LEVEL } else { self.older_level }
-    }
-
     /// Returns when the clients of counters and collections stop, in milliseconds.
     pub fn writes_until_ms(&self) -> u64 {
         self.writes_until_ms.unwrap_or(self.length_ms)
@@ -513,13 +487,10 @@ fn never_buried() -> u64 {
     HOUR_MS
 }
 
-/// In how many runs per thousand the cluster begins at the newest format level.
-const NEWEST_FORMATS_PERMILLE: u32 = 700;
 /// In how many runs per thousand N is 4 to 7 instead of 3.
 const MANY_COPIES_PERMILLE: u32 = 150;
 /// In how many runs per thousand the timeouts are stretched.
 const TIMEOUT_FACTOR_PERMILLE: u32 = 80;
-const MIXED_RELEASES_PERMILLE: u32 = 200;
 /// In how many runs per thousand the ring changes.
 const RING_PERMILLE: u32 = 300;
 /// In how many runs per thousand clients change a hash.

@@ -32,8 +32,6 @@ pub struct QueueOp {
     pub homes: usize,
     /// Whether it was acknowledged, and no other node was asked to coordinate it.
     pub has_one_coordinator: bool,
-    /// Whether a node was still at format level 3 during the write, and so may have stored it without a mark.
-    pub may_lack_mark: bool,
     pub invoked: u64,
     pub returned: u64,
 }
@@ -163,7 +161,6 @@ impl QueueClient {
             coordinator: None,
             homes: 0,
             has_one_coordinator: false,
-            may_lack_mark: self.cluster.lacks_marks(),
             invoked,
             returned: u64::MAX,
         };
@@ -172,7 +169,6 @@ impl QueueClient {
         let response = response_to(&self.cluster, host, Request::Put(Box::new(put))).await;
         let op = &mut self.history.borrow_mut().queue[at];
         op.returned = world.now();
-        op.may_lack_mark |= self.cluster.lacks_marks();
         match response {
             Some(Response::Done(done)) => {
                 op.outcome = Outcome::Applied;

@@ -109,8 +109,7 @@ impl RedisOptions {
         let clients = rng.between(3, 7) as usize;
         let burst = rng.pick(&[3, 8, 20]);
         let bursts = (requests / clients / burst).max(1) as u64;
-        let mixes =
-            (0..rng.pick(&[1, 1, 2, 3])).map(|_| rng.pick(Mix::OF_FORMATS_3).as_str().to_owned()).collect();
+        let mixes = (0..rng.pick(&[1, 1, 2, 3])).map(|_| rng.pick(Mix::COMMON).as_str().to_owned()).collect();
         RedisOptions {
             clients,
             mixes,

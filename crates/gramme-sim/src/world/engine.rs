@@ -5,8 +5,7 @@ use crate::world::executor::Owner;
 use crate::world::timer::Sleep;
 use crate::world::{World, open_bucket};
 use bytes::Bytes;
-use gramme_storage::{Batch, Engine, EngineError, Outliner, Page, Scan, Stats, Values, get_each};
-use std::cell::Cell;
+use gramme_storage::{Batch, Engine, EngineError, Page, Scan, Stats, Values, get_each};
 use std::future::Future;
 use std::rc::Rc;
 use tokio::sync::oneshot;
@@ -17,13 +16,12 @@ pub struct SimEngine {
     world: Rc<World>,
     host: usize,
     boot: u32,
-    outliner: Rc<Cell<Option<Outliner>>>,
 }
 
 impl SimEngine {
     /// Returns the engine for a host that has just started.
     pub fn new(world: Rc<World>, host: usize, boot: u32) -> SimEngine {
-        SimEngine { world, host, boot, outliner: Rc::default() }
+        SimEngine { world, host, boot }
     }
 
     fn is_closed(&self) -> bool {
@@ -98,15 +96,11 @@ impl Engine for SimEngine {
         for (key, value) in
             page.rows.iter_mut().filter(|(_, value)| value.last().is_some_and(|byte| byte % 2 == 0))
         {
-            if let Some(outline) = self.outliner.get().and_then(|outliner| outliner(key, value)) {
+            if let Some(outline) = gramme_node::outline(key, value) {
                 *value = outline.into();
             }
         }
         Ok(page)
-    }
-
-    fn upgrade(&self, outliner: Outliner) {
-        self.outliner.set(Some(outliner));
     }
 
     fn is_low_on_space(&self) -> bool {

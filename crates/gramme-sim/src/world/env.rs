@@ -81,15 +81,8 @@ impl Runtime for SimEnv {
         self.world.spawn(self.owner(), name, task);
     }
 
-    fn peer_features(&self, peer: NodeId) -> u64 {
-        let hosts = self.world.hosts.borrow();
-        let theirs = super::host_of(peer).and_then(|host| hosts.get(host)).map_or(0, |host| host.features);
-        theirs & hosts[self.host].features
-    }
-
     fn send(&self, to: NodeId, message: &Message) -> bool {
-        let is_readable = message.body.required_features() & !self.peer_features(to) == 0;
-        self.is_alive() && is_readable && self.world.send(self.host, to, message)
+        self.is_alive() && self.world.send(self.host, to, message)
     }
 
     fn send_to_region(&self, address: &str, message: Message) -> bool {

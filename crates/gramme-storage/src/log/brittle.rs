@@ -41,7 +41,6 @@ impl BrittleLog {
     fn open(disk: Brittle) -> BrittleLog {
         match open(disk.clone(), 0, SIZES) {
             Ok((shared, writer)) => {
-                shared.is_upgraded.store(true, Relaxed);
                 let last_group = (shared.segments.newest().unwrap_or(0), 0);
                 BrittleLog { disk, shared, writer, compacting: None, last_group }
             }

@@ -2,8 +2,7 @@
 //! append that segment's live records to the end of the log, and recycles the file as a spare.
 //!
 //! Removal records are moved too, unless the segment is the oldest. So by the time one is dropped, all older segments are gone, and no
-//! restart can resurrect the row. If the garbage is mostly removal records, compaction takes the oldest segment however live it is. It always
-//! does until the store is upgraded.
+//! restart can resurrect the row. If the garbage is mostly removal records, compaction takes the oldest segment however live it is.
 //!
 //! Only the damaged rows of a segment are lost. The index still knows them, and compaction moves them with a damage marker, so that a
 //! reader gets an error rather than an older value.
@@ -52,7 +51,7 @@ impl<D: Disk> Shared<D> {
     /// Returns the full segment with the largest share of garbage, if that is at least so many eighths, and the log may have a gap there.
     fn most_garbage(&self, eighths: u64) -> Option<Arc<Segment<D::File>>> {
         // A gap needs a new manifest.
-        if !self.is_upgraded.load(Relaxed) || !self.has_space(0) {
+        if !self.has_space(0) {
             return None;
         }
         let mut full = self.segments.all();

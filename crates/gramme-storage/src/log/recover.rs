@@ -15,8 +15,8 @@ use super::{Shared, hint, manifest};
 use crate::directory::is_out_of_space;
 use std::io;
 use std::ops::Range;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Condvar, Mutex, OnceLock};
 
 /// Why a log could not be opened.
@@ -46,7 +46,6 @@ pub(super) fn open<D: Disk>(
         segments: Segments::new(disk, next_name, sizes),
         moves: Moves::default(),
         reserve_bytes,
-        is_upgraded: AtomicBool::new(false),
         appended: AtomicU64::new(0),
         losses: OnceLock::new(),
         is_closed: Mutex::new(false),

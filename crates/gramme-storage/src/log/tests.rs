@@ -133,6 +133,13 @@ fn options(dir: &tempfile::TempDir) -> LogOptions {
     LogOptions { reserve_bytes: 0, dead_bytes_min: 0, ..LogOptions::new(dir.path()) }
 }
 
+/// Returns a value that does not compress.
+fn noise(seed: u8, len: usize) -> Vec<u8> {
+    let mut bytes = vec![0; len];
+    fastrand::Rng::with_seed(seed.into()).fill(&mut bytes);
+    bytes
+}
+
 #[test]
 fn the_log_engine_conforms() {
     let mut dirs = Vec::new();
@@ -167,7 +174,7 @@ fn a_log_that_is_overwritten_for_long_stays_short() {
     block_on(async {
         for round in 0..40u8 {
             let mut batch = Batch::new();
-            (0..500).for_each(|at| batch.set(row(at), vec![round; 1000]));
+            (0..500).for_each(|at| batch.set(row(at), noise(round, 1000)));
             engine.commit(batch).await.unwrap();
         }
         // Wait until there is nothing left to compact.
@@ -176,7 +183,7 @@ fn a_log_that_is_overwritten_for_long_stays_short() {
             tokio::task::yield_now().await;
         }
         for at in 0..500 {
-            assert_eq!(engine.get(&row(at)).await.unwrap().as_deref(), Some(&[39; 1000][..]));
+            assert_eq!(engine.get(&row(at)).await.unwrap(), Some(noise(39, 1000).into()));
         }
     });
     engine.close();
@@ -185,7 +192,7 @@ fn a_log_that_is_overwritten_for_long_stays_short() {
         .map(|file| file.unwrap().metadata().unwrap().len());
     assert!(files.sum::<u64>() < 10 << 20, "20 MB were written, and half a megabyte counts");
     let engine = DiskEngine::open_log(options(&dir)).unwrap();
-    assert_eq!(block_on(engine.get(&row(7))).unwrap().as_deref(), Some(&[39; 1000][..]));
+    assert_eq!(block_on(engine.get(&row(7))).unwrap(), Some(noise(39, 1000).into()));
 }
 
 #[test]
@@ -195,7 +202,7 @@ fn a_small_log_is_cleaned_only_once_enough_was_overwritten() {
     let overwrite = |times| {
         for _ in 0..times {
             let mut batch = Batch::new();
-            batch.set(&b"\0\x01k"[..], vec![7; 1 << 20]);
+            batch.set(&b"\0\x01k"[..], noise(7, 1 << 20));
             block_on(engine.commit(batch)).unwrap();
         }
     };
@@ -220,7 +227,7 @@ fn a_tiny_store_has_few_files() {
     let engine = DiskEngine::open_log(LogOptions { dead_bytes_min: 128 << 20, ..options(&dir) }).unwrap();
     for _ in 0..60 {
         let mut batch = Batch::new();
-        batch.set(&b"\0\x01k"[..], vec![7; 1 << 20]);
+        batch.set(&b"\0\x01k"[..], noise(7, 1 << 20));
         block_on(engine.commit(batch)).unwrap();
     }
     let count = shared(&engine).segments.count();

@@ -195,8 +195,7 @@ fn begin_segment<D: Disk>(
 ) -> io::Result<Arc<Segment<D::File>>> {
     let spare = shared.segments.take_spare(FIRST_GROUP_AT + len)?;
     let salt = shared.segments.disk.salt();
-    let salts_records = shared.is_upgraded.load(Relaxed);
-    let header = Header { number: u64::from(number), first_group, salt, salts_records };
+    let header = Header { number: u64::from(number), first_group, salt, salts_records: true };
     if let Err(e) = write_header(&spare.file, spare.len, header) {
         shared.segments.spares().push(spare);
         return Err(e);

@@ -107,7 +107,7 @@ impl Reader {
             Some(newest) if header.last_id < newest => {
                 return Err(format!("last_id is below the id {newest}"));
             }
-            Some(newest) if header.last_id == newest && !value.needs_groups() => {}
+            Some(newest) if header.last_id == newest && !value.has_groups_or_counters() => {}
             _ => add(header.put())?,
         }
         value.groups.map_or(Ok(()), |json| groups::read(self, json, &mut add))

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::collection::{self, Edit, EditOp, Expected};
 use gramme_core::counter::IncrementError;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{SIBLING_BYTES_VALUES_MAX, elements_ms};
 use gramme_core::notifications::Event;
 use gramme_core::record::{Content, Spent, checksum};
@@ -291,8 +290,6 @@ pub enum Reason {
     Quota(String),
     /// The request asks for something that this cluster cannot do; the text says what.
     Invalid(String),
-    /// The cluster's format level does not allow this yet.
-    NeedsUpgrade(Feature),
     /// The key's value has the wrong type for the operation.
     WrongType,
     /// An addition failed: the value is not an integer, the sum overflows, or the counter is at a limit.
@@ -349,7 +346,6 @@ impl Reason {
             | Reason::ConditionFailed
             | Reason::Damaged
             | Reason::Invalid(_)
-            | Reason::NeedsUpgrade(_)
             | Reason::WrongType
             | Reason::NoSum(_) => false,
         }
@@ -374,7 +370,7 @@ impl Reason {
             Reason::Disk(_) => "disk",
             Reason::OutOfMemory(_) => "out_of_memory",
             Reason::Quota(_) => "quota_reached",
-            Reason::Invalid(_) | Reason::NeedsUpgrade(_) | Reason::WrongType | Reason::NoSum(_) => "invalid",
+            Reason::Invalid(_) | Reason::WrongType | Reason::NoSum(_) => "invalid",
             Reason::WrongNode => "unsuitable",
             Reason::ConditionFailed => "precondition_failed",
             Reason::HintsFull => "hints_full",
@@ -433,7 +429,6 @@ impl fmt::Display for Reason {
             | Reason::Region(cause)
             | Reason::Strict(cause) => write!(f, "{cause}"),
             Reason::Invalid(message) => write!(f, "{message}"),
-            Reason::NeedsUpgrade(feature) => f.write_str(&feature.refusal()),
             Reason::WrongType => {
                 write!(f, "WRONGTYPE Operation against a key holding the wrong kind of value")
             }

@@ -106,7 +106,6 @@ pub enum RegionRequest {
         /// The receiver does not begin the run after this time on its cluster's clock, in milliseconds since 1970.
         expires_ms: u64,
         run: Box<Run>,
-        handover: Handover,
     },
     /// The door has the elements that the run with this id has popped, and protects them from now on. The reply is `Merge`.
     Received {
@@ -148,7 +147,7 @@ impl RegionRequest {
     }
 }
 
-/// An optional last part of a message, which release 0.2.0 skips.
+/// An optional last part of a message.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Appended<T>(pub Option<T>);
 
@@ -202,7 +201,6 @@ pub enum RegionReply {
         /// What a blocking command has popped.
         taken: Option<Taken>,
         ran: Ran,
-        handover: Handover,
     },
 }
 
@@ -257,11 +255,4 @@ pub struct SurveyReport {
     pub live: Option<Incarnation>,
     pub seen: Seen,
     pub ends: Closed,
-}
-
-/// Whether the door of a blocking pop sends [`RegionRequest::Received`]. The door offers it with its run, and the reply accepts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Handover {
-    Unconfirmed,
-    Confirmed,
 }

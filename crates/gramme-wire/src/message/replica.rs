@@ -21,7 +21,7 @@ pub struct Digest {
     pub partition: PartitionId,
     /// The generation of the home's copy.
     pub generation: Generation,
-    /// Whether a fallback may still have hints from this home. Its seen clock then does not count for the frontier. Needs format level 4.
+    /// Whether a fallback may still have hints from this home. Its seen clock then does not count for the frontier.
     pub awaits_handoff: bool,
     /// The XOR of two hashes: [`Seen::digest`] of the home's durable seen clock, and [`gramme_core::closed::Closed::digest`] of the
     /// incarnations that the home knows to be closed.
@@ -113,17 +113,8 @@ pub struct PullPage {
     pub purge: Option<Box<Purge>>,
     /// Whether the sending shard has no clients, so that the requester need not pace the session for its sake.
     pub is_sender_idle: bool,
-    /// Whether the sender's Merkle root equals [`PullOptions::root`]. The session then leaves out the values that the requester has seen.
+    /// Whether the sender's Merkle root equals the requester's. The session then leaves out the values that the requester has seen.
     pub has_same_root: bool,
-}
-
-/// The part of a pull request that release 0.2.0 skips.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PullOptions {
-    /// Whether a page may have up to [`gramme_core::limits::PULL_LARGE_PAGE_RECORDS_MAX`] records.
-    pub accepts_large_pages: bool,
-    /// In a full session: the requester's Merkle root, if it already has everything from another home.
-    pub root: Option<gramme_core::merkle::Item>,
 }
 
 /// What the requester of a pull session needs to purge its copy of some caches (`docs/protocol/deletes.md#caches`).

@@ -1,7 +1,7 @@
 //! All requests between nodes: which node sends each one, when and why. Read this file for an introduction to the
 //! protocol.
 
-use super::{Digest, Generation, PullOptions, PullSource, Put, Reconcile, Replicated, TreeRoot};
+use super::{Digest, Generation, PullSource, Put, Reconcile, Replicated, TreeRoot};
 use crate::transact::Transact;
 use bytes::Bytes;
 use gramme_core::bucket::BucketFact;
@@ -180,7 +180,8 @@ pub enum PeerRequest {
         source: PullSource,
         /// Whether to send all records, even those that the requester has seen. A refill needs this.
         full: bool,
-        options: PullOptions,
+        /// In a full session: the requester's Merkle root, if it already has everything from another home.
+        root: Option<gramme_core::merkle::Item>,
     },
     /// A home asks for the next page of its pull session.
     PullMore {
@@ -225,9 +226,9 @@ pub enum PeerRequest {
     Paxos(Box<Request>),
     /// A member that has lost its votes asks for the state of the receiver's acceptor. A proposer at the receiver starts a new round.
     Acceptor,
-    /// The node of a feed's consumer asks a home. Needs format level 4.
+    /// The node of a feed's consumer asks a home.
     Feed(Box<crate::feed::FeedRequest>),
-    /// Takes or reads a snapshot. Needs format level 5.
+    /// Takes or reads a snapshot.
     Snapshot(Box<crate::snapshot::SnapshotRequest>),
     /// A request about a strict bucket. The message names the partition of its group.
     Strict(Box<crate::strict::StrictCall>),

@@ -11,7 +11,6 @@ use gramme_core::bucket::Level;
 use gramme_core::codec::{BadBytes, Reader, read_clock, write_clock};
 use gramme_core::collection::{Edit, EditOp, Edits, Expected, Kind};
 use gramme_core::counter::{self, IncrementError};
-use gramme_core::gossip::level::Feature;
 use gramme_core::hlc::Stamp;
 use gramme_core::limits::{EXPLAIN_LINES_MAX, META_ENTRIES_MAX, SPENT_MAX};
 use gramme_core::notifications::Event;
@@ -312,9 +311,7 @@ pub(super) fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
         Reason::ValueTooLarge { bytes, max } => tagged(8, &[bytes.to_le_bytes(), max.to_le_bytes()].concat()),
         Reason::Disk(cause) => tagged(9, cause.as_bytes()),
         Reason::Invalid(message) => tagged(10, message.as_bytes()),
-        Reason::NeedsUpgrade(_) | Reason::WrongType | Reason::NoSum(_) => {
-            tagged(10, reason.to_string().as_bytes())
-        }
+        Reason::WrongType | Reason::NoSum(_) => tagged(10, reason.to_string().as_bytes()),
         Reason::WrongNode => tagged(11, &[]),
         Reason::ConditionFailed => tagged(12, &[]),
         Reason::HintsFull => tagged(13, &[]),
@@ -373,8 +370,7 @@ fn parse_invalid(text: String) -> Reason {
         IncrementError::Full,
         IncrementError::TooManyNames,
     ];
-    let upgrades = Feature::ALL.iter().copied().map(Reason::NeedsUpgrade);
-    let mut typed = no_sums.into_iter().map(Reason::NoSum).chain([Reason::WrongType]).chain(upgrades);
+    let mut typed = no_sums.into_iter().map(Reason::NoSum).chain([Reason::WrongType]);
     typed.find(|reason| reason.to_string() == text).unwrap_or(Reason::Invalid(text))
 }
 

@@ -7,8 +7,8 @@ use super::source::Source;
 use super::tags::*;
 use crate::frame::WireError;
 use crate::message::{
-    Body, Compared, Difference, Digest, Entry, PeerReply, PeerRequest, PullOptions, PullPage, PullSource,
-    Pulled, Remembered, TimeReport, TreeRoot,
+    Body, Compared, Difference, Digest, Entry, PeerReply, PeerRequest, PullPage, PullSource, Pulled,
+    Remembered, TimeReport, TreeRoot,
 };
 use bytes::Bytes;
 use gramme_core::bucket::read_bucket_fact;
@@ -97,13 +97,13 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
             PeerRequest::Buckets { facts, reply }
         }
         TREE_ROOTS => {
-            let flags = r.r.u8()?;
+            let reply = r.flag()?;
             let count = r.r.count(PARTITIONS_MAX)?;
             let mut roots = Vec::with_capacity(count.min(r.r.remaining() / 18));
             for _ in 0..count {
                 roots.push(TreeRoot { partition: PartitionId(r.u16()?), root: r.r.u128()? });
             }
-            PeerRequest::TreeRoots { reply: flags & ROOTS_REPLY != 0, roots }
+            PeerRequest::TreeRoots { reply, roots }
         }
         TREE_NODES => PeerRequest::TreeNodes { level: r.r.u8()?, nodes: read_numbers(r, TREE_NODES_MAX)? },
         TREE_KEYS => PeerRequest::TreeKeys {
@@ -126,10 +126,7 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
             source: read_pull_source(r)?,
             full: r.flag()?,
             seen: r.seen()?,
-            options: PullOptions {
-                accepts_large_pages: r.r.skip_if(LARGE_PAGES),
-                root: r.r.skip_if(ROOT_FOLLOWS).then(|| r.r.u128()).transpose()?,
-            },
+            root: r.r.skip_if(ROOT_FOLLOWS).then(|| r.r.u128()).transpose()?,
         },
         PULL_MORE => PeerRequest::PullMore { session: r.r.u64()?, after: r.key()? },
         OFFER => PeerRequest::Offer { seen: r.seen()?, former_home: r.r.remaining() > 0 && r.flag()? },

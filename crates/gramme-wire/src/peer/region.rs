@@ -4,8 +4,8 @@ use super::field::{Field, enums, structs};
 use super::source::Source;
 use crate::frame::WireError;
 use crate::message::{
-    Appended, Deltas, Generation, Greeting, Handover, NamedBucket, Overwritten, PartitionReport, Pulled,
-    RegionCall, RegionReply, RegionRequest, SurveyReport,
+    Appended, Deltas, Generation, Greeting, NamedBucket, Overwritten, PartitionReport, Pulled, RegionCall,
+    RegionReply, RegionRequest, SurveyReport,
 };
 use crate::outgoing::FrameWriter;
 use crate::pubsub::Subject;
@@ -39,7 +39,7 @@ enums! {
         10 => Ends,
         11 => Survey { about, regions },
         12 => Freeze { incarnation, set, regions },
-        13 => Run { id, expires_ms, run, handover },
+        13 => Run { id, expires_ms, run },
         14 => Publish { messages },
         15 => IsFilled,
         16 => Overwritten(overwritten),
@@ -55,22 +55,7 @@ enums! {
         8 => Verified { lacking, tree },
         10 => Ends { ends },
         11 => Surveyed { reports },
-        13 => Ran { taken, ran, handover },
-    }
-}
-
-/// The byte that ends a message with [`Handover::Confirmed`]. Release 0.2.0 skips it.
-const CONFIRMED: u8 = 128;
-
-impl Field for Handover {
-    fn write(&self, w: &mut FrameWriter<'_>) {
-        if *self == Handover::Confirmed {
-            w.u8(CONFIRMED);
-        }
-    }
-
-    fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
-        Ok(if r.r.skip_if(CONFIRMED) { Handover::Confirmed } else { Handover::Unconfirmed })
+        13 => Ran { taken, ran },
     }
 }
 

@@ -77,17 +77,12 @@ pub(super) const TREE_KEYS: u8 = 29;
 pub(super) const TREE_KEYS_REPLY: u8 = 30;
 pub(super) const AUDIT_DONE: u8 = 31;
 
-/// Always set: release 0.2.0 compares trees only if it is.
-pub(super) const ROOTS_SKIP_TOMBSTONES: u8 = 1;
-pub(super) const ROOTS_REPLY: u8 = 2;
-
 pub(super) const FORWARD_DONE: u8 = 0;
 pub(super) const FORWARD_FAILED: u8 = 1;
 
 /// The byte that begins the optional last part of a `PullReply` or a `CopyReply`.
 pub(super) const CACHES_FOLLOW: u8 = 128;
-/// The optional bytes at the end of a `Pull`.
-pub(super) const LARGE_PAGES: u8 = 129;
+/// The byte that begins the optional last part of a `Pull`.
 pub(super) const ROOT_FOLLOWS: u8 = 130;
 /// The optional bytes at the end of a `PullReply`.
 pub(super) const SENDER_IDLE: u8 = 129;

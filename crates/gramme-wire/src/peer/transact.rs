@@ -20,7 +20,7 @@ structs! {
     Address { node, shard }
     Owner { age, executor, round, attempt }
     Term { number, node, layout }
-    Run { commands, is_multi, watched, r, w, seed, buffer_bytes_max, replied_bytes, is_blocking, explain, level }
+    Run { commands, is_multi, watched, r, w, seed, buffer_bytes_max, replied_bytes, is_blocking, explain }
     Capacity { collection_bytes_max, shortage, caches }
     Usage { keys, bytes }
     BucketUsage { bucket, partitions, used, evictable }
@@ -131,7 +131,7 @@ impl Field for DoorCopy {
     }
 }
 
-/// The byte that introduces a [`FirstAttempt`], which ends its message. Nodes of release 0.3.0 skip it.
+/// The byte that introduces a [`FirstAttempt`], which ends its message.
 const FIRST_ATTEMPT: u8 = 129;
 
 impl Field for FirstAttempt {

@@ -216,7 +216,7 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
         }
         PeerRequest::Reconcile(step) => write_reconcile(w, step),
         PeerRequest::TreeRoots { reply, roots } => {
-            w.u8(flags([(ROOTS_SKIP_TOMBSTONES, true), (ROOTS_REPLY, *reply)]));
+            w.u8((*reply).into());
             w.varint(roots.len() as u64);
             for root in roots {
                 w.u16(root.partition.0);
@@ -240,15 +240,12 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
                 w.u64(digest.seen);
             }
         }
-        PeerRequest::Pull { generation, seen, source: of, full, options } => {
+        PeerRequest::Pull { generation, seen, source: of, full, root } => {
             write_generation(w, *generation);
             w.u8(pull_byte(*of));
             w.u8((*full).into());
             w.core(|w| write_seen(w, seen));
-            if options.accepts_large_pages {
-                w.u8(LARGE_PAGES);
-            }
-            if let Some(root) = options.root {
+            if let Some(root) = *root {
                 w.u8(ROOT_FOLLOWS);
                 w.u128(root);
             }
@@ -453,8 +450,8 @@ pub(super) fn put_frontier(w: &mut FrameWriter<'_>, frontier: &Frontier) {
     if frontier.is_none() { w.varint(0) } else { w.core(|w| write_frontier(w, frontier)) }
 }
 
-/// Writes the fence as a message's last field, and omits it if it is 0, as release 5feb7bb does. If another field follows, the caller must
-/// write the fence itself, even if it is 0.
+/// Writes the fence as a message's last field, and omits it if it is 0. If another field follows, the caller must write
+/// the fence itself, even if it is 0.
 fn write_fence(w: &mut FrameWriter<'_>, layout_version: u64) {
     if layout_version > 0 {
         w.varint(layout_version);

@@ -5,7 +5,6 @@ use crate::resp::Reply;
 use bytes::Bytes;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
 use gramme_core::collection::Kind;
-use gramme_core::gossip::level::LEVEL;
 use gramme_core::limits::DRAFT_BYTES_MAX;
 use gramme_core::{Dot, Key};
 use std::sync::Arc;
@@ -30,8 +29,6 @@ pub struct Run {
     pub is_blocking: bool,
     /// Whether the client wants a trace of the steps.
     pub explain: bool,
-    /// The cluster's format level, as far as the door knows.
-    pub level: u32,
 }
 
 /// A command whose permissions the door has checked.
@@ -71,7 +68,7 @@ pub struct Ran {
     pub receipts: Vec<Receipt>,
     /// Those of the writes that other regions must confirm before the door replies.
     pub unconfirmed: Vec<(Key, Dot)>,
-    /// Whether the writes may include those of other runs. It is sent only at format level 4.
+    /// Whether the writes may include those of other runs.
     pub is_shared: bool,
 }
 
@@ -124,7 +121,6 @@ impl Run {
             replied_bytes: 0,
             is_blocking: false,
             explain: false,
-            level: LEVEL,
         }
     }
 

@@ -1,18 +1,22 @@
-//! Tests what release 0.3.0 has added for bulk work: flushes, batches of new keys, and optional parts of pulls, pushes, listings and audits.
+//! Tests the messages for bulk work: flushes, batches of new keys, and optional parts of pulls, pushes, listings and audits.
 
 use crate::common::{framed, golden};
 use gramme_core::{Content, Frontier, Incarnation, Key, Outcome, PartitionId, RegionId, RequestId, Seen};
 use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::{
-    Appended, Body, Deltas, Expect, Generation, Message, PeerReply, PeerRequest, PullOptions, PullPage,
-    PullSource, Pulled, Put, RegionCall, RegionReply, RegionRequest, peer,
+    Appended, Body, Deltas, Expect, Generation, Message, PeerReply, PeerRequest, PullPage, PullSource,
+    Pulled, Put, RegionCall, RegionReply, RegionRequest, peer,
 };
 
 fn messages() -> Vec<(&'static str, Body)> {
     let (generation, frontier) = (Generation { number: 2, complete: true }, Frontier::none());
-    let options = PullOptions { accepts_large_pages: true, root: Some(0x0102) };
-    let pull =
-        PeerRequest::Pull { generation, seen: Seen::new(), source: PullSource::Home, full: true, options };
+    let pull = PeerRequest::Pull {
+        generation,
+        seen: Seen::new(),
+        source: PullSource::Home,
+        full: true,
+        root: Some(0x0102),
+    };
     let page = PullPage {
         session: 5,
         pulled: Vec::new(),

@@ -1,4 +1,4 @@
-//! Tests the encoding of cache frontiers, and of the other messages that caches need from format level 4 on.
+//! Tests the encoding of cache frontiers, and of the other messages that caches need.
 
 use crate::common::{framed, golden};
 use gramme_core::cache::{CacheFrontier, CacheFrontiers, Outline};

@@ -77,8 +77,6 @@ fn hello(node: u64) -> Hello {
     Hello {
         protocol_min: 1,
         protocol_max: 1,
-        features: 3,
-        critical: 0,
         cluster: ClusterId(0xc1),
         node: NodeId(node),
         layout: LayoutHash(0x1a),

@@ -1,4 +1,4 @@
-//! Tests the flag by which a home says that it awaits a handoff, from format level 4 on.
+//! Tests the flag by which a home says that it awaits a handoff.
 
 use crate::common::{framed, golden};
 use gramme_core::PartitionId;

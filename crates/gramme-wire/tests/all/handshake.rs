@@ -6,7 +6,7 @@ use gramme_core::context::Secret;
 use gramme_core::secrets::Secrets;
 use gramme_core::{ClusterId, LayoutHash, NodeId, StoreId};
 use gramme_wire::hello::{
-    Dialer, HELLO_BYTES_MAX, Handshake, HandshakeError, Hello, Negotiated, REQUIRED, accept, check_hello,
+    Dialer, HELLO_BYTES_MAX, Handshake, HandshakeError, Hello, PROTOCOL, accept, check_hello,
 };
 use gramme_wire::{Frame, FrameReader, Kind, Refusal, WireError};
 use proptest::prelude::*;
@@ -23,10 +23,8 @@ fn decommissioned() -> BTreeSet<NodeId> {
 
 fn hello(node: u64) -> Hello {
     Hello {
-        protocol_min: 1,
-        protocol_max: 1,
-        features: 0b11,
-        critical: 0,
+        protocol_min: PROTOCOL,
+        protocol_max: PROTOCOL,
         cluster: ClusterId(0xc1),
         node: NodeId(node),
         layout: LayoutHash(0x1a),
@@ -72,7 +70,7 @@ fn two_nodes_meet_and_tell_what_they_remember() {
     let (mut dialed, mut accepted) = meet(hello(1), &hello(2)).unwrap();
     assert_eq!(dialed.peer, hello(2));
     assert_eq!(accepted.peer, hello(1));
-    assert_eq!(dialed.agreed, Negotiated { protocol: 1, features: 0b11 });
+    assert_eq!(dialed.protocol, PROTOCOL);
 
     let proof = one_frame(capture(|out| dialed.remember(Some(StoreId(0x77)), out)));
     assert_eq!(accepted.take_remembered(&proof), Ok(Some(StoreId(0x77))));
@@ -81,7 +79,7 @@ fn two_nodes_meet_and_tell_what_they_remember() {
 }
 
 #[test]
-fn the_handshake_of_the_first_release_opens_for_ever() {
+fn the_handshake_keeps_its_bytes() {
     let (dialer, first) = dial(hello(1));
     let hello_bytes = capture(|out| {
         Dialer::start(hello(1), out);
@@ -104,6 +102,17 @@ fn the_handshake_of_the_first_release_opens_for_ever() {
     assert_eq!(dialed.take_remembered(&frame(3)), Ok(None));
 }
 
+/// A node must recognise such a peer before it migrates its data directory.
+#[test]
+fn the_hello_of_the_first_protocol_is_read_and_refused_for_its_protocol() {
+    let bytes =
+        data_encoding::HEXLOWER.decode(include_str!("../golden/hello-1.txt").trim().as_bytes()).unwrap();
+    let first = one_frame(BytesMut::from(&bytes[..]));
+    assert_eq!(Hello::parse_unverified(&first), Ok(Hello { protocol_min: 1, protocol_max: 1, ..hello(1) }));
+    let refusal = accept(&hello(2), &first, &decommissioned(), &SECRET, &mut BytesMut::new()).unwrap_err();
+    assert_eq!(refusal, HandshakeError::Refused(Refusal::Protocol { min: PROTOCOL, max: PROTOCOL }));
+}
+
 #[test]
 fn refusals_of_the_first_release_are_understood_for_ever() {
     let named = |(number, refusal): (usize, &Refusal)| {
@@ -124,7 +133,6 @@ fn refusals() -> Vec<Refusal> {
         Refusal::Yourself,
         Refusal::DuplicateIdentity(NodeId(4)),
         Refusal::Protocol { min: 7, max: 8 },
-        Refusal::Features(9),
         Refusal::BadProof,
         Refusal::OtherNode { expected: NodeId(10), found: NodeId(11) },
         Refusal::Removed(NodeId(12)),
@@ -133,8 +141,7 @@ fn refusals() -> Vec<Refusal> {
 
 #[test]
 fn a_stranger_is_told_why_it_is_refused() {
-    let hello = |node| Hello { features: REQUIRED, ..hello(node) };
-    let mine = Hello { critical: REQUIRED, ..hello(1) };
+    let mine = hello(1);
     let cases: Vec<(&str, Hello, Refusal, &str)> = vec![
         (
             "of another cluster",
@@ -162,21 +169,9 @@ fn a_stranger_is_told_why_it_is_refused() {
         ),
         (
             "of a later age",
-            Hello { protocol_min: 2, protocol_max: 3, ..hello(2) },
-            Refusal::Protocol { min: 1, max: 1 },
-            "the refusing node speaks peer protocols 1 to 1, the other none of them: upgrade the older node",
-        ),
-        (
-            "in need of what we lack",
-            Hello { features: REQUIRED | 0b100, critical: 0b100, ..hello(2) },
-            Refusal::Features(0b100),
-            "one node lacks features 0x4 that the other cannot do without: upgrade the older node",
-        ),
-        (
-            "of release 0.2.0",
-            Hello { features: 0b100_1101_1011, ..hello(2) },
-            Refusal::Features(0b1_0011_1000_0000_0000),
-            "one node runs a release before 0.3.0, which the other cannot work with: upgrade all nodes to 0.3.0 first, see docs/upgrade.md",
+            Hello { protocol_min: 3, protocol_max: 4, ..hello(2) },
+            Refusal::Protocol { min: 2, max: 2 },
+            "the refusing node speaks peer protocols 2 to 2, the other none of them: upgrade the older node, see docs/upgrade.md",
         ),
     ];
     for (who, theirs, refusal, message) in cases {
@@ -206,12 +201,11 @@ fn a_removed_node_is_refused_by_its_peers_whether_it_calls_them_or_they_call_it(
 }
 
 #[test]
-fn neighbouring_releases_agree_on_the_newest_protocol_and_the_features_of_both() {
-    let older = Hello { protocol_min: 1, protocol_max: 2, features: 0b0011, ..hello(1) };
-    let newer = Hello { protocol_min: 2, protocol_max: 3, features: 0b0110, critical: 0b0010, ..hello(2) };
-    let agreed = Negotiated { protocol: 2, features: 0b0010 };
-    assert_eq!(check_hello(&older, &newer, &decommissioned()), Ok(agreed));
-    assert_eq!(check_hello(&newer, &older, &decommissioned()), Ok(agreed));
+fn neighbouring_releases_agree_on_the_newest_protocol_of_both() {
+    let older = Hello { protocol_min: 1, protocol_max: 2, ..hello(1) };
+    let newer = Hello { protocol_min: 2, protocol_max: 3, ..hello(2) };
+    assert_eq!(check_hello(&older, &newer, &decommissioned()), Ok(2));
+    assert_eq!(check_hello(&newer, &older, &decommissioned()), Ok(2));
 }
 
 #[test]

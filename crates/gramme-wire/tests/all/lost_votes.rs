@@ -5,7 +5,6 @@ use bytes::Bytes;
 use gramme_core::paxos::{Acceptor, Ballot, Decree, Proposal, Request, Settled};
 use gramme_core::{LayoutHash, NodeId};
 use gramme_wire::frame::HEADER_BYTES;
-use gramme_wire::hello::ACCEPTOR_STATES;
 use gramme_wire::{Body, Message, PeerReply, PeerRequest, peer};
 
 fn messages() -> Vec<(&'static str, Message)> {
@@ -33,9 +32,4 @@ fn the_messages_about_acceptors_keep_their_bytes() {
     for ((name, bytes), (_, message)) in golden("lost_votes.txt", &current).into_iter().zip(messages()) {
         assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)), Ok(message), "{name}");
     }
-}
-
-#[test]
-fn older_releases_are_not_asked_for_their_acceptor() {
-    assert_eq!(Body::from(PeerRequest::Acceptor).required_features(), ACCEPTOR_STATES);
 }

@@ -21,7 +21,7 @@ fn without_partition(body: Body) -> Message {
 }
 
 #[test]
-fn messages_of_the_first_release_open_for_ever() {
+fn every_message_keeps_its_bytes() {
     let messages = one_of_each();
     let current: Vec<_> = messages.iter().map(|(name, m)| (name.clone(), framed(m).to_vec())).collect();
     // These have the tombstone flag on an addition or on single edits, which no node sends. They must only be readable.
@@ -106,6 +106,8 @@ proptest! {
                 _ => &[0; 13],
             },
             Body::Reply(PeerReply::Forward { result: Ok(done) }) if done.number.is_none() => &[0],
+            // These end with optional parts, each of which begins with a byte of 128 or more.
+            Body::Request(PeerRequest::Pull { .. }) | Body::Reply(PeerReply::List { .. } | PeerReply::Copy { .. } | PeerReply::Pull(_)) => &[0],
             _ => &[],
         };
         let longer: Bytes = [&body_of(&message)[..], omitted, &more].concat().into();

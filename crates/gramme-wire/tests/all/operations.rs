@@ -1,8 +1,7 @@
-//! Each operation of a put, and each reason that has a fixed text, against the bytes of release 5ab0ddf3.
+//! Each operation of a put, and each reason that has a fixed text, against their golden bytes.
 
 use crate::common::{framed, golden, one_of_each_op};
 use bytes::{Bytes, BytesMut};
-use gramme_core::collection::Kind;
 use gramme_core::counter::IncrementError;
 use gramme_wire::{Body, Failure, FrameReader, Message, Op, PeerReply, PeerRequest, Reason, peer};
 
@@ -51,14 +50,8 @@ fn any_stamp_on_an_addition_or_edit_means_that_it_sets_the_time_to_live() {
     assert!(matches!(with_other_stamp("edit", 28), Op::Edit { sets_ttl: true, .. }));
 }
 
-/// Release 5ab0ddf3 sends this for an EXPIRE in the past, and its coordinator ignores the stamp.
 #[test]
-fn the_delete_of_a_collection_ignores_a_stamp() {
-    assert_eq!(with_other_stamp("delete_collection", 12), Op::Delete { collection: Some(Kind::Hash) });
-}
-
-#[test]
-fn wrong_type_and_counter_errors_travel_as_the_text_that_older_nodes_expect() {
+fn wrong_type_and_counter_errors_travel_as_their_text() {
     let refusal = |reason| Message {
         body: Body::Reply(PeerReply::Refused { failure: Box::new(Failure::not_applied(reason)) }),
         ..message("add")

@@ -7,9 +7,7 @@ use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::transact::{
     CacheRoom, Capacity, ClaimReply, DeliveryMessage, End, Ran, Run, Shortage, Taken, Transact,
 };
-use gramme_wire::{
-    Body, Handover, Message, PeerReply, PeerRequest, RegionCall, RegionReply, RegionRequest, peer,
-};
+use gramme_wire::{Body, Message, PeerReply, PeerRequest, RegionCall, RegionReply, RegionRequest, peer};
 
 fn message(body: impl Into<Body>) -> Message {
     Message { correlation: 7, partition: PartitionId(3), remaining_us: 1000, sent_ns: 9, body: body.into() }
@@ -65,7 +63,7 @@ fn between_members() -> Vec<(&'static str, Message)> {
         .collect()
 }
 
-fn between_regions(handover: Handover) -> [(&'static str, Message); 3] {
+fn between_regions() -> [(&'static str, Message); 3] {
     let call = |request| {
         message(PeerRequest::Region(Box::new(RegionCall {
             from: RegionId(1),
@@ -74,10 +72,10 @@ fn between_regions(handover: Handover) -> [(&'static str, Message); 3] {
             request,
         })))
     };
-    let run = Box::new(Run { level: 3, ..Run::pipeline(Vec::new()) });
-    let ran = RegionReply::Ran { taken: None, ran: Ran::new(Vec::new(), End::Complete), handover };
+    let run = Box::new(Run::pipeline(Vec::new()));
+    let ran = RegionReply::Ran { taken: None, ran: Ran::new(Vec::new(), End::Complete) };
     [
-        ("region_run", call(RegionRequest::Run { id: 400, expires_ms: 5, run, handover })),
+        ("region_run", call(RegionRequest::Run { id: 400, expires_ms: 5, run })),
         ("region_ran", message(PeerReply::Region(Box::new(ran)))),
         ("region_received", call(RegionRequest::Received { id: 400 })),
     ]
@@ -85,8 +83,7 @@ fn between_regions(handover: Handover) -> [(&'static str, Message); 3] {
 
 #[test]
 fn every_message_about_queues_keeps_its_bytes() {
-    let messages: Vec<_> =
-        between_members().into_iter().chain(between_regions(Handover::Confirmed)).collect();
+    let messages: Vec<_> = between_members().into_iter().chain(between_regions()).collect();
     let current: Vec<_> =
         messages.iter().map(|(name, message)| (name.to_string(), framed(message).to_vec())).collect();
     for ((name, bytes), (_, message)) in golden("queues.txt", &current).into_iter().zip(messages) {
@@ -99,15 +96,6 @@ fn a_message_about_queues_needs_all_its_bytes() {
     for (name, message) in between_members() {
         let body = framed(&message).freeze().slice(HEADER_BYTES..);
         assert!((0..body.len()).all(|length| peer::decode(body.slice(..length)).is_err()), "{name}");
-    }
-}
-
-#[test]
-fn a_confirmed_handover_only_appends_to_what_older_regions_read() {
-    for ((name, new), (_, old)) in
-        between_regions(Handover::Confirmed).iter().zip(between_regions(Handover::Unconfirmed))
-    {
-        assert!(framed(new)[HEADER_BYTES..].starts_with(&framed(&old)[HEADER_BYTES..]), "{name}");
     }
 }
 

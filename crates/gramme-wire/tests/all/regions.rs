@@ -15,8 +15,8 @@ use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, End, Ran, Run, Taken};
 use gramme_wire::{
-    Body, Failure, Generation, Greeting, Handover, Message, NamedBucket, PartitionReport, PeerReply,
-    PeerRequest, Pulled, Reason, RegionCall, RegionReply, RegionRequest, SurveyReport, peer,
+    Body, Failure, Generation, Greeting, Message, NamedBucket, PartitionReport, PeerReply, PeerRequest,
+    Pulled, Reason, RegionCall, RegionReply, RegionRequest, SurveyReport, peer,
 };
 
 const DOT: Dot = Dot { incarnation: Incarnation(0xa1), n: 300 };
@@ -43,10 +43,7 @@ fn requests() -> Vec<(&'static str, Body)> {
     let users = vec![(Bytes::from("ann"), Entry { stamp: Stamp(6), tie: 2, bytes: "user".into() })];
     let (regions, mut min) = (vec![RegionId(1), RegionId(2)], Clock::default());
     min.add_dot(DOT);
-    let run = Box::new(Run {
-        level: 3,
-        ..Run::pipeline(vec![Command::new(1, vec!["LPOP".into(), "jobs".into()])])
-    });
+    let run = Box::new(Run { ..Run::pipeline(vec![Command::new(1, vec!["LPOP".into(), "jobs".into()])]) });
     let wanted = vec![Wanted { first: 1, count: 3, is_missing: true }];
     let set = SeenRow::from_ranges([(0, 3), (5, 8)]);
     let writes = gramme_core::Clock::from_intervals([DOT.into()]);
@@ -81,15 +78,7 @@ fn requests() -> Vec<(&'static str, Body)> {
         ("ends", RegionRequest::Ends),
         ("survey", RegionRequest::Survey { about: vec![DOT.incarnation], regions: regions.clone() }),
         ("freeze", RegionRequest::Freeze { incarnation: DOT.incarnation, set, regions }),
-        (
-            "run",
-            RegionRequest::Run {
-                id: 400,
-                expires_ms: 1_760_000_000_000,
-                run,
-                handover: Handover::Unconfirmed,
-            },
-        ),
+        ("run", RegionRequest::Run { id: 400, expires_ms: 1_760_000_000_000, run }),
         (
             "publish",
             RegionRequest::Publish { messages: vec![(Subject::ShardChannel, "news".into(), "text".into())] },
@@ -151,12 +140,12 @@ fn replies() -> Vec<(&'static str, Body)> {
         ("verified", RegionReply::Verified { lacking: vec![0, 200], tree: gramme_wire::Appended(None) }),
         ("ends_reply", RegionReply::Ends { ends: Closed::new() }),
         ("surveyed", RegionReply::Surveyed { reports: vec![surveyed] }),
-        ("ran", RegionReply::Ran { taken, ran, handover: Handover::Unconfirmed }),
+        ("ran", RegionReply::Ran { taken, ran }),
     ];
     let refused =
         PeerReply::Refused { failure: Failure::maybe_applied(Reason::Region("why".to_owned())).into() };
     let replies = replies.map(|(name, reply)| (name, PeerReply::Region(Box::new(reply)).into()));
-    let shared = RegionReply::Ran { taken: None, ran: shared, handover: Handover::Unconfirmed };
+    let shared = RegionReply::Ran { taken: None, ran: shared };
     let later = [("refused", refused.into()), ("ran_shared", PeerReply::Region(Box::new(shared)).into())];
     replies.into_iter().chain(later).collect()
 }

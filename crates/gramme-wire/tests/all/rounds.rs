@@ -85,7 +85,7 @@ fn a_command_needs_a_name_and_a_database_that_exists() {
         let run = Transact::Run {
             id: 1,
             queue: None,
-            run: Arc::new(Run { level: 4, ..Run::pipeline(vec![command]) }),
+            run: Arc::new(Run::pipeline(vec![command])),
             door_copy: DoorCopy::UNKNOWN,
             first_attempt: FirstAttempt::NONE,
         };
@@ -105,10 +105,9 @@ fn every_message_of_failover_keeps_its_bytes() {
 }
 
 #[test]
-fn the_first_attempt_of_a_set_follows_the_fields_that_older_releases_read() {
+fn the_first_attempt_of_a_set_ends_its_message() {
     let message = |first_attempt| {
         let run = Arc::new(Run {
-            level: 4,
             ..Run::pipeline(vec![Command::new(0, vec!["SET".into(), "k".into(), "v".into()])])
         });
         let run = Transact::Run { id: 5, queue: None, run, door_copy: DoorCopy::UNKNOWN, first_attempt };

@@ -63,10 +63,8 @@ fn row_page() -> RowPage {
 fn requests() -> Vec<(&'static str, StrictRequest)> {
     let raft = |request| StrictRequest::Raft { to: B, request };
     let submit = |submission| StrictRequest::Submit { submission, may_relay: true };
-    let run = Work::Run(Arc::new(Run {
-        level: 4,
-        ..Run::pipeline(vec![Command::new(1, vec!["INCR".into(), "k".into()])])
-    }));
+    let run =
+        Work::Run(Arc::new(Run { ..Run::pipeline(vec![Command::new(1, vec!["INCR".into(), "k".into()])]) }));
     let (read, ticket) = (|work| submit(Submission::Read(work)), Ticket { session: 5, number: 9, floor: 7 });
     let put = Work::Put(Arc::new(Put::new(key(), Content::Value("v".into()), RequestId(8))));
     let listing = Listing {

@@ -1,4 +1,4 @@
-//! `gramme cluster upgrade`: shows which release each node runs, and enables the newest release's formats.
+//! `gramme cluster upgrade`: waits until every member has migrated its data, and shows which release each runs.
 
 use clap::Args;
 use gramme_api::settings::{self, NodeRelease};
@@ -6,18 +6,22 @@ use gramme_cli::api::parse;
 use gramme_cli::failure::Failure;
 use gramme_cli::natural;
 use gramme_cli::nodes::Nodes;
-use gramme_cli::output::{lines, print_json, print_text, table};
-use std::io::{BufRead, IsTerminal};
+use gramme_cli::output::{lines, print_json, print_text, remark, table};
+use gramme_client::{Client, Error};
+use std::time::{Duration, Instant};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme cluster upgrade          show each node's release, and ask\n  gramme cluster upgrade --yes    do not ask\n\nUntil you confirm, any node can roll back to the previous release. docs/upgrade.md lists all steps."
+    after_help = "Examples:\n  gramme cluster upgrade                wait for up to ten minutes\n  gramme cluster upgrade --timeout 0    only look\n\nThe exit code is 0 only if every member has migrated. docs/upgrade.md lists all steps."
 )]
 pub(super) struct Upgrade {
-    /// Do not ask for confirmation
-    #[arg(long)]
+    /// How long to wait at most
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    timeout: u64,
+    /// Has no effect: the command asks nothing
+    #[arg(long, hide = true)]
     yes: bool,
-    /// Print as JSON; without --yes, only show the current state
+    /// Print the members as JSON, and no progress
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -26,65 +30,77 @@ pub(super) struct Upgrade {
 
 impl Upgrade {
     pub(super) fn run(self) -> Result<(), Failure> {
-        self.nodes.with_client(|client| async move {
-            let response = client.upgrade_status().await?;
-            let status: settings::Upgrade = parse(&response)?;
-            if !self.json {
-                print_text(&render(&status))?;
+        let (began, mut shown) = (Instant::now(), String::new());
+        loop {
+            let is_last = began.elapsed() >= Duration::from_secs(self.timeout);
+            let mut obstacle = None;
+            self.nodes.try_with_client(|client| async {
+                obstacle = self.poll(client, is_last).await?;
+                Ok(())
+            })?;
+            let Some(obstacle) = obstacle else { return Ok(()) };
+            if !self.json && obstacle != shown {
+                remark(&format!("waiting: {obstacle}"));
+                shown = obstacle;
             }
-            let is_done = status.level >= status.newest;
-            if is_done || !self.yes && (self.json || !confirm()?) {
-                return if self.json { print_json(&response) } else { Ok(()) };
-            }
-            let status = client.upgrade().await?;
-            if self.json { print_json(&status) } else { print_text("done: the cluster uses the new formats") }
-        })
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
+
+    /// Returns what there is to wait for, or prints the result.
+    async fn poll(&self, client: Result<Client, Error>, is_last: bool) -> Result<Option<String>, Failure> {
+        let response = match async { client?.upgrade_status().await }.await {
+            // A node does not answer while it starts and migrates.
+            Err(error) if error.is_retryable() && !is_last => return Ok(Some(error.to_string())),
+            response => response?,
+        };
+        let status: settings::Upgrade = parse(&response)?;
+        match status.pending() {
+            Some(pending) if !is_last => return Ok(Some(pending)),
+            Some(pending) if self.json => return Err(failure(&pending)),
+            Some(pending) => return print_text(&render(&status)).and(Err(failure(&pending))),
+            None if self.json => print_json(&response)?,
+            None => print_text(&format!("{}\n\ndone: every member has migrated", render(&status)))?,
+        }
+        Ok(None)
+    }
+}
+
+fn failure(pending: &str) -> Failure {
+    Failure::failed(format!(
+        "{pending}: start them with the new release, or read their logs; see docs/upgrade.md"
+    ))
 }
 
 fn render(status: &settings::Upgrade) -> String {
-    let mut rows = table(["NODE", "RELEASE", "FORMATS", "STATE"]);
+    let mut rows = table(["NODE", "RELEASE", "MIGRATED", "STATE"]);
     let mut nodes: Vec<&NodeRelease> = status.nodes.iter().collect();
     nodes.sort_by_cached_key(|node| natural::key(&node.name));
     for node in nodes {
-        let level = node.level.map_or("unknown".to_string(), |level| level.to_string());
-        let state = if node.up { "up" } else { "down" };
-
-        rows.add_row([&node.name, node.release.as_deref().unwrap_or("unknown"), &level, state]);
+        let (migrated, state) =
+            (if node.migrated { "yes" } else { "no" }, if node.up { "up" } else { "down" });
+        rows.add_row([&node.name, node.release.as_deref().unwrap_or("unknown"), migrated, state]);
     }
-    let (level, newest) = (status.level, status.newest);
-    let summary = match level >= newest {
-        true => format!("The cluster uses format level {level}, the newest that this release knows."),
-        false => format!("The cluster uses format level {level}, and this release knows {newest}."),
-    };
-    format!("{}\n\n{summary}", lines(&rows))
+    lines(&rows)
 }
 
-/// Asks the user for confirmation. Returns false if stdin is not a terminal.
-fn confirm() -> Result<bool, Failure> {
-    if !std::io::stdin().is_terminal() {
-        print_text("Nothing was changed: add --yes to use the new formats.")?;
-        return Ok(false);
-    }
-    eprint!("After this no node can go back to an older release. Go on? [y/N] ");
-    let mut answer = String::new();
-    std::io::stdin().lock().read_line(&mut answer)?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
-}
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use gramme_cli::api::fixture;
-    use serde_json::{Value as Json, json};
+    use serde_json::json;
 
     #[test]
     fn the_screen_names_each_node_with_its_release() {
-        let node = |name: &str, up: bool, level: Json| json!({ "name": name, "up": up, "release": "0.1.0", "level": level });
-        let nodes = [node("n2", false, Json::Null), node("n1", true, json!(1))];
-        let screen = render(&fixture(&json!({ "level": 0, "newest": 1, "nodes": nodes })));
-        let rows = "n1    0.1.0    1        up\nn2    0.1.0    unknown  down\n";
-        assert!(screen.contains(rows), "{screen}");
-        assert!(screen.ends_with("uses format level 0, and this release knows 1."), "{screen}");
+        let node = |name: &str, up: bool, release: &str| json!({ "name": name, "up": up, "release": release, "migrated": up });
+        let status = fixture(&json!({ "nodes": [node("n2", false, "0.4.0"), node("n1", true, "0.5.0")] }));
+        assert!(
+            render(&status).ends_with("n1    0.5.0    yes       up\nn2    0.4.0    no        down"),
+            "{}",
+            render(&status)
+        );
+        assert_eq!(status.pending().unwrap(), "1 of 2 members have not migrated: n2");
     }
 }

@@ -1,4 +1,4 @@
-//! Rounds in a database with siblings, and before format level 2.
+//! Rounds in a database with siblings.
 
 use super::*;
 
@@ -44,13 +44,4 @@ fn a_write_of_a_collection_refuses_its_whole_transaction() {
         let executed = executor.run([multi(&["SET k v", command])]);
         assert_eq!(*refusal(&executed), Reason::Invalid(crate::errors::NEEDS_LWW.into()));
     }
-}
-
-#[test]
-fn counters_and_collections_need_format_level_2() {
-    let run = |command| Executor::after(&[]).run([Run { level: 1, ..multi(&["SET k v", command]) }]);
-    for command in ["INCR n", "RPUSH l a", "EVAL 'redis.call(\"sadd\", \"s\", 1)' 0"] {
-        assert_eq!(*refusal(&run(command)), Reason::NeedsUpgrade(Feature::Counters));
-    }
-    assert_eq!(changed(&run("APPEND k w")), [key("k")]);
 }

@@ -133,7 +133,7 @@ impl Calls<'_> {
             .map_or(Reply::Null, |at| names.swap_remove(at as usize)))
     }
 
-    /// Lists the database. For a flush, the query has the extra word `flush`, so that the door audits it. Release 0.2.0 ignores that word.
+    /// Lists the database. For a flush, the query has the extra word `flush`, so that the door audits it.
     pub(super) fn all_keys(&self, draft: &mut Draft<'_>, is_flush: bool) -> Result<Vec<Reply>, Abort> {
         match self.keys(draft, &["*".into(), "flush".into()][..=usize::from(is_flush)])? {
             Reply::Array(names) => Ok(names),

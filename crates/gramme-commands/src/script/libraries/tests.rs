@@ -3,7 +3,6 @@
 use crate::script::{self, Text};
 use crate::{Draft, Source, table};
 use bytes::Bytes;
-use gramme_core::gossip::level::LEVEL;
 use gramme_core::{Key, Sibling};
 use gramme_wire::resp::Reply;
 
@@ -27,7 +26,6 @@ fn eval(source: &str, arguments: &[&str]) -> Reply {
     };
     let mut database = EmptyDatabase;
     let mut draft = Draft::new(&mut database, 0, limits);
-    draft.level = LEVEL;
     match script::parse(entry, &words, text, "default", false) {
         Ok(command) => draft.run(&command, 0),
         Err(refusal) => refusal,

@@ -9,7 +9,6 @@ use crate::types::collections::change;
 use crate::{Draft, word};
 use bytes::Bytes;
 use gramme_core::collection::EditOp;
-use gramme_core::gossip::level::Feature;
 use gramme_core::notifications::Event;
 use gramme_wire::resp::Reply;
 use options::{Family, NewTtl, Options, Time, listed_fields};
@@ -176,13 +175,6 @@ impl Events {
     }
 }
 
-pub(crate) fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
-    if Feature::FieldTtls.is_allowed_at(draft.level) {
-        return Ok(());
-    }
-    Err(Reply::Unsupported(Feature::FieldTtls.refusal()))
-}
-
 const MISSING: i64 = -2;
 const NO_TTL: i64 = -1;
 
@@ -208,17 +200,5 @@ mod tests {
             ("EXISTS h", "0"),
         ];
         with_draft(|draft| expect(draft, &lines));
-    }
-
-    #[test]
-    fn a_cluster_that_is_not_upgraded_stores_no_ttl() {
-        let refusal = "older releases cannot read the TTLs of fields: once all nodes are up and run this release, run `gramme cluster upgrade`";
-        with_draft(|draft| {
-            draft.level = 3;
-            expect(
-                draft,
-                &[("HSETEX h EX 5 FIELDS 1 a 1", refusal), ("EXISTS h", "0"), ("HSETEX h FIELDS 1 a 1", "1")],
-            );
-        });
     }
 }

@@ -110,17 +110,3 @@ fn only_a_key_that_nothing_has_replaced_merges_with_concurrent_additions() {
     assert!(!merges(&["PFADD other a", "RENAME other k", "PFADD k b"]));
     assert!(!merges(&["PFADD k a", "SETBIT k 0 0"]));
 }
-
-#[test]
-fn before_the_upgrade_a_hyperloglog_can_be_counted_but_not_added_to() {
-    with_draft(|draft| {
-        call(draft, ["PFADD", "k", "a"]);
-        draft.level = gramme_core::gossip::level::Feature::Counters.level();
-        for command in [["PFADD", "k", "b"], ["PFMERGE", "k", "k"]] {
-            assert!(
-                matches!(call(draft, command), Reply::Unsupported(reason) if reason.contains("cluster upgrade"))
-            );
-        }
-        expect(draft, &[("PFCOUNT k", "1")]);
-    });
-}

@@ -1,7 +1,7 @@
 //! XGROUP, and code shared by all consumer group commands.
 
 use super::options::{end, id};
-use super::{Stream, edit, require_level, stream};
+use super::{Stream, edit, stream};
 use crate::action::Action;
 use crate::errors::{SHOWN_BYTES_MAX, unknown_subcommand, wrong_arity};
 use crate::numbers::integer;
@@ -45,7 +45,6 @@ fn create(draft: &mut Draft<'_>, args: &[Bytes]) -> Result<Reply, Reply> {
     if Group::find(&stream.0, &args[3]).is_some() {
         return Err(Reply::Error("BUSYGROUP Consumer Group name already exists".into()));
     }
-    require_level(draft)?;
     check_name("group", &args[3])?;
     let group = Group { name: args[3].clone(), position, entries_read, epoch: draft.random() as u32 };
     // Clears leftovers first: a write that raced with XGROUP DESTROY may have left elements of an earlier group with this name.

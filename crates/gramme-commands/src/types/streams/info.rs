@@ -2,7 +2,7 @@
 
 use super::groups::{bad_syntax, existing_group};
 use super::options::id;
-use super::{Stream, edit, id_reply, number, require_level, stream};
+use super::{Stream, edit, id_reply, number, stream};
 use crate::action::Action;
 use crate::errors::{unknown_subcommand, wrong_arity};
 use crate::numbers::integer;
@@ -190,7 +190,6 @@ pub(crate) fn xsetid(args: &[Bytes]) -> Result<Action, Reply> {
         if max_deleted != Id::ZERO {
             header.max_deleted = max_deleted;
         }
-        require_level(draft)?;
         edit(draft, 0, header.reset().into())?;
         Ok(Reply::Ok)
     }))

@@ -4,7 +4,6 @@ use crate::draft::tests::{TestSource, draft};
 use crate::{Budget, KeyCommand, table};
 use bytes::Bytes;
 use gramme_core::Key;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::GROUPED_STREAM_BYTES_MAX;
 use gramme_wire::resp::Reply;
 
@@ -12,7 +11,6 @@ use gramme_wire::resp::Reply;
 struct Database {
     values: TestSource,
     now_ms: u64,
-    level: u32,
     seed: u64,
     /// The elements that the last command has visited, and those that it has written.
     work: (usize, usize),
@@ -21,7 +19,7 @@ struct Database {
 impl Database {
     fn new() -> Database {
         let values = ["s", "t"].map(|name| (Key::new("default", name.as_bytes()).unwrap(), None)).into();
-        Database { values, now_ms: 1000, level: Feature::Groups.level(), seed: 0, work: (0, 0) }
+        Database { values, now_ms: 1000, seed: 0, work: (0, 0) }
     }
 
     fn run(&mut self, line: &str) -> String {
@@ -32,7 +30,7 @@ impl Database {
         };
         let run = |values: &mut TestSource, visits_max| {
             let mut draft = draft(values, self.now_ms);
-            (draft.level, draft.budget) = (self.level, Budget::default().with_visits_max(visits_max));
+            draft.budget = Budget::default().with_visits_max(visits_max);
             let reply = draft.run(&command, self.seed);
             draft.budget.exceeded().is_none().then(|| (visits_max, reply, draft.finish().0))
         };
@@ -194,17 +192,4 @@ fn a_full_stream_keeps_room_for_pending_entries() {
     }
     assert!(database.run("XADD s 9 f v").contains("acknowledge and trim some"));
     assert_eq!(database.run("XADD s MAXLEN 8 9 f v"), "9-0");
-}
-
-#[test]
-fn before_the_upgrade_streams_keep_the_format_of_earlier_releases() {
-    let mut database = Database { level: Feature::Counters.level(), ..Database::new() };
-    database.expect(&[("XADD s 1 f v", "1-0"), ("XADD s MAXLEN 1 2 f v", "2-0"), ("XDEL s 2", "1")]);
-    for line in ["XGROUP CREATE s g 0", "XGROUP CREATE t g 0 MKSTREAM", "XSETID s 5"] {
-        assert!(database.run(line).ends_with("run `gramme cluster upgrade`"), "{line}");
-    }
-    let streams = database.values.values().flatten().filter_map(gramme_core::collection::elements_of);
-    let elements: Vec<(Bytes, Bytes)> =
-        streams.flat_map(|stream| stream.iter().map(|(name, value)| (name.clone(), value))).collect();
-    assert_eq!(elements, [(Bytes::new(), super::Id { ms: 2, number: 0 }.name())]);
 }

@@ -55,7 +55,7 @@ pub(super) struct Site {
     incarnation: u64,
     n: u64,
     pub(super) record: Record,
-    /// `None` before format level 4.
+    /// `None` writes records without lifetimes, as releases up to 0.2.0 stored them.
     pub(super) frontier: Option<Frontier>,
     pub(super) keeps_attempts: bool,
     in_doubt: BTreeSet<Dot>,

@@ -249,7 +249,7 @@ fn writes_that_survive_a_delete_keep_their_ttl() {
 }
 
 #[test]
-fn a_ttl_change_after_the_upgrade_wins_over_all_before_it() {
+fn a_ttl_change_wins_over_all_that_were_stored_without_a_lifetime() {
     for kind in TYPES {
         let [mut us, mut eu] = two_sites(kind, true, |site| {
             site.frontier = None;

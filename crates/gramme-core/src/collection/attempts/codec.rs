@@ -1,7 +1,6 @@
 //! The metadata entry that holds the marks of additions. Byte table: `docs/format/record.md#marks-of-additions`.
 //!
-//! It has the same name as the entry of removed totals, and follows it. Release 0.3.0 reads only the first entry with that name, ignores it
-//! if it has another version, and hides both from clients.
+//! It has the same name as the entry of removed totals, and follows it.
 
 use super::{Attempts, Class, Mark};
 use crate::codec::{BadBytes, Writer, seal, unseal};

@@ -1,7 +1,7 @@
 //! One coordinator's increments of one element. They share a single version, whose dot is that of the last increment. A concurrent removal
 //! has seen only some of them, so the run keeps *checkpoints*: its totals at earlier increments.
 //!
-//! The version's value is the amount that counts, as text. From format level 4 on, a zero byte and the rest of the run may follow
+//! The version's value is the amount that counts, as text. A zero byte and the rest of the run may follow
 //! (`docs/format/record.md#incremented-elements`).
 
 use super::Version;

@@ -60,7 +60,7 @@ pub(super) fn increment(
     {
         fold(&mut result, i128::from(before) + sum);
     }
-    // In format level 4, a value that an earlier write has set keeps its dot, so that a removal that has seen it removes it.
+    // A value that an earlier write has set keeps its dot, so that a removal that has seen it removes it.
     let is_own = |version: &&mut Version| {
         version.dot.incarnation == dot.incarnation && (version.adds || version.dot == dot || timed.is_none())
     };

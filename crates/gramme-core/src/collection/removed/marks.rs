@@ -1,6 +1,6 @@
 //! Why the fields of a hash are missing, which a merge with a concurrent TTL change must know (`docs/protocol/data-types.md#removals`).
 //!
-//! A mark is stored among the removed totals, as one that no run can have, so release 0.3.0 keeps it and ignores it.
+//! A mark is stored among the removed totals, as one that no run can have.
 
 use super::{Checkpoint, RemovedTotal, RemovedTotals};
 use crate::clock::Clock;

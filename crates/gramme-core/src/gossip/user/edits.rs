@@ -3,8 +3,6 @@
 //! An entry that creates or removes a user is an *origin*, and replaces all that came before it. An edit names the origin that it descends
 //! from. Entries with different origins are ordered by those origins and not by their own stamps, so a removal beats every edit of the
 //! user that it has removed. Edits with the same origin are merged part by part.
-//!
-//! Before format level 4 every change is an origin, so the last one wins, as it does in the releases that know no other rule.
 
 use super::{Grant, TokenHash, User, read_flag, read_grants, read_tokens, write_grants, write_tokens};
 use crate::codec::{BadBytes, Reader, Writer};

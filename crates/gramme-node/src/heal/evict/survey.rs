@@ -3,7 +3,6 @@
 use crate::caches::{self, CacheUsage, Space};
 use crate::heal::{Healer, reclaim};
 use crate::replica::{Lru, Replica, Rows};
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::EVICTED_TOGETHER_MAX;
 use gramme_core::{Key, PartitionId};
 use std::rc::Rc;
@@ -20,7 +19,7 @@ pub(super) struct Survey {
 
 struct Partition {
     home: Rc<Replica>,
-    /// Whether the tombstones of evicted keys must wait for a refill, or for an absent home before format level 4.
+    /// Whether the tombstones of evicted keys must wait for a refill.
     is_blocked: bool,
     /// What evicting all its evictable keys would free.
     evictable: Space,
@@ -48,8 +47,7 @@ impl Survey {
             let is_waiting = home.has_absent()
                 || !node.is_complete(&home)
                 || !reclaim::blocked_by(node, partition, &home).is_empty();
-            let is_blocked = home.is_incomplete()
-                || is_waiting && !Feature::CacheFrontiers.is_allowed_at(node.env.level());
+            let is_blocked = home.is_incomplete();
             let evictable = freed_by(node, rows, is_blocked);
             let of_tombstones = tombstone_memory(node, Rows { keys: home.tombstones(), ..tombstones });
             let tombstone_bytes = match () {

@@ -9,7 +9,6 @@ use crate::probe::Probe;
 use crate::replica::Replica;
 use crate::request::Health;
 use futures_util::future::{join, join_all};
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::EVICTED_TOGETHER_MAX;
 use gramme_core::{Key, PartitionId, RegionId};
 use gramme_wire::{PeerReply, PeerRequest, Reason, RegionRequest};
@@ -17,12 +16,8 @@ use std::time::Duration;
 
 /// Records in the index when the other homes and regions last saw these keys used. Returns the keys that no other home here has indexed.
 pub(super) async fn learn<'k>(node: &Healer, home: &Replica, keys: &'k [Key]) -> Vec<&'k Key> {
-    let regions = if Feature::CacheFrontiers.is_allowed_at(node.env.level()) {
-        node.connected_regions()
-    } else {
-        Vec::new()
-    };
-    let regions = join_all(regions.into_iter().map(|region| ask_region(node, region, home, keys)));
+    let regions =
+        join_all(node.connected_regions().into_iter().map(|region| ask_region(node, region, home, keys)));
     join(ask_homes(node, home, keys), regions).await.0
 }
 

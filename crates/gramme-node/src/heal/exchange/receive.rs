@@ -19,7 +19,7 @@ use crate::replica::Replica;
 use crate::shard::Layer;
 use crate::store::disk;
 use gramme_core::{Key, NodeId, PartitionId};
-use gramme_wire::{PeerRequest, PullOptions, PullSource, Reason};
+use gramme_wire::{PeerRequest, PullSource, Reason};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -134,13 +134,7 @@ async fn run(
     let mut receiver = PullReceiver::new(node, replica, peer.into());
     receiver.work = work;
     let _filling = full.then(|| FillGuard { replica, peer });
-    let begin = |root| PeerRequest::Pull {
-        generation,
-        seen: seen.clone(),
-        source,
-        full,
-        options: PullOptions { accepts_large_pages: true, root },
-    };
+    let begin = |root| PeerRequest::Pull { generation, seen: seen.clone(), source, full, root };
     let mut root = replica.root_after_first_pull().filter(|_| full);
     let mut request = begin(root);
     let mut after: Option<Key> = None;

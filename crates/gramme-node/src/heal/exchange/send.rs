@@ -18,7 +18,6 @@ use crate::store::{Detail, disk, open_outline};
 use bytes::Bytes;
 use gramme_core::cache::Outline;
 use gramme_core::codec::decode_record;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{
     PULL_LARGE_PAGE_RECORDS_MAX, PULL_LEASE_MS, PULL_PAGE_BYTES_MAX, PULL_SCAN_BYTES_MAX, RECENT_DOTS_MAX,
     RECLAIM_AGAIN_MS, transfer_ms,
@@ -38,7 +37,7 @@ pub(crate) async fn begin(
     partition: PartitionId,
     request: PeerRequest,
 ) -> Result<PeerReply, Reason> {
-    let PeerRequest::Pull { generation: theirs, seen, source, full, options } = request else {
+    let PeerRequest::Pull { generation: theirs, seen, source, full, root } = request else {
         return Err(Reason::WrongNode);
     };
     let live = node.live();
@@ -86,7 +85,7 @@ pub(crate) async fn begin(
         _ => Frontier::none(),
     };
     let caches = replica.cache_frontiers().beyond(&replica.bases_of(&seen));
-    let has_same_root = full && caches.is_empty() && options.root.is_some_and(|root| replica.has_root(root));
+    let has_same_root = full && caches.is_empty() && root.is_some_and(|root| replica.has_root(root));
     let directory = if is_home { node.directory.get() } else { DataState::Unverified };
     // Waits until all appended writes are durable. Only then may they be reported to the receiver, and only then does a scan return them
     // all.
@@ -97,7 +96,6 @@ pub(crate) async fn begin(
         receiver: from,
         is_remote: false,
         has_same_root,
-        accepts_large_pages: options.accepts_large_pages,
         replica,
         _reading: reading,
         partition,
@@ -137,7 +135,6 @@ pub(crate) async fn begin_for_region(
         receiver: NodeId(region.0),
         is_remote: true,
         has_same_root: false,
-        accepts_large_pages: Feature::BulkWrites.is_allowed_at(node.env.level()),
         replica,
         _reading: None,
         partition,
@@ -236,7 +233,7 @@ async fn page(
 }
 
 fn records_max(node: &Healer, session: &Session) -> usize {
-    let records = match session.accepts_large_pages && node.admission().is_idle() {
+    let records = match node.admission().is_idle() {
         true => PULL_LARGE_PAGE_RECORDS_MAX,
         false => pace::page_records_max(node, session.receiver),
     };

@@ -247,7 +247,6 @@ pub(crate) struct Session {
     pub(crate) seen: Option<Seen>,
     /// Whether the receiver needs everything, but its Merkle root shows that it has all values. The tree leaves out tombstones.
     pub(crate) has_same_root: bool,
-    pub(crate) accepts_large_pages: bool,
     /// The rows that the receiver lacks, if they are known without a full scan.
     pub(crate) rows: Option<BTreeSet<Bytes>>,
     pub(crate) frontier: Frontier,

@@ -8,7 +8,6 @@ use crate::signal::Signal;
 use crate::store::Store;
 use crate::store::rows::{self, KIND_CLUSTER, encode_gossip};
 use gramme_core::change::{Link, Progress};
-use gramme_core::gossip::level::{LEVEL, level_of, made_with};
 use gramme_core::gossip::user::{User, is_user_name};
 use gramme_core::gossip::{Entry, Gossip, Name, NodeFact, entry_bytes, name_bytes};
 use gramme_core::layout::staged::Staged;
@@ -33,8 +32,6 @@ pub(crate) struct ClusterGossip {
     waiting: RefCell<Vec<(Name, Entry)>>,
     waiting_bytes: Cell<usize>,
     arrival: Signal,
-    /// What this node publishes about itself.
-    fact: RefCell<NodeFact>,
     /// A random number that distinguishes this process from all others that run or ran under this node's id.
     pub(crate) boot: u64,
     /// The latest stamp of an entry that another process has published under this node's id, if it is later than this
@@ -69,8 +66,7 @@ impl ClusterGossip {
             known.forget(&name);
         }
         let stamp = known.next_stamp(&name, hlc.borrow_mut().next(wall_ms));
-        let fact = fact_of(options, &known);
-        let (name, own) = fact.entry(options.id, stamp, boot);
+        let (name, own) = options.fact.entry(options.id, stamp, boot);
         if NodeFact::read(&own).is_ok() {
             match store.append_raw([row(&name, &own)]) {
                 // The node publishes this entry at each start, so nothing is lost if a full disk refuses it.
@@ -81,13 +77,7 @@ impl ClusterGossip {
             // The node's name or address is too long, so every peer would refuse the entry.
             env.probe(Probe::NodeFactRefused);
         }
-        let (known, fact) = (RefCell::new(known), RefCell::new(fact));
-        Ok(ClusterGossip { known, fact, boot, ..ClusterGossip::default() })
-    }
-
-    /// What this node publishes about itself.
-    pub(crate) fn fact(&self) -> NodeFact {
-        self.fact.borrow().clone()
+        Ok(ClusterGossip { known: RefCell::new(known), boot, ..ClusterGossip::default() })
     }
 
     /// What each node has published about itself, in order of id.
@@ -155,15 +145,6 @@ impl ClusterGossip {
         *self.known.borrow_mut() = known;
     }
 
-    /// Handles a peer's entry about this node that is newer than the node's own. The entry may date from an earlier data directory. If it
-    /// says that an older release created the node, this node keeps advertising that.
-    pub(crate) fn superseded_by(&self, entry: &Entry) {
-        if let Ok(before) = NodeFact::read(entry) {
-            self.fact.borrow_mut().features &= before.features | !made_with(LEVEL);
-        }
-        self.superseded_at(entry.stamp);
-    }
-
     /// Notes that a peer knows an entry about this node that is later than the node's own: from an earlier start,
     /// or from another node with the same id.
     pub(crate) fn superseded_at(&self, stamp: Stamp) {
@@ -208,7 +189,6 @@ impl ClusterGossip {
             Name::Node(_) => NodeFact::read(entry).is_ok(),
             Name::Progress(_) => Progress::read(entry).is_ok(),
             Name::Staged(_) => is_valid_staged(name, entry),
-            Name::Level(_) => true,
             Name::Region(region) => {
                 Description::decode(&entry.bytes).is_ok_and(|description| description.id == *region)
             }
@@ -222,16 +202,6 @@ impl ClusterGossip {
         };
         is_readable && !is_too_far_ahead(entry.stamp, wall_ms.max(before))
     }
-}
-
-/// Returns what this node publishes about itself. `known` is the stored gossip. If that has no entry about this node, the data directory is
-/// new.
-fn fact_of(options: &Options, known: &Gossip) -> NodeFact {
-    let mut fact = options.fact.clone();
-    let before = known.get(&Name::Node(options.id)).and_then(|entry| NodeFact::read(entry).ok());
-    let made = made_with(level_of(fact.features));
-    fact.features |= before.map_or(made, |before| before.features & made);
-    fact
 }
 
 pub(crate) fn row(name: &Name, entry: &Entry) -> (bytes::Bytes, bytes::Bytes) {

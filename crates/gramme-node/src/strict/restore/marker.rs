@@ -119,7 +119,7 @@ fn marker_put(node: &Strict, key: Key, got: &Got, contents: &[u8]) -> Put {
     // A tombstone counts as absent too. But a second put that would create the marker counts as a retry of the first, and changes nothing.
     let (request, expect) = match got.record.is_empty() {
         true => (CREATION, Expect::Absent),
-        false => (node.env.new_request_id(), Expect::Tag(got.etag(node.env.level()))),
+        false => (node.env.new_request_id(), Expect::Tag(got.etag())),
     };
     Put {
         meta: marker_meta(contents),

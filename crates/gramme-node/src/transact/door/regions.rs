@@ -20,7 +20,7 @@ use gramme_core::limits::{REGION_TRANSIT_MS, elements_ms};
 use gramme_core::{Outcome, PartitionId, RegionId};
 use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::{Ran, Run};
-use gramme_wire::{Failure, Handover, PeerReply, Reason, RegionReply, RegionRequest};
+use gramme_wire::{Failure, PeerReply, Reason, RegionReply, RegionRequest};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -67,10 +67,9 @@ pub(in crate::transact) async fn forward(
         }
         let id = node.env.random();
         failure = match ask(node, &remote, partition, (id, run.clone()), (transit_ms, wait_ms)).await {
-            Ok(RegionReply::Ran { taken, ran, handover }) => {
+            Ok(RegionReply::Ran { taken, ran }) => {
                 guard.iter().for_each(|guard| guard(taken.clone()));
-                take_from_region(node, remote, partition, (handover == Handover::Confirmed).then_some(id))
-                    .await;
+                take_from_region(node, remote, partition, taken.map(|_| id)).await;
                 return Ok(ran);
             }
             Ok(_) => Failure::maybe_applied(Reason::Unavailable),
@@ -104,8 +103,7 @@ async fn ask(
     let after = |ms: u64| -> Mono { env.now() + Duration::from_millis(ms) };
     let (expiry, deadline) = (after(transit_ms), after(wait_ms));
     let expires_ms = (env.time_ms() + transit_ms).saturating_add_signed(node.contact(region).clock_ahead_ms);
-    let handover = if run.is_blocking { Handover::Confirmed } else { Handover::Unconfirmed };
-    let request = RegionRequest::Run { id, expires_ms, run: Box::new(run), handover };
+    let request = RegionRequest::Run { id, expires_ms, run: Box::new(run) };
     let is_cut_off = async {
         env.sleep_until(expiry).await;
         let is_down = || (!node.reaches_region(region)).then_some(());
@@ -123,12 +121,12 @@ pub(crate) fn is_duplicate(node: &Transactor, id: u64, expires_ms: u64) -> bool 
     !node.regions.remember_run(id, expires_ms.saturating_add(KEPT_MS), node.env.time_ms())
 }
 
-/// Runs the commands of a door in another region. `confirmer` names its region and the run, if the door confirms what it receives.
+/// Runs the commands of a door in another region. That door confirms the elements of a blocking pop with the id of its run.
 pub(crate) async fn serve_run(
     node: &Transactor,
     mut run: Run,
     expires_ms: u64,
-    confirmer: Option<(RegionId, u64)>,
+    (from, id): (RegionId, u64),
 ) -> PeerReply {
     let failed = |failure: Failure| PeerReply::Refused { failure: Box::new(failure) };
     if let Some(late_ms) = node.env.time_ms().checked_sub(expires_ms) {
@@ -151,17 +149,8 @@ pub(crate) async fn serve_run(
     match submit_guarded(node, run, Arrival::from_here(node.env.now())).await {
         Ok((ran, delivery)) => {
             let taken = delivery.as_ref().map(Delivery::taken);
-            let handover = match (delivery, confirmer) {
-                (Some(delivery), Some((region, id))) => {
-                    hand_over(node, region, id, delivery);
-                    Handover::Confirmed
-                }
-                (delivery, _) => {
-                    delivery.into_iter().for_each(Delivery::end);
-                    Handover::Unconfirmed
-                }
-            };
-            PeerReply::Region(Box::new(RegionReply::Ran { taken, ran, handover }))
+            delivery.into_iter().for_each(|delivery| hand_over(node, from, id, delivery));
+            PeerReply::Region(Box::new(RegionReply::Ran { taken, ran }))
         }
         Err(failure) => failed(failure),
     }

@@ -7,7 +7,6 @@ use super::kept;
 use crate::transact::Transactor;
 use crate::transact::door::finish;
 use crate::transact::send::{forward_to_other_shards, send};
-use gramme_core::gossip::level::Feature;
 use gramme_core::locks::{Address, Owner};
 use gramme_wire::transact::Transact;
 use std::collections::BTreeSet;
@@ -16,7 +15,7 @@ use std::collections::BTreeSet;
 pub(super) fn report(node: &Transactor) {
     let is_orphaned = |owner: &Owner| !node.reaches(owner.executor.node);
     let owners: Vec<Owner> = node.locks.leases.borrow().keys().copied().filter(is_orphaned).collect();
-    if owners.is_empty() || !Feature::Orphans.is_allowed_at(node.env.level()) {
+    if owners.is_empty() {
         return;
     }
     for member in node.peers().filter(|&peer| node.reaches(peer)).chain([node.id()]) {

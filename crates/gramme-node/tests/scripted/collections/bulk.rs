@@ -4,7 +4,6 @@ use super::{edit, hash, relay_all};
 use crate::refusals::command;
 use crate::world::*;
 use gramme_core::collection;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::BULK_FROM;
 use gramme_node::request::{Get, Request, Response};
 use gramme_node::rows::KIND_ELEMENT;
@@ -14,7 +13,7 @@ use gramme_wire::transact::Run;
 use gramme_wire::{Body, PeerRequest};
 
 fn run(harness: &Harness, text: &str) -> Pending {
-    let run = Run { level: Feature::BulkWrites.level(), ..Run::pipeline(vec![command(text)]) };
+    let run = Run::pipeline(vec![command(text)]);
     let pending = harness.request(Request::Run(Box::new(run)));
     harness.pass_ms(5);
     pending
@@ -38,7 +37,7 @@ fn element_rows(harness: &Harness) -> usize {
 /// Regression test: storing or deleting 100,000 elements stalled the shard for half a second.
 #[test]
 fn a_primary_serves_other_keys_while_it_stores_or_deletes_a_large_collection() {
-    let harness = Harness::only_member(MemoryEngine::new()).upgraded();
+    let harness = Harness::only_member(MemoryEngine::new());
     harness.pass_ms(1_000);
     let members: String = (0..BULK_FROM).map(|number| format!(" {number}")).collect();
     for (text, reply, rows) in
@@ -55,7 +54,7 @@ fn a_primary_serves_other_keys_while_it_stores_or_deletes_a_large_collection() {
 
 #[test]
 fn another_home_fetches_a_large_write_and_stores_it_with_the_help_of_another_thread() {
-    let (first, second) = (Harness::at_home().upgraded(), Harness::at_second_home().upgraded());
+    let (first, second) = (Harness::at_home(), Harness::at_second_home());
     second.world.pool.replace(Some(Vec::new()));
     let _put = first.request(edit(0..BULK_FROM as u32, Some("value"), 1));
     let is_small = |body: &Body| !matches!(body, Body::Request(PeerRequest::Merge { record, .. }) if record.len() > 1_000);

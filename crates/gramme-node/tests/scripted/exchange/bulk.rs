@@ -3,11 +3,10 @@
 use super::refill::{next_pull, serve_refill};
 use super::*;
 use gramme_core::merkle::{self, Item};
-use gramme_wire::PullOptions;
 
 fn root_in(pull: &Sent) -> Option<Item> {
-    let Body::Request(PeerRequest::Pull { options, .. }) = pull.body else { panic!("{pull:?}") };
-    options.root
+    let Body::Request(PeerRequest::Pull { root, .. }) = pull.body else { panic!("{pull:?}") };
+    root
 }
 
 /// Refills a home from the first of the other two, which has one value. Returns the pull from the second.
@@ -25,13 +24,13 @@ fn same_root_reply(frontier: Frontier) -> PeerReply {
     PeerReply::Pull(PullPage { has_same_root: true, frontier, ..empty })
 }
 
-fn pull_with(harness: &Harness, options: PullOptions) -> PullPage {
+fn pull_with(harness: &Harness, root: Option<merkle::Item>) -> PullPage {
     let request = PeerRequest::Pull {
         generation: generation(5),
         seen: up_to(10_000),
         source: PullSource::Home,
         full: true,
-        options,
+        root,
     };
     harness.receive(harness.list[1], 50, 500_000, request);
     let Body::Reply(PeerReply::Pull(page)) = only(harness, "pull reply").body else { unreachable!() };
@@ -79,7 +78,7 @@ fn a_home_with_the_same_root_sends_only_its_tombstones() {
     harness.receive(harness.list[1], 6, 500_000, merge("k", encode_record(&value)));
 
     let pulled = |root| {
-        let page = pull_with(&harness, PullOptions { root: Some(root), accepts_large_pages: true });
+        let page = pull_with(&harness, Some(root));
         (page.has_same_root, page.pulled.into_iter().map(|pulled| pulled.key).collect::<Vec<_>>())
     };
     assert_eq!(pulled(merkle::item(&key("k"), &value)), (true, vec![key("deleted")]));
@@ -87,7 +86,7 @@ fn a_home_with_the_same_root_sends_only_its_tombstones() {
 }
 
 #[test]
-fn pages_are_large_only_while_the_sender_has_no_clients_and_the_receiver_can_read_them() {
+fn pages_are_large_only_while_the_sender_has_no_clients() {
     let harness = Harness::at_home();
     for n in 1..=200 {
         harness.receive(
@@ -97,11 +96,11 @@ fn pages_are_large_only_while_the_sender_has_no_clients_and_the_receiver_can_rea
             merge(&n.to_string(), encode_record(&foreign(9, n, "v"))),
         );
     }
-    let first_page = |accepts_large_pages| {
-        let page = pull_with(&harness, PullOptions { accepts_large_pages, root: None });
+    let first_page = || {
+        let page = pull_with(&harness, None);
         (page.is_sender_idle, page.pulled.len())
     };
-    assert_eq!(first_page(true), (false, PULL_PAGE_RECORDS_MAX));
+    assert_eq!(first_page(), (false, PULL_PAGE_RECORDS_MAX));
     (0..20).for_each(|_| harness.pass_ms(100));
-    assert_eq!([true, false].map(first_page), [(true, 200), (true, PULL_PAGE_RECORDS_MAX)]);
+    assert_eq!(first_page(), (true, 200));
 }

@@ -53,7 +53,7 @@ fn nothing_ended() -> PeerReply {
 /// Regression test: only the lost disk knew of a hint, so the homes reclaimed a tombstone, and the hint revived its value.
 #[test]
 fn a_home_that_has_lost_data_makes_tombstones_wait_for_all_fallbacks() {
-    let harness = Harness::at_home().upgraded();
+    let harness = Harness::at_home();
     assert!(!harness.compared().awaits_handoff);
     let (generation, bases) = (harness.seen().0.number, Frontier::from_bases([(Incarnation(9), 100)]));
     digest_round(&harness, 1, up_to(1), Some(Remembered { generation, bases }));

@@ -34,7 +34,7 @@ fn a_lost_node_cannot_pull() {
             seen: Seen::default(),
             source: PullSource::Home,
             full,
-            options: Default::default(),
+            root: None,
         };
         assert_eq!(reply_to(&harness, harness.list[1], pull()), Some("pull reply"));
         assert_eq!(reply_to(&harness, lost, pull()), Some("refused"));

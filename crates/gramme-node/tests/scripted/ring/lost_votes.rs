@@ -4,7 +4,6 @@ use super::commits::{accept, ballot, leave, stage, vote, vote_in};
 use super::*;
 use gramme_core::paxos::{Acceptor, Reply, Settled};
 use gramme_node::request::AdminRequest;
-use gramme_wire::hello::{ACCEPTOR_STATES, FEATURES};
 
 fn untouched() -> Acceptor {
     Acceptor::new(Settled { decree: FIRST, hash: first().hash() })
@@ -14,15 +13,11 @@ fn prepare(round: u64) -> Ask {
     Ask::Prepare { decree: SECOND, parent: first().hash(), ballot: ballot(round) }
 }
 
-/// Starts a member whose engine has lost rows, among peers with these features.
-fn abstaining(features: u64) -> Harness {
+/// Starts a member whose engine has lost rows.
+fn abstaining() -> Harness {
     let harness = Harness::at_home();
     harness.world.disk.lose_rows("a number");
-    let harness = harness.restarted();
-    harness.world.peer_features.set(features);
-    let level = Entry { stamp: Stamp::default(), tie: 0, bytes: Default::default() };
-    gossip(&harness, vec![(Name::Level(3), level)]);
-    harness
+    harness.restarted()
 }
 
 fn can_vote(harness: &Harness) -> bool {
@@ -59,7 +54,7 @@ fn voters() -> [Option<Acceptor>; 4] {
 
 #[test]
 fn if_all_members_answer_the_vote_returns_with_their_promises_and_without_a_layout() {
-    let harness = abstaining(FEATURES);
+    let harness = abstaining();
     let mut promised = untouched();
     promised.handle(&prepare(5));
     play(&harness, 3, &mut [None, None, Some(promised), None]);
@@ -69,7 +64,7 @@ fn if_all_members_answer_the_vote_returns_with_their_promises_and_without_a_layo
 
 #[test]
 fn a_proposal_that_may_have_been_chosen_is_completed_even_if_most_members_had_abstained() {
-    let harness = abstaining(FEATURES);
+    let harness = abstaining();
     let mut accepted = untouched();
     accepted.handle(&accept(&second().0, 5));
     play(&harness, 3, &mut [Some(accepted), Some(untouched()), None, None]);
@@ -78,8 +73,9 @@ fn a_proposal_that_may_have_been_chosen_is_completed_even_if_most_members_had_ab
 }
 
 #[test]
-fn beside_older_releases_a_layout_without_changes_brings_the_vote_back_and_keeps_staged_changes() {
-    let harness = abstaining(FEATURES & !ACCEPTOR_STATES);
+fn with_a_member_down_a_layout_without_changes_brings_the_vote_back_and_keeps_staged_changes() {
+    let harness = abstaining();
+    harness.lose(&harness.others()[3..]);
     stage(&harness, leave("n5")).expect("staged");
     play(&harness, 3, &mut voters());
     assert!(!can_vote(&harness));
@@ -91,7 +87,7 @@ fn beside_older_releases_a_layout_without_changes_brings_the_vote_back_and_keeps
 
 #[test]
 fn a_member_keeps_abstaining_while_one_is_down_and_no_majority_can_vote() {
-    let harness = abstaining(FEATURES);
+    let harness = abstaining();
     harness.lose(&harness.others()[3..]);
     let mut acceptors = [Some(untouched()), Some(untouched()), None, None];
     play(&harness, 10, &mut acceptors);

@@ -108,7 +108,7 @@ fn a_source_that_has_not_heard_of_the_layout_lets_nobody_pull() {
         seen: Seen::new(),
         source: PullSource::Home,
         full: true,
-        options: Default::default(),
+        root: None,
     };
     harness.receive(new_home, 71, 500_000, pull.clone());
     let reply = |harness: &Harness| {

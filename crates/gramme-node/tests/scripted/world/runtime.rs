@@ -42,10 +42,6 @@ impl Runtime for ScriptEnv {
         self.0.spawn(task);
     }
 
-    fn peer_features(&self, _peer: NodeId) -> u64 {
-        self.0.peer_features.get()
-    }
-
     fn send(&self, to: NodeId, message: &Message) -> bool {
         if self.0.unreachable.borrow().contains(&to) {
             return false;

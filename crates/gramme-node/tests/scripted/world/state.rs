@@ -26,8 +26,6 @@ pub struct World {
     pub(super) disconnected: RefCell<BTreeSet<NodeId>>,
     /// The peers through which the node has searched for another.
     pub relays_asked: RefCell<BTreeSet<NodeId>>,
-    /// The features that all peers report.
-    pub peer_features: Cell<u64>,
     /// Peers that do not reply to pings. Ignoring their other requests is up to the test.
     pub frozen: RefCell<BTreeSet<NodeId>>,
     pub probes: RefCell<Vec<Probe>>,
@@ -66,7 +64,6 @@ impl World {
             messages: RefCell::default(),
             disconnected: RefCell::default(),
             relays_asked: RefCell::default(),
-            peer_features: Cell::new(gramme_wire::hello::FEATURES),
             peers_slow_ppm: Cell::new(0),
             peers_ahead_ms: Cell::new(0),
             wall_ahead_ms: Cell::new(0),

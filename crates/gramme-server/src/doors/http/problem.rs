@@ -175,9 +175,7 @@ impl From<Failure> for Problem {
             Reason::ContextRequired => StatusCode::PRECONDITION_REQUIRED,
             Reason::ConditionFailed => StatusCode::PRECONDITION_FAILED,
             Reason::ValueTooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-            Reason::Invalid(_) | Reason::NeedsUpgrade(_) | Reason::WrongType | Reason::NoSum(_) => {
-                StatusCode::BAD_REQUEST
-            }
+            Reason::Invalid(_) | Reason::WrongType | Reason::NoSum(_) => StatusCode::BAD_REQUEST,
             Reason::OutOfMemory(_) | Reason::Quota(_) => StatusCode::INSUFFICIENT_STORAGE,
             Reason::Damaged => StatusCode::INTERNAL_SERVER_ERROR,
             Reason::Locked

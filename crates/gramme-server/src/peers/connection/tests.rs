@@ -21,7 +21,7 @@ fn after_all_yields<T>(work: impl Future<Output = T>) -> Option<T> {
 
 #[test]
 fn what_was_queued_before_the_writer_came_leaves_together() {
-    let connection = Connection::new(1, NodeId(1), 0, Default::default());
+    let connection = Connection::new(1, NodeId(1), Default::default());
     let mut taken = Outgoing::new();
     assert!(connection.take(&mut taken).now_or_never().is_none(), "nothing is queued");
     for _ in 0..10 {
@@ -38,7 +38,7 @@ fn what_was_queued_before_the_writer_came_leaves_together() {
 fn the_messages_of_rounds_do_not_wait_for_further_requests() {
     let check = Message { body: PeerRequest::Check { keys: Vec::new() }.into(), ..ping() };
     let polls_for = |message: &Message| {
-        let (connection, mut taken) = (Connection::new(1, NodeId(1), 0, Default::default()), Outgoing::new());
+        let (connection, mut taken) = (Connection::new(1, NodeId(1), Default::default()), Outgoing::new());
         assert!(connection.queue(&ping()) && connection.queue(message));
         let mut taking = std::pin::pin!(connection.take(&mut taken));
         (1..).find(|_| taking.as_mut().now_or_never().is_some())
@@ -48,11 +48,11 @@ fn the_messages_of_rounds_do_not_wait_for_further_requests() {
 
 #[test]
 fn a_peer_that_does_not_read_fills_its_queue_and_no_more() {
-    let connection = Connection::new(1, NodeId(1), 0, Default::default());
+    let connection = Connection::new(1, NodeId(1), Default::default());
     let queued = (0..).take_while(|_| connection.queue(&ping())).count();
     assert_eq!(queued, PEER_QUEUE_MESSAGES_MAX);
 
-    let connection = Connection::new(2, NodeId(1), 0, Default::default());
+    let connection = Connection::new(2, NodeId(1), Default::default());
     let record = Bytes::from(vec![0; 16 << 20]);
     let body = PeerRequest::merge(Key::new("b", b"k").unwrap(), record, None, Default::default());
     let large = Message { body: body.into(), ..ping() };
@@ -66,7 +66,7 @@ fn a_peer_that_does_not_read_fills_its_queue_and_no_more() {
 #[test]
 fn what_clients_publish_leaves_room_for_writes() {
     let frame = PubSub::Received { number: 1, clients: 1 };
-    let connection = Connection::new(2, NodeId(1), 0, Default::default());
+    let connection = Connection::new(2, NodeId(1), Default::default());
     let queued = (0..).take_while(|_| connection.queue_pubsub(&frame)).count();
     assert_eq!(queued, PUBSUB_QUEUE_FRAMES_MAX);
     assert!(connection.queue(&ping()));
@@ -74,7 +74,7 @@ fn what_clients_publish_leaves_room_for_writes() {
 
 #[test]
 fn a_closed_connection_takes_nothing() {
-    let connection = Connection::new(1, NodeId(1), 0, Default::default());
+    let connection = Connection::new(1, NodeId(1), Default::default());
     connection.close();
     assert!(!connection.queue(&ping()));
     assert_eq!(connection.take(&mut Outgoing::new()).now_or_never(), Some(false));
@@ -85,7 +85,7 @@ fn a_closed_connection_takes_nothing() {
 
 #[test]
 fn a_finishing_connection_sends_what_it_has_and_takes_no_more() {
-    let (connection, mut taken) = (Connection::new(1, NodeId(1), 0, Origin::default()), Outgoing::new());
+    let (connection, mut taken) = (Connection::new(1, NodeId(1), Origin::default()), Outgoing::new());
     assert!(connection.queue(&ping()));
     connection.finish();
     assert!(!connection.queue(&ping()));

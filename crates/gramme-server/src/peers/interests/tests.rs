@@ -4,7 +4,6 @@ use super::*;
 use crate::peers::connection::Connection;
 use futures_util::FutureExt;
 use gramme_core::NodeId;
-use gramme_wire::hello::FEATURES;
 use std::pin::pin;
 use std::rc::Rc;
 use tokio::task::LocalSet;
@@ -67,7 +66,7 @@ async fn a_slot_is_withdrawn_only_after_a_whole_interval_without_use() {
 #[tokio::test(start_paused = true)]
 async fn an_announcement_is_repeated_until_it_is_acknowledged() {
     let (interests, connection) =
-        (Interests::new(), Rc::new(Connection::new(1, NodeId(1), FEATURES, Default::default())));
+        (Interests::new(), Rc::new(Connection::new(1, NodeId(1), Default::default())));
     let test = async {
         let queued_after = async |seconds| {
             sleep(Duration::from_secs(seconds)).await;
@@ -88,7 +87,7 @@ async fn an_announcement_is_repeated_until_it_is_acknowledged() {
 
 #[test]
 fn a_peer_gets_everything_until_it_has_sent_a_filter() {
-    let connection = Connection::new(2, NodeId(2), FEATURES, Default::default());
+    let connection = Connection::new(2, NodeId(2), Default::default());
     assert!(connection.interests.peer_wants(&connection, &slots("news")) && connection.waiting_bytes() > 0);
     connection.interests.set_peer_filter(&[]);
     assert!(!connection.interests.peer_wants(&connection, &slots("news")));

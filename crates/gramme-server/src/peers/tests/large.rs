@@ -22,7 +22,7 @@ impl Node {
     async fn start(id: u64) -> Node {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (cluster, shards) = (cluster_state(id, 2, FEATURES, Vec::new()).await, Shards::new(2, 4));
+        let (cluster, shards) = (cluster_state(id, 2, Vec::new()).await, Shards::new(2, 4));
         let [first, second] =
             [0, 1].map(|shard| start_shard(cluster.clone(), shard, shards.clone(), address.clone()));
         for host in [&first, &second] {
@@ -102,7 +102,7 @@ async fn receive_loop(peers: Rc<Peers>) {
             match envelope {
                 Envelope::Event(event) => peers.inbox.push(event),
                 Envelope::Peer(connection) => peers.adopt(*connection),
-                Envelope::Trunk { peer, features } => peers.links.set_trunk(peer, features),
+                Envelope::Trunk { peer, is_up } => peers.links.set_trunk(peer, is_up),
                 Envelope::Outbound(outbound) => peers.relay.send_outbound(*outbound),
                 other => panic!("unexpected: {other:?}"),
             }
@@ -110,7 +110,7 @@ async fn receive_loop(peers: Rc<Peers>) {
     }
 }
 
-/// Returns two connected nodes of a large cluster. The second has these features.
+/// Returns two connected nodes of a large cluster.
 async fn pair() -> (Node, Node) {
     let (a, b) = (Node::start(4).await, Node::start(5).await);
     a.ring(&b, SMALL_CLUSTER_PEERS_MAX);

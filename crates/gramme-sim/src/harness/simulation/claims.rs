@@ -11,7 +11,6 @@ use crate::workload::redis::is_redis_key;
 use crate::workload::{self};
 use crate::world::truth::record_of;
 use bytes::Bytes;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{CLOCK_AHEAD_MS_MAX, FREEZE_MS};
 use gramme_core::record::Content;
 use gramme_core::{Key, RequestId};
@@ -51,7 +50,6 @@ impl Simulation<'_> {
             time_known,
             buries,
             has_regions: self.plan.knobs.regions.is_some(),
-            lacks_marks: !Feature::Lifetimes.is_allowed_at(self.plan.knobs.first_level()),
             buried,
             steady_clocks,
             has_rot,

@@ -34,6 +34,5 @@ pub(crate) const STRICT: Scenario = sessions_in!(
 );
 
 fn use_sessions(options: &mut RunOptions) {
-    options.newest_formats = true;
     redis(options).set_mixes(&[Mix::Sessions]);
 }

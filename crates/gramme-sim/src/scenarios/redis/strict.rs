@@ -241,7 +241,6 @@ pub(crate) const DIVERGE: Scenario = Scenario {
 };
 
 pub(crate) fn make_strict(options: &mut RunOptions, rng: &mut Rng) {
-    options.newest_formats = true;
     let redis = redis(options);
     // With a short log, a replica that was away needs a copy.
     let (log_bytes, page_rows_max) = (rng.pick(&[2 << 10, 8 << 10, 1 << 20]), rng.pick(&[3, 20, 1000]));

@@ -117,10 +117,7 @@ impl Clients {
         let put = || {
             Box::new(Put::new(key(number), Content::Value(value.clone()), RequestId(u128::from(number) + 1)))
         };
-        let run = |command| {
-            let level = gramme_core::gossip::level::Feature::BulkWrites.level();
-            Request::Run(Box::new(Run { level, ..Run::pipeline(vec![command]) }))
-        };
+        let run = |command| Request::Run(Box::new(Run::pipeline(vec![command])));
         match self.workload {
             Workload::Set | Workload::Strict => Request::SetString(put()),
             Workload::Put => Request::Put(put()),

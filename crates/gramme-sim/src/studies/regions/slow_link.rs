@@ -8,6 +8,7 @@ use crate::workload::options::RegionOptions;
 use crate::world::log::Trace;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::collection::{Edit, EditOp, Edits, Kind, visible};
+use gramme_core::limits::{REGION_COMPARE_MS, REGION_REQUEST_MS};
 use gramme_core::record::Content;
 use gramme_core::ring::partition_of;
 use gramme_core::{Key, RequestId};
@@ -223,7 +224,8 @@ fn a_removed_field_from_the_first_moment_of_a_cut_does_not_return_with_its_retry
     (3..600).for_each(|request| edit(0, request, "ink", EditOp::Value("1".into())));
     assert!(world.now() - cut_at < 3 * SECOND_NS, "the additions took {} ns", world.now() - cut_at);
     on_links_between_regions(&cluster, |from, to| Fault::Mend { from, to });
-    world.run_until(world.now() + 15 * SECOND_NS);
+    // A comparison that began during the cut times out, and a pull needs two more.
+    world.run_until(world.now() + (REGION_REQUEST_MS + 3 * REGION_COMPARE_MS) * 1_000_000);
 
     for host in [0, 1] {
         let read = run_call(&cluster, SECOND_NS, host, Request::Get(Get::new(key.clone())));

@@ -105,7 +105,7 @@ async fn require(clients: &JobClients, lines: &[&str]) -> Result<Vec<u64>, Strin
 }
 
 pub const REFUSED: &str = "refused for memory";
-/// When the clients begin. By then the cluster has the format level of consumer groups.
+/// When the clients begin.
 pub const BEGIN_MS: u64 = 2_500;
 /// A database whose rows count towards a host's memory. No node has its settings, as when a door has only just opened it.
 const DATABASE: u8 = 1;

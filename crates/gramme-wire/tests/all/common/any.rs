@@ -192,7 +192,7 @@ fn exchange() -> impl Strategy<Value = Body> {
         vec(digest, 0..20).prop_map(|digests| Body::Request(PeerRequest::Digests { digests })),
         vec(compared, 0..9).prop_map(|compared| Body::Reply(PeerReply::Digests { compared })),
         (generation(), seen(), pull_source(), any::<bool>()).prop_map(|(generation, seen, source, full)| {
-            Body::Request(PeerRequest::Pull { generation, seen, source, full, options: Default::default() })
+            Body::Request(PeerRequest::Pull { generation, seen, source, full, root: None })
         }),
         (any::<u64>(), key())
             .prop_map(|(session, after)| Body::Request(PeerRequest::PullMore { session, after })),

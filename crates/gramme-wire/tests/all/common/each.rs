@@ -283,7 +283,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
                 seen: seen.clone(),
                 source: PullSource::Home,
                 full: false,
-                options: Default::default(),
+                root: None,
             }),
         ),
         (
@@ -293,7 +293,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
                 seen: Seen::new(),
                 source: PullSource::Hints,
                 full: true,
-                options: Default::default(),
+                root: None,
             }),
         ),
         ("pull_more", Body::Request(PeerRequest::PullMore { session: 0x5e55, after: key.clone() })),
@@ -425,7 +425,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
                 seen: seen.clone(),
                 source: PullSource::FormerHome,
                 full: false,
-                options: Default::default(),
+                root: None,
             }),
         ),
         ("refused_stale_layout", Body::Reply(PeerReply::Refused { failure: failure(Reason::StaleLayout) })),
@@ -467,7 +467,6 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             "reconcile_users",
             Body::Request(PeerRequest::Reconcile(Reconcile::Entries(gossip::Difference {
                 send: vec![
-                    (Name::Level(1), gossip::Entry { stamp: Stamp(9), tie: 3, bytes: Bytes::new() }),
                     User::entry("ada", Some(&user()), Stamp(9), NodeId(3)),
                     User::entry("bob", None, Stamp(9), NodeId(3)),
                 ],
@@ -627,7 +626,6 @@ fn node_fact(node: u64) -> (Name, gossip::Entry) {
         http: "ada.example:7400".to_owned(),
         zone: "north".to_owned(),
         release: "0.1.0".to_owned(),
-        features: 5,
     };
     fact.entry(NodeId(node), Stamp(9 << 16), 0x11fe)
 }

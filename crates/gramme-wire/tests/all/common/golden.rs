@@ -1,11 +1,11 @@
-//! Golden files: committed bytes that must never change.
+//! Golden files: committed bytes that change only with the protocol version.
 
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use std::fmt::Write as _;
 
-/// Compares named bytes with the golden file, which has one `name hex` per line. The bytes must never change, because other releases store
-/// and send them. To add new names, run with GRAMME_GOLDEN=add.
+/// Compares named bytes with the golden file, which has one `name hex` per line. The bytes must not change, because other releases with
+/// the same protocol version send them. To add new names, run with GRAMME_GOLDEN=add.
 pub(crate) fn golden(file: &str, current: &[(String, Vec<u8>)]) -> Vec<(String, Bytes)> {
     let committed = golden_names(file, current);
     for ((name, bytes), (_, old)) in current.iter().zip(&committed) {

@@ -114,10 +114,9 @@ fn about_runs() -> Vec<(&'static str, Transact)> {
         buffer_bytes_max: 1000,
         replied_bytes: 200,
         explain: true,
-        level: 3,
         ..Run::multi(vec![get.clone(), script], watched)
     };
-    let blocking = Run { buffer_bytes_max: 1000, is_blocking: true, level: 2, ..Run::pipeline(vec![get]) };
+    let blocking = Run { buffer_bytes_max: 1000, is_blocking: true, ..Run::pipeline(vec![get]) };
     let taken = Taken { key: key("a"), kind: Kind::List, elements: vec![("1".into(), "job".into())] };
     let claims =
         vec![Claim { id: 5, ticket: 6, taken: Some(taken) }, Claim { id: 7, ticket: 8, taken: None }];

@@ -4,7 +4,6 @@ use super::data::{assert_replies, level, redis_replies, relocate, rewrite, unpac
 use super::raw_http::send;
 use crate::local::{Local, output_text};
 use crate::regions::wait_for;
-use gramme_core::gossip::level::LEVEL;
 use serde_json::Value as Json;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -1,6 +1,5 @@
 //! Parses the arguments of the commands on the TTLs of fields.
 
-use super::require_level;
 use crate::numbers::{ExpiryOption, integer};
 use crate::{Draft, word};
 use bytes::Bytes;
@@ -126,9 +125,8 @@ impl Time {
         })
     }
 
-    /// Returns the time in Unix milliseconds, if the cluster can store it.
+    /// Returns the time in Unix milliseconds.
     pub(super) fn resolve(self, draft: &Draft<'_>, command: &str) -> Result<u64, Reply> {
-        require_level(draft)?;
         in_range(self.ms + if self.is_relative { draft.now_ms() } else { 0 }, command)
     }
 }

@@ -5,7 +5,6 @@ use crate::transact::executor::committer::{Receipts, add_receipt};
 use crate::transact::executor::state::Job;
 use crate::transact::next::Next;
 use gramme_commands::round::Finished;
-use gramme_core::gossip::level::Feature;
 use gramme_core::{Key, Outcome};
 use gramme_wire::Failure;
 use gramme_wire::resp::Reply;
@@ -43,7 +42,7 @@ pub(super) fn job_result(
 
 /// Adds the receipts for the keys that a job may have written. If `is_shared`, `all` must be sorted by key.
 fn with_receipts(node: &Transactor, mut ran: Ran, job: &Job, all: &Receipts, is_shared: bool) -> Ran {
-    ran.is_shared = is_shared && Feature::Tracking.is_allowed_at(job.program.run().level);
+    ran.is_shared = is_shared;
     let mut add = |stored: &(Key, Receipt)| add_receipt(node, &mut ran, stored);
     if is_shared && !job.program.may_use_any_key() {
         let positions =

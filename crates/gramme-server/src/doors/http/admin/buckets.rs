@@ -13,7 +13,6 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use gramme_api::settings::{Bucket, BucketNames, Buckets, Quorum, RemovedKeys};
 use gramme_core::bucket::{BucketSettings, Evict, Level, Mode, SHARES_MAX};
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Layout, RegionId};
 use gramme_node::request;
@@ -104,18 +103,12 @@ pub(crate) async fn put(
         Some(strict::Consistency::Eventual) => strict::convert_back(&service, &bucket).await?,
         None => {}
     }
-    if settings.evict != Evict::None || settings.uses_regions() {
-        service.reaches_level(Feature::Eviction.level().max(Feature::Regions.level())).await;
-    }
-    if settings.feed_s > 0 {
-        service.allows(Feature::Feed).await;
-    }
-    if settings.uses_quotas() {
-        service.allows(Feature::Quotas).await;
-        // SELECT leaves the mode of a bucket with settings as it is, and could never open this database.
-        if !wanted.contains_key("mode") && databases::is_unused(&service, &bucket).await? {
-            settings.mode = Mode::Lww;
-        }
+    // SELECT leaves the mode of a bucket with settings as it is, and could never open this database.
+    if settings.uses_quotas()
+        && !wanted.contains_key("mode")
+        && databases::is_unused(&service, &bucket).await?
+    {
+        settings.mode = Mode::Lww;
     }
     let settings =
         request_settings(&service, AdminRequest::SetBucket(bucket.clone(), settings).into()).await?;

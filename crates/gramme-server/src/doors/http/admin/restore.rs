@@ -31,7 +31,6 @@ use gramme_api::restore::RestoreReport;
 use gramme_core::backup::Rows;
 use gramme_core::bucket::{Level, Mode};
 use gramme_core::codec::decode_record;
-use gramme_core::collection::entries;
 use gramme_core::limits::{RESTORE_BYTES_MAX, VALUE_BYTES_DEFAULT_MAX, restore_ms};
 use gramme_core::record::Content;
 use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, ring};
@@ -162,7 +161,7 @@ fn parse_exact(query: &[(String, Vec<u8>)], mode: RestoreMode) -> Result<bool, P
 
 /// Writes a row's visible values as new versions, if the key has no value. Skips tombstones and expired values.
 async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<RowResult, Problem> {
-    let mut record = decoded(service, row).await?;
+    let mut record = decoded(row).await?;
     let now_ms = service.cluster.time_ms();
     record.resolve(now_ms);
     let values = visible_values(&record, service.bucket_settings(row.key.bucket()).await?.mode, now_ms);
@@ -184,7 +183,7 @@ async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<RowR
 /// Replaces a key's values with a row's visible values, if they differ. If the row has none, only an exact restore deletes the key.
 async fn overwrite(service: &Service, row: Row, run: RequestId, writes: bool) -> Result<RowResult, Problem> {
     let row = &row;
-    let mut record = decoded(service, row).await?;
+    let mut record = decoded(row).await?;
     let VisibleRecord { record: current, mode, now_ms } = peek(service, &row.key, timeout_for(row)).await?;
     record.resolve(now_ms);
     let (then, now) = (visible_values(&record, mode, now_ms), visible_values(&current, mode, now_ms));
@@ -222,7 +221,7 @@ async fn overwrite(service: &Service, row: Row, run: RequestId, writes: bool) ->
 
 /// Sets a key to a row's visible value, or deletes it if there is none. A key that someone else has written is left unchanged.
 async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<RowResult, Problem> {
-    let (record, key) = (decoded(service, row).await?, &row.key);
+    let (record, key) = (decoded(row).await?, &row.key);
     let mut visible = record.clone();
     visible.resolve(service.cluster.time_ms());
     let mode = service.bucket_settings(key.bucket()).await?.mode;
@@ -242,7 +241,7 @@ async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<RowResul
         Some(sibling) => Put { request, ..build_put(service, key, sibling, run) },
         None => Put::new(key.clone(), Content::Tombstone, request),
     };
-    let put = Put { expect: Some(keys::unchanged(&got, service.cluster.users.level())), retry: true, ..put };
+    let put = Put { expect: Some(keys::unchanged(&got)), retry: true, ..put };
     let written = keys::unless_condition_failed(keys::put(service, timeout_for(row), put).await)?;
     Ok(if written.is_some() { RowResult::Changed } else { RowResult::Kept })
 }
@@ -289,23 +288,12 @@ fn is_large(row: &Row) -> bool {
 
 /// Decodes a row, on another thread if it is large. Otherwise the shard would stall, take itself for frozen, and refuse the write that
 /// follows.
-async fn decoded(service: &Service, row: &Row) -> Result<Record, Problem> {
-    let record = if is_large(row) {
-        let row = row.clone();
-        tokio::task::spawn_blocking(move || decode_and_verify(&row))
-            .await
-            .map_err(|_| Problem::overloaded())??
-    } else {
-        decode_and_verify(row)?
-    };
-    if record.siblings().iter().filter_map(collection::elements_of).any(|all| entries::needs_level_3(all)) {
-        crate::doors::http::data::exact::require_groups(service).await?;
+async fn decoded(row: &Row) -> Result<Record, Problem> {
+    if !is_large(row) {
+        return decode_and_verify(row);
     }
-    if record.siblings().iter().filter_map(collection::elements_of).any(|all| all.next_expiry_ms().is_some())
-    {
-        crate::doors::http::data::exact::require_field_ttls(service).await?;
-    }
-    Ok(record)
+    let row = row.clone();
+    tokio::task::spawn_blocking(move || decode_and_verify(&row)).await.map_err(|_| Problem::overloaded())?
 }
 
 fn decode_and_verify(row: &Row) -> Result<Record, Problem> {

@@ -1,4 +1,4 @@
-//! Handles `/v1/cluster/upgrade`: reports which release each node runs, and switches the cluster to the newest formats.
+//! Handles `/v1/cluster/upgrade`: reports which release each node runs, and whether all have migrated their data.
 
 use crate::doors::http::problem::Problem;
 use crate::doors::http::{failed, input};
@@ -7,26 +7,26 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;
 use gramme_api::settings::{NodeRelease, Upgrade};
-use gramme_core::gossip::level::{LEVEL, level_of};
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::request::{AdminRequest, Health, NodeKnown, Response};
 use std::sync::Arc;
 
-/// `GET`: returns the cluster's format level, and each node's release.
+/// `GET`: returns each member's release.
 pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Upgrade>, Problem> {
     input::query(&parts.uri, &[])?;
     Ok(Json(report(&service).await?))
 }
 
-/// `POST`: starts the upgrade, and returns the same as `GET`.
+/// `POST`: returns the same as `GET`, but only once every member has migrated.
 pub(crate) async fn post(
     State(service): State<Arc<Service>>,
     parts: Parts,
 ) -> Result<Json<Upgrade>, Problem> {
     input::query(&parts.uri, &[])?;
-    match service.call(UPGRADE_MS, AdminRequest::Upgrade.into()).await {
-        Response::Published => Ok(Json(report(&service).await?)),
-        other => Err(failed(other)),
+    let report = report(&service).await?;
+    match report.pending() {
+        None => Ok(Json(report)),
+        Some(pending) => Err(failed(Response::Declined(format!("{pending}: start them with this release")))),
     }
 }
 
@@ -44,11 +44,9 @@ async fn report(service: &Service) -> Result<Upgrade, Problem> {
             name: member.name,
             up: member.id == service.node() || peer.is_some_and(|peer| peer.health != Health::Down),
             release: fact.map(|fact| fact.release.clone()),
-            level: fact.map(|fact| level_of(fact.features)),
+            // A node publishes its release only after its migration.
+            migrated: fact.is_some_and(|fact| fact.release == env!("CARGO_PKG_VERSION")),
         }
     });
-    Ok(Upgrade { level: service.cluster.users.level(), newest: LEVEL, nodes: nodes.collect() })
+    Ok(Upgrade { nodes: nodes.collect() })
 }
-
-/// The timeout of the upgrade command, which the node must persist.
-const UPGRADE_MS: u64 = 3 * REQUEST_MS;

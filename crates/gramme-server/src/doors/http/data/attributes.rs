@@ -2,7 +2,7 @@
 //! body.
 //!
 //! `Content-Encoding` and similar headers are stored as metadata, for example as `http-content-encoding`. So the Redis
-//! door, backups and older nodes handle them like other metadata.
+//! door and backups handle them like other metadata.
 
 use crate::doors::http::problem::Problem;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};

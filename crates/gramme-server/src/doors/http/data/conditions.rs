@@ -5,8 +5,6 @@
 //! the altered tag back. It is treated as the original, because otherwise conditional writes could never succeed through such a proxy.
 
 use crate::doors::http::problem::Problem;
-use crate::keys;
-use crate::service::Service;
 use axum::http::{HeaderMap, HeaderName, header};
 use gramme_node::request::Got;
 use gramme_wire::Expect;
@@ -36,8 +34,8 @@ pub(crate) struct KeyState {
 }
 
 impl KeyState {
-    pub(crate) fn from_read(service: &Service, got: &Got) -> KeyState {
-        let tag = (!got.record.siblings().is_empty()).then(|| keys::etag(service, got));
+    pub(crate) fn from_read(got: &Got) -> KeyState {
+        let tag = (!got.record.siblings().is_empty()).then(|| got.etag());
         KeyState { has_value: got.record.values(got.now_ms).next().is_some(), tag }
     }
 

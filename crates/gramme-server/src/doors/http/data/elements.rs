@@ -53,7 +53,7 @@ pub(crate) async fn get(
     };
     let mut response = Json(page).into_response();
     let headers = response.headers_mut();
-    output::put(headers, "etag", &output::etag(keys::etag(&service, &got)));
+    output::put(headers, "etag", &output::etag(got.etag()));
     output::put(headers, "gramme-context", &output::token(&service, &got.context, &key));
     browsers::sandbox(headers);
     Ok(response)
@@ -70,22 +70,16 @@ pub(crate) async fn post(
     let (body, _permit) = input::value(&service, &parts.headers, body).await?;
     let change = Change::parse(&body)?;
     require_collections(&service, write.key.bucket()).await?;
-    let prepare = |got: &Got| prepare(&service, &write, got, &change, ttl_ms);
+    let prepare = |got: &Got| prepare(&write, got, &change, ttl_ms);
     kv::read_modify_write(&service, &write, |record| write.is_in(record), prepare).await
 }
 
 /// Returns the conditional put that applies the change to what was read.
-fn prepare(
-    service: &Service,
-    write: &Write,
-    got: &Got,
-    change: &Change,
-    ttl_ms: Option<u64>,
-) -> Result<Put, Problem> {
-    let (value, level) = (keys::current(got).sibling(), service.cluster.users.level());
+fn prepare(write: &Write, got: &Got, change: &Change, ttl_ms: Option<u64>) -> Result<Put, Problem> {
+    let value = keys::current(got).sibling();
     let put = |edits: Edits, needs_same_key: bool| {
         let expect = match needs_same_key {
-            true => keys::unchanged(got, level),
+            true => keys::unchanged(got),
             false => {
                 Expect::Elements(Expected::new(value.and_then(elements_of).map(Arc::as_ref), &edits, None))
             }
@@ -97,7 +91,7 @@ fn prepare(
         return Ok(put(Edits { kind: change.kind, clears: false, list: Vec::new() }, false));
     }
     let random = write.seed();
-    let edits = change.edits(&Situation { key: &write.key, value, now_ms: got.now_ms, level, random })?;
+    let edits = change.edits(&Situation { key: &write.key, value, now_ms: got.now_ms, random })?;
     Ok(put(edits, change.appends_to_stream() || !write.conditions.is_empty()))
 }
 

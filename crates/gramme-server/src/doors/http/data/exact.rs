@@ -12,7 +12,6 @@ use axum::http::{HeaderMap, Response};
 use gramme_commands::round::collection_too_large;
 use gramme_core::bucket::Mode;
 use gramme_core::collection::{self, Kind, elements_of, entries};
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{COLLECTION_ROW_BYTES_MAX, ELEMENT_MEMORY_BYTES, REQUEST_MS_MAX};
 use gramme_core::{Record, Sibling};
 use gramme_text::exact::groups::StreamState;
@@ -102,23 +101,16 @@ pub(crate) async fn put(
         if !has_room.get() {
             return Err(Failure::not_applied(Reason::OutOfMemory(collection_too_large(memory_max))).into());
         }
-        Ok::<_, Problem>((value.map_err(Problem::bad_request)?, exact.needs_groups()))
+        value.map_err(Problem::bad_request)
     };
     let value = match is_large {
         true => tokio::task::spawn_blocking(decode).await.map_err(|_| Problem::overloaded())?,
         false => decode(),
-    };
-    let (value, needs_groups) = value?;
-    if needs_groups {
-        require_groups(service).await?;
-    }
+    }?;
     let op = match value.data {
         Data::String(bytes) => Op::Set(bytes),
         Data::Collection(edits) => {
             require_collections(service, write.key.bucket()).await?;
-            if edits.has_ttls() {
-                require_field_ttls(service).await?;
-            }
             Op::edit(edits)
         }
     };
@@ -134,21 +126,7 @@ pub(super) async fn require_collections(service: &Service, bucket: &str) -> Resu
             "the bucket {bucket} keeps siblings, and collections need mode lww: run `gramme bucket set {bucket} mode=lww`"
         )));
     }
-    Ok(keys::require_format_2(service).await?)
-}
-
-pub(crate) async fn require_groups(service: &Service) -> Result<(), Problem> {
-    if service.allows(Feature::Groups).await {
-        return Ok(());
-    }
-    Err(Problem::bad_request(Feature::Groups.refusal()))
-}
-
-pub(crate) async fn require_field_ttls(service: &Service) -> Result<(), Problem> {
-    if service.allows(Feature::FieldTtls).await {
-        return Ok(());
-    }
-    Err(Problem::bad_request(Feature::FieldTtls.refusal()))
+    Ok(())
 }
 
 pub(crate) const HEADER: &str = "gramme-exact";

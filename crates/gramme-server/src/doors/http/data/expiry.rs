@@ -21,11 +21,11 @@ pub(super) async fn set(service: &Service, write: &Write, seconds: &[u8]) -> Res
             u32::MAX
         ))
     })?;
-    let prepare = |got: &Got| prepare(service, write, got, ttl_ms);
+    let prepare = |got: &Got| prepare(write, got, ttl_ms);
     read_modify_write(service, write, |record| write.is_in(record), prepare).await
 }
 
-fn prepare(service: &Service, write: &Write, got: &Got, ttl_ms: u64) -> Result<Put, Problem> {
+fn prepare(write: &Write, got: &Got, ttl_ms: u64) -> Result<Put, Problem> {
     let sibling = match output::visible_values(&got.record, got.mode, got.now_ms)[..] {
         [] => return Err(Problem::no_value()),
         [sibling] => sibling,
@@ -43,7 +43,7 @@ fn prepare(service: &Service, write: &Write, got: &Got, ttl_ms: u64) -> Result<P
     let put = write.put(op, sibling.content_type.clone(), meta, Some(ttl_ms), Some(got.context.clone()));
     // In an `lww` bucket, a concurrent write has a newer stamp and wins. Elsewhere the old value would come back as its sibling.
     let needs_same_key = got.mode != Mode::Lww || !write.conditions.is_empty();
-    Ok(Put { expect: needs_same_key.then(|| keys::unchanged(got, service.cluster.users.level())), ..put })
+    Ok(Put { expect: needs_same_key.then(|| keys::unchanged(got)), ..put })
 }
 
 /// The query parameter with the seconds.

@@ -3,7 +3,6 @@
 use super::kv::{PREFIX, Write, execute};
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
-use crate::keys;
 use crate::service::Service;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -35,7 +34,6 @@ pub(crate) async fn patch(
             "the bucket {bucket} keeps siblings, and fields need mode lww: use the bucket default, or run `gramme bucket set {bucket} mode=lww`"
         )));
     }
-    keys::require_format_2(&service).await?;
     let ttl_ms = input::ttl_ms(&parts.headers)?;
     let op = Op::edit(Edits { kind: Kind::Hash, clears: false, list });
     execute(&service, &write, write.put(op, Bytes::new(), Vec::new(), ttl_ms, None)).await

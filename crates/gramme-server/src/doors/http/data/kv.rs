@@ -141,7 +141,6 @@ pub(crate) async fn post(
             "the bucket {bucket} keeps siblings, and counters need mode lww: use the bucket default, or run `gramme bucket set {bucket} mode=lww`"
         )));
     }
-    keys::require_format_2(&service).await?;
     let ttl_ms = input::ttl_ms(&parts.headers)?;
     let named = parts.headers.contains_key("idempotency-key");
     let op = Op::Add { by, named, sets_ttl: false, expected_sum: None };
@@ -252,7 +251,7 @@ pub(crate) async fn execute(service: &Service, write: &Write, put: Put) -> Resul
     }
     // The coordinator cannot check these conditions alone. So they are checked here, and it checks that the key has not changed since.
     let if_unchanged =
-        |got: &Got| Ok(Put { expect: Some(KeyState::from_read(service, got).exactly()), ..put.clone() });
+        |got: &Got| Ok(Put { expect: Some(KeyState::from_read(got).exactly()), ..put.clone() });
     read_modify_write(service, write, |record| put.find_in(record).is_some(), if_unchanged).await
 }
 
@@ -266,7 +265,7 @@ pub(super) async fn read_modify_write(
 ) -> Result<Response<Body>, Problem> {
     for _ in 0..CONDITION_ATTEMPTS_MAX {
         let got = write.read_quorum(service).await?;
-        if !write.conditions.hold(KeyState::from_read(service, &got)) && !has_earlier_attempt(&got.record) {
+        if !write.conditions.hold(KeyState::from_read(&got)) && !has_earlier_attempt(&got.record) {
             return Ok(precondition_failed(service, write).await);
         }
         if let Some(done) = write.send(service, prepare(&got)?).await? {
@@ -288,7 +287,7 @@ async fn precondition_failed(service: &Service, write: &Write) -> Response<Body>
     }
     if got.record.view(got.mode, got.now_ms) != View::Missing {
         let headers = response.headers_mut();
-        output::put(headers, "etag", &output::etag(keys::etag(service, &got)));
+        output::put(headers, "etag", &output::etag(got.etag()));
         output::put(headers, "gramme-context", &output::token(service, &got.context, &write.key));
     }
     response
@@ -340,7 +339,7 @@ fn read_response(
     let values = output::visible_values(&got.record, got.mode, now_ms);
     // A key that was never written has no context.
     let context = (view != View::Missing).then(|| output::token(service, &got.context, key));
-    let etag = output::etag(keys::etag(service, &got));
+    let etag = output::etag(got.etag());
     let status = match values.len() {
         0 => StatusCode::NOT_FOUND,
         1 => StatusCode::OK,
@@ -352,7 +351,7 @@ fn read_response(
         StatusCode::CONFLICT => Conditions::for_conflict(request_headers),
         _ => Conditions::default(),
     };
-    let state = KeyState::from_read(service, &got);
+    let state = KeyState::from_read(&got);
     let plain_json = |sibling| output::sibling_json(sibling, now_ms);
     let mut response = match (form, &values[..]) {
         _ if !conditions.matches(state) => Problem::refused(

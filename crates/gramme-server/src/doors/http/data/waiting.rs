@@ -52,7 +52,7 @@ impl Wait {
 
     /// Returns whether to keep waiting: the client already has these values, or it has no conditions and the key has no value.
     pub(super) fn should_wait(&self, service: &Service, got: &Got) -> bool {
-        let state = KeyState::from_read(service, got);
+        let state = KeyState::from_read(got);
         let is_known = match output::visible_values(&got.record, got.mode, got.now_ms).len() {
             0 => self.conditions.is_empty(),
             _ => self.conditions.matches(state) && !self.conditions.none_matches(state),

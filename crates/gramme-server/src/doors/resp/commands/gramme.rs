@@ -3,7 +3,7 @@
 mod options;
 
 use crate::doors::resp::word;
-use crate::keys::{self, KeyClient, unless_condition_failed, written_at};
+use crate::keys::{KeyClient, unless_condition_failed, written_at};
 use crate::service::Service;
 use crate::telemetry::metrics;
 use crate::telemetry::metrics::Op;
@@ -96,7 +96,7 @@ fn read_reply(service: &Service, key: &Key, got: &Got) -> Reply {
     // A key that was never written has no context.
     let known = view != View::Missing;
     let context = known.then(|| got.context.to_token(key, &service.cluster.secrets().current));
-    let etag = known.then(|| tag_text(keys::etag(service, got)));
+    let etag = known.then(|| tag_text(got.etag()));
     let siblings = got.record.siblings().iter().map(|sibling| sibling_reply(sibling, got.now_ms)).collect();
     let map = Reply::Map(vec![
         pair("context", text_or_null(context)),

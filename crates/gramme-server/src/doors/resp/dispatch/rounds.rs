@@ -9,7 +9,6 @@ use bytes::Bytes;
 use gramme_commands::script::Text;
 use gramme_commands::table::Entry;
 use gramme_core::Key;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::Delivery;
 use gramme_node::request::{Call, Request, Response};
@@ -34,13 +33,7 @@ pub(crate) fn command(entry: &Entry, args: &[Bytes], text: Option<Text>, scope: 
 /// Builds a run from consecutive commands of a pipeline, with their connection's options.
 pub(crate) fn pipeline(shard: &RespShard, scope: Scope, commands: Vec<Command>) -> Run {
     let buffer_bytes_max = shard.service.memory.budget.buffer_bytes(usize::MAX) as u64;
-    Run {
-        r: scope.r,
-        w: scope.w,
-        buffer_bytes_max,
-        level: shard.service.cluster.users.level(),
-        ..Run::pipeline(commands)
-    }
+    Run { r: scope.r, w: scope.w, buffer_bytes_max, ..Run::pipeline(commands) }
 }
 
 /// Executes a run. For a pipeline, only the first few commands may have run; the caller then submits the rest.
@@ -72,28 +65,7 @@ pub(super) async fn read_on(shard: &RespShard, owner: usize, run: Run) -> Result
 }
 
 async fn submit(shard: &RespShard, run: Run) -> Result<Ran, Box<Failure>> {
-    let result = match !Feature::Counters.is_allowed_at(run.level) {
-        true => Box::pin(submit_before_format_2(shard, run)).await,
-        false => shard.node.submit(run, client_state::current()).await,
-    };
-    confirm(shard, result?).await
-}
-
-/// Submits a run again if only the format level refused it, and this node was about to learn of an upgrade.
-async fn submit_before_format_2(shard: &RespShard, run: Run) -> Result<Ran, Failure> {
-    let result = shard.node.submit(run.clone(), client_state::current()).await;
-    let needs_upgrade = |failure: &Failure| failure.reason == Reason::NeedsUpgrade(Feature::Counters);
-    let is_refused = match &result {
-        Ok(ran) => matches!(&ran.replies[..], [Reply::Failed(failure)] if needs_upgrade(failure)),
-        Err(failure) => needs_upgrade(failure),
-    };
-    if !(is_refused && shard.service.allows(Feature::Counters).await) {
-        return result;
-    }
-    shard
-        .node
-        .submit(Run { level: shard.service.cluster.users.level(), ..run }, client_state::current())
-        .await
+    confirm(shard, shard.node.submit(run, client_state::current()).await?).await
 }
 
 /// Records a run's writes for WAIT, and waits for the regions that must have them.

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use gramme_commands::glob::Pattern;
 use gramme_commands::numbers::integer;
 use gramme_core::bucket::{BucketSettings, Evict};
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{
     DATABASES, PATTERN_BYTES_MAX, REQUEST_MS, SLOW_COMMAND_MS, SLOW_COMMANDS_MAX, VALUE_BYTES_MAX,
 };
@@ -145,9 +144,6 @@ async fn set_eviction_policy(shard: &RespShard, scope: Scope, evict: Evict) -> R
         return Err(failed(POLICY, &"the database could not be opened: SELECT it again"));
     }
     let settings = service.bucket_settings(bucket).await.map_err(Reply::Failed)?;
-    if evict != Evict::None {
-        service.allows(Feature::Eviction).await;
-    }
     match service
         .call(
             REQUEST_MS,
@@ -161,10 +157,6 @@ async fn set_eviction_policy(shard: &RespShard, scope: Scope, evict: Evict) -> R
 }
 
 async fn set_notifications(service: &Service, flags: Flags) -> Result<(), Reply> {
-    // Notifications need a recent format level, and a new cluster may be about to reach it. Wait briefly for that.
-    if flags != Flags::default() {
-        service.allows(Feature::Groups).await;
-    }
     match service.call(REQUEST_MS, AdminRequest::SetNotifications(flags).into()).await {
         Response::Published => Ok(()),
         Response::Declined(reason) => Err(failed(NOTIFICATIONS, &reason)),

@@ -7,7 +7,6 @@ use crate::doors::resp::tracking::INVALIDATIONS;
 use crate::doors::resp::{RespShard, Shared, word};
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
-use gramme_core::gossip::level::Feature;
 use gramme_core::gossip::user::Right;
 use gramme_core::limits::KEY_BYTES_MAX;
 use gramme_wire::pubsub::KeyChange;
@@ -129,9 +128,6 @@ impl Session {
                 return Ok(Reply::Ok);
             }
             _ => return Err(Reply::err("syntax error")),
-        }
-        if !shard.service.allows(Feature::Tracking).await {
-            return Err(Reply::err(Feature::Tracking.refusal()));
         }
         if options.is_broadcast && options.prefixes.is_empty() {
             options.prefixes.push(Bytes::new());

@@ -44,8 +44,7 @@ pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
         )
     };
     let Transact::Lock(lock) = about_locks().remove(0).1 else { unreachable!() };
-    let run =
-        Arc::new(Run { level: 4, ..Run::pipeline(vec![Command::new(0, vec!["INCR".into(), "a".into()])]) });
+    let run = Arc::new(Run::pipeline(vec![Command::new(0, vec!["INCR".into(), "a".into()])]));
     let door_copy = DoorCopy(Latest::Write(DOT));
     let all = [
         ("relay_message", relay(Relayed::Message(with_head(PeerRequest::Ping.into())))),

@@ -11,7 +11,6 @@ use axum::extract::{Path, State};
 use axum::http::request::Parts;
 use gramme_api::strict::{Recovered, StrictBuckets};
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{REQUEST_MS, REQUEST_MS_MAX};
 use gramme_node::request::{AdminRequest, Request, Response};
 use serde_json::Value;
@@ -58,7 +57,6 @@ pub(super) async fn convert(
         settings.mode = Mode::Lww;
     }
     settings.check_strict().map_err(Problem::bad_request)?;
-    service.allows(Feature::Strict).await;
     change(service, AdminRequest::MakeStrict(bucket.to_owned()).into()).await?;
     let opened = async {
         while !matches!(service.call(REQUEST_MS, AdminRequest::Inspect(bucket.to_owned()).into()).await, Response::Inspected(state) if state.stage.is_open())

@@ -146,7 +146,6 @@ mod tests {
             http: "h4:0".to_owned(),
             zone: "b".to_owned(),
             release: "0.1.0".to_owned(),
-            features: 0,
         };
         let progress = Progress { adopted: decree(5), ..Progress::at(decree(4)) };
         RingStatus {

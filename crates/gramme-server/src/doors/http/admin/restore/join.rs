@@ -7,9 +7,8 @@ use crate::doors::http::failed;
 use crate::doors::http::problem::Problem;
 use crate::service::Service;
 use gramme_core::bucket::Mode;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::REQUEST_MS;
-use gramme_core::{Record, hyperloglog, lww, ring};
+use gramme_core::{Record, ring};
 use gramme_node::request::{AdminRequest, Request, Response, Restore, RowResult};
 use gramme_node::saved::{EXPIRY_TOLERANCE_MS, are_same};
 
@@ -53,7 +52,7 @@ async fn split_off_closed(
     let (mut deleted, mut rest) = (Vec::new(), Vec::new());
     for row in rows {
         let may_be_closed = !closed.is_empty() && origin.strict.contains_key(row.key.bucket());
-        match may_be_closed && decoded(service, &row).await.is_ok_and(is_closed) {
+        match may_be_closed && decoded(&row).await.is_ok_and(is_closed) {
             true => deleted.push(row),
             false => rest.push(row),
         }
@@ -63,8 +62,7 @@ async fn split_off_closed(
 
 /// Merges a row's record into an ordinary bucket. If the key cannot be read before or after the merge, it counts as changed.
 pub(super) async fn join(service: &Service, row: Row, state: KeyState) -> Result<RowResult, Problem> {
-    let (record, timeout_ms) = (decoded(service, &row).await?, timeout_for(&row));
-    check_formats(service, &record).await?;
+    let (record, timeout_ms) = (decoded(&row).await?, timeout_for(&row));
     let before = match state {
         KeyState::New => Some(Record::new()),
         KeyState::Unknown => peek(service, &row.key, timeout_ms).await.ok().map(|read| read.record),
@@ -86,21 +84,8 @@ pub(super) async fn join(service: &Service, row: Row, state: KeyState) -> Result
 
 /// Returns the result of a row that is not written.
 async fn compare(service: &Service, row: Row) -> Result<RowResult, Problem> {
-    let (saved, current) = (decoded(service, &row).await?, peek(service, &row.key, timeout_for(&row)).await?);
+    let (saved, current) = (decoded(&row).await?, peek(service, &row.key, timeout_for(&row)).await?);
     Ok(Reader::new(service, &row).await?.unchanged(&saved, &current.record))
-}
-
-async fn check_formats(service: &Service, record: &Record) -> Result<(), Problem> {
-    if hyperloglog::siblings::has_additions(record) && !service.allows(Feature::HyperLogLogs).await {
-        return Err(Problem::bad_request(Feature::HyperLogLogs.refusal()));
-    }
-    if lww::has_timed_formats(record) && !service.allows(Feature::Lifetimes).await {
-        return Err(Problem::bad_request(format!(
-            "{}, or restore with --anew",
-            Feature::Lifetimes.refusal()
-        )));
-    }
-    Ok(())
 }
 
 /// Looks at records as a client of their bucket does.

@@ -8,7 +8,6 @@ use crate::keys;
 use crate::service::Service;
 use futures_util::stream::{self, StreamExt};
 use gramme_core::codec::encode_record;
-use gramme_core::gossip::level::Feature;
 use gramme_core::limits::{CREATE_BYTES_MAX, CREATE_PUTS_MAX, restore_ms};
 use gramme_core::ring::partition_of;
 use gramme_core::{Outcome, Record, RequestId};
@@ -22,9 +21,6 @@ pub(super) async fn create(
     mode: RestoreMode,
     run: RequestId,
 ) -> (Vec<Written>, Vec<Row>) {
-    if !Feature::BulkWrites.is_allowed_at(service.cluster.users.level()) {
-        return (Vec::new(), rows);
-    }
     let mut puts = Vec::with_capacity(rows.len());
     for row in &rows {
         puts.push(put_if_absent(service, row, mode, run).await);
@@ -45,9 +41,6 @@ pub(super) async fn create(
 
 /// Like [`create`], but the records keep the dots of their writes.
 pub(super) async fn merge(service: &Service, rows: Vec<Row>) -> (Vec<Written>, Vec<Row>) {
-    if !Feature::BulkWrites.is_allowed_at(service.cluster.users.level()) {
-        return (Vec::new(), rows);
-    }
     let mut records = Vec::with_capacity(rows.len());
     for row in &rows {
         let record = small_live_record(service, row).await;
@@ -103,7 +96,7 @@ async fn small_live_record(service: &Service, row: &Row) -> Option<Record> {
     if row.record.len() > ROW_BYTES_MAX {
         return None;
     }
-    let record = decoded(service, row).await.ok()?;
+    let record = decoded(row).await.ok()?;
     let is_live = record.values(service.cluster.time_ms()).next().is_some();
     is_live.then_some(record)
 }

@@ -36,7 +36,7 @@ fn batch_len(rows: &[Row]) -> usize {
 async fn restore_batch(service: &Service, batch: &[Row], origin: &Origin) -> Vec<Written> {
     let (mut written, mut rows) = (Vec::new(), Vec::new());
     for row in batch {
-        match decoded(service, row).await {
+        match decoded(row).await {
             Ok(record) => rows.push((Restore { key: row.key.clone(), record }, row.id)),
             Err(problem) => written.push((row.key.clone(), Err(problem))),
         }

@@ -36,8 +36,6 @@ pub(super) struct Situation<'s> {
     pub(super) key: &'s Key,
     pub(super) value: Option<&'s Sibling>,
     pub(super) now_ms: u64,
-    /// The cluster's format level.
-    pub(super) level: u32,
     pub(super) random: u64,
 }
 
@@ -138,7 +136,6 @@ impl Change {
         let no_scripts =
             script::Limits { time_ms: 0, memory_bytes: 0, visits_max: 0, meter: script_timer::start };
         let mut draft = Draft::new(&mut source, situation.now_ms, no_scripts);
-        draft.level = situation.level;
         for words in commands {
             let entry = table::find(&words[0]).expect("XDEL and XADD are commands");
             let command = KeyCommand::parse(entry, situation.key.bucket(), &words).expect("they have a key");

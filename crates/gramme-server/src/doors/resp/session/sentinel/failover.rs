@@ -117,7 +117,7 @@ fn members(service: &Service) -> Vec<Node> {
 /// Returns the events to publish when the view changes from `before` to `now`, each as its channel and its addresses.
 ///
 /// `+switch-master` is also published when a node other than the master goes down, because clients may be using that node. A node reports
-/// itself as the master if a network partition separates it from the real one, or if it runs an earlier release. For the same reason, a
+/// itself as the master if a network partition separates it from the real one. For the same reason, a
 /// node announces the master when it becomes ready again.
 fn events(before: &View, now: &View, own_address: &str) -> Vec<(&'static str, String)> {
     let words = |address: &str| {

@@ -1,4 +1,4 @@
-//! Tests both engines on disk once they may compress values and store outlines.
+//! Tests how both engines on disk compress values and store outlines.
 
 #![allow(clippy::unwrap_used)] // a test's unwrap is its assertion
 
@@ -16,16 +16,12 @@ fn outliner(_: &[u8], value: &Bytes) -> Option<Vec<u8>> {
 
 fn open(path: &Path, kind: Kind) -> DiskEngine {
     match kind {
-        Kind::Log => DiskEngine::open_log(LogOptions { reserve_bytes: 0, ..LogOptions::new(path) }),
-        Kind::Fjall => DiskEngine::open_fjall(FjallOptions { reserve_bytes: 0, ..FjallOptions::new(path) }),
+        Kind::Log => DiskEngine::open_log(LogOptions { reserve_bytes: 0, outliner, ..LogOptions::new(path) }),
+        Kind::Fjall => {
+            DiskEngine::open_fjall(FjallOptions { reserve_bytes: 0, outliner, ..FjallOptions::new(path) })
+        }
     }
     .unwrap()
-}
-
-fn upgraded(path: &Path, kind: Kind) -> DiskEngine {
-    let engine = open(path, kind);
-    engine.upgrade(outliner);
-    engine
 }
 
 fn noise(len: usize) -> Bytes {
@@ -54,24 +50,21 @@ fn version(path: &Path) -> u8 {
 }
 
 #[tokio::test]
-async fn upgraded_engines_conform() {
+async fn engines_with_outlines_conform() {
     for kind in [Kind::Log, Kind::Fjall] {
         let (dir, count) = (tempfile::tempdir().unwrap(), std::cell::Cell::new(0));
-        let fresh = async || upgraded(&dir.path().join(count.replace(count.get() + 1).to_string()), kind);
+        let fresh = async || open(&dir.path().join(count.replace(count.get() + 1).to_string()), kind);
         conformance::check_all(fresh, 1).await;
     }
 }
 
 #[tokio::test]
-async fn old_and_packed_rows_survive_overwrites_a_restart_and_a_conversion() {
-    for (kind, other, versions) in [(Kind::Log, Kind::Fjall, [2, 4, 3]), (Kind::Fjall, Kind::Log, [1, 3, 4])]
-    {
+async fn packed_rows_survive_overwrites_a_restart_and_a_conversion() {
+    for (kind, other, versions) in [(Kind::Log, Kind::Fjall, [6, 5]), (Kind::Fjall, Kind::Log, [5, 6])] {
         let dir = tempfile::tempdir().unwrap();
         let (path, text) = (dir.path(), Bytes::from("text ".repeat(20_000)));
         let engine = open(path, kind);
         set(&engine, 0, &noise(9000)).await;
-        assert_eq!(version(path), versions[0]);
-        engine.upgrade(outliner);
         for (row, value) in
             [(1, noise(50_000)), (2, text.clone()), (3, noise(50_000)), (3, text.slice(..1000))]
         {
@@ -80,8 +73,8 @@ async fn old_and_packed_rows_survive_overwrites_a_restart_and_a_conversion() {
         engine.close();
 
         let engine = open(path, kind);
-        assert_eq!(version(path), versions[1]);
-        assert_eq!(lengths(&engine).await, [[9000, 50_000, 100_000, 1000], [9000, 4, 4, 1000]]);
+        assert_eq!(version(path), versions[0]);
+        assert_eq!(lengths(&engine).await, [[9000, 50_000, 100_000, 1000], [4, 4, 4, 1000]]);
         let page = engine.scan(scan(100_000)).await.unwrap();
         assert!(
             page.more && page.rows.len() == 3,
@@ -91,7 +84,7 @@ async fn old_and_packed_rows_survive_overwrites_a_restart_and_a_conversion() {
 
         assert_eq!(convert(path, other, outliner, |_| ()).await.unwrap().rows, 4);
         let engine = open(path, other);
-        assert_eq!(version(path), versions[2]);
+        assert_eq!(version(path), versions[1]);
         assert_eq!(lengths(&engine).await, [[9000, 50_000, 100_000, 1000], [4, 4, 4, 1000]]);
         assert_eq!(engine.get(&[0, 1, 1]).await, Ok(Some(noise(50_000))));
         assert_eq!(engine.get(&[0, 1, 2]).await, Ok(Some(text)));
@@ -101,21 +94,19 @@ async fn old_and_packed_rows_survive_overwrites_a_restart_and_a_conversion() {
 /// After FLUSHDB, the tables once stayed as large as they were.
 #[tokio::test]
 async fn fjall_returns_the_space_of_deleted_rows() {
-    for is_upgraded in [false, true] {
-        let dir = tempfile::tempdir().unwrap();
-        let engine = if is_upgraded { upgraded } else { open }(dir.path(), Kind::Fjall);
-        let (value, mut removals) = (noise(200_000), Batch::new());
-        for row in 0..200 {
-            set(&engine, row, &value).await;
-        }
-        (10..200).for_each(|row| removals.remove(vec![0, 1, row]));
-        engine.commit(removals).await.unwrap();
-        let bytes = || {
-            let directories = ["fjall/keyspaces/1/tables", "fjall/bodies"].map(|name| dir.path().join(name));
-            let files = directories.into_iter().flat_map(std::fs::read_dir).flatten();
-            files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum::<u64>()
-        };
-        gramme_testing::until(|| (1..4 << 20).contains(&bytes())).unwrap();
-        assert_eq!(lengths(&engine).await[0], [200_000; 10]);
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path(), Kind::Fjall);
+    let (value, mut removals) = (noise(200_000), Batch::new());
+    for row in 0..200 {
+        set(&engine, row, &value).await;
     }
+    (10..200).for_each(|row| removals.remove(vec![0, 1, row]));
+    engine.commit(removals).await.unwrap();
+    let bytes = || {
+        let directories = ["fjall/keyspaces/1/tables", "fjall/bodies"].map(|name| dir.path().join(name));
+        let files = directories.into_iter().flat_map(std::fs::read_dir).flatten();
+        files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum::<u64>()
+    };
+    gramme_testing::until(|| (1..4 << 20).contains(&bytes())).unwrap();
+    assert_eq!(lengths(&engine).await[0], [200_000; 10]);
 }
