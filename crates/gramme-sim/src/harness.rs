@@ -4,6 +4,7 @@ pub mod batch;
 pub mod cluster;
 pub mod coverage;
 pub mod meta;
+pub mod parallel;
 #[cfg(planted)]
 pub mod planted;
 pub mod regression;
@@ -11,3 +12,4 @@ pub mod run;
 pub mod shrink;
 pub mod simulation;
 mod sizes;
+pub mod turns;

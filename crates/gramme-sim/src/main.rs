@@ -5,8 +5,8 @@ mod tripwire;
 
 use clap::{Args, Parser, Subcommand};
 use gramme_sim::check::evidence::{Evidence, Violation};
-use gramme_sim::harness::batch::Seeds;
 use gramme_sim::harness::meta;
+use gramme_sim::harness::parallel::Effort;
 use gramme_sim::harness::regression::Regression;
 use gramme_sim::harness::simulation::Facts;
 use gramme_sim::studies::{balance, placement, plans, scale};
@@ -68,22 +68,7 @@ enum Command {
         log: bool,
     },
     /// Run scenarios by id, each with its own faults and rules.
-    Scenario {
-        /// A scenario's id, such as D5, a family such as `redis`, or `all` for all but the family `huge`; without one, the command lists them
-        id: Option<String>,
-        /// How many seeds to run of each scenario; more follow, up to 20, until its required events have occurred
-        #[arg(long, default_value_t = 50)]
-        seeds: u64,
-        /// The first seed
-        #[arg(long, default_value_t = 0)]
-        first: u64,
-        /// How many threads to use
-        #[arg(long, default_value_t = 2)]
-        threads: usize,
-        /// Print the result as one JSON object
-        #[arg(long, requires = "id")]
-        json: bool,
-    },
+    Scenario(Scenarios),
     /// Check determinism: run each seed twice in this process and once in a child process.
     Meta {
         /// How many seeds to run
@@ -120,16 +105,7 @@ enum Command {
         note: String,
     },
     /// Replay the plans of saved failures.
-    Replay {
-        /// The files; without any, all plans of this crate
-        files: Vec<PathBuf>,
-        /// How many event orders to try for each plan
-        #[arg(long, default_value_t = 50)]
-        orders: u64,
-        /// Print every event of the first order as it happens
-        #[arg(long)]
-        log: bool,
-    },
+    Replay(Replay),
     /// Test the versioning rules with a random walk over the production functions.
     Walk(gramme_sim::model::WalkArguments),
     /// Reproduce the paper's Figure 8: how evenly its three strategies and Gramme place keys on nodes.
@@ -198,15 +174,47 @@ struct Run {
     /// The first seed
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// Stop after this many seconds
-    #[arg(long)]
-    seconds: Option<u64>,
-    /// How many threads to use
-    #[arg(long, default_value_t = 2)]
-    threads: usize,
+    #[command(flatten)]
+    effort: Effort,
     /// Print the result as one JSON object
     #[arg(long)]
     json: bool,
+}
+
+#[derive(Args)]
+struct Scenarios {
+    /// Ids such as D5, families such as `redis`, or `all` for all but the family `huge`; without any, the command lists them
+    ids: Vec<String>,
+    /// How many seeds to run of each scenario; 50 if you give neither this nor a time. More follow, up to 20, until its required events
+    /// have occurred
+    #[arg(long)]
+    seeds: Option<u64>,
+    /// The first seed
+    #[arg(long, default_value_t = 0)]
+    first: u64,
+    #[command(flatten)]
+    effort: Effort,
+    /// Print the result as one JSON object
+    #[arg(long, requires = "ids")]
+    json: bool,
+}
+
+#[derive(Args)]
+struct Replay {
+    /// The files; without any, all plans of this crate
+    files: Vec<PathBuf>,
+    /// How many event orders to try for each plan
+    #[arg(long, default_value_t = 50)]
+    orders: u64,
+    /// The first order; 0 is the one that was saved
+    #[arg(long, default_value_t = 0)]
+    first: u64,
+    /// How many plans to replay at once
+    #[arg(long, default_value_t = 2)]
+    threads: usize,
+    /// Print every event of the first order as it happens
+    #[arg(long)]
+    log: bool,
 }
 
 fn main() -> ExitCode {
@@ -222,9 +230,7 @@ fn main() -> ExitCode {
             Some((plan, extra_check)) => run_one(&plan, extra_check, log),
             None => false,
         },
-        Command::Scenario { id, seeds, first, threads, json } => {
-            run_scenarios(id.as_deref(), Seeds { first, count: seeds, threads, until_failure: false }, json)
-        }
+        Command::Scenario(scenarios) => run_scenarios(&scenarios),
         Command::Meta { seeds, first } => check_determinism(first, seeds),
         Command::Digest { seed } => {
             let digest = meta::digest(seed);
@@ -242,7 +248,7 @@ fn main() -> ExitCode {
             };
             plan.is_some_and(|plan| shrink_one(&plan, budget, keep, note))
         }
-        Command::Replay { files, orders, log } => replay(files, orders, log),
+        Command::Replay(arguments) => replay(&arguments),
         Command::Walk(arguments) => return gramme_sim::model::run_cli(&arguments),
         Command::Regions(arguments) => return gramme_sim::studies::regions::run_cli(&arguments),
         Command::Cost(arguments) => return gramme_sim::studies::cost::run_cli(&arguments),

@@ -1,51 +1,36 @@
 //! The commands that run, shrink and replay seeds and scenarios.
 
-use super::{ExtraCheck, Run};
+use super::{ExtraCheck, Replay, Run, Scenarios};
 use gramme_sim::check::exemption;
-use gramme_sim::harness::batch::{Failed, Kind, Outcome, Seeds};
+use gramme_sim::harness::batch::{Failed, Outcome, Seeds};
+use gramme_sim::harness::parallel::{self, describe_seeds};
 use gramme_sim::harness::regression::Regression;
 use gramme_sim::harness::run::Plan;
-use gramme_sim::harness::{batch, meta, regression, shrink};
+use gramme_sim::harness::{batch, coverage, meta, regression, shrink, turns};
 use gramme_sim::scenarios::{self, Scenario};
 use gramme_sim::world::log::Trace;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Instant;
 
 pub(super) fn run_many(run: &Run) -> bool {
     #[allow(clippy::disallowed_methods, reason = "the rate of runs is real time, outside every world")]
     let began = Instant::now();
-    let limit = run.seconds.map(Duration::from_secs);
-    let unbounded = if run.seconds.is_some() { u64::MAX } else { 1000 };
-    let count = run.seeds.unwrap_or(unbounded);
-    let seeds = Seeds { first: run.first, count, threads: run.threads, until_failure: false };
-    let stop = || limit.is_some_and(|limit| began.elapsed() >= limit);
-    let reported = AtomicUsize::new(0);
-    let progress = |so_far: &Outcome| {
-        let (runs, failed) = (so_far.runs, so_far.failed.len());
-        if run.json {
-            return;
-        }
-        // Print each failure at once, so that it can be investigated while the batch continues.
-        if reported.swap(failed, Ordering::Relaxed) < failed
-            && let Some(Failed { seed, violations }) = so_far.failed.last()
-        {
-            eprintln!("\rseed {seed}: {}: {}", violations[0].rule, violations[0].text);
-        }
-        if runs.is_multiple_of(200) {
-            eprint!("\r{runs} runs, {failed} failed ");
-        }
-    };
-    let outcome = batch::run(seeds, stop, progress);
-    let wall = began.elapsed().as_secs_f64() * run.threads as f64;
+    let count = run.effort.count(run.seeds, 1000);
+    let seeds = Seeds { first: run.first, count, threads: run.effort.threads, until_failure: false };
+    let progress = Progress::new(1, run.json);
+    let outcome = batch::run(seeds, run.effort.deadline(), |so_far| progress.show(0, "", so_far));
+    progress.end();
+    let wall = began.elapsed().as_secs_f64() * seeds.threads as f64;
     let cpu_minutes = cpu_seconds().unwrap_or(wall).max(1e-3) / 60.0;
     let rate = outcome.runs as f64 / cpu_minutes;
     let (operations, succeeded) = outcome.operations;
     if run.json {
         let text = json!({
-            "runs": outcome.runs, "failed": failures_json(&outcome), "vacuous": outcome.vacuous.len(), "runs_per_cpu_minute": rate as u64,
+            "first": run.first, "runs": outcome.runs, "failed": failures_json(&outcome), "vacuous": outcome.vacuous.len(),
+            "runs_per_cpu_minute": rate as u64,
             "operations": operations, "answered": succeeded, "polls_most": outcome.most.0, "events_most": outcome.most.1,
             "missing": outcome.missing(), "counts": outcome.counts, "exemptions": exemption::counts(&outcome.counts),
             "good": outcome.is_good(),
@@ -53,7 +38,7 @@ pub(super) fn run_many(run: &Run) -> bool {
         println!("{text}");
         return outcome.is_good();
     }
-    eprint!("\r");
+    println!("{}", describe_seeds(run.first, outcome.runs));
     println!(
         "{} runs, {} failed, {} prove too little; {rate:.0} runs per minute of CPU",
         outcome.runs,
@@ -75,6 +60,9 @@ pub(super) fn run_many(run: &Run) -> bool {
     for event in outcome.missing() {
         println!("never seen: {event}");
     }
+    if outcome.runs < coverage::BATCH {
+        println!("only a batch of at least {} runs has to reach every event", coverage::BATCH);
+    }
     print_vacuous(&outcome);
     for failed in outcome.failed.iter().take(20) {
         for violation in failed.violations.iter().take(3) {
@@ -89,6 +77,42 @@ pub(super) fn run_many(run: &Run) -> bool {
     outcome.is_good()
 }
 
+/// Counts the runs on stderr. It prints each failure at once, so that it can be investigated while the batches continue.
+struct Progress {
+    is_quiet: bool,
+    runs: AtomicUsize,
+    /// How many failures of each batch have been printed.
+    printed: Vec<AtomicUsize>,
+}
+
+impl Progress {
+    fn new(batches: usize, is_quiet: bool) -> Progress {
+        let printed = (0..batches).map(|_| AtomicUsize::new(0)).collect();
+        Progress { is_quiet, runs: AtomicUsize::new(0), printed }
+    }
+
+    fn show(&self, batch: usize, prefix: &str, so_far: &Outcome) {
+        if self.is_quiet {
+            return;
+        }
+        let printed = self.printed[batch].swap(so_far.failed.len(), Ordering::Relaxed);
+        for Failed { seed, violations } in &so_far.failed[printed..] {
+            eprintln!("\r{prefix}seed {seed}: {}: {}", violations[0].rule, violations[0].text);
+        }
+        let runs = self.runs.fetch_add(1, Ordering::Relaxed) + 1;
+        if runs.is_multiple_of(PROGRESS_RUNS) {
+            let failed: usize = self.printed.iter().map(|count| count.load(Ordering::Relaxed)).sum();
+            eprint!("\r{runs} runs, {failed} failed ");
+        }
+    }
+
+    fn end(&self) {
+        if self.runs.load(Ordering::Relaxed) >= PROGRESS_RUNS {
+            eprintln!();
+        }
+    }
+}
+
 fn failures_json(outcome: &Outcome) -> Vec<serde_json::Value> {
     let to_json = |failed: &Failed| {
         let violations: Vec<_> =
@@ -98,7 +122,7 @@ fn failures_json(outcome: &Outcome) -> Vec<serde_json::Value> {
     outcome.failed.iter().map(to_json).collect()
 }
 
-/// Prints how often each exemption has applied. `scripts/campaign.py` adds up these lines.
+/// Prints how often each exemption has applied. The campaign adds up these lines.
 fn print_exemptions(events: &BTreeMap<&'static str, u64>) {
     for (name, count) in exemption::counts(events) {
         println!("  {count:>12} excused: {name}");
@@ -127,42 +151,59 @@ pub(super) fn plan_of(scenario: Option<&str>, seed: u64) -> Option<(Plan, ExtraC
     }
 }
 
-pub(super) fn run_scenarios(id: Option<&str>, seeds: Seeds, json: bool) -> bool {
-    let Some(id) = id else {
+/// Returns the scenarios that these ids and families name, each once. Prints an error if one of them names none.
+fn select(ids: &[String]) -> Option<Vec<Scenario>> {
+    let mut selected: Vec<Scenario> = Vec::new();
+    for id in ids {
+        let mut named = if id == "all" { scenarios::ALL.to_vec() } else { Scenario::family(id) };
+        if named.is_empty() {
+            eprintln!("there is no scenario {id}: `gramme-sim scenario` lists them");
+            return None;
+        }
+        named.retain(|scenario| selected.iter().all(|earlier| earlier.id != scenario.id));
+        selected.extend(named);
+    }
+    Some(selected)
+}
+
+pub(super) fn run_scenarios(arguments: &Scenarios) -> bool {
+    let Scenarios { ref ids, seeds, first, effort, json } = *arguments;
+    if ids.is_empty() {
         scenarios::every().for_each(|scenario| println!("{:<10} {}", scenario.id, scenario.about));
         return true;
-    };
-    let wanted: Vec<Scenario> = match id {
-        "all" => scenarios::ALL.to_vec(),
-        id => Scenario::family(id),
-    };
-    if wanted.is_empty() {
-        eprintln!("there is no scenario {id}: `gramme-sim scenario` lists them");
     }
-    let (mut are_all_good, mut events, mut reports) = (!wanted.is_empty(), BTreeMap::new(), Vec::new());
-    for scenario in &wanted {
-        let plan = |seed| scenario.plan(seed);
-        let kind = Kind { plan: &plan, extra_check: scenario.extra_check };
-        let outcome = batch::run_until_covered(kind, seeds, scenario.must_cover, scenarios::BATCH);
+    let Some(wanted) = select(ids) else { return false };
+    let count = effort.count(seeds, turns::USUAL_RUNS);
+    let seeds = Seeds { first, count, threads: effort.threads, until_failure: false };
+    let progress = Progress::new(wanted.len(), json);
+    let show =
+        |index: usize, so_far: &Outcome| progress.show(index, &format!("{}, ", wanted[index].id), so_far);
+    let outcomes = batch::run_scenarios(&wanted, seeds, effort.deadline(), show);
+    progress.end();
+    let (mut are_all_good, mut events, mut reports) = (true, BTreeMap::new(), Vec::new());
+    for (scenario, outcome) in wanted.iter().zip(&outcomes) {
         let unseen = outcome.unseen(scenario.must_cover);
         let is_good = outcome.failed.is_empty() && !outcome.is_vacuous() && unseen.is_empty();
         are_all_good &= is_good;
         outcome.counts.iter().for_each(|(&event, count)| *events.entry(event).or_default() += count);
         if json {
             reports.push(json!({
-                "id": scenario.id, "runs": outcome.runs, "failed": failures_json(&outcome), "vacuous": outcome.vacuous.len(),
+                "id": scenario.id, "runs": outcome.runs, "failed": failures_json(outcome), "vacuous": outcome.vacuous.len(),
                 "missing": unseen, "good": is_good,
             }));
         } else {
-            print_scenario(scenario, &outcome, &unseen);
+            print_scenario(scenario, first, outcome, &unseen);
         }
     }
     if json {
         println!(
             "{}",
-            json!({"scenarios": reports, "exemptions": exemption::counts(&events), "good": are_all_good})
+            json!({"first": first, "scenarios": reports, "exemptions": exemption::counts(&events), "good": are_all_good})
         );
-    } else if !wanted.is_empty() {
+    } else {
+        let runs = || outcomes.iter().map(|outcome| outcome.runs);
+        let (fewest, all) = (runs().min().unwrap_or_default(), runs().sum::<u64>());
+        println!("{} of every scenario, {all} runs in all", describe_seeds(first, fewest));
         print_exemptions(&events);
     }
     are_all_good
@@ -174,11 +215,12 @@ fn print_vacuous(outcome: &Outcome) {
     }
 }
 
-fn print_scenario(scenario: &Scenario, outcome: &Outcome, unseen: &[&str]) {
+fn print_scenario(scenario: &Scenario, first: u64, outcome: &Outcome, unseen: &[&str]) {
     let (operations, succeeded) = outcome.operations;
     println!(
-        "{:<10} {} runs, {} failed, {} prove too little, {:.1} % answered, converged in {} ms at most, {} events at most",
+        "{:<10} {}: {} runs, {} failed, {} prove too little, {:.1} % answered, converged in {} ms at most, {} events at most",
         scenario.id,
+        describe_seeds(first, outcome.runs),
         outcome.runs,
         outcome.failed.len(),
         outcome.vacuous.len(),
@@ -259,7 +301,8 @@ pub(super) fn shrink_one(plan: &Plan, budget: u64, keep: Option<PathBuf>, note: 
     true
 }
 
-pub(super) fn replay(files: Vec<PathBuf>, orders: u64, log: bool) -> bool {
+pub(super) fn replay(arguments: &Replay) -> bool {
+    let Replay { ref files, orders, first, threads, log } = *arguments;
     let kept = if files.is_empty() {
         regression::all(&regression::directory())
     } else {
@@ -272,23 +315,29 @@ pub(super) fn replay(files: Vec<PathBuf>, orders: u64, log: bool) -> bool {
             return false;
         }
     };
-    let mut good = true;
-    for (path, regression) in kept {
+    let good = AtomicBool::new(true);
+    // The logs of several plans would mix.
+    let threads = if log { 1 } else { threads };
+    parallel::for_each(kept.into_iter(), threads, |(path, mut regression)| {
+        regression.plan.schedule = regression.plan.schedule.wrapping_add(first);
         if log {
-            good &= run_one(&regression.plan, batch::RANDOM.extra_check, true);
-            continue;
+            good.fetch_and(run_one(&regression.plan, batch::RANDOM.extra_check, true), Ordering::Relaxed);
+            return;
         }
         match regression.replay(orders) {
             None => println!("{}: holds under {orders} orders", path.display()),
-            Some((order, violation)) => {
-                good = false;
+            Some((offset, violation)) => {
+                good.store(false, Ordering::Relaxed);
+                let order = first.wrapping_add(offset);
                 println!("{}, order {order}: {}: {}", path.display(), violation.rule, violation.text);
             }
         }
-    }
-    good
+    });
+    good.into_inner()
 }
 
+/// After how many runs the count on stderr is updated.
+const PROGRESS_RUNS: usize = 200;
 /// The command that repeats a run.
 const RERUN_COMMAND: &str = "cargo run -p gramme-sim --release -- one";
 /// Linux counts CPU time for user space in hundredths of a second on every architecture.

@@ -1,14 +1,13 @@
 //! Runs many seeds on several threads. Each run has its own world, and stays on one thread.
 
 use crate::check::evidence::{Evidence, Violation};
-use crate::harness::coverage;
 use crate::harness::run::{Plan, Verdict};
 use crate::harness::simulation::Facts;
+use crate::harness::{coverage, turns};
+use crate::scenarios::Scenario;
 use crate::world::log::Trace;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Seeds {
@@ -67,7 +66,7 @@ impl Outcome {
         self.failed.is_empty() && !self.is_vacuous() && self.missing().is_empty()
     }
 
-    fn add(&mut self, seed: u64, verdict: Verdict) {
+    pub(super) fn add(&mut self, seed: u64, verdict: Verdict) {
         self.runs += 1;
         for (event, count) in verdict.counts {
             *self.counts.entry(event).or_default() += count;
@@ -108,42 +107,23 @@ pub fn run_kind(
     stop: impl Fn() -> bool + Sync,
     progress: impl Fn(&Outcome) + Sync,
 ) -> Outcome {
-    let next = AtomicU64::new(seeds.first);
-    let done = AtomicBool::new(false);
-    let outcome = Mutex::new(Outcome::default());
-    std::thread::scope(|scope| {
-        for _ in 0..seeds.threads.max(1) {
-            scope.spawn(|| {
-                while !done.load(Ordering::Relaxed) && !stop() {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed - seeds.first >= seeds.count {
-                        break;
-                    }
-                    let verdict = run_one_with(&(kind.plan)(seed), Trace::Off, kind.extra_check);
-                    let mut outcome = outcome.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-                    outcome.add(seed, verdict);
-                    if seeds.until_failure && !outcome.failed.is_empty() {
-                        done.store(true, Ordering::Relaxed);
-                    }
-                    progress(&outcome);
-                }
-            });
-        }
-    });
-    let mut outcome = outcome.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
-    outcome.failed.sort_by_key(|failed| failed.seed);
-    outcome.vacuous.sort_by_key(|vacuous| vacuous.0);
-    outcome
+    let run = |_, seed| run_one_with(&(kind.plan)(seed), Trace::Off, kind.extra_check);
+    turns::run(&[&[]], seeds, run, stop, |_, so_far| progress(so_far)).remove(0)
 }
 
-/// Like [`run_kind`], but continues with the next seeds until all of `events` have occurred, or there have been `runs_max` runs.
-pub fn run_until_covered(kind: Kind<'_>, seeds: Seeds, events: &[&'static str], runs_max: u64) -> Outcome {
-    let mut outcome = run_kind(kind, seeds, || false, |_| {});
-    while outcome.runs < runs_max && !outcome.unseen(events).is_empty() {
-        let seed = seeds.first + outcome.runs;
-        outcome.add(seed, run_one_with(&(kind.plan)(seed), Trace::Off, kind.extra_check));
-    }
-    outcome
+/// Like [`run`], with a batch for each scenario. `progress` also gets the index of the scenario.
+pub fn run_scenarios(
+    scenarios: &[Scenario],
+    seeds: Seeds,
+    stop: impl Fn() -> bool + Sync,
+    progress: impl Fn(usize, &Outcome) + Sync,
+) -> Vec<Outcome> {
+    let must_cover: Vec<_> = scenarios.iter().map(|scenario| scenario.must_cover).collect();
+    let run = |index: usize, seed| {
+        let scenario = &scenarios[index];
+        run_one_with(&scenario.plan(seed), Trace::Off, scenario.extra_check)
+    };
+    turns::run(&must_cover, seeds, run, stop, progress)
 }
 
 /// Runs one plan. A panic outside the simulated tasks is reported as a violation.
@@ -164,19 +144,25 @@ pub fn run_one_with(
             .cloned()
             .or_else(|| cause.downcast_ref::<&str>().map(|text| (*text).to_string()))
             .unwrap_or_default();
-        Verdict {
-            violations: vec![Violation::new("panic", format!("outside of any task: {text}"))],
-            vacuous: None,
-            digest: 0,
-            counts: BTreeMap::new(),
-            operations: (0, 0),
-            polls: 0,
-            events: 0,
-            converged_ms: None,
-            lines: Vec::new(),
-            story: Vec::new(),
-        }
+        let violations = vec![Violation::new("panic", format!("outside of any task: {text}"))];
+        Verdict { violations, ..empty_verdict() }
     })
+}
+
+/// Returns the verdict of a run in which nothing has happened.
+pub(super) fn empty_verdict() -> Verdict {
+    Verdict {
+        violations: Vec::new(),
+        vacuous: None,
+        digest: 0,
+        counts: BTreeMap::new(),
+        operations: (0, 0),
+        polls: 0,
+        events: 0,
+        converged_ms: None,
+        lines: Vec::new(),
+        story: Vec::new(),
+    }
 }
 
 /// Stops panics of simulated code from being printed, because they are reported as violations.

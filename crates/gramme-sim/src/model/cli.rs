@@ -1,17 +1,21 @@
 //! The command `gramme-sim walk`.
 
-use super::{Options, Report, campaign, trace};
+use super::{Options, Report, SHOWN_MAX, campaign, trace};
+use crate::harness::parallel::{self, Effort, describe_seeds, lock};
 use clap::Args;
 use std::process::ExitCode;
+use std::sync::Mutex;
 
 /// Test the versioning rules with a random walk over the production functions.
 ///
 /// Example: gramme-sim walk --runs 100000 --steps 160
 #[derive(Args, Clone, Debug)]
 pub struct WalkArguments {
-    /// How many walks to run
-    #[arg(long, default_value_t = 20_000)]
-    pub runs: u64,
+    /// How many walks to run at most; 20000 if you give neither this nor a time
+    #[arg(long)]
+    pub runs: Option<u64>,
+    #[command(flatten)]
+    pub effort: Effort,
     /// How many steps each walk has
     #[arg(long, default_value_t = 160)]
     pub steps: usize,
@@ -50,8 +54,10 @@ pub fn run_cli(arguments: &WalkArguments) -> ExitCode {
         lines.iter().for_each(|line| println!("{line}"));
         println!("{outcome:?}");
     }
-    let report = campaign(arguments.first_seed, arguments.runs, arguments.steps, options);
-    println!("{}", summary(arguments, &report));
+    let report = walk_all(arguments, options);
+    let runs = report.tally.runs + report.violations();
+    println!("{}", describe_seeds(arguments.first_seed, runs));
+    println!("{}", summary(runs, arguments.steps, &report));
     report.first.iter().for_each(|violation| println!("{violation}"));
     if let Some(seed) = report.tripped.filter(|_| !arguments.silent) {
         println!("a tripwire fired without a silent loss: first in seed {seed}");
@@ -59,11 +65,34 @@ pub fn run_cli(arguments: &WalkArguments) -> ExitCode {
     if report.violations() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn summary(arguments: &WalkArguments, report: &Report) -> String {
+/// Runs the walks on all threads. The report is the same as that of one thread for the same seeds.
+fn walk_all(arguments: &WalkArguments, options: Options) -> Report {
+    let WalkArguments { first_seed, runs, steps, effort, .. } = *arguments;
+    let is_late = effort.deadline();
+    let seeds = parallel::seeds(first_seed, effort.count(runs, 20_000))
+        .take_while(|&seed| seed == first_seed || !is_late());
+    let total = Mutex::new(Report::default());
+    parallel::for_each(seeds, effort.threads, |seed| {
+        let report = campaign(seed, 1, steps, options);
+        add(&mut lock(&total), report);
+    });
+    std::mem::take(&mut lock(&total))
+}
+
+fn add(total: &mut Report, report: Report) {
+    total.tally += report.tally;
+    for (invariant, count) in report.broken {
+        *total.broken.entry(invariant).or_default() += count;
+    }
+    total.first.extend(report.first);
+    total.first.sort_by_key(|violation| violation.seed);
+    total.first.truncate(SHOWN_MAX);
+    total.tripped = total.tripped.into_iter().chain(report.tripped).min();
+}
+
+fn summary(runs: u64, steps: usize, report: &Report) -> String {
     format!(
-        "{} walks of {} steps: {} violations {:?}; {:?}",
-        arguments.runs,
-        arguments.steps,
+        "{runs} walks of {steps} steps: {} violations {:?}; {:?}",
         report.violations(),
         report.broken,
         report.tally
