@@ -1,4 +1,4 @@
-"""Redis clients in two regions, and the check that all nodes have what they wrote. For region-faults.py and region-upgrade.py."""
+"""Redis clients in two regions, and the check that all nodes have what they wrote. For region-faults.py."""
 
 import random
 import sys
