@@ -1,0 +1,1 @@
+"""The parts of campaign.py and before-release.py, and the code that runs them."""
