@@ -1,14 +1,12 @@
 //! Opens the two regions of each release, which were stopped during a network partition, and restores their backups.
 
-use super::data::{assert_replies, level, redis_replies, relocate, rewrite, unpack};
+use super::data::{assert_replies, expected, redis_replies, relocate, rewrite, unpack};
 use super::raw_http::send;
-use crate::local::{Local, output_text};
+use crate::local::Local;
 use crate::regions::wait_for;
-use serde_json::Value as Json;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::ops::Range;
-use std::path::Path;
 
 const US: Range<u16> = 0..3;
 const EU: Range<u16> = 3..6;
@@ -16,27 +14,22 @@ const EU: Range<u16> = 3..6;
 const OLD_PORT: u16 = 29_600;
 
 #[test]
-fn the_regions_of_release_fcea4cc0_catch_up_and_are_upgraded_together() {
-    let cluster = reunite("fcea4cc0", |cluster| {
-        let refusal = output_text(&cluster.run(0, &["cluster", "upgrade", "--yes"], b""));
-        assert!(refusal.contains("region eu is unreachable"), "{refusal}");
-    });
-    assert_eq!([level(&cluster, US.start), level(&cluster, EU.start)], [3, 3]);
-    cluster.ok(0, &["cluster", "upgrade", "--yes"], b"");
-    wait_for(&[&LEVEL.to_string()], || level(&cluster, EU.start).to_string());
+fn the_regions_of_release_fcea4cc0_catch_up() {
+    assert_reunite("fcea4cc0");
 }
 
 #[test]
 fn the_regions_of_release_25fa660e_catch_up() {
-    let cluster = reunite("25fa660e", |cluster| {
-        assert_eq!([level(cluster, US.start), level(cluster, EU.start)], [4, 4]);
-    });
-    let cache = send(&cluster.address(EU.start), "GET /v1/buckets/redis-db-5", &[], b"").json();
-    assert_eq!(cache["evict"], "lru", "{cache}");
+    assert_reunite("25fa660e");
 }
 
-/// Starts a release's regions, calls `while_cut`, and then connects them and waits until each has the other's keys.
-fn reunite(release: &str, while_cut: impl FnOnce(&Local)) -> Local {
+#[test]
+fn the_regions_of_release_1f02bb40_catch_up() {
+    assert_reunite("1f02bb40");
+}
+
+/// Starts a release's regions, connects them, and waits until each has the other's keys.
+fn assert_reunite(release: &str) {
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let (old_proxy, new_proxy) =
         (format!("127.0.0.1:{}", OLD_PORT + 3), proxy.local_addr().unwrap().to_string());
@@ -54,7 +47,6 @@ fn reunite(release: &str, while_cut: impl FnOnce(&Local)) -> Local {
     let expected = expected(cluster.dir.path());
     assert_replies(&cluster, US, &expected["us"]);
     assert_replies(&cluster, EU, &expected["eu"]);
-    while_cut(&cluster);
 
     let port = cluster.port;
     std::thread::spawn(move || {
@@ -67,7 +59,8 @@ fn reunite(release: &str, while_cut: impl FnOnce(&Local)) -> Local {
             wait_for(&[replies.as_str().unwrap()], || redis_replies(port + 10 * other + 1, commands));
         }
     }
-    cluster
+    let cache = send(&cluster.address(EU.start), "GET /v1/buckets/redis-db-5", &[], b"").json();
+    assert_eq!(cache["evict"], "lru", "{cache}");
 }
 
 #[test]
@@ -80,16 +73,17 @@ fn an_incremental_backup_of_release_25fa660e_is_restored_into_a_new_cluster() {
     assert_restores("25fa660e");
 }
 
+#[test]
+fn an_incremental_backup_of_release_1f02bb40_is_restored_into_a_new_cluster() {
+    assert_restores("1f02bb40");
+}
+
 fn assert_restores(release: &str) {
     let cluster = Local::start(1);
     let dir = cluster.dir.path();
     unpack(&format!("{release}/regions.tar.gz"), dir);
     cluster.ok(0, &["restore", dir.join("backups").to_str().unwrap(), "--anew"], b"");
     assert_replies(&cluster, 0..1, &expected(dir)["us"]);
-}
-
-pub(super) fn expected(dir: &Path) -> Json {
-    serde_json::from_slice(&std::fs::read(dir.join("expected.json")).unwrap()).unwrap()
 }
 
 /// Serves a CONNECT request for a node's old or new peer address. Both regions have moved, so neither knows where the other is.

@@ -1,32 +1,32 @@
-//! Opens what release 25fa660e stored in the formats of level 4: a strict bucket, the TTLs of fields, a flush, a feed with its cursors, a
-//! rotated secret, and an encrypted backup.
+//! Opens a strict bucket of each release that had them, beside the TTLs of fields, a flush, a feed with its cursors, a rotated
+//! secret, and an encrypted backup.
 
-use super::data::{assert_replies, redis_replies, relocate, unpack};
+use super::data::{assert_replies, assert_settings, expected, redis_replies, relocate, unpack};
 use super::raw_http::send;
-use super::regions::expected;
 use crate::local::Local;
 use crate::regions::wait_for;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 
-const ARCHIVE: &str = "25fa660e/level4.tar.gz";
 const NODES: u16 = 3;
-
-fn assert_settings(cluster: &Local, expected: &Json) {
-    for (bucket, settings) in expected["buckets"].as_object().unwrap() {
-        let actual = send(&cluster.address(0), &format!("GET /v1/buckets/{bucket}"), &[], b"").json();
-        for (name, value) in settings.as_object().unwrap() {
-            assert_eq!(&actual[name], value, "{name} of bucket {bucket}");
-        }
-    }
-}
 
 #[test]
 fn the_strict_bucket_the_feed_and_the_ttls_of_fields_of_release_25fa660e_go_on() {
+    assert_go_on("25fa660e/level4.tar.gz");
+}
+
+#[test]
+fn the_strict_bucket_the_feed_and_the_ttls_of_fields_of_release_1f02bb40_go_on() {
+    assert_go_on("1f02bb40/strict.tar.gz");
+}
+
+fn assert_go_on(archive: &str) {
     let cluster = Local::start_on(NODES, |dir, port| {
-        unpack(ARCHIVE, dir);
+        unpack(archive, dir);
         std::fs::rename(dir.join("data"), dir.join("dev")).unwrap();
-        std::fs::rename(dir.join("rotated.gramme"), dir.join("dev/cluster.gramme")).unwrap();
+        if dir.join("rotated.gramme").exists() {
+            std::fs::rename(dir.join("rotated.gramme"), dir.join("dev/cluster.gramme")).unwrap();
+        }
         relocate(&dir.join("dev"), 0..NODES, port);
     });
     let expected = expected(cluster.dir.path());
@@ -59,9 +59,18 @@ fn the_strict_bucket_the_feed_and_the_ttls_of_fields_of_release_25fa660e_go_on()
 
 #[test]
 fn an_encrypted_backup_of_release_25fa660e_is_restored_with_its_strict_bucket() {
+    assert_restores("25fa660e/level4.tar.gz");
+}
+
+#[test]
+fn an_encrypted_backup_of_release_1f02bb40_is_restored_with_its_strict_bucket() {
+    assert_restores("1f02bb40/strict.tar.gz");
+}
+
+fn assert_restores(archive: &str) {
     let cluster = Local::start(1);
     let dir = cluster.dir.path();
-    unpack(ARCHIVE, dir);
+    unpack(archive, dir);
     let [backups, key] = ["backups", "backup.key"].map(|name| dir.join(name).display().to_string());
     cluster.ok(0, &["restore", &backups, "--identity", &key, "--anew"], b"");
     assert_settings(&cluster, &expected(dir));
