@@ -3,9 +3,10 @@
 the OpenAPI description.
 
 The files in exempt.txt are older than these checks, and no tool runs on them. The tools for Python and JavaScript are
-installed into target/lint; go and shellcheck must be on PATH. The exit code is 1 if a tool has found something.
+installed into $GRAMME_CACHE/lint, or else target/lint; go and shellcheck must be on PATH. The exit code is 1 if a tool has found something.
 """
 
+import os
 import re
 import shutil
 import subprocess
@@ -14,7 +15,7 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
-TOOLS = ROOT / "target/lint"
+TOOLS = Path(os.environ.get("GRAMME_CACHE", ROOT / "target")) / "lint"
 SUFFIXES = {
     "python": [".py"],
     "javascript": [".js", ".mjs", ".cjs"],
@@ -96,7 +97,7 @@ def check_go(files: list[str]) -> list[bool]:
 
 
 def check_shell(files: list[str]) -> list[bool]:
-    return [passes("shellcheck", *files)]
+    return [passes("shellcheck", "--external-sources", *files)]
 
 
 def check_openapi(files: list[str]) -> list[bool]:

@@ -18,9 +18,18 @@ jobs:
     container:
       image: rust:1.95-bookworm
       options: --cap-add SYS_ADMIN --security-opt apparmor=unconfined
-    timeout-minutes: 50
+    # A run without the cache builds all dependencies, and checks every area.
+    timeout-minutes: 75
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The gate checks the commits that have raised a budget.
+          fetch-depth: 0
+      - uses: actions/cache@v4
+        with:
+          path: ~/.cache/gramme
+          key: gate-${{ hashFiles('Cargo.lock') }}-${{ github.sha }}
+          restore-keys: gate-${{ hashFiles('Cargo.lock') }}-
       - uses: mamba-org/setup-micromamba@v2
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt

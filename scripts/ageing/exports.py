@@ -15,8 +15,8 @@ from .model import DATABASES, Item
 
 #: The sequence has a network namespace of its own.
 PORT = 6379
-#: It must know TTLs of fields, which Redis has since 7.4. `.ci/install` puts one here.
-SERVER = os.environ.get("REDIS_SERVER", str(Path(__file__).resolve().parents[2] / "target/redis8/bin/redis-server"))
+#: It must know TTLs of fields, which Redis has since 7.4. `.ci/env` names the one that `.ci/install` fetches.
+SERVER = os.environ.get("REDIS_SERVER", "redis-server")
 
 
 def start_redis(site: Site) -> None:
