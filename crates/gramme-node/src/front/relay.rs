@@ -121,13 +121,14 @@ pub(super) fn connected(node: &Node, peer: NodeId) {
 pub(super) fn disconnected(node: &Node, peer: NodeId) {
     node.env.paths().to(peer).is_connected = false;
     let relayed = node.env.paths().relayed();
-    if !node.env.paths().is_indirect(peer) {
-        replace_path(node, peer);
-    }
+    // Those behind the peer come first: back on their direct links, they can relay to it.
     relayed
         .into_iter()
         .filter(|&(_, relay)| relay == peer)
         .for_each(|(behind, _)| replace_path(node, behind));
+    if !node.env.paths().is_indirect(peer) {
+        replace_path(node, peer);
+    }
 }
 
 /// Called when a peer's port refuses connections. Its process has exited, unless a relay still reaches it.
