@@ -49,14 +49,11 @@ pub(crate) async fn run_loop(node: Healer) {
 /// Asks all other homes of the partition for their keys, and reads each key from this node's disk. Returns whether each
 /// of the homes has sent all its keys.
 async fn read_all(node: &Healer, partition: PartitionId) -> bool {
-    let homes = node.co_homes(partition);
+    let (homes, lost) = (node.co_homes(partition), node.live().lost_homes(partition));
     let mut all = !homes.is_empty();
-    for home in homes {
+    // A home that was declared lost and comes back may be the only one that has these keys.
+    for home in homes.into_iter().chain(lost) {
         all &= read_keys_of(node, partition, home).await.is_some();
-    }
-    // A home that was declared lost and has come back may be the only one that has these keys.
-    for lost in node.live().lost_homes(partition) {
-        read_keys_of(node, partition, lost).await;
     }
     all
 }
