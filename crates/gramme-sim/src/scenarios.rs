@@ -130,7 +130,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 182] = [
+pub const ALL: [Scenario; 183] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -439,6 +439,7 @@ pub const ALL: [Scenario; 182] = [
     regions::SET_BACK,
     regions::LOST,
     regions::LOST_ROWS,
+    rot::AFTER_PULL,
     regions::CACHE,
     regions::CACHE_APART,
     regions::REDIS,

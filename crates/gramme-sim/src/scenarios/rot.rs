@@ -1,6 +1,8 @@
 //! Scenarios in which rows rot, and the scrub must find them.
 
+use super::regions::{cut_region, hosts_of, set_regions};
 use super::{BEGIN_MS, Scenario, default_quorums, redis, scenario};
+use crate::workload::Mix;
 use crate::workload::nemesis::{self, Fault};
 use crate::workload::options::{FaultClass, RunOptions};
 use crate::world::rng::Rng;
@@ -49,6 +51,33 @@ pub(super) const BEHIND: Scenario = Scenario {
         s.down(2_400..3_400, current);
         (0..8).for_each(|_| s.at(2_450, Fault::Rot { host: rotting }));
     })
+};
+
+pub(super) const AFTER_PULL: Scenario = Scenario {
+    set: |options, rng| {
+        set_regions(options, rng, 2);
+        (options.hosts, options.partitions, options.shards) = (4, 2, 1);
+        (options.n, options.r, options.w) = (2, 0, 0);
+        (options.mix, options.length_ms, options.think_ms, options.keys) = (Mix::Churn, 24_000, 250, 4);
+        (options.fields_clients, options.counter_clients, options.queue_clients) = (0, 0, 0);
+        (options.classes, options.scrub_ms, options.cache_bytes) = (vec![FaultClass::Rot], SCRUB_MS, 0);
+        options.disk.names_damaged_rows = true;
+        options.wall_offset_ms.truncate(options.hosts);
+        options.drift_ppm.truncate(options.hosts);
+    },
+    shape: |_, clients| clients.iter_mut().for_each(|steps| steps.retain(|step| step.at_ms < 6_000)),
+    must_cover: &["region_push_dropped", "row_mended"],
+    ..scenario(
+        "regions-rot",
+        "rows rot at the only home of a region that has pulled them from the other",
+        |s| {
+            let (homes, first) = (hosts_of(s, 1), s.rng.index(2));
+            let (rotting, behind) = (homes[first], homes[1 - first]);
+            cut_region(s, 3_000..9_000, 1);
+            s.cut_off(9_001..23_500, &[behind], false);
+            (0..8).for_each(|_| s.at(23_000, Fault::Rot { host: rotting }));
+        },
+    )
 };
 
 fn three_homes(options: &mut RunOptions, rng: &mut Rng) {
