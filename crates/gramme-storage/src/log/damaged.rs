@@ -6,7 +6,7 @@ use super::disk::Disk;
 use super::format::{HEADER_BYTES, Header, group_head};
 use super::recover::open;
 use crate::committer::Log;
-use crate::engine::Batch;
+use crate::engine::{Batch, LOSS_ROW};
 use crate::read_pool::Tables;
 use gramme_damage::Samples;
 use std::cell::Cell;
@@ -108,8 +108,21 @@ fn rows_of_sound_groups_outlive_damage_to_others() {
                 let place = intact.index.get(key.as_slice()).expect("the key was listed");
                 let segment =
                     intact.segments.get(place.segment).expect("the index names segments that exist");
-                if segment.name != name || contains_bytes(input, group_of(before, place.at as usize)) {
+                let group = || group_of(before, place.at as usize);
+                if segment.name != name || contains_bytes(input, group()) {
                     let (found, wanted) = (shared.get(key.as_slice()), intact.get(key.as_slice()));
+                    // A group that has slid into the header's bytes is damaged too, so its loss must be reported.
+                    if found != wanted
+                        && segment.name == name
+                        && !contains_bytes(&input[HEADER_BYTES..], group())
+                    {
+                        assert!(
+                            matches!(shared.get(&LOSS_ROW), Ok(Some(_))),
+                            "{:?} is lost silently",
+                            key.as_slice()
+                        );
+                        continue;
+                    }
                     assert_eq!(found, wanted, "{:?} in {}", key.as_slice(), segment.name);
                     rows.set(rows.get() + 1);
                 }
@@ -135,6 +148,17 @@ fn the_last_group_outlives_a_cut_through_those_before_it() {
         let (shared, _) = open(disk_of(&files), 0, SIZES).unwrap_or_else(|refusal| panic!("{refusal:?}"));
         assert_eq!(shared.get(&key), intact.get(&key));
     }
+}
+
+/// The repair of the header overwrites the group's first byte.
+#[test]
+fn a_group_that_slides_into_the_header_is_reported_as_lost() {
+    let mut files: Files = files().into_iter().filter(|(name, _)| name.ends_with(".log")).collect();
+    let in_use =
+        |file: &&mut (String, Vec<u8>)| Header::decode(&file.1).is_some_and(|header| header.number > 0);
+    files.iter_mut().rfind(in_use).expect("the log has a segment").1.remove(HEADER_BYTES - 1);
+    let (shared, _) = open(disk_of(&files), 0, SIZES).unwrap_or_else(|refusal| panic!("{refusal:?}"));
+    assert!(matches!(shared.get(&LOSS_ROW), Ok(Some(_))));
 }
 
 fn check_opened(_: &str, input: &[u8], opened: Option<&Brittle>) {
