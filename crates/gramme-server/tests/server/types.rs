@@ -47,6 +47,7 @@ fn a_value_is_read_and_changed_in_parts() {
             ("GETRANGE k -5 -1", "World"),
             ("SUBSTR k 3 100", "loWorld"),
             ("GETRANGE k 4 3", ""),
+            ("GETRANGE k -100 -200", ""),
             ("GETBIT k 0", ":0"),
             ("GETBIT k 1", ":1"),
             ("GETBIT k 79", ":0"),
