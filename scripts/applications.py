@@ -46,7 +46,9 @@ def typed(cluster, session):
     for command, before in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", session, re.MULTILINE):
         lines += [f"$ {command}\n", before if is_missing(command) else shell(cluster, command).stdout]
     ports = {node.rpartition(":")[2]: str(7400 + 10 * at) for at, node in enumerate(cluster.nodes)}
-    return re.sub("|".join(ports), lambda port: ports[port[0]], "".join(lines))
+    text = re.sub("|".join(ports), lambda port: ports[port[0]], "".join(lines))
+    # An error lists the nodes in the order in which the client has tried them, and that differs with each cluster.
+    return re.sub(r"http://[\d.:]+\d(, http://[\d.:]+\d)+", lambda nodes: ", ".join(sorted(nodes[0].split(", "))), text)
 
 
 def is_missing(command):
