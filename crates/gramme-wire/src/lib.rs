@@ -21,10 +21,10 @@ pub mod transact;
 
 pub use frame::{Frame, FrameReader, Kind, WireError};
 pub use message::{
-    Acks, Appended, Body, Compared, Deltas, Difference, Digest, Done, Entry, Expect, Failure, Generation,
-    Greeting, Message, NamedBucket, Op, Overwritten, PartitionReport, PeerReply, PeerRequest, PullPage,
-    PullSource, Pulled, Purge, Put, Reason, Reconcile, RegionCall, RegionReply, RegionRequest, Relay,
-    Relayed, Remembered, Replicated, SurveyReport, TimeReport, TreeRoot,
+    Acks, Body, Compared, Deltas, Difference, Digest, Done, Entry, Expect, Failure, Generation, Greeting,
+    Message, NamedBucket, Op, Overwritten, PartitionReport, PeerReply, PeerRequest, PullPage, PullSource,
+    Pulled, Purge, Put, Reason, Reconcile, RegionCall, RegionReply, RegionRequest, Relay, Relayed,
+    Remembered, Replicated, SurveyReport, TimeReport, TreeRoot,
 };
 pub use outgoing::Outgoing;
 pub use refusal::Refusal;

@@ -17,8 +17,8 @@ pub use client::{Acks, Done, Expect, Failure, Put, Reason};
 pub use op::Op;
 pub use reconcile::Reconcile;
 pub use region::{
-    Appended, Deltas, Greeting, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply,
-    RegionRequest, SurveyReport,
+    Deltas, Greeting, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest,
+    SurveyReport,
 };
 pub use relay::{Relay, Relayed};
 pub use replica::{

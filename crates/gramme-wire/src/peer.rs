@@ -10,23 +10,20 @@
 mod client;
 mod feed;
 mod field;
-mod read;
-mod reconcile;
+mod messages;
+mod primitives;
 mod region;
 mod relay;
 mod snapshot;
 mod source;
 mod strict;
-mod tags;
 mod transact;
-mod write;
 
-use read::read_fields;
+use field::Tagged;
 use source::Source;
-use write::{tag_of, write_fields};
 
 use crate::frame::{Kind, WireError};
-use crate::message::Message;
+use crate::message::{Body, Message, PeerReply, PeerRequest};
 use crate::outgoing::{FrameWriter, Outgoing};
 use bytes::{Bytes, BytesMut};
 use gramme_core::PartitionId;
@@ -52,15 +49,24 @@ pub fn decode(body: Bytes) -> Result<Message, WireError> {
     let correlation = r.r.u64()?;
     let remaining_us = r.r.u32()?;
     let sent_ns = r.r.u64()?;
-    let body = read_fields(&mut r, tag)?;
+    let body = match PeerReply::read_fields(&mut r, tag)? {
+        Some(reply) => Body::Reply(reply),
+        None => Body::Request(PeerRequest::read_fields(&mut r, tag)?.ok_or(WireError::UnknownMessage(tag))?),
+    };
     Ok(Message { correlation, partition, remaining_us, sent_ns, body })
 }
 
 fn write_message(w: &mut FrameWriter<'_>, message: &Message) {
-    w.u8(tag_of(&message.body));
+    w.u8(match &message.body {
+        Body::Request(request) => request.tag(),
+        Body::Reply(reply) => reply.tag(),
+    });
     w.u16(message.partition.0);
     w.u64(message.correlation);
     w.u32(message.remaining_us);
     w.u64(message.sent_ns);
-    write_fields(w, &message.body);
+    match &message.body {
+        Body::Request(request) => request.write_fields(w),
+        Body::Reply(reply) => reply.write_fields(w),
+    }
 }

@@ -111,7 +111,7 @@ async fn serve(
             fetch::serve_fetch(node, partition, &key, state, &wanted).await
         }
         RegionRequest::Verify { frontier, siblings, root } => {
-            verify::answer(node, partition, &frontier, siblings, root.0).await
+            verify::answer(node, partition, &frontier, siblings, root).await
         }
         RegionRequest::Read { key, .. } if node.partition_of(&key) != partition => Err(Reason::WrongNode),
         RegionRequest::Read { key, min, needs_all_homes } => {

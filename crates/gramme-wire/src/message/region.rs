@@ -75,7 +75,7 @@ pub enum RegionRequest {
         frontier: Frontier,
         siblings: Vec<(Key, Dot)>,
         /// At the start of an audit: the depth and the root of the sender's Merkle tree.
-        root: Appended<(u8, Item)>,
+        root: Option<(u8, Item)>,
     },
     /// A coordinator whose own region lacks what a client has already seen has the receiver read the key, and so does a home that
     /// repairs a damaged row. The reply is `Read`.
@@ -134,8 +134,7 @@ impl RegionRequest {
     pub fn is_bulk(&self) -> bool {
         let bytes = match self {
             RegionRequest::Push { records, deltas, .. } => {
-                Pulled::bytes_of_all(records)
-                    + deltas.0.iter().map(|(_, changes)| changes.len()).sum::<usize>()
+                Pulled::bytes_of_all(records) + deltas.iter().map(|(_, changes)| changes.len()).sum::<usize>()
             }
             RegionRequest::Verify { siblings, .. } => {
                 siblings.iter().map(|(key, _)| key.as_bytes().len() + size_of::<Dot>()).sum()
@@ -147,13 +146,8 @@ impl RegionRequest {
     }
 }
 
-/// An optional last part of a message.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Appended<T>(pub Option<T>);
-
 /// For some keys of a push, what has changed in their large collections since a state that the receiver probably has.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Deltas(pub Vec<(Key, Bytes)>);
+pub type Deltas = Vec<(Key, Bytes)>;
 
 /// Writes to a key that were overwritten before they could be pushed.
 #[derive(Clone, Debug, PartialEq)]
@@ -188,7 +182,7 @@ pub enum RegionReply {
     Verified {
         lacking: Vec<u32>,
         /// If the request had a root: the encoded Merkle tree of the receiver, at most as deep. Empty if the roots are equal.
-        tree: Appended<Bytes>,
+        tree: Option<Bytes>,
     },
     Ends {
         ends: Closed,

@@ -4,13 +4,11 @@ use super::field::{Field, enums, structs};
 use super::source::Source;
 use crate::frame::WireError;
 use crate::message::{
-    Appended, Deltas, Generation, Greeting, NamedBucket, Overwritten, PartitionReport, Pulled, RegionCall,
-    RegionReply, RegionRequest, SurveyReport,
+    Greeting, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest, SurveyReport,
 };
 use crate::outgoing::FrameWriter;
 use crate::pubsub::Subject;
 use gramme_core::bucket::{read_bucket_fact, write_bucket_fact};
-use gramme_core::collection::fetch::Wanted;
 use gramme_core::region::rules::Report;
 
 structs! {
@@ -19,10 +17,7 @@ structs! {
     PartitionReport { partition, digest, homes, seen, frontier, behind, closed }
     Report { all, any }
     SurveyReport { node, home, live, seen, ends }
-    Generation { number, complete }
-    Pulled { key, record }
     Overwritten { key, clock, writes }
-    Wanted { first, count, is_missing }
 }
 
 enums! {
@@ -56,35 +51,6 @@ enums! {
         10 => Ends { ends },
         11 => Surveyed { reports },
         13 => Ran { taken, ran },
-    }
-}
-
-/// The byte that begins the optional last part of a message.
-const MORE_FOLLOWS: u8 = 128;
-
-impl<T: Field> Field for Appended<T> {
-    fn write(&self, w: &mut FrameWriter<'_>) {
-        if let Some(part) = &self.0 {
-            w.u8(MORE_FOLLOWS);
-            part.write(w);
-        }
-    }
-
-    fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
-        r.r.skip_if(MORE_FOLLOWS).then(|| T::read(r)).transpose().map(Appended)
-    }
-}
-
-impl Field for Deltas {
-    fn write(&self, w: &mut FrameWriter<'_>) {
-        if !self.0.is_empty() {
-            w.u8(MORE_FOLLOWS);
-            self.0.write(w);
-        }
-    }
-
-    fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
-        Ok(Deltas(if r.r.skip_if(MORE_FOLLOWS) { Field::read(r)? } else { Vec::new() }))
     }
 }
 

@@ -1,8 +1,8 @@
 //! Encodes and decodes relay envelopes. Byte table: `docs/format/wire.md#relays`.
 
 use super::field::{Field, enums, structs};
+use super::messages::RELAY;
 use super::source::Source;
-use super::tags::RELAY;
 use super::{decode, write_message};
 use crate::frame::WireError;
 use crate::message::{Message, Relay, Relayed};

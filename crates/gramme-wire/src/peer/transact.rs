@@ -2,14 +2,15 @@
 
 mod reply;
 
-use super::field::{Field, enums, structs};
+use super::field::{Field, List, NotNested, enums, structs};
+use super::primitives::read_write_dot;
 use super::source::Source;
 use crate::frame::WireError;
 use crate::outgoing::FrameWriter;
 use crate::transact::{
     BucketUsage, CacheRoom, Capacity, Change, ChangeId, Claim, ClaimReply, Command, Commit, DeliveryMessage,
-    DoorCopy, End, FirstAttempt, Grant, Granted, Latest, Lock, Proposal, Ran, Read, Recover, Refused, Run,
-    Shortage, Taken, TakeoverPolicy, Transact, Vote, Voter, Wanted, Watched,
+    DoorCopy, End, FirstAttempt, Grant, Granted, Latest, Lock, Proposal, Ran, Read, Receipt, Recover,
+    Refused, Run, Shortage, Taken, TakeoverPolicy, Transact, Vote, Voter, Wanted, Watched,
 };
 use gramme_core::limits::DATABASES;
 use gramme_core::locks::{Address, Owner};
@@ -29,7 +30,13 @@ structs! {
     Claim { id, ticket, taken }
     Wanted { partition, key, read, base, latest }
     Granted { owner, clock, now_ms, batch, is_too_large, grants }
-    ChangeId { dot, base, previous, may_compact }
+    Lock { owner, returned_doors, exclusive, is_slow, insist, r, w, bytes_max, keys }
+    Grant { id, read, value, changes, tag, clock, refusal }
+    Change { partition, put, primary, id, is_kept }
+    Receipt { partition, incarnation, first, last, copies, durable }
+    DoorCopy { 0 }
+    FirstAttempt { 0 }
+    ClaimReply { 0 as NotNested<DELIVERY> }
     Commit { owner, stamp, now_ms, changes, again, is_last, batch, ended_below }
     Proposal { commit, voters, unsynced_reads, publishers }
     Voter { address, is_door }
@@ -86,9 +93,13 @@ enums! {
     Latest { 0 => Nothing, 1 => Write(dot), 2 => Unknown, }
 }
 
+/// The tag of [`Transact::Delivery`].
+const DELIVERY: u8 = 26;
+
 /// The byte that introduces [`Ran::unconfirmed`], which is omitted if it is empty. No [`End`] has this tag.
 const UNCONFIRMED: u8 = 128;
 
+/// Strict buckets store these, so their bytes must stay readable.
 impl Field for Ran {
     fn write(&self, w: &mut FrameWriter<'_>) {
         self.replies.write(w);
@@ -116,122 +127,21 @@ impl Field for Ran {
 /// The byte that stands for [`Ran::is_shared`].
 const SHARED: u8 = 129;
 
-/// The byte that introduces a [`DoorCopy`], which is omitted if it is unknown.
-const DOOR_COPY: u8 = 128;
-
-impl Field for DoorCopy {
+impl Field for ChangeId {
     fn write(&self, w: &mut FrameWriter<'_>) {
-        if *self != DoorCopy::UNKNOWN {
-            (DOOR_COPY, self.0).write(w);
-        }
+        ((self.dot, self.base), (self.previous, self.may_compact)).write(w);
     }
 
-    fn read(r: &mut Source<'_>) -> Result<DoorCopy, WireError> {
-        if r.r.skip_if(DOOR_COPY) { Field::read(r).map(DoorCopy) } else { Ok(DoorCopy::UNKNOWN) }
-    }
-}
-
-/// The byte that introduces a [`FirstAttempt`], which ends its message.
-const FIRST_ATTEMPT: u8 = 129;
-
-impl Field for FirstAttempt {
-    fn write(&self, w: &mut FrameWriter<'_>) {
-        if let Some(attempt) = self.0 {
-            (FIRST_ATTEMPT, attempt).write(w);
-        }
-    }
-
-    fn read(r: &mut Source<'_>) -> Result<FirstAttempt, WireError> {
-        r.r.skip_if(FIRST_ATTEMPT).then(|| Field::read(r)).transpose().map(FirstAttempt)
-    }
-}
-
-/// The byte that introduces a [`ChangeId`]. It precedes a field that never starts with it.
-const CHANGE_ID: u8 = 128;
-
-fn write_id(w: &mut FrameWriter<'_>, id: Option<ChangeId>) {
-    id.into_iter().for_each(|id| (CHANGE_ID, id).write(w));
-}
-
-fn read_id(r: &mut Source<'_>) -> Result<Option<ChangeId>, WireError> {
-    let id = r.r.skip_if(CHANGE_ID).then(|| ChangeId::read(r)).transpose()?;
-    if id.is_some_and(|id| id.dot.n == 0) { Err(WireError::Malformed) } else { Ok(id) }
-}
-
-/// The byte that introduces [`Lock::returned_doors`], which is omitted if it is empty. It precedes a flag.
-const RETURNED_DOORS: u8 = 128;
-
-impl Field for Lock {
-    fn write(&self, w: &mut FrameWriter<'_>) {
-        self.owner.write(w);
-        if !self.returned_doors.is_empty() {
-            w.u8(RETURNED_DOORS);
-            self.returned_doors.write(w);
-        }
-        ((self.exclusive, self.is_slow, self.insist), (self.r, self.w, self.bytes_max)).write(w);
-        self.keys.write(w);
-    }
-
-    fn read(source: &mut Source<'_>) -> Result<Lock, WireError> {
-        let owner = Field::read(source)?;
-        let returned_doors = if source.r.skip_if(RETURNED_DOORS) { Field::read(source)? } else { Vec::new() };
-        let ((exclusive, is_slow, insist), (r, w, bytes_max), keys) = Field::read(source)?;
-        Ok(Lock { owner, exclusive, is_slow, insist, r, w, bytes_max, keys, returned_doors })
-    }
-}
-
-impl Field for Grant {
-    fn write(&self, w: &mut FrameWriter<'_>) {
-        write_id(w, self.id);
-        self.read.write(w);
-        self.value.write(w);
-        self.changes.write(w);
-        self.tag.write(w);
-        self.clock.write(w);
-        self.refusal.write(w);
-    }
-
-    fn read(r: &mut Source<'_>) -> Result<Grant, WireError> {
-        let id = read_id(r)?;
-        let ((read, value, changes), (tag, clock, refusal)) = Field::read(r)?;
-        Ok(Grant { read, value, changes, tag, clock, refusal, id })
-    }
-}
-
-impl Field for Change {
-    fn write(&self, w: &mut FrameWriter<'_>) {
-        self.partition.write(w);
-        self.put.write(w);
-        self.primary.write(w);
-        write_id(w, self.id);
-        self.is_kept.write(w);
-    }
-
-    fn read(r: &mut Source<'_>) -> Result<Change, WireError> {
-        let (partition, put, primary) = Field::read(r)?;
-        Ok(Change { partition, put, primary, id: read_id(r)?, is_kept: Field::read(r)? })
-    }
-}
-
-/// The tag of [`Transact::Delivery`].
-const DELIVERY: u8 = 26;
-
-impl Field for ClaimReply {
-    fn write(&self, w: &mut FrameWriter<'_>) {
-        self.0.write(w);
-    }
-
-    fn read(r: &mut Source<'_>) -> Result<ClaimReply, WireError> {
-        // Unlimited nesting could overflow the stack.
-        if r.r.skip_if(DELIVERY) { Err(WireError::Malformed) } else { Field::read(r).map(ClaimReply) }
+    fn read(r: &mut Source<'_>) -> Result<ChangeId, WireError> {
+        let (dot, (base, previous, may_compact)) = (read_write_dot(r)?, Field::read(r)?);
+        Ok(ChangeId { dot, base, previous, may_compact })
     }
 }
 
 impl Field for Command {
     fn write(&self, w: &mut FrameWriter<'_>) {
         self.database.write(w);
-        w.varint(self.words.len() as u64);
-        self.words.iter().for_each(|word| word.write(w));
+        List::write(&self.words, w);
         self.script.write(w);
         self.declared_only.write(w);
         self.may_publish.write(w);

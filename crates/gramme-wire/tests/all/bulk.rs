@@ -1,11 +1,10 @@
 //! Tests the messages for bulk work: flushes, batches of new keys, and optional parts of pulls, pushes, listings and audits.
 
-use crate::common::{framed, golden};
-use gramme_core::{Content, Frontier, Incarnation, Key, Outcome, PartitionId, RegionId, RequestId, Seen};
-use gramme_wire::frame::HEADER_BYTES;
+use crate::common::{assert_golden, with_body};
+use gramme_core::{Content, Frontier, Incarnation, Key, Outcome, RegionId, RequestId, Seen};
 use gramme_wire::{
-    Appended, Body, Deltas, Expect, Generation, Message, PeerReply, PeerRequest, PullPage, PullSource,
-    Pulled, Put, RegionCall, RegionReply, RegionRequest, peer,
+    Body, Expect, Generation, PeerReply, PeerRequest, PullPage, PullSource, Pulled, Put, RegionCall,
+    RegionReply, RegionRequest,
 };
 
 fn messages() -> Vec<(&'static str, Body)> {
@@ -41,7 +40,7 @@ fn messages() -> Vec<(&'static str, Body)> {
         records: vec![Pulled { key: key.clone(), record: "record".into() }],
         sender_frontier: Frontier::none(),
         overwritten: Vec::new(),
-        deltas: Deltas(vec![(key.clone(), "changes".into())]),
+        deltas: vec![(key.clone(), "changes".into())],
     };
     let call = |request| {
         PeerRequest::Region(Box::new(RegionCall {
@@ -51,12 +50,9 @@ fn messages() -> Vec<(&'static str, Body)> {
             request,
         }))
     };
-    let verify = RegionRequest::Verify {
-        frontier: Frontier::none(),
-        siblings: Vec::new(),
-        root: Appended(Some((2, 0x0102))),
-    };
-    let verified = RegionReply::Verified { lacking: Vec::new(), tree: Appended(Some("tree".into())) };
+    let verify =
+        RegionRequest::Verify { frontier: Frontier::none(), siblings: Vec::new(), root: Some((2, 0x0102)) };
+    let verified = RegionReply::Verified { lacking: Vec::new(), tree: Some("tree".into()) };
     let writes = Frontier::from_bases([(Incarnation(9), 300)]);
     let put = Put {
         expect: Some(Expect::Absent),
@@ -84,12 +80,8 @@ fn messages() -> Vec<(&'static str, Body)> {
 
 #[test]
 fn the_messages_keep_their_bytes() {
-    let message =
-        |body| Message { correlation: 7, partition: PartitionId(3), remaining_us: 1000, sent_ns: 9, body };
-    let messages: Vec<_> = messages().into_iter().map(|(name, body)| (name, message(body))).collect();
-    let current: Vec<_> =
-        messages.iter().map(|(name, message)| (name.to_string(), framed(message).to_vec())).collect();
-    for ((name, bytes), (_, message)) in golden("bulk.txt", &current).into_iter().zip(messages) {
-        assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)), Ok(message), "{name}");
-    }
+    assert_golden(
+        "bulk.txt",
+        &Vec::from_iter(messages().into_iter().map(|(name, body)| (name, with_body(body)))),
+    );
 }

@@ -1,12 +1,9 @@
 //! Tests the encoding of cache frontiers, and of the other messages that caches need.
 
-use crate::common::{framed, golden};
+use crate::common::{assert_golden, with_body};
 use gramme_core::cache::{CacheFrontier, CacheFrontiers, Outline};
-use gramme_core::{Dot, Frontier, Incarnation, Key, PartitionId, RegionId};
-use gramme_wire::frame::HEADER_BYTES;
-use gramme_wire::{
-    Body, Generation, Message, PeerReply, PeerRequest, PullPage, Purge, RegionCall, RegionRequest, peer,
-};
+use gramme_core::{Dot, Frontier, Incarnation, Key, RegionId};
+use gramme_wire::{Body, Generation, PeerReply, PeerRequest, PullPage, Purge, RegionCall, RegionRequest};
 
 fn messages() -> [(&'static str, Body); 3] {
     let (key, mut caches) = (Key::new("pages", b"home").unwrap(), CacheFrontiers::default());
@@ -45,12 +42,5 @@ fn messages() -> [(&'static str, Body); 3] {
 
 #[test]
 fn every_message_about_caches_keeps_its_bytes() {
-    let message =
-        |body| Message { correlation: 7, partition: PartitionId(3), remaining_us: 1000, sent_ns: 9, body };
-    let messages = messages().map(|(name, body)| (name, message(body)));
-    let current: Vec<_> =
-        messages.iter().map(|(name, message)| (name.to_string(), framed(message).to_vec())).collect();
-    for ((name, bytes), (_, message)) in golden("caches.txt", &current).into_iter().zip(messages) {
-        assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)), Ok(message), "{name}");
-    }
+    assert_golden("caches.txt", &messages().map(|(name, body)| (name, with_body(body))));
 }

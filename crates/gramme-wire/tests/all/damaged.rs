@@ -1,15 +1,16 @@
 //! Fuzzes the parsers of frames, messages, handshakes and Redis commands. Damaged input must be rejected, or parse to something that
 //! survives a round trip.
 
-use crate::common::{framed, one_of_each, one_of_each_for_failover, one_of_each_for_rounds, one_of_each_op};
+use crate::common::{
+    damage, framed, one_of_each, one_of_each_for_failover, one_of_each_for_rounds, one_of_each_op,
+};
 use bytes::{Bytes, BytesMut};
 use gramme_core::codec::checksum32;
 use gramme_core::{ClusterId, LayoutHash, NodeId, StoreId};
 use gramme_damage::Samples;
-use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::hello::{Dialer, HELLO_BYTES_MAX, Hello, accept};
 use gramme_wire::resp::{Parser, ProtocolError};
-use gramme_wire::{FrameReader, Kind, Message, peer};
+use gramme_wire::{FrameReader, Kind, peer};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
@@ -58,19 +59,7 @@ fn damaged_messages_and_their_frames() {
 
 #[test]
 fn damaged_messages_of_rounds() {
-    let body = |message: &Message| framed(message)[HEADER_BYTES..].to_vec();
-    let valid: Vec<Vec<u8>> = one_of_each_for_rounds()
-        .iter()
-        .chain(&one_of_each_for_failover())
-        .map(|(_, message)| body(message))
-        .collect();
-    samples(&valid).damage(|input| {
-        let Ok(message) = peer::decode(Bytes::copy_from_slice(input)) else { return false };
-        // Compares bytes, since a reply may hold a NaN.
-        let written = body(&message);
-        assert_eq!(peer::decode(written.clone().into()).as_ref().map(body), Ok(written));
-        true
-    });
+    damage(&[one_of_each_for_rounds(), one_of_each_for_failover()].concat());
 }
 
 fn hello(node: u64) -> Hello {

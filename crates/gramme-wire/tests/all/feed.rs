@@ -1,13 +1,10 @@
 //! Tests the encoding of the messages of the change feed.
 
-use crate::common::{framed, golden};
-use bytes::Bytes;
+use crate::common::{assert_golden, damage};
 use gramme_core::feed::Cursor;
 use gramme_core::{Dot, Incarnation, Key, PartitionId, Seen};
-use gramme_damage::Samples;
 use gramme_wire::feed::{FeedPage, FeedReply, FeedRequest, PageRequest, Start};
-use gramme_wire::frame::HEADER_BYTES;
-use gramme_wire::{Body, Message, PeerReply, PeerRequest, peer};
+use gramme_wire::{Body, Message, PeerReply, PeerRequest};
 
 fn seen() -> Seen {
     let mut seen = Seen::new();
@@ -55,22 +52,10 @@ fn messages() -> Vec<(&'static str, Message)> {
 
 #[test]
 fn every_message_of_the_feed_keeps_its_bytes() {
-    let current =
-        Vec::from_iter(messages().iter().map(|(name, message)| (name.to_string(), framed(message).to_vec())));
-    for ((name, bytes), (_, message)) in golden("feed.txt", &current).into_iter().zip(messages()) {
-        assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)), Ok(message), "{name}");
-    }
+    assert_golden("feed.txt", &messages());
 }
 
 #[test]
 fn damaged_messages_of_the_feed() {
-    let body = |message: &Message| framed(message)[HEADER_BYTES..].to_vec();
-    let valid = Vec::from_iter(messages().iter().map(|(_, message)| body(message)));
-    Samples { allocated: |work| allocation_counter::measure(work).bytes_total, ..Samples::new(&valid) }
-        .damage(|input| {
-            let Ok(message) = peer::decode(Bytes::copy_from_slice(input)) else { return false };
-            let written = body(&message);
-            assert_eq!(peer::decode(written.clone().into()).as_ref().map(body), Ok(written));
-            true
-        });
+    damage(&messages());
 }

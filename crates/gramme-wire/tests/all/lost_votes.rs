@@ -1,11 +1,10 @@
 //! Tests the encoding of the messages with which a member rebuilds its Paxos acceptor.
 
-use crate::common::{framed, golden};
+use crate::common::assert_golden;
 use bytes::Bytes;
 use gramme_core::paxos::{Acceptor, Ballot, Decree, Proposal, Request, Settled};
 use gramme_core::{LayoutHash, NodeId};
-use gramme_wire::frame::HEADER_BYTES;
-use gramme_wire::{Body, Message, PeerReply, PeerRequest, peer};
+use gramme_wire::{Body, Message, PeerReply, PeerRequest};
 
 fn messages() -> Vec<(&'static str, Message)> {
     let parent = LayoutHash(0xabc);
@@ -27,9 +26,5 @@ fn messages() -> Vec<(&'static str, Message)> {
 
 #[test]
 fn the_messages_about_acceptors_keep_their_bytes() {
-    let current =
-        Vec::from_iter(messages().iter().map(|(name, message)| (name.to_string(), framed(message).to_vec())));
-    for ((name, bytes), (_, message)) in golden("lost_votes.txt", &current).into_iter().zip(messages()) {
-        assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)), Ok(message), "{name}");
-    }
+    assert_golden("lost_votes.txt", &messages());
 }

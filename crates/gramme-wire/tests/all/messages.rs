@@ -1,20 +1,14 @@
 //! Messages survive encoding and decoding, and decoding is safe with any input.
-use crate::common::{framed, golden_names, message, one_of_each, pieces};
+use crate::common::{assert_golden, body_of, framed, message, one_of_each, pieces};
 use bytes::{Buf, Bytes, BytesMut};
 use gramme_core::limits::{EXPLAIN_LINES_MAX, FRAME_BYTES_MAX};
 use gramme_core::{Frontier, Key, NodeId, PartitionId};
-use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::{
-    Body, Compared, Digest, Failure, FrameReader, Generation, Kind, Message, Op, Outgoing, PeerReply,
-    PeerRequest, Put, Reason, WireError, peer,
+    Body, Compared, Digest, Failure, FrameReader, Generation, Message, Outgoing, PeerReply, PeerRequest,
+    Reason, WireError, peer,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
-
-/// The message's frame body, without the header.
-fn body_of(message: &Message) -> Bytes {
-    framed(message).freeze().slice(HEADER_BYTES..)
-}
 
 fn without_partition(body: Body) -> Message {
     Message { correlation: 1, partition: Message::NO_PARTITION, remaining_us: 0, sent_ns: 0, body }
@@ -22,18 +16,7 @@ fn without_partition(body: Body) -> Message {
 
 #[test]
 fn every_message_keeps_its_bytes() {
-    let messages = one_of_each();
-    let current: Vec<_> = messages.iter().map(|(name, m)| (name.clone(), framed(m).to_vec())).collect();
-    // These have the tombstone flag on an addition or on single edits, which no node sends. They must only be readable.
-    let never_sent = ["forward_adds", "forward_adds_named", "forward_edits", "forward_expects_elements"];
-    for ((name, bytes), (_, message)) in golden_names("messages.txt", &current).into_iter().zip(&messages) {
-        if !never_sent.contains(&name.as_str()) {
-            assert_eq!(framed(message), bytes, "the bytes of {name} have changed");
-        }
-        let frame = FrameReader::new().next(&mut BytesMut::from(&bytes[..])).unwrap().unwrap();
-        assert_eq!(frame.kind, Kind::Message);
-        assert_eq!(peer::decode(frame.body).unwrap(), *message, "{name}");
-    }
+    assert_golden("messages.txt", &one_of_each());
 }
 
 proptest! {
@@ -89,58 +72,18 @@ proptest! {
 
     #[test]
     fn what_a_newer_release_appends_is_skipped(message in message(), more in vec(any::<u8>(), 0..50)) {
-        // Trailing fields are omitted when they are empty, so fill them in before appending.
-        let omitted: &[u8] = match &message.body {
-            Body::Request(PeerRequest::Merge { changes, .. }) if !changes.is_empty() => &[],
-            Body::Request(PeerRequest::Merge { layout_version: 0, after: None, .. }) => &[0; 15],
-            Body::Request(PeerRequest::Merge { after: None, .. }) => &[0; 14],
-            Body::Request(PeerRequest::Merge { .. }) => &[0],
-            Body::Request(PeerRequest::Read { have: None, base: None, .. }) => &[0; 14],
-            Body::Request(PeerRequest::Read { base: None, .. }) => &[0],
-            Body::Request(PeerRequest::Survey { layout_version: 0, .. }) | Body::Request(PeerRequest::Freeze { layout_version: 0, .. }) => &[0],
-            Body::Request(PeerRequest::Forward { put }) => match **put {
-                Put { events: Some(_), .. } => &[0],
-                Put { expires_ms: Some(_), .. } => &[0; 2],
-                Put { op: Op::Add { .. } | Op::Edit { .. } | Op::Delete { collection: Some(_) }, .. } => &[0; 3],
-                Put { op: Op::SetTtl { .. } | Op::Expire { .. }, .. } => &[0; 5],
-                _ => &[0; 13],
-            },
-            Body::Reply(PeerReply::Forward { result: Ok(done) }) if done.number.is_none() => &[0],
-            // These end with optional parts, each of which begins with a byte of 128 or more.
-            Body::Request(PeerRequest::Pull { .. }) | Body::Reply(PeerReply::List { .. } | PeerReply::Copy { .. } | PeerReply::Pull(_)) => &[0],
-            _ => &[],
-        };
-        let longer: Bytes = [&body_of(&message)[..], omitted, &more].concat().into();
+        let longer: Bytes = [&body_of(&message)[..], &more].concat().into();
         prop_assert_eq!(peer::decode(longer).unwrap(), message);
     }
 
     #[test]
     fn a_message_cut_short_is_refused(message in message(), at in any::<usize>()) {
         let body = body_of(&message);
-        let short = body.slice(..at % body.len());
-        match peer::decode(short) {
-            // A message may end before an optional trailing field.
-            Ok(Message { body: Body::Request(request), .. }) => {
-                let is_valid = match request {
-                    PeerRequest::Forward { put } => put.events.is_none(),
-                    PeerRequest::Read { base, .. } => base.is_none(),
-                    PeerRequest::Merge { changes, .. } => changes.is_empty(),
-                    PeerRequest::Survey { layout_version, .. }
-                    | PeerRequest::Freeze { layout_version, .. } => layout_version == 0,
-                    PeerRequest::Offer { former_home, .. } => !former_home,
-                    _ => false,
-                };
-                prop_assert!(is_valid);
-            }
-            Ok(Message { body: Body::Reply(PeerReply::Forward { result: Ok(done) }), .. }) => {
-                prop_assert!(done.number.is_none());
-            }
-            read => prop_assert!(read.is_err()),
-        }
+        prop_assert!(peer::decode(body.slice(..at % body.len())).is_err());
     }
 
     #[test]
-    fn arbitrary_bytes_are_answered_with_an_error_or_a_message(tag in 0..64u8, bytes in vec(any::<u8>(), 0..300)) {
+    fn arbitrary_bytes_are_answered_with_an_error_or_a_message(tag in 0..100u8, bytes in vec(any::<u8>(), 0..300)) {
         let body: Bytes = [&[tag][..], &bytes].concat().into();
         if let Ok(message) = peer::decode(body) {
             prop_assert_eq!(peer::decode(body_of(&message)).unwrap(), message);

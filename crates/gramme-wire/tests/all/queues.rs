@@ -1,9 +1,8 @@
 //! Tests the encoding of the messages about capacity, and about the elements of blocking pops.
 
-use crate::common::{framed, golden};
+use crate::common::{assert_golden, body_of};
 use gramme_core::collection::Kind;
 use gramme_core::{Frontier, Key, NodeId, PartitionId, RegionId};
-use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::transact::{
     CacheRoom, Capacity, ClaimReply, DeliveryMessage, End, Ran, Run, Shortage, Taken, Transact,
 };
@@ -83,20 +82,7 @@ fn between_regions() -> [(&'static str, Message); 3] {
 
 #[test]
 fn every_message_about_queues_keeps_its_bytes() {
-    let messages: Vec<_> = between_members().into_iter().chain(between_regions()).collect();
-    let current: Vec<_> =
-        messages.iter().map(|(name, message)| (name.to_string(), framed(message).to_vec())).collect();
-    for ((name, bytes), (_, message)) in golden("queues.txt", &current).into_iter().zip(messages) {
-        assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)), Ok(message), "{name}");
-    }
-}
-
-#[test]
-fn a_message_about_queues_needs_all_its_bytes() {
-    for (name, message) in between_members() {
-        let body = framed(&message).freeze().slice(HEADER_BYTES..);
-        assert!((0..body.len()).all(|length| peer::decode(body.slice(..length)).is_err()), "{name}");
-    }
+    assert_golden("queues.txt", &Vec::from_iter(between_members().into_iter().chain(between_regions())));
 }
 
 #[test]
@@ -104,5 +90,5 @@ fn nested_deliveries_are_refused() {
     let claimed = Some(ClaimReply(Box::new(DeliveryMessage::Inquire { boot: 1 }.into())));
     let keep = DeliveryMessage::Keep { boot: 1, copies: Vec::new(), claimed };
     let nested = message(PeerRequest::Transact { shard: 0, message: Box::new(keep.into()) });
-    assert!(peer::decode(framed(&nested).freeze().slice(HEADER_BYTES..)).is_err());
+    assert!(peer::decode(body_of(&nested)).is_err());
 }

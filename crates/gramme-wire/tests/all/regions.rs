@@ -1,6 +1,6 @@
 //! Tests the encoding of the messages between regions.
 
-use crate::common::{framed, golden};
+use crate::common::assert_golden;
 use bytes::Bytes;
 use gramme_core::bucket::{BucketFact, BucketSettings};
 use gramme_core::closed::Closed;
@@ -10,13 +10,12 @@ use gramme_core::gossip::Entry;
 use gramme_core::region::rules::Report;
 use gramme_core::seen::SeenRow;
 use gramme_core::{Clock, Dot, Frontier, Incarnation, Key, NodeId, PartitionId, RegionId, Seen, Stamp};
-use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, End, Ran, Run, Taken};
 use gramme_wire::{
     Body, Failure, Generation, Greeting, Message, NamedBucket, PartitionReport, PeerReply, PeerRequest,
-    Pulled, Reason, RegionCall, RegionReply, RegionRequest, SurveyReport, peer,
+    Pulled, Reason, RegionCall, RegionReply, RegionRequest, SurveyReport,
 };
 
 const DOT: Dot = Dot { incarnation: Incarnation(0xa1), n: 300 };
@@ -25,15 +24,10 @@ const PARTITION: PartitionId = PartitionId(9);
 #[test]
 fn every_message_between_regions_keeps_its_bytes_and_is_refused_if_truncated() {
     let message = |body| Message { correlation: 7, partition: PARTITION, remaining_us: 5, sent_ns: 6, body };
-    let messages: Vec<_> =
-        requests().into_iter().chain(replies()).map(|(name, body)| (name, message(body))).collect();
-    let current: Vec<_> =
-        messages.iter().map(|(name, message)| (name.to_string(), framed(message).to_vec())).collect();
-    for ((name, frame), (_, message)) in golden("regions.txt", &current).into_iter().zip(&messages) {
-        let body = frame.slice(HEADER_BYTES..);
-        assert_eq!(peer::decode(body.clone()).as_ref(), Ok(message), "{name}");
-        assert!((0..body.len()).all(|length| peer::decode(body.slice(..length)).is_err()), "{name}");
-    }
+    assert_golden(
+        "regions.txt",
+        &Vec::from_iter(requests().into_iter().chain(replies()).map(|(name, body)| (name, message(body)))),
+    );
 }
 
 fn requests() -> Vec<(&'static str, Body)> {
@@ -66,14 +60,7 @@ fn requests() -> Vec<(&'static str, Body)> {
         ("pull", RegionRequest::Pull { seen: seen() }),
         ("pull_more", RegionRequest::PullMore { session: 400, after: key() }),
         ("fetch", RegionRequest::Fetch { key: key(), state: 400, wanted }),
-        (
-            "verify",
-            RegionRequest::Verify {
-                frontier: up_to(400),
-                siblings: vec![(key(), DOT)],
-                root: gramme_wire::Appended(None),
-            },
-        ),
+        ("verify", RegionRequest::Verify { frontier: up_to(400), siblings: vec![(key(), DOT)], root: None }),
         ("read", RegionRequest::Read { key: key(), min, needs_all_homes: true }),
         ("ends", RegionRequest::Ends),
         ("survey", RegionRequest::Survey { about: vec![DOT.incarnation], regions: regions.clone() }),
@@ -137,7 +124,7 @@ fn replies() -> Vec<(&'static str, Body)> {
             },
         ),
         ("pushed", RegionReply::Pushed { shards: 2, is_stored: true }),
-        ("verified", RegionReply::Verified { lacking: vec![0, 200], tree: gramme_wire::Appended(None) }),
+        ("verified", RegionReply::Verified { lacking: vec![0, 200], tree: None }),
         ("ends_reply", RegionReply::Ends { ends: Closed::new() }),
         ("surveyed", RegionReply::Surveyed { reports: vec![surveyed] }),
         ("ran", RegionReply::Ran { taken, ran }),

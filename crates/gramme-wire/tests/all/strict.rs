@@ -1,11 +1,8 @@
 //! Tests the encoding of the messages and rows of strict buckets.
 
-use crate::common::{framed, golden};
-use bytes::Bytes;
+use crate::common::{assert_golden, damage, golden};
 use gramme_core::collection::Kind;
 use gramme_core::{Content, Dot, Incarnation, Key, NodeId, PartitionId, RegionId, RequestId};
-use gramme_damage::Samples;
-use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::resp::Reply;
 use gramme_wire::strict::{
     Applied, AppliedRow, BucketRow, CopyPage, Description, FounderRow, Listing, LogEntry, LogId, Membership,
@@ -13,9 +10,7 @@ use gramme_wire::strict::{
     Stage, StrictCall, StrictReply, StrictRequest, Submission, Ticket, Vote, Work, WorkResult,
 };
 use gramme_wire::transact::{Command, End, Ran, Run, Taken};
-use gramme_wire::{
-    Body, Failure, Message, PeerReply, PeerRequest, Put, Reason, RegionCall, RegionRequest, peer,
-};
+use gramme_wire::{Body, Failure, Message, PeerReply, PeerRequest, Put, Reason, RegionCall, RegionRequest};
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -175,25 +170,12 @@ fn messages() -> Vec<(&'static str, Message)> {
 
 #[test]
 fn every_message_about_strict_buckets_keeps_its_bytes() {
-    let current: Vec<_> =
-        messages().iter().map(|(name, message)| (name.to_string(), framed(message).to_vec())).collect();
-    for ((name, bytes), (_, message)) in golden("strict.txt", &current).into_iter().zip(messages()) {
-        assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)), Ok(message), "{name}");
-    }
+    assert_golden("strict.txt", &messages());
 }
 
 #[test]
 fn damaged_messages_about_strict_buckets() {
-    let body = |message: &Message| framed(message)[HEADER_BYTES..].to_vec();
-    let valid: Vec<Vec<u8>> = messages().iter().map(|(_, message)| body(message)).collect();
-    Samples { allocated: |work| allocation_counter::measure(work).bytes_total, ..Samples::new(&valid) }
-        .damage(|input| {
-            let Ok(message) = peer::decode(Bytes::copy_from_slice(input)) else { return false };
-            // Compares bytes, since a reply may hold a NaN.
-            let written = body(&message);
-            assert_eq!(peer::decode(written.clone().into()).as_ref().map(body), Ok(written));
-            true
-        });
+    damage(&messages());
 }
 
 #[test]

@@ -23,7 +23,7 @@ use gramme_core::limits::REGION_REQUEST_MS;
 use gramme_core::merkle::{Tree, read_tree};
 use gramme_core::region::rules::are_obsolete_tombstones;
 use gramme_core::{Clock, Dot, Frontier, Key, PartitionId, RegionId};
-use gramme_wire::{Appended, PeerReply, Pulled, Reason, RegionReply, RegionRequest};
+use gramme_wire::{PeerReply, Pulled, Reason, RegionReply, RegionRequest};
 use std::time::Duration;
 
 /// Audits this shard's partitions one after another, forever. It starts at a random one, so that restarts do not starve any.
@@ -136,12 +136,12 @@ async fn compare_trees(
     let Some(own) = node.trees.tree(partition, |tree| tree.folded(DEPTH_MAX)) else {
         return Ok(Trees::Unknown);
     };
-    let root = Appended(Some((own.depth(), own.root())));
+    let root = Some((own.depth(), own.root()));
     let request = RegionRequest::Verify { frontier: frontier.clone(), siblings: Vec::new(), root };
     let PeerReply::Region(reply) = node.ask_region(remote, partition, request).await? else {
         return Err(Reason::Unavailable);
     };
-    let RegionReply::Verified { tree: Appended(Some(encoded)), .. } = *reply else {
+    let RegionReply::Verified { tree: Some(encoded), .. } = *reply else {
         return Ok(Trees::Unknown);
     };
     if encoded.is_empty() {

@@ -155,7 +155,7 @@ async fn send(node: &Healer, remote: Remote, shard: PartitionId, writes: Vec<Wri
     let records = writes.iter().map(|write| write.record.clone()).collect();
     let overwritten = writes.iter().filter_map(|write| write.overwritten.clone()).collect();
     let changed = writes.iter().filter(|write| !write.changes.is_empty());
-    let deltas = Deltas(changed.map(|write| (write.record.key.clone(), write.changes.clone())).collect());
+    let deltas = changed.map(|write| (write.record.key.clone(), write.changes.clone())).collect();
     let request = RegionRequest::Push { records, sender_frontier: Frontier::none(), overwritten, deltas };
     let (env, pushes) = (&node.env, &node.regions.pushes);
     let (push, mut transfer, mut is_stored) =
@@ -207,7 +207,7 @@ pub(crate) async fn receive(
     overwritten: Vec<Overwritten>,
     deadline: Mono,
 ) -> PeerReply {
-    let (mut is_stored, mut deltas) = (true, BTreeMap::from_iter(deltas.0));
+    let (mut is_stored, mut deltas) = (true, BTreeMap::from_iter(deltas));
     let together = (records.len() / 4).clamp(*STORED_TOGETHER.start(), *STORED_TOGETHER.end());
     for records in records.chunks(together) {
         let singles = coordinate::restore_batch(node, records, sender_frontier, deadline).await;

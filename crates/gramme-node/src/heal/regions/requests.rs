@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use gramme_core::bucket::Level;
 use gramme_core::{Clock, Context, Dot, Frontier, Key, PartitionId, Record, RegionId};
-use gramme_wire::{Deltas, Failure, PeerReply, Pulled, Reason, RegionRequest};
+use gramme_wire::{Failure, PeerReply, Pulled, Reason, RegionRequest};
 use std::time::Duration;
 
 /// Reads a key, with the help of the other regions if this one is behind.
@@ -150,7 +150,7 @@ async fn send_to_regions(node: &Healer, key: Key, dot: Dot, needed: usize, deadl
     let Sent { record, changes, .. } =
         push::with_delta(node, &rows::key_row(partition, KIND_DATA, &key), &StoredRecord::new(&got.record));
     let request = RegionRequest::Push {
-        deltas: Deltas(Vec::from_iter((!changes.is_empty()).then(|| (key.clone(), changes)))),
+        deltas: Vec::from_iter((!changes.is_empty()).then(|| (key.clone(), changes))),
         records: vec![Pulled { key, record }],
         sender_frontier: Frontier::none(),
         overwritten: Vec::new(),

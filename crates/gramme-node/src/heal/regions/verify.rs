@@ -20,7 +20,7 @@ use gramme_core::merkle::{Item, write_tree};
 use gramme_core::region::rules::doubtful;
 use gramme_core::{Dot, Frontier, Key, PartitionId};
 use gramme_storage::Scan;
-use gramme_wire::{Appended, PeerReply, Reason, RegionReply, RegionRequest};
+use gramme_wire::{PeerReply, Reason, RegionReply, RegionRequest};
 
 /// Returns the siblings here that a region with these homes and this frontier has deleted.
 pub(super) async fn find_deleted(
@@ -85,11 +85,8 @@ pub(super) async fn lacking_at(
     if siblings.is_empty() {
         return Ok(siblings);
     }
-    let request = RegionRequest::Verify {
-        frontier: frontier.clone(),
-        siblings: siblings.clone(),
-        root: Appended(None),
-    };
+    let request =
+        RegionRequest::Verify { frontier: frontier.clone(), siblings: siblings.clone(), root: None };
     let PeerReply::Region(answer) = node.ask_region(home, partition, request).await? else {
         return Err(Reason::Unavailable);
     };
@@ -134,7 +131,7 @@ pub(crate) async fn answer(
         }
     }
     has_seen_all().ok_or(Reason::Stale)?;
-    let tree = Appended(root.and_then(|root| encode_tree(node, &replica, root)));
+    let tree = root.and_then(|root| encode_tree(node, &replica, root));
     Ok(reply(RegionReply::Verified { lacking, tree }))
 }
 

@@ -47,8 +47,10 @@ impl Field for Reply {
 
 fn read_nested(r: &mut Source<'_>, depth: usize) -> Result<Reply, WireError> {
     let depth = depth.checked_sub(1).ok_or(WireError::Malformed)?;
-    let items = |r: &mut Source<'_>| read_list(r, |r| read_nested(r, depth));
-    let pairs = |r: &mut Source<'_>| read_list(r, |r| Ok((read_nested(r, depth)?, read_nested(r, depth)?)));
+    let items = |r: &mut Source<'_>| read_list(r, usize::MAX, |r| read_nested(r, depth));
+    let pairs = |r: &mut Source<'_>| {
+        read_list(r, usize::MAX, |r| Ok((read_nested(r, depth)?, read_nested(r, depth)?)))
+    };
     Ok(match r.r.u8()? {
         0 => Reply::Ok,
         1 => Reply::Null,

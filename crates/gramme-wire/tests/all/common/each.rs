@@ -589,6 +589,8 @@ pub(crate) fn one_of_each_op() -> Vec<(String, Message)> {
             until(Op::Edit { edits: Edits { clears: true, list: vec![sum], ..edits }, sets_ttl: true }),
         ),
         ("edit_field_ttl", put(Op::edit(Edits { list: vec![ttl], ..edits }))),
+        ("add_registers", until(Op::AddRegisters("HYLL".into()))),
+        ("set_beyond_quota", Put { ignores_quota: true, ..put(Op::Set("apples".into())) }),
     ];
     let forward = |(name, put)| (name, Body::Request(PeerRequest::Forward { put: Box::new(put) }));
     puts.into_iter().map(forward).map(named_message).collect()
