@@ -111,22 +111,26 @@ fn nodes_without_tls_for_clients_query_each_other_in_plaintext() {
 
 /// Stops the last node, and lets a plain web server take its address. Returns what that server receives during an overview.
 fn received_in_place_of_a_member(cluster: &mut Cluster) -> Vec<Vec<u8>> {
+    const DONE: &[u8] = b"done";
     let address = cluster.http(2);
     cluster.stop(2);
     let listener = poll(|| TcpListener::bind(address).ok()).unwrap();
-    listener.set_nonblocking(true).unwrap();
     let mut received = Vec::new();
     std::thread::scope(|scope| {
         let at = cluster.http(0);
-        let asking = scope.spawn(move || http(at, "GET", "/v1/cluster/overview", &BEARER, b"").status);
-        while !asking.is_finished() {
-            let Ok((mut socket, _)) = listener.accept() else {
-                std::thread::sleep(Duration::from_millis(5));
-                continue;
-            };
-            socket.set_nonblocking(false).unwrap();
-            let mut request = vec![0; 1 << 16];
+        let asking = scope.spawn(move || {
+            let status =
+                std::panic::catch_unwind(|| http(at, "GET", "/v1/cluster/overview", &BEARER, b"").status);
+            // This ends the loop below.
+            TcpStream::connect(address).unwrap().write_all(DONE).unwrap();
+            status.unwrap()
+        });
+        for socket in listener.incoming() {
+            let (mut socket, mut request) = (socket.unwrap(), vec![0; 1 << 16]);
             let length = socket.read(&mut request).unwrap();
+            if request[..length] == *DONE {
+                break;
+            }
             received.push(request[..length].to_vec());
             socket.write_all(b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n").unwrap();
         }
