@@ -33,7 +33,7 @@ class Result:
     seeds: list[str] = field(default_factory=list)
     exemptions: dict[str, int] = field(default_factory=dict)
     log: str = ""
-    # The last lines of the first command that failed.
+    # The last lines of the first command that failed, after those that name what has failed.
     tail: list[str] = field(default_factory=list)
 
     def add(self, command: str, exit_code: int | None, output: str) -> None:
@@ -55,7 +55,9 @@ class Result:
             self.verdict, self.reason = Verdict.OUT_OF_TIME, f"stopped: {command}"
         elif exit_code:
             self.verdict, self.reason = Verdict.FAILED, f"exit code {exit_code}: {command}"
-            self.tail = [line for line in lines if line and " excused: " not in line][-TAIL_LINES:]
+            said = [line for line in lines if line and " excused: " not in line]
+            failures = [line for line in said[:-TAIL_LINES] if re.search(r"\b(FAILED|NOT FOUND)\b", line)]
+            self.tail = failures[:TAIL_LINES] + said[-TAIL_LINES:]
         elif set(test_counts) == {"0"}:
             self.verdict, self.reason = Verdict.FAILED, f"no test matches: {command}"
         elif skips:

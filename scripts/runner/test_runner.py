@@ -117,6 +117,11 @@ class Results(WithDirectory):
         result.add("a", None, "\r200 runs, 0 failed \rredis-kill, seed 7: no loss: key 3\n")
         self.assertEqual((result.verdict, result.tail), (Verdict.FAILED, ["redis-kill, seed 7: no loss: key 3"]))
 
+    def test_a_long_output_does_not_hide_what_has_failed(self) -> None:
+        result = Result(Verdict.PASSED, "abc")
+        result.add("a", 1, "MendedAlone NOT FOUND\n" + "Other found\n" * 20)
+        self.assertEqual(result.tail[:2], ["MendedAlone NOT FOUND", "Other found"])
+
     def test_later_commands_do_not_hide_a_failure(self) -> None:
         _, record = self.play([Part("a", Lane.COMPUTE, ["a 1 2", "a 1", "a 9999"])])
         self.assertEqual((record.results["a"].reason, record.exit_code()), ("exit code 2: a 1 2", 1))
