@@ -53,6 +53,8 @@ pub enum Interrupt {
     NeedsQuery(Bytes),
     /// A script has reached its limit on time or on visited elements. Its reply is final, unless it can rerun with higher limits.
     ScriptLimit,
+    /// The command could not finish, for this reason, so its whole transaction fails.
+    Failed(String),
 }
 
 /// The kind of a channel, its name, and a message for it.

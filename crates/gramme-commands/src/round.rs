@@ -4,6 +4,7 @@
 //! [`Outside`], where the executor guesses its value or waits for its lock. Nothing here has side effects, so the executor may discard the
 //! result.
 
+mod keys;
 mod limits;
 mod program;
 mod put_back;
@@ -11,6 +12,7 @@ mod siblings;
 mod strings;
 mod values;
 
+pub use keys::check_key_count;
 pub use limits::{OMITTED_LENGTH, StoreLimits, collection_memory, collection_too_large};
 pub use program::{Program, Route, route};
 pub use put_back::{is_put_back, put_back_run};
@@ -229,6 +231,9 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
             result = self.run_step(program, position).map(|reply| replies.push(reply));
             (self.pause)().await;
         }
+        // Scripts and flushes change keys that no door has counted.
+        let count = check_key_count(self.draft.changed_count(), run.buffer_bytes_max as usize);
+        let result = result.and(count.map_err(Stop::Failed));
         if let Err(stop) = result.and_then(|()| self.check_changes(program)) {
             self.draft.undo();
             replies.truncate(replied);
@@ -274,6 +279,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
             (Some(Interrupt::NeedsQuery(query)), _) => {
                 Err(Stop::Ended(End::NeedsQuery(position as u32, query)))
             }
+            (Some(Interrupt::Failed(reason)), _) => Err(Stop::Failed(Box::new(Failure::invalid(reason)))),
             (Some(Interrupt::ScriptLimit), _) | (_, Some(Exceeded::Visits(_)))
                 if !self.conditions.are_limits_final =>
             {

@@ -9,6 +9,7 @@
 mod cache;
 mod calls;
 mod convert;
+pub(crate) mod keyspace;
 mod libraries;
 mod lua;
 mod native;

@@ -148,6 +148,11 @@ impl Entry {
             || matches!(self.name, "dbsize" | "flushdb" | "exec")
     }
 
+    /// Returns whether the command lists, counts or deletes all keys of a database.
+    pub fn spans_database(&self) -> bool {
+        matches!(self.name, "keys" | "scan" | "randomkey" | "dbsize" | "flushdb" | "flushall")
+    }
+
     /// Returns whether the command is refused between MULTI and EXEC.
     pub fn is_refused_in_multi(&self) -> bool {
         self.flags.contains(&"no_multi")

@@ -43,6 +43,11 @@ impl Draft<'_> {
         keys.filter_map(|key| self.changes.get_key_value(key))
     }
 
+    /// Returns how many keys have changed since the checkpoint.
+    pub(crate) fn changed_count(&self) -> usize {
+        self.checkpoints.last().map_or(0, |checkpoint| checkpoint.before.len())
+    }
+
     /// Returns the pending change that a key had at the checkpoint, if it has changed since. Its list of edits may be missing.
     pub(crate) fn change_at_checkpoint(&self, key: &Key) -> Option<&Change> {
         self.checkpoints.last()?.before.get(key)?.change.as_ref()

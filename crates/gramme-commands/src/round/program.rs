@@ -108,7 +108,13 @@ impl Step {
             };
             return script::parse(entry, words, text, bucket, command.declared_only).map(Step::Keys);
         }
-        KeyCommand::parse(entry, bucket, words).ok_or_else(not_for_rounds)?.map(Step::Keys)
+        match KeyCommand::parse(entry, bucket, words) {
+            Some(parsed) => parsed.map(Step::Keys),
+            None if entry.spans_database() => {
+                Ok(Step::Keys(script::keyspace::parse(entry, words.clone(), bucket)))
+            }
+            None => Err(not_for_rounds()),
+        }
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
@@ -143,6 +149,7 @@ pub struct Route {
     pub queue: Option<Key>,
     /// Whether the run may change something.
     pub writes: bool,
+    /// Whether the run has scripts, or commands like KEYS that run in the same way.
     pub has_scripts: bool,
     /// Whether the run is a single command that only reads `queue`, and whose reply does not show the time.
     pub is_simple_read: bool,
@@ -157,7 +164,8 @@ pub fn route(run: &Run) -> Route {
         let entry = table::find(&command.words[0]).filter(|entry| entry.accepts_arity(command.words.len()));
         let Some(entry) = entry else { continue };
         let is_script = matches!(entry.run, table::Run::Script);
-        (writes, has_scripts) = (writes || entry.writes(), has_scripts || is_script);
+        writes |= entry.writes();
+        has_scripts |= is_script || matches!(entry.run, table::Run::Door) && entry.spans_database();
         is_independent &= handles_keys_independently(entry, &command.words);
         let declared = if is_script { script::keys_among(&command.words).unwrap_or_default() } else { &[] };
         for key in entry.keys_among(&command.words).chain(declared) {

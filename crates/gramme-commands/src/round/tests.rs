@@ -213,6 +213,23 @@ const ENDLESS: &str =
     r#"EVAL 'redis.call("set", KEYS[1], 1) redis.call("publish", "c", "lost") while true do end' 1 k"#;
 
 #[test]
+fn a_script_that_changes_more_keys_than_memory_allows_changes_none() {
+    let run = |keys: usize| {
+        let line = format!("EVAL 'for i = 1, {keys} do redis.call(\"set\", i, 1) end' 0");
+        Executor::after(&[]).run([Run { buffer_bytes_max: 4 << 10, ..multi(&[&line]) }])
+    };
+    assert_eq!(changed(&run(6)).len(), 6);
+    let refused = run(7);
+    assert!(
+        finished(&refused, 0)
+            .result
+            .as_ref()
+            .is_err_and(|failure| failure.to_string().contains("allows 6 keys"))
+    );
+    assert_eq!(changed(&refused), []);
+}
+
+#[test]
 fn a_script_that_is_quick_but_needs_much_memory_leaves_its_shard() {
     let large = r#"EVAL 'local s = string.rep("x", 1500000) return #(s .. s .. s)' 0"#;
     let mut executor = Executor::after(&[]);

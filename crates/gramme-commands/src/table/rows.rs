@@ -17,10 +17,8 @@ pub(super) const ROWS: &[Entry] = &[
     row("strlen", 2, READ_FAST, (ONE, READS), ("string", "2.2.0", "Returns the length of a string value."), "", Strings(strings::strlen)),
     row("getrange", 4, READ, (ONE, READS), ("string", "2.4.0", "Returns a part of a string value."), "", Strings(strings::getrange)),
     row("substr", 4, READ, (ONE, READS), ("string", "1.0.0", "Returns a part of a string value."), "", Strings(strings::getrange)),
-    row("exists", -2, READ_FAST, (ALL, READS), ("generic", "1.0.0", "Determines whether one or more keys exist."),
-        IN_PARTS, Keys(generic::exists)),
-    row("touch", -2, READ_FAST, (ALL, READS), ("generic", "3.2.1", "Returns how many of the keys exist."),
-        IN_PARTS, Keys(generic::exists)),
+    row("exists", -2, READ_FAST, (ALL, READS), ("generic", "1.0.0", "Determines whether one or more keys exist."), "", Keys(generic::exists)),
+    row("touch", -2, READ_FAST, (ALL, READS), ("generic", "3.2.1", "Returns how many of the keys exist."), "", Keys(generic::exists)),
     row("ttl", 2, READ_FAST, (ONE, READS), ("generic", "1.0.0", "Returns the time to live of a key in seconds."), "", Keys(expiry::ttl)),
     row("pttl", 2, READ_FAST, (ONE, READS), ("generic", "2.6.0", "Returns the time to live of a key in milliseconds."), "", Keys(expiry::pttl)),
     row("expiretime", 2, READ_FAST, (ONE, READS), ("generic", "7.0.0", "Returns when a key expires, as a Unix time in seconds."), "", Keys(expiry::expiretime)),
@@ -31,17 +29,14 @@ pub(super) const ROWS: &[Entry] = &[
     row("memory", -2, READ, (SECOND, READS), ("server", "4.0.0", "Estimates the size of a key in bytes."),
         "Only USAGE, which reports the key's size on one node.", Keys(generic::memory)),
     row("mget", -2, READ_FAST, (ALL, READS), ("string", "1.0.0", "Returns the string values of one or more keys."),
-        "The values may total 64 MiB. With more than 65,536 arguments it runs in several atomic parts.", Keys(strings::mget)),
+        "The values may total 64 MiB.", Keys(strings::mget)),
 
     row("set", -3, WRITE, (ONE, Needs::Arguments), ("string", "1.0.0", "Sets the string value of a key, ignoring its type."), "", Keys(strings::set)),
     row("setex", 4, WRITE, (ONE, WRITES), ("string", "2.0.0", "Sets the string value and the time to live of a key."), "", Keys(strings::setex)),
     row("psetex", 4, WRITE, (ONE, WRITES), ("string", "2.6.0", "Sets the string value of a key and its time to live in milliseconds."), "", Keys(strings::psetex)),
-    row("mset", -3, WRITE, (PAIRS, WRITES), ("string", "1.0.1", "Sets the string values of one or more keys."),
-        IN_PARTS, Keys(strings::mset)),
-    row("del", -2, &["write"], (ALL, WRITES), ("generic", "1.0.0", "Deletes one or more keys."),
-        IN_PARTS, Keys(generic::del)),
-    row("unlink", -2, &["write", "fast"], (ALL, WRITES), ("generic", "4.0.0", "Deletes one or more keys."),
-        IN_PARTS, Keys(generic::del)),
+    row("mset", -3, WRITE, (PAIRS, WRITES), ("string", "1.0.1", "Sets the string values of one or more keys."), "", Keys(strings::mset)),
+    row("del", -2, &["write"], (ALL, WRITES), ("generic", "1.0.0", "Deletes one or more keys."), "", Keys(generic::del)),
+    row("unlink", -2, &["write", "fast"], (ALL, WRITES), ("generic", "4.0.0", "Deletes one or more keys."), "", Keys(generic::del)),
 
     row("expire", -3, &["write", "fast"], (ONE, WRITES), ("generic", "1.0.0", "Sets the time to live of a key in seconds."), "", Keys(expiry::expire)),
     row("pexpire", -3, &["write", "fast"], (ONE, WRITES), ("generic", "2.6.0", "Sets the time to live of a key in milliseconds."), "", Keys(expiry::pexpire)),
@@ -347,7 +342,6 @@ const fn row(
 }
 
 const READ: &[&str] = &["readonly"];
-const IN_PARTS: &str = "With more than 65,536 arguments it runs in several atomic parts.";
 const CONFIRMS: &str =
     "The first copy of a write counts as the master, and the others as replicas; see WAIT.";
 const WAITS: &str = "Waiting clients are served in order only within a node; see Queues.";
@@ -402,7 +396,8 @@ const PAIRS: KeySpec = KeySpec::At(1, -1, 2);
 const PUBLISHES: &str = "Returns the number of receivers on all nodes that reply within 100 ms.";
 const AT_MOST_ONCE: &str = "At most once, as in Redis; see Messages.";
 const NO_EFFECT: &str = "Has no effect: every node serves every key.";
-const TRANSACTIONS: &str = "A few commands, such as KEYS and FLUSHDB, split a transaction; see Transactions.";
+const TRANSACTIONS: &str =
+    "A few commands, such as AUTH and GRAMME.PUT, are refused in a transaction; see Transactions.";
 const FLUSHES: &str = "Takes time in proportion to the keys, several times as much while a node is down or a region is linked. That may outlast a client's timeout, and continues if the client disconnects. Keys written meanwhile may survive. If some keys cannot be deleted, the error says how many were.";
 
 /// The value of `since` for the commands that Redis does not have.

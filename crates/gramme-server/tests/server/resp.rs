@@ -482,7 +482,7 @@ pub(crate) fn what_one_door_writes_the_other_reads() {
 }
 
 #[test]
-fn a_command_that_has_written_some_of_its_keys_does_not_say_that_nothing_was_applied() {
+fn an_mset_of_any_size_sets_no_key_if_one_value_is_refused() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
     let large = vec![b'x'; (1 << 20) + 1];
@@ -491,17 +491,14 @@ fn a_command_that_has_written_some_of_its_keys_does_not_say_that_nothing_was_app
     assert!(refused.ends_with("(outcome=not_applied)"), "{refused}");
     assert_eq!(redis.call("EXISTS a"), ":0", "of several values none is set if one is too large");
 
-    // A command with more than 65,536 arguments runs in parts of about 4,000 keys. The large value is in the second part.
-    for (keys, at, outcome, first) in
-        [(9000, 5000, "not_applied", "(nil)"), (33_000, 4096, "maybe_applied", "1")]
-    {
+    for (keys, at) in [(9000, 5000), (33_000, 32_999)] {
         let keys: Vec<String> = (0..keys).map(|key| format!("{at}:{key}")).collect();
         let mut long: Vec<&[u8]> = vec![b"MSET"];
         keys.iter().for_each(|key| long.extend([key.as_bytes(), b"1"]));
         long[2 * at + 2] = &large;
         let refused = redis.call_raw(&long);
-        assert!(refused.ends_with(&format!("(outcome={outcome})")), "{refused}");
-        assert_eq!(redis.call(&format!("GET {at}:0")), first);
+        assert!(refused.ends_with("(outcome=not_applied)"), "{refused}");
+        assert_eq!(redis.call(&format!("GET {at}:0")), "(nil)");
     }
 }
 

@@ -240,7 +240,7 @@ fn a_key_that_expires_at_once_can_be_written_again_in_the_same_transaction() {
 
 /// Regression test: SETNX used to overwrite a watched key if it came after a refused command.
 #[test]
-fn each_part_of_a_transaction_sees_what_the_watched_key_holds() {
+fn each_command_of_a_transaction_sees_what_the_watched_key_holds() {
     let cluster = Cluster::start(&ONE);
     transcript(
         &mut Redis::connect(cluster.resp(0)),
@@ -264,9 +264,9 @@ fn each_part_of_a_transaction_sees_what_the_watched_key_holds() {
     );
 }
 
-/// Regression test: the empty part before DBSIZE used to consume the WATCH, so updates were lost.
+/// Regression test: DBSIZE used to consume the WATCH, so updates were lost.
 #[test]
-fn watch_protects_a_write_behind_a_command_that_divides_the_transaction() {
+fn watch_protects_a_write_behind_a_listing() {
     let cluster = Cluster::start(&THREE);
     until(|| Redis::connect(cluster.resp(0)).call("SET count 0") == "+OK").expect("the nodes have met");
     let count_ten = |node| {
@@ -321,4 +321,51 @@ fn watch_notices_a_key_that_was_created_and_then_flushed() {
         );
         transcript(&mut redis, &[("MULTI", "+OK"), ("SET seen 1", "+QUEUED"), ("EXEC", expected)]);
     }
+}
+
+/// Returns the reply to EXEC.
+fn exec(redis: &mut Redis, commands: &[&str]) -> String {
+    ["MULTI"].iter().chain(commands).for_each(|command| _ = redis.call(command));
+    redis.call("EXEC")
+}
+
+#[test]
+pub(crate) fn listings_and_flushes_see_the_changes_of_their_transaction() {
+    let cluster = Cluster::start(&ONE);
+    let redis = &mut Redis::connect(cluster.resp(0));
+    redis.call("MSET old 1 gone 2");
+    let replies = exec(
+        redis,
+        &["DEL gone", "SET new 3", "DBSIZE", "KEYS n*", "FLUSHDB", "RANDOMKEY", "SET a 4", "SCAN 0"],
+    );
+    assert_eq!(replies, "[:1 +OK :2 [new] +OK (nil) +OK [0 [a]]]");
+    assert_eq!(exec(redis, &["KEYS *", "DBSIZE"]), "[[a] :1]");
+    assert_eq!(exec(redis, &["FLUSHDB now", "GET a"]), "[-ERR syntax error 4]");
+    assert_eq!(exec(redis, &["FLUSHDB"]), "[+OK]");
+    assert_eq!(redis.call("DBSIZE"), ":0");
+}
+
+#[test]
+fn a_flush_does_not_happen_if_the_rest_of_its_transaction_is_refused() {
+    let cluster = Cluster::start(&ONE);
+    let redis = &mut Redis::connect(cluster.resp(0));
+    redis.call("SET a 1");
+    for (commands, refusal) in [
+        (&["FLUSHDB", "GRAMME.PUT b 2"][..], "a GRAMME command cannot be atomic"),
+        (&["FLUSHDB", "GRAMME.EXPLAIN SET b 2"], "a GRAMME command cannot be atomic"),
+        (&["FLUSHDB", "GRAMME.CONSISTENCY one", "SET b 2"], "need the same GRAMME.CONSISTENCY"),
+        (&["FLUSHDB", "HELLO 2"], "previous errors"),
+        (&["FLUSHDB", "AUTH secret"], "previous errors"),
+        (&["FLUSHDB"; 257], "at most 256 commands like KEYS and FLUSHDB"),
+    ] {
+        let reply = exec(redis, commands);
+        assert!(reply.starts_with("-EXECABORT") && reply.contains(refusal), "{reply}");
+        assert_eq!(redis.call("MGET a b"), "[1 (nil)]");
+    }
+    assert_eq!(redis.call("GRAMME.CONSISTENCY"), "default");
+    let too_large = format!("SET b {}", "x".repeat((1 << 20) + 1));
+    assert!(exec(redis, &["FLUSHDB", &too_large]).ends_with("(outcome=not_applied)"));
+    assert_eq!(redis.call("MGET a b"), "[1 (nil)]");
+    assert!(exec(redis, &["GRAMME.CONSISTENCY all", "GRAMME.DEL a"]).starts_with("[all "));
+    assert_eq!(redis.call("DBSIZE"), ":0");
 }

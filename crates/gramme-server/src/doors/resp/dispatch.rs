@@ -2,6 +2,5 @@
 
 pub(crate) mod command;
 pub(crate) mod handlers;
-pub(crate) mod parts;
 pub(crate) mod rounds;
 pub(crate) mod waiting;

@@ -20,7 +20,6 @@ use super::conn::permissions;
 use super::conn::scope::Scope;
 use super::dispatch::command::Command;
 use super::dispatch::handlers::{Handler, ReplyFuture, handler};
-use super::dispatch::parts;
 use super::state::clients::ClientEntry;
 use super::{table, word};
 use crate::doors::resp::RespShard;
@@ -248,9 +247,6 @@ impl Session {
         } else {
             (entry, args, false)
         };
-        if parts::has_parts(entry, args) && !explain {
-            return Dispatched::Session(entry);
-        }
         let has_limits = matches!(entry.run, Run::Script)
             && self.who.as_ref().is_some_and(|who| {
                 let bucket = self.scope.bucket();
@@ -292,8 +288,9 @@ impl Session {
                 self.audit(entry, args, &reply);
                 reply
             }
-            Some(Handler::Gramme(_) | Handler::Publish | Handler::Explain) => Reply::err("syntax error"),
-            None => parts::run(shard, self.scope, entry, args).await,
+            Some(Handler::Gramme(_) | Handler::Publish | Handler::Explain) | None => {
+                Reply::err("syntax error")
+            }
         }
     }
 

@@ -63,6 +63,27 @@ fn no_client_sees_half_of_a_transaction() {
     });
 }
 
+/// Regression test: each of these commands used to split its transaction into two commits.
+#[test]
+fn no_client_sees_half_of_a_transaction_that_flushes_or_lists() {
+    healthy_and_with_a_node_down(|clients| {
+        call(&mut clients[0], "MSET a - b -");
+        for command in
+            ["FLUSHDB", "FLUSHALL", "DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY", "INFO cluster", "ACL WHOAMI"]
+        {
+            for n in 0..RACES / 4 {
+                let write = format!("MULTI; SET a {n}; {command}; SET a {n}; SET b {n}; EXEC");
+                let [written, first, second] = race(clients, [&*write, "MGET a b", "MGET b a"]);
+                assert!(written.ends_with("+OK +OK]"), "{command}: {written}");
+                for values in [first, second] {
+                    let (a, b) = values.trim_matches(['[', ']']).split_once(' ').unwrap();
+                    assert!(a == b && a != "(nil)", "{command}: {values}");
+                }
+            }
+        }
+    });
+}
+
 #[test]
 pub(crate) fn of_transactions_that_watch_the_same_keys_one_runs_whole() {
     healthy_and_with_a_node_down(|clients| {

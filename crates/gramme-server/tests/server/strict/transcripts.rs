@@ -77,6 +77,7 @@ in_a_strict_bucket! {
         commands_are_queued_and_answered_as_in_redis,
         a_watched_key_that_has_changed_calls_the_transaction_off,
         a_transaction_that_is_refused_has_applied_nothing,
+        listings_and_flushes_see_the_changes_of_their_transaction,
     ],
     crate::types => [
         strings_behave_as_they_do_in_redis,

@@ -16,7 +16,7 @@ use gramme_core::gossip::user::Right;
 use gramme_core::limits::{REQUEST_MS, SCRIPT_MS, SHARD_SCRIPT_MS};
 use gramme_node::request::{AdminRequest, Response};
 use gramme_wire::resp::Reply;
-pub(in crate::doors::resp) use queries::answer as answer_query;
+pub(in crate::doors::resp) use queries::{answer as answer_query, too_much_listed};
 use std::time::{Duration, Instant};
 
 /// Returns the script of `EVAL script numkeys key... arg...` or one of its variants.

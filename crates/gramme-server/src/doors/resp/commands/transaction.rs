@@ -46,7 +46,9 @@ impl Queue {
         let bytes = self.bytes + args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>();
         // CLIENT REPLY would leave holes in the reply of EXEC.
         let mutes = entry.name == "client" && args[1].eq_ignore_ascii_case(b"reply");
-        let refusal = if entry.is_refused_in_multi() || mutes {
+        // A login cannot take effect between two commands that commit together.
+        let logs_in = matches!(entry.name, "auth" | "hello");
+        let refusal = if entry.is_refused_in_multi() || mutes || logs_in {
             Reply::err("Command not allowed inside a transaction")
         } else if let Some(unknown) = bad_subcommand(entry, args) {
             unknown
@@ -99,10 +101,7 @@ impl Session {
     pub(crate) fn abort(&mut self, refusal: Reply) -> Reply {
         (self.queue, self.watched) = (None, Watched::default());
         match refusal {
-            Reply::Error(text) => {
-                let reason = text.strip_prefix("ERR ").unwrap_or(&text);
-                Reply::Error(format!("EXECABORT Transaction discarded because of: {reason}"))
-            }
+            Reply::Error(text) => discarded(text.strip_prefix("ERR ").unwrap_or(&text)),
             other => other,
         }
     }
@@ -111,6 +110,11 @@ impl Session {
         self.watched.clear();
         Reply::Ok
     }
+}
+
+/// Returns the reply to an EXEC that has run nothing.
+fn discarded(reason: impl std::fmt::Display) -> Reply {
+    Reply::Error(format!("EXECABORT Transaction discarded because of: {reason}"))
 }
 
 /// `WATCH key [key...]`.
@@ -158,7 +162,7 @@ pub(crate) fn exec<'a>(session: &'a mut Session, shard: &'a RespShard, _: &'a [B
         let result = exec::run(session, shard, queue.commands, watched).await;
         session.end_deferred_lines(shard, result != Err(Reply::NoArray));
         if result.is_err() {
-            session.scope = before;
+            session.scope.restore_options(before);
         }
         result.map_or_else(|refusal| refusal, reply_of_exec)
     })

@@ -36,6 +36,12 @@ impl Scope {
         databases::BUCKETS[self.database]
     }
 
+    /// Goes back to the database and the levels of an earlier scope. The permissions stay current.
+    pub(crate) fn restore_options(&mut self, earlier: Scope) {
+        let Scope { database, is_closed, r, w, .. } = earlier;
+        *self = Scope { database, is_closed, r, w, ..*self };
+    }
+
     /// Creates the `KeyClient` for one command. `explain` says whether to record the steps that the nodes take.
     pub(crate) fn client(self, shard: &RespShard, explain: bool) -> KeyClient<'_> {
         KeyClient::new(shard, self.r, self.w, explain)

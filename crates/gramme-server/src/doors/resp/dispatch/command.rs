@@ -44,14 +44,18 @@ impl Command {
         scope: Scope,
     ) -> Option<Result<Command, Reply>> {
         let bucket = scope.bucket();
-        let keys = |command, text| CommandKind::Keys(command, rounds::command(entry, args, text, scope));
+        let keys = |command, text| {
+            let for_round = rounds::command(entry, args, text, scope);
+            rounds::check_key_count(shard, std::slice::from_ref(&for_round))?;
+            Ok(CommandKind::Keys(command, for_round))
+        };
         let kind = match entry.run {
             Run::Keys(_) | Run::Strings(_) => {
-                KeyCommand::parse(entry, bucket, args)?.map(|command| keys(command, None))
+                KeyCommand::parse(entry, bucket, args)?.and_then(|command| keys(command, None))
             }
             Run::Script => script::text_of(entry, args, &shard.service).and_then(|text| {
                 gramme_commands::script::parse(entry, args, text.clone(), bucket, scope.has_limits)
-                    .map(|command| keys(command, Some(text)))
+                    .and_then(|command| keys(command, Some(text)))
             }),
             Run::Door => match handler(entry)? {
                 Handler::Gramme(parse) => {

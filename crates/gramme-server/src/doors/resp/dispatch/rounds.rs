@@ -6,15 +6,17 @@ use crate::doors::resp::conn::scope::Scope;
 use crate::net::client_state;
 use crate::service::failure_of;
 use bytes::Bytes;
-use gramme_commands::script::Text;
-use gramme_commands::table::Entry;
-use gramme_core::Key;
-use gramme_core::limits::REQUEST_MS;
+use gramme_commands::round;
+use gramme_commands::script::{Text, keys_among};
+use gramme_commands::table::{self, Entry};
+use gramme_core::limits::{BULK_FROM, REQUEST_MS, SCRIPT_MEMORY_BYTES_MAX};
+use gramme_core::{Key, Outcome};
 use gramme_node::Delivery;
 use gramme_node::request::{Call, Request, Response};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, End, Ran, Run, Watched};
 use gramme_wire::{Failure, Reason};
+use std::collections::HashSet;
 
 /// Converts a command to the form that is sent to an executor. A script is always identified by its hash.
 pub(crate) fn command(entry: &Entry, args: &[Bytes], text: Option<Text>, scope: Scope) -> Command {
@@ -37,10 +39,19 @@ pub(crate) fn pipeline(shard: &RespShard, scope: Scope, commands: Vec<Command>) 
 }
 
 /// Executes a run. For a pipeline, only the first few commands may have run; the caller then submits the rest.
-pub(crate) async fn run(shard: &RespShard, scope: Scope, mut run: Run) -> Result<Ran, Box<Failure>> {
-    if run.commands.iter().all(|command| command.script.is_none()) {
-        return submit(shard, run).await;
+pub(crate) async fn run(shard: &RespShard, scope: Scope, run: Run) -> Result<Ran, Box<Failure>> {
+    match run.commands.iter().all(|command| command.script.is_none()) {
+        true => submit(shard, run).await,
+        false => Box::pin(run_with_queries(shard, scope, run)).await,
     }
+}
+
+/// Executes a run whose scripts, or commands like KEYS, may need replies from this door.
+pub(crate) async fn run_with_queries(
+    shard: &RespShard,
+    scope: Scope,
+    mut run: Run,
+) -> Result<Ran, Box<Failure>> {
     loop {
         let ran = submit(shard, run.clone()).await?;
         let End::NeedsQuery(position, query) = &ran.end else { return Ok(ran) };
@@ -52,7 +63,44 @@ pub(crate) async fn run(shard: &RespShard, scope: Scope, mut run: Run) -> Result
         };
         let scope = Scope { database: command.database.into(), ..scope };
         script::answer_query(shard, scope, query.clone(), &mut command.query_replies).await;
+        if command.script.is_none() {
+            check_listings(&run, *position as usize)?;
+        }
     }
+}
+
+/// Fails a transaction if the latest listing for the command at `position` has failed, or if its listings are too large together.
+fn check_listings(run: &Run, position: usize) -> Result<(), Box<Failure>> {
+    let listings = run
+        .commands
+        .iter()
+        .filter(|command| command.script.is_none())
+        .flat_map(|command| &command.query_replies);
+    let is_too_large = listings.map(|(_, reply)| reply.size()).sum::<usize>() > SCRIPT_MEMORY_BYTES_MAX;
+    match run.commands[position].query_replies.last() {
+        Some((_, Reply::Failed(failure))) => {
+            Err(Box::new(Failure { outcome: Outcome::NotApplied, ..(**failure).clone() }))
+        }
+        Some((_, Reply::Unsupported(reason))) => Err(Box::new(Failure::invalid(reason))),
+        _ if is_too_large => Err(Box::new(Failure::invalid(script::too_much_listed()))),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a command or transaction with more keys than this node can lock at once.
+pub(crate) fn check_key_count(shard: &RespShard, commands: &[Command]) -> Result<(), Reply> {
+    let check = |count| round::check_key_count(count, shard.service.memory.budget.buffer_bytes(usize::MAX));
+    let words = commands.iter().map(|command| command.words.len()).sum();
+    if words < BULK_FROM || check(words).is_ok() {
+        return Ok(());
+    }
+    let mut keys = HashSet::new();
+    for Command { database, words, script, .. } in commands {
+        let declared = script.as_ref().and_then(|_| keys_among(words).ok()).unwrap_or_default();
+        let named = table::find(&words[0]).into_iter().flat_map(|entry| entry.keys_among(words));
+        keys.extend(named.chain(declared).map(|key| (database, &key[..])));
+    }
+    check(keys.len()).map_err(Reply::Failed)
 }
 
 /// Executes a read on the shard that has its key, where it may need no round.

@@ -39,10 +39,7 @@ pub(in crate::doors::resp) async fn answer(
             (query.encode(), Box::pin(run(shard, scope, query.database.into(), &words)).await);
         let earlier: usize = replies.iter().map(|(query, reply)| query.len() + reply.size()).sum();
         if earlier + encoded.len() + reply.size() > SCRIPT_MEMORY_BYTES_MAX {
-            let mib = SCRIPT_MEMORY_BYTES_MAX >> 20;
-            reply = Reply::Unsupported(format!(
-                "the replies take more than {mib} MiB: use SCAN outside the script"
-            ));
+            reply = Reply::Unsupported(too_much_listed());
         }
         let next =
             scan_page(&reply).filter(|(cursor, _)| *cursor != "0").map(|(cursor, _)| cursor.to_owned());
@@ -50,6 +47,12 @@ pub(in crate::doors::resp) async fn answer(
         let (Some(next), Some(cursor)) = (next, query.words.get_mut(1)) else { return };
         *cursor = next.into();
     }
+}
+
+/// Returns why a script or transaction is refused if its queries' replies are too large.
+pub(in crate::doors::resp) fn too_much_listed() -> String {
+    let mib = SCRIPT_MEMORY_BYTES_MAX >> 20;
+    format!("the listed keys take more than {mib} MiB: scan or flush outside of scripts and transactions")
 }
 
 fn with_large_pages(words: &[Bytes]) -> Vec<Bytes> {
@@ -115,11 +118,13 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
     }
 }
 
-/// The script deletes the keys later, and may still fail.
+/// The keys are deleted later, which may still fail.
 fn audit_flush(shard: &RespShard, scope: Scope) {
     let Some(client) = shard.redis.clients.find(scope.client_id) else { return };
-    let (user, action) =
-        (client.state().user.clone(), format!("FLUSHDB in a script (database {})", scope.database));
+    let (user, action) = (
+        client.state().user.clone(),
+        format!("FLUSHDB in a script or transaction (database {})", scope.database),
+    );
     audit::log(&user, client.address, &action, "requested");
 }
 

@@ -1,7 +1,7 @@
-//! Runs the commands between MULTI and EXEC. All key commands form one run, even across databases. PUBLISH and connection commands execute
-//! after that run has committed. Only a command that cannot be part of a round, such as KEYS or FLUSHDB, splits the transaction.
+//! Runs the commands between MULTI and EXEC. All that use keys form one run, even across databases. PUBLISH and the commands about the
+//! connection or the server execute after that run has committed. A transaction that cannot be one run is refused before it changes a key.
 
-use super::RESERVED_BYTES;
+use super::{RESERVED_BYTES, discarded};
 use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::dispatch::rounds;
@@ -10,8 +10,7 @@ use crate::keys::TimeSlice;
 use bytes::Bytes;
 use gramme_commands::table::{self, Entry};
 use gramme_commands::{Budget, Exceeded};
-use gramme_core::Outcome;
-use gramme_wire::Failure;
+use gramme_core::limits::SCRIPT_QUERIES_MAX;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, Run, Watched};
 use std::time::Duration;
@@ -25,13 +24,13 @@ pub(super) async fn run(
 ) -> Result<Vec<Reply>, Reply> {
     let replied = commands.len() * RESERVED_BYTES;
     let (pending, replies) = (Vec::new(), Vec::with_capacity(commands.len()));
-    let mut exec = Exec { session, shard, watched, pending, replies, replied, has_written: false };
+    let mut exec = Exec { session, shard, pending, uses: Uses::default(), replies, replied };
     let mut time_slice = TimeSlice::begin();
     for args in &commands {
         time_slice.step().await;
         exec.add(args).await?;
     }
-    exec.commit().await?;
+    exec.commit(watched).await?;
     // Their time counts for EXEC.
     for (args, reply) in commands.iter().zip(&exec.replies) {
         shard.metrics.tally.redis.command(table::position(&args[0]), Some(Duration::ZERO), reply);
@@ -42,105 +41,146 @@ pub(super) async fn run(
 struct Exec<'e> {
     session: &'e mut Session,
     shard: &'e RespShard,
-    /// The watched keys. Each run checks that they are unchanged, until the transaction has written something.
-    watched: Vec<Watched>,
     pending: Vec<Pending<'e>>,
+    uses: Uses,
     replies: Vec<Reply>,
     /// The size of the replies so far, plus the bytes reserved for the remaining commands.
     replied: usize,
-    has_written: bool,
 }
 
-/// A command that gets its reply at the next commit.
 enum Pending<'e> {
-    InRound(Command, bool),
+    InRound(Command),
     /// Runs after the commit, with the options that the connection had at that point in the transaction.
     Later(Dispatched, &'e [Bytes], Scope),
+}
+
+/// What a transaction's commands do with keys.
+#[derive(Default)]
+struct Uses {
+    /// The key commands and scripts.
+    commands: usize,
+    flushes: usize,
+    /// The commands like KEYS and DBSIZE.
+    listings: usize,
+    /// The commands that no round can run, such as GRAMME.PUT.
+    others: usize,
+    /// The connection's options at the first of all these.
+    scope: Option<Scope>,
+}
+
+impl Uses {
+    /// Returns whether the flushes and listings must be part of the round. Otherwise they run as they do outside a transaction, where a
+    /// database may have any size. The error says why the transaction cannot be atomic.
+    fn round_spans_databases(&self, watches: bool) -> Result<bool, String> {
+        let spanning = self.flushes + self.listings;
+        let is_single = self.commands + spanning + self.others <= 1 && !watches;
+        let only_lists = self.commands + self.flushes == 0 && !watches;
+        if self.others > 0 && !is_single {
+            Err("a GRAMME command cannot be atomic with WATCH or with other commands on keys: send it outside the transaction".into())
+        } else if is_single || only_lists {
+            Ok(false)
+        } else if spanning > SCRIPT_QUERIES_MAX {
+            Err(format!("a transaction may have at most {SCRIPT_QUERIES_MAX} commands like KEYS and FLUSHDB"))
+        } else {
+            Ok(spanning > 0)
+        }
+    }
 }
 
 impl<'e> Exec<'e> {
     async fn add(&mut self, args: &'e [Bytes]) -> Result<(), Reply> {
         let (shard, scope) = (self.shard, self.session.scope);
-        let dispatched = match self.session.open_database(shard, args).await {
+        let mut dispatched = match self.session.open_database(shard, args).await {
             Some(refusal) => Dispatched::Replied(refusal),
             None => self.session.dispatch(shard, args),
         };
-        let pending = match dispatched {
+        let uses = &mut self.uses;
+        let counter = match dispatched {
+            Dispatched::Data(ref command) if command.for_round().is_some() => Some(&mut uses.commands),
+            Dispatched::Data(ref command) if !command.publishes() => Some(&mut uses.others),
+            Dispatched::Session(entry) if entry.name == "gramme.conflicts" => Some(&mut uses.others),
+            Dispatched::Session(entry) if entry.spans_database() && entry.writes() => Some(&mut uses.flushes),
+            Dispatched::Session(entry) if entry.spans_database() => Some(&mut uses.listings),
+            // These run immediately: later commands depend on them, and no other client notices them.
+            Dispatched::Session(entry)
+                if matches!(entry.name, "select" | "script" | "gramme.consistency") =>
+            {
+                dispatched = Dispatched::Replied(self.session.execute(shard, entry, args).await);
+                None
+            }
+            _ => None,
+        };
+        if let Some(counter) = counter {
+            *counter += 1;
+            let first = uses.scope.get_or_insert(scope);
+            if (first.r, first.w) != (scope.r, scope.w) {
+                return Err(discarded("all commands of a transaction need the same GRAMME.CONSISTENCY"));
+            }
+        }
+        self.pending.push(match dispatched {
             Dispatched::Data(ref command) if let Some(for_round) = command.for_round() => {
                 command.count_load(&shard.service);
-                Pending::InRound(for_round.clone(), command.writes())
-            }
-            // Run SELECT and SCRIPT immediately: later commands depend on them, and no other client notices them.
-            Dispatched::Session(entry) if matches!(entry.name, "select" | "script") => Pending::Later(
-                Dispatched::Replied(self.session.execute(shard, entry, args).await),
-                args,
-                scope,
-            ),
-            dispatched if splits_transaction(&dispatched) => {
-                self.commit().await?;
-                self.run_here(dispatched, args).await;
-                return Ok(());
+                Pending::InRound(for_round.clone())
             }
             dispatched => Pending::Later(dispatched, args, scope),
-        };
-        self.pending.push(pending);
+        });
         Ok(())
     }
 
-    /// Runs the pending commands. If the round fails after an earlier part has written, each of its commands gets the error.
-    async fn commit(&mut self) -> Result<(), Reply> {
-        let pending = std::mem::take(&mut self.pending);
-        let in_round = |pending: &Pending<'_>| {
-            if let Pending::InRound(command, _) = pending { Some(command.clone()) } else { None }
-        };
-        let mut replies = match self.run_round(pending.iter().filter_map(in_round).collect()).await {
-            Ok(Some(replies)) => Ok(replies.into_iter()),
-            Ok(None) => return Err(Reply::NoArray),
-            Err(failure) if !self.has_written => return Err(Reply::Failed(failure)),
-            Err(failure) => Err(failure),
-        };
+    async fn commit(&mut self, watched: Vec<Watched>) -> Result<(), Reply> {
+        let spans_databases = self.uses.round_spans_databases(!watched.is_empty()).map_err(discarded)?;
+        let mut pending = std::mem::take(&mut self.pending);
+        let mut commands = Vec::with_capacity(self.uses.commands);
+        for pending in &mut pending {
+            if let Pending::Later(Dispatched::Session(entry), args, scope) = pending
+                && spans_databases
+                && entry.spans_database()
+            {
+                *pending = Pending::InRound(rounds::command(entry, args, None, *scope));
+            }
+            if let Pending::InRound(command) = pending {
+                commands.push(command.clone());
+            }
+        }
+        let mut replies = self.run_round(commands, watched, spans_databases).await?.into_iter();
         let (last_scope, mut time_slice) = (self.session.scope, TimeSlice::begin());
         for command in pending {
             time_slice.step().await;
-            match (command, &mut replies) {
-                (Pending::InRound(_, writes), Ok(replies)) => {
-                    self.has_written |= writes;
-                    self.add_reply(replies.next().unwrap_or(Reply::Null));
-                }
-                (Pending::InRound(_, writes), Err(failure)) => {
-                    let outcome = if writes { failure.outcome } else { Outcome::NotApplied };
-                    self.add_reply(Reply::Failed(Box::new(Failure { outcome, ..(**failure).clone() })));
-                }
-                (Pending::Later(dispatched, args, scope), _) => {
-                    self.session.scope = scope;
+            match command {
+                Pending::InRound(_) => self.add_reply(replies.next().unwrap_or(Reply::Null)),
+                Pending::Later(dispatched, args, scope) => {
+                    self.session.scope.restore_options(scope);
                     self.run_here(dispatched, args).await;
                 }
             }
         }
-        self.session.scope = last_scope;
+        self.session.scope.restore_options(last_scope);
         Ok(())
     }
 
-    /// Returns `None` if a watched key has changed.
-    async fn run_round(&mut self, commands: Vec<Command>) -> Result<Option<Vec<Reply>>, Box<Failure>> {
-        if commands.is_empty() && (self.watched.is_empty() || self.has_written) {
-            return Ok(Some(Vec::new()));
+    async fn run_round(
+        &self,
+        commands: Vec<Command>,
+        watched: Vec<Watched>,
+        spans_databases: bool,
+    ) -> Result<Vec<Reply>, Reply> {
+        if commands.is_empty() && watched.is_empty() {
+            return Ok(Vec::new());
         }
-        let (shard, scope) = (self.shard, self.session.scope);
+        let (shard, scope) = (self.shard, self.uses.scope.unwrap_or(self.session.scope));
+        rounds::check_key_count(shard, &commands)?;
         let replied_bytes = (self.replied - commands.len() * RESERVED_BYTES) as u64;
-        let watched = if self.has_written { Vec::new() } else { self.watched.clone() };
         let run = Run { is_multi: true, watched, replied_bytes, ..rounds::pipeline(shard, scope, commands) };
-        let ran = rounds::run(shard, scope, run).await?;
-        Ok((!ran.is_aborted()).then_some(ran.replies))
+        let ran = match spans_databases {
+            true => Box::pin(rounds::run_with_queries(shard, scope, run)).await,
+            false => rounds::run(shard, scope, run).await,
+        };
+        let ran = ran.map_err(Reply::Failed)?;
+        if ran.is_aborted() { Err(Reply::NoArray) } else { Ok(ran.replies) }
     }
 
     async fn run_here(&mut self, dispatched: Dispatched, args: &[Bytes]) {
         let writes = table::find(&args[0]).is_some_and(Entry::writes);
-        self.has_written |= match &dispatched {
-            Dispatched::Data(command) => writes || command.publishes(),
-            Dispatched::Session(_) => writes,
-            Dispatched::Replied(_) | Dispatched::NotRun(_) => false,
-        };
         let reply = match dispatched {
             Dispatched::Data(command) => command.run(self.shard).await,
             Dispatched::Session(entry) => self.session.execute(self.shard, entry, args).await,
@@ -155,18 +195,5 @@ impl<'e> Exec<'e> {
     fn add_reply(&mut self, reply: Reply) {
         self.replied = self.replied - RESERVED_BYTES + reply.size();
         self.replies.push(reply);
-    }
-}
-
-/// Whether a command splits the transaction: it must run after the earlier commands have committed, and before the later ones.
-fn splits_transaction(dispatched: &Dispatched) -> bool {
-    match dispatched {
-        Dispatched::Data(command) => !command.publishes(),
-        Dispatched::Session(entry) => {
-            entry.needs_database()
-                || entry.writes()
-                || matches!(entry.name, "auth" | "hello" | "acl" | "info")
-        }
-        Dispatched::Replied(_) | Dispatched::NotRun(_) => false,
     }
 }
