@@ -32,16 +32,17 @@ pub enum PubSub {
     /// Names, each with its number of subscribers.
     Subscribed { number: u64, names: Vec<(Bytes, u64)> },
     /// A client has sent SCRIPT LOAD. The reply is `Received`.
-    LoadScript { number: u64, source: Bytes },
-    /// A client has sent SCRIPT FLUSH. The reply is `Received`.
-    FlushScripts { number: u64 },
+    LoadScript { number: u64, flushed_ms: u64, source: Bytes },
+    /// A client has sent SCRIPT FLUSH at this time. The reply is `Received`. The other requests about scripts carry the time of the latest
+    /// flush that their sender knows, for a receiver that has missed it.
+    FlushScripts { number: u64, flushed_ms: u64 },
     /// Requests scripts that the sender lacks. The reply is `Scripts`.
-    FindScripts { number: u64, names: Vec<Bytes> },
+    FindScripts { number: u64, flushed_ms: u64, names: Vec<Bytes> },
     /// The sources of some of the requested scripts.
     Scripts { number: u64, sources: Vec<Bytes> },
     /// Carries a digest of the sender's loaded scripts. If the receiver's digest differs, it sends a `LoadScript` for each of its own
     /// scripts.
-    CompareScripts { number: u64, digest: u64 },
+    CompareScripts { number: u64, flushed_ms: u64, digest: u64 },
     /// The sender publishes on this connection, and asks for `Interests`: now, and whenever they change.
     WatchInterests { number: u64 },
     /// A filter of the channels that the sender's clients may have subscribed to, with its version as `number`. The receiver need not send
@@ -106,21 +107,27 @@ impl PubSub {
                     w.varint(*clients);
                 }
             }
-            PubSub::LoadScript { number, source } => {
+            PubSub::LoadScript { number, flushed_ms, source } => {
                 begin(w, LOAD_SCRIPT, *number);
+                w.varint(*flushed_ms);
                 w.bytes(source);
             }
-            PubSub::FlushScripts { number } => begin(w, FLUSH_SCRIPTS, *number),
-            PubSub::FindScripts { number, names } => {
+            PubSub::FlushScripts { number, flushed_ms } => {
+                begin(w, FLUSH_SCRIPTS, *number);
+                w.varint(*flushed_ms);
+            }
+            PubSub::FindScripts { number, flushed_ms, names } => {
                 begin(w, FIND_SCRIPTS, *number);
+                w.varint(*flushed_ms);
                 write_slices(w, names);
             }
             PubSub::Scripts { number, sources } => {
                 begin(w, SCRIPTS, *number);
                 write_slices(w, sources);
             }
-            PubSub::CompareScripts { number, digest } => {
+            PubSub::CompareScripts { number, flushed_ms, digest } => {
                 begin(w, COMPARE_SCRIPTS, *number);
+                w.varint(*flushed_ms);
                 w.u64(*digest);
             }
             PubSub::WatchInterests { number } => begin(w, WATCH_INTERESTS, *number),
@@ -169,11 +176,13 @@ impl PubSub {
                 let names = (0..count).map(|_| Ok((r.bytes_of(body)?, r.varint()?)));
                 PubSub::Subscribed { number, names: names.collect::<Result<_, WireError>>()? }
             }
-            LOAD_SCRIPT => PubSub::LoadScript { number, source: r.bytes_of(body)? },
-            FLUSH_SCRIPTS => PubSub::FlushScripts { number },
-            FIND_SCRIPTS => PubSub::FindScripts { number, names: read_slices(&mut r, body)? },
+            LOAD_SCRIPT => PubSub::LoadScript { number, flushed_ms: r.varint()?, source: r.bytes_of(body)? },
+            FLUSH_SCRIPTS => PubSub::FlushScripts { number, flushed_ms: r.varint()? },
+            FIND_SCRIPTS => {
+                PubSub::FindScripts { number, flushed_ms: r.varint()?, names: read_slices(&mut r, body)? }
+            }
             SCRIPTS => PubSub::Scripts { number, sources: read_slices(&mut r, body)? },
-            COMPARE_SCRIPTS => PubSub::CompareScripts { number, digest: r.u64()? },
+            COMPARE_SCRIPTS => PubSub::CompareScripts { number, flushed_ms: r.varint()?, digest: r.u64()? },
             WATCH_INTERESTS => PubSub::WatchInterests { number },
             INTERESTS => PubSub::Interests { number, filter: r.bytes_of(body)? },
             INTERESTS_APPLIED => PubSub::InterestsApplied { number },

@@ -176,18 +176,21 @@ impl Relay {
     /// Loads a script on all nodes.
     pub(crate) async fn load_script(&self, text: &Text) {
         self.cluster.scripts.load(text);
-        self.query(|number| PubSub::LoadScript { number, source: text.source.clone() }).await;
+        let flushed_ms = self.cluster.scripts.flushed_ms();
+        self.query(|number| PubSub::LoadScript { number, flushed_ms, source: text.source.clone() }).await;
     }
 
     pub(crate) async fn flush_scripts(&self) {
-        self.cluster.scripts.flush();
-        self.query(|number| PubSub::FlushScripts { number }).await;
+        let flushed_ms = self.cluster.time_ms().max(self.cluster.scripts.flushed_ms().saturating_add(1));
+        self.cluster.scripts.flush(flushed_ms);
+        self.query(|number| PubSub::FlushScripts { number, flushed_ms }).await;
     }
 
     /// Fetches these scripts from the nodes that have them. The timeout is longer than for other queries, since a client may be unable to
     /// resend a script.
     pub(crate) async fn fetch_scripts(&self, names: Vec<Bytes>) {
-        let request = |number| PubSub::FindScripts { number, names };
+        let request =
+            |number| PubSub::FindScripts { number, flushed_ms: self.cluster.scripts.flushed_ms(), names };
         for reply in self.query_within(Duration::from_millis(REQUEST_MS), request).await {
             if let PubSub::Scripts { sources, .. } = reply {
                 sources.into_iter().for_each(|source| self.cluster.scripts.keep(&Text::new(source)));
@@ -198,10 +201,11 @@ impl Relay {
     /// Sends a digest of this node's loaded scripts to a node that has just connected. If that node's digest differs, it replies with its
     /// scripts.
     pub(super) fn compare_scripts(&self, connection: &Connection) {
-        connection.queue_pubsub(&PubSub::CompareScripts { number: 0, digest: self.cluster.scripts.digest() });
+        let (flushed_ms, digest) = (self.cluster.scripts.flushed_ms(), self.cluster.scripts.digest());
+        connection.queue_pubsub(&PubSub::CompareScripts { number: 0, flushed_ms, digest });
     }
 
-    /// Sends a query to all nodes that support it, and collects the replies that arrive in time.
+    /// Sends a query to all nodes, and collects the replies that arrive in time.
     async fn query(&self, request: impl FnOnce(u64) -> PubSub) -> Vec<PubSub> {
         self.query_within(REPLY_TIMEOUT, request).await
     }
@@ -281,22 +285,28 @@ impl Relay {
             PubSub::List { number, subject, pattern } => {
                 PubSub::Subscribed { number, names: channels.list(subject, &pattern) }
             }
-            PubSub::LoadScript { number, source } => {
-                scripts.load(&Text::new(source));
+            PubSub::LoadScript { number, flushed_ms, source } => {
+                if scripts.catch_up(flushed_ms) {
+                    scripts.load(&Text::new(source));
+                }
                 PubSub::Received { number, clients: 0 }
             }
-            PubSub::FlushScripts { number } => {
-                scripts.flush();
+            PubSub::FlushScripts { number, flushed_ms } => {
+                scripts.flush(flushed_ms);
                 PubSub::Received { number, clients: 0 }
             }
-            PubSub::FindScripts { number, names } => {
+            PubSub::FindScripts { number, flushed_ms, names } => {
+                scripts.catch_up(flushed_ms);
                 PubSub::Scripts { number, sources: scripts.sources_of(&names) }
             }
-            PubSub::CompareScripts { digest, .. } if digest == scripts.digest() => return,
-            PubSub::CompareScripts { number, .. } => {
-                let all = scripts.loaded_sources().into_iter();
-                return all
-                    .for_each(|source| _ = connection.queue_pubsub(&PubSub::LoadScript { number, source }));
+            PubSub::CompareScripts { number, flushed_ms, digest } => {
+                if !scripts.catch_up(flushed_ms) || digest != scripts.digest() {
+                    let flushed_ms = scripts.flushed_ms();
+                    for source in scripts.loaded_sources() {
+                        connection.queue_pubsub(&PubSub::LoadScript { number, flushed_ms, source });
+                    }
+                }
+                return;
             }
             PubSub::PollChanges { number, after } => {
                 let (cluster, connection) = (self.cluster.clone(), connection.clone());

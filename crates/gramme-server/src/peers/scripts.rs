@@ -1,7 +1,8 @@
 //! This node's script cache for EVALSHA. It is in memory only, as in Redis.
 //!
 //! SCRIPT LOAD and SCRIPT FLUSH go to all nodes. A node that was down gets the loaded scripts when it connects, and fetches any missing
-//! script from the others. A script's *name* is the SHA-1 of its source, so nodes cannot disagree about its text.
+//! script from the others. It also learns of a flush that it has missed. A script's *name* is the SHA-1 of its source, so nodes cannot
+//! disagree about its text.
 
 use bytes::Bytes;
 use gramme_commands::script::{ScriptCache, Text};
@@ -15,6 +16,8 @@ pub(crate) struct Scripts(Mutex<Caches>);
 struct Caches {
     loaded: ScriptCache,
     evaluated: ScriptCache,
+    /// The time of the latest SCRIPT FLUSH, or 0.
+    flushed_ms: u64,
 }
 
 impl Scripts {
@@ -37,8 +40,22 @@ impl Scripts {
         self.lock().loaded.insert(text);
     }
 
-    pub(super) fn flush(&self) {
-        *self.lock() = Caches::default();
+    pub(super) fn flushed_ms(&self) -> u64 {
+        self.lock().flushed_ms
+    }
+
+    pub(super) fn flush(&self, at_ms: u64) {
+        let mut caches = self.lock();
+        *caches = Caches { flushed_ms: caches.flushed_ms.max(at_ms), ..Caches::default() };
+    }
+
+    /// Applies the latest flush that a peer knows, if this node has missed it. Returns whether the peer has not missed one itself.
+    pub(super) fn catch_up(&self, flushed_ms: u64) -> bool {
+        let mut caches = self.lock();
+        if flushed_ms > caches.flushed_ms {
+            *caches = Caches { flushed_ms, ..Caches::default() };
+        }
+        flushed_ms == caches.flushed_ms
     }
 
     /// Returns the sources of the cached scripts with these hashes. Stops adding sources once their total size reaches `REPLY_BYTES`.

@@ -81,6 +81,23 @@ fn both_sides_of_a_partition_can_win_the_same_race() {
     assert_eq!(left, right);
 }
 
+/// Regression test: the node used to send its scripts to all others when it returned.
+#[test]
+fn a_node_that_has_missed_a_script_flush_brings_no_script_back() {
+    let network = Network::start();
+    let mut sides = clients(&network);
+    let exists = format!("SCRIPT EXISTS {}", call(&mut sides[0], "SCRIPT LOAD \"return 1\""));
+    eventually(&mut sides[1], &exists, "[:1]");
+    network.partition(&[0, 1]);
+    assert_eq!(call(&mut sides[0], "SCRIPT FLUSH"), "+OK");
+    let later = format!("SCRIPT EXISTS {}", call(&mut sides[0], "SCRIPT LOAD \"return 2\""));
+
+    network.heal();
+    eventually(&mut sides[1], &later, "[:1]");
+    eventually(&mut sides[1], &exists, "[:0]");
+    assert_eq!(call(&mut sides[0], &exists), "[:0]");
+}
+
 #[test]
 fn transactions_of_two_sides_merge_key_by_key() {
     let network = Network::start();
