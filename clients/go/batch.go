@@ -13,34 +13,49 @@ const batchCallsMax = 16 // calls that GetMany and PutMany make at the same time
 // GetMany returns the values of those keys that have one. It reads several at a time, and fails if one read does.
 func (b *Bucket[T]) GetMany(ctx context.Context, keys []string) (map[string]T, error) {
 	var lock sync.Mutex
-	values := map[string]T{}
+	all := map[string]found[T]{}
 	err := forEach(keys, func(key string) error {
-		value, err := b.Get(ctx, key)
-		if errors.Is(err, ErrMissing) {
-			return nil
-		}
+		one, err := b.read(ctx, key, http.MethodGet, known{})
 		lock.Lock()
 		defer lock.Unlock()
-		values[key] = value
+		all[key] = one
 		return err
 	})
 	if err != nil {
-		return nil, err
+		return nil, repeatable(err, func(ctx context.Context) (map[string]T, error) { return b.GetMany(ctx, keys) })
+	}
+	values, bucket := map[string]T{}, b.forCaller()
+	for key, one := range all {
+		bucket.handOut(key, one)
+		if one.has {
+			values[key] = one.value
+		}
 	}
 	return values, nil
 }
 
-// PutMany writes several values at a time. It is not atomic: if it fails, any of them may have been written.
+// PutMany puts several values at a time. It is not atomic: if it fails, any of them may have been written.
 func (b *Bucket[T]) PutMany(ctx context.Context, values map[string]T, options ...WriteOption) error {
+	return writeMany(ctx, b.forCaller().Put, values, options)
+}
+
+// ReplaceMany is like PutMany, but does a Replace for each key.
+func (b *Bucket[T]) ReplaceMany(ctx context.Context, values map[string]T, options ...WriteOption) error {
+	return writeMany(ctx, b.forCaller().Replace, values, options)
+}
+
+func writeMany[T any](
+	ctx context.Context, one func(context.Context, string, T, ...WriteOption) error, values map[string]T, options []WriteOption,
+) error {
 	keys := make([]string, 0, len(values))
 	for key := range values {
 		keys = append(keys, key)
 	}
-	err := forEach(keys, func(key string) error { return b.Put(ctx, key, values[key], options...) })
+	err := forEach(keys, func(key string) error { return one(ctx, key, values[key], options...) })
 	var failure *Error
 	if errors.As(err, &failure) && len(keys) > 1 {
 		failure.Outcome = MaybeApplied
-		return repeatable(err, func(ctx context.Context) (any, error) { return nil, b.PutMany(ctx, values, options...) })
+		return repeatable(err, func(ctx context.Context) (any, error) { return nil, writeMany(ctx, one, values, options) })
 	}
 	return err
 }
@@ -52,7 +67,7 @@ func (b *Bucket[T]) GetTTL(ctx context.Context, key string) (time.Duration, erro
 		err = ErrMissing
 	}
 	if err != nil || found.expires.IsZero() {
-		return 0, err
+		return 0, repeatable(err, func(ctx context.Context) (time.Duration, error) { return b.GetTTL(ctx, key) })
 	}
 	if left := time.Until(found.expires); left > 0 {
 		return left, nil

@@ -2,7 +2,6 @@ package gramme
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"reflect"
@@ -10,8 +9,6 @@ import (
 	"strconv"
 	"strings"
 )
-
-const mergesMax = 10 // how often one update merges its result with what others have written meanwhile
 
 var bucketName = regexp.MustCompile(`^[\w-][\w.-]{0,63}$`)
 
@@ -22,6 +19,8 @@ type Bucket[T any] struct {
 	name        string
 	exchange    *exchange
 	seen        *seen
+	memory      *memory
+	caller      string // the goroutine that the calls count for, if not the one that makes them
 	merge       func(a, b T) T
 	ttl         string
 	consistency string
@@ -42,35 +41,24 @@ func NewBucket[T any](db DB, name string, merge func(a, b T) T, options ...Bucke
 		given.wrong = mistake(fmt.Sprintf(text, name))
 	}
 	exchange, seen := db.calls()
-	return &Bucket[T]{name, exchange, seen, merge, given.ttl, given.consistency, given.wrong}
+	memory := &exchange.memory
+	if seen != nil {
+		memory = &seen.memory
+	}
+	return &Bucket[T]{name, exchange, seen, memory, "", merge, given.ttl, given.consistency, given.wrong}
 }
 
 // Get returns the value of a key, or ErrMissing. It merges several values, and writes nothing.
 func (b *Bucket[T]) Get(ctx context.Context, key string) (T, error) {
 	found, err := b.read(ctx, key, http.MethodGet, known{})
-	if err == nil && !found.has {
+	if err != nil {
+		return found.value, repeatable(err, func(ctx context.Context) (T, error) { return b.Get(ctx, key) })
+	}
+	b.handOut(key, found)
+	if !found.has {
 		err = ErrMissing
 	}
 	return found.value, err
-}
-
-// Put writes a value in place of everything that the key has now.
-//
-// If the user may write and not read, a bucket of mode siblings keeps the value beside those that are there.
-func (b *Bucket[T]) Put(ctx context.Context, key string, value T, options ...WriteOption) error {
-	body, ttl, err := b.prepare(key, value, options)
-	if err != nil {
-		return err
-	}
-	return b.put(ctx, key, body, ttl)
-}
-
-func (b *Bucket[T]) put(ctx context.Context, key string, body []byte, ttl string) error {
-	found, err := b.look(ctx, key)
-	if err != nil {
-		return repeatable(err, func(ctx context.Context) (any, error) { return nil, b.put(ctx, key, body, ttl) })
-	}
-	return b.replace(ctx, key, found, body, ttl)
 }
 
 // Update reads a value, gives it to change, and writes and returns what that returns.
@@ -118,6 +106,7 @@ func (b *Bucket[T]) readToUpdate(ctx context.Context, key string) (found[T], err
 	}
 	found, err := b.read(ctx, key, http.MethodGet, known{})
 	found.isCondition = settings.Mode != "siblings" && b.merge == nil
+	found.remember = func(written string) { b.memory.updated(b.slot(key), written) }
 	return found, err
 }
 
@@ -138,27 +127,12 @@ func (b *Bucket[T]) leave(key string, found found[T]) (T, error) {
 }
 
 func (b *Bucket[T]) writeUpdate(ctx context.Context, key string, found found[T], value T, ttl string) (T, error) {
-	for left := mergesMax - 1; ; left-- {
-		body, err := b.encode(key, value)
-		if err != nil {
-			return value, err
-		}
-		written := func(int) (T, error) { return b.decode(key, body) } // what a read would return
-		result, err := write(ctx, b, http.MethodPut, key, found, body, ttl, written)
-		var failure *Error
-		if err == nil || left == 0 || b.merge == nil || !errors.As(err, &failure) ||
-			(failure.problem != "too_many_siblings" && failure.problem != "precondition_failed") {
-			return result, err
-		}
-		if found, err = b.read(ctx, key, http.MethodGet, known{}); err != nil {
-			return result, err
-		}
-		if found.has {
-			if value, err = b.join(key, value, found.value); err != nil {
-				return value, err
-			}
-		}
+	body, err := b.encode(key, value)
+	if err != nil {
+		return value, err
 	}
+	written := func(body []byte) (T, error) { return b.decode(key, body) } // what a read would return
+	return writeMerging(ctx, b, key, found, body, ttl, written)
 }
 
 // Add adds to the number under a key, and returns the sum. No number counts as 0. The bucket must be of mode lww.

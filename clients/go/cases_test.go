@@ -266,6 +266,18 @@ func (c *caller) call(s step) (any, error) {
 			return nil, bucket.Put(ctx, s.Key, value, TTL(time.Duration(*s.TTL)*time.Second))
 		}
 		return nil, bucket.Put(ctx, s.Key, value)
+	case "replace":
+		return nil, bucket.Replace(ctx, s.Key, s.Value)
+	case "put_many":
+		return nil, bucket.PutMany(ctx, map[string]any{s.Key: s.Value})
+	case "replace_many":
+		return nil, bucket.ReplaceMany(ctx, map[string]any{s.Key: s.Value})
+	case "get_many":
+		values, err := bucket.GetMany(ctx, []string{s.Key})
+		return values[s.Key], err
+	case "get_ttl":
+		_, err := bucket.GetTTL(ctx, s.Key)
+		return nil, err
 	case "add":
 		if s.Name != "" {
 			return bucket.Add(ctx, s.Key, s.By, Name(s.Name))

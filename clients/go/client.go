@@ -61,7 +61,7 @@ type Token string
 // trusts the authorities of this machine. With it, "10.0.0.1:7400" means "https://10.0.0.1:7400".
 type CA string
 
-// Timeout is how long a request may take; Put and Update make two. By default a request ends a little after the time that the
+// Timeout is how long a request may take; Replace and Update make two. By default a request ends a little after the time that the
 // nodes give themselves. The context of a call limits the whole call.
 type Timeout time.Duration
 

@@ -33,6 +33,7 @@ type exchange struct {
 	timeout       time.Duration
 	turns         chan struct{}
 	settings      settingsOfBuckets
+	memory        memory
 
 	mutex   sync.Mutex
 	retries float64

@@ -42,6 +42,7 @@ func (b *Bucket[T]) Follow(ctx context.Context, key string, visit func(value T) 
 		switch {
 		case err == nil && (isFirst || found.tag != last):
 			last, isFirst, givesUp = found.tag, false, time.Time{}
+			b.handOut(key, found)
 			if err := visit(found.value); err != nil {
 				return unlessStopped(err)
 			}

@@ -20,6 +20,9 @@ type found[T any] struct {
 	expires   time.Time
 
 	isCondition bool // whether the write that follows requires the key to be unchanged
+
+	// remember takes the context of the write that follows. By default, that becomes what the caller knows of the key.
+	remember func(string)
 }
 
 // A sibling is one of the values of a key as a node tells it. Those that were deleted or have expired have neither text nor base64.
@@ -49,15 +52,6 @@ func (s sibling) body() []byte {
 		return []byte(*s.Text)
 	}
 	return *s.Base64
-}
-
-// look returns what a write needs to replace everything that the key has, but no value.
-func (b *Bucket[T]) look(ctx context.Context, key string) (found[T], error) {
-	settings, err := b.settings(ctx)
-	if err == nil && (settings.RequireContext || settings.Mode == "siblings") {
-		return b.read(ctx, key, http.MethodHead, known{})
-	}
-	return found[T]{}, err // the node replaces what it finds. A user who may only write leaves it to the node
 }
 
 func (b *Bucket[T]) read(ctx context.Context, key, method string, had known) (found[T], error) {
@@ -166,13 +160,13 @@ func (b *Bucket[T]) conflict(key string, f found[T], versions []Version[T]) erro
 		if err != nil {
 			return err
 		}
-		return b.replace(ctx, key, f, body, b.ttl)
+		return b.writeOver(ctx, key, f, body, b.ttl)
 	}
 	return &Conflict[T]{Bucket: b.name, Key: key, Versions: versions, failure: failure, resolve: resolve}
 }
 
-// replace writes a value in place of what was found.
-func (b *Bucket[T]) replace(ctx context.Context, key string, f found[T], body []byte, ttl string) error {
+// writeOver writes a value in place of what was found.
+func (b *Bucket[T]) writeOver(ctx context.Context, key string, f found[T], body []byte, ttl string) error {
 	_, err := write(ctx, b, http.MethodPut, key, f, body, ttl, func(int) (any, error) { return nil, nil })
 	return err
 }
@@ -213,8 +207,14 @@ func write[T, R any](
 		if answer.status != http.StatusNoContent && (answer.status != http.StatusNotFound || method != http.MethodDelete) {
 			return none, answer.failure()
 		}
-		if _, err := b.note(ask.path, answer); err != nil {
+		written, err := b.note(ask.path, answer)
+		if err != nil {
 			return none, err
+		}
+		if f.remember != nil {
+			f.remember(written)
+		} else {
+			b.memory.note(b.slot(key), written, false)
 		}
 		return result(answer.status)
 	})
@@ -228,10 +228,12 @@ func (b *Bucket[T]) ask(method, key string, headers map[string]string, body []by
 	if len(key) == 0 || len(key) > 1024 {
 		return nil, mistake(fmt.Sprintf("a key of %s has %d bytes: give 1 to 1024", b.name, len(key)))
 	}
-	ask := newAsk(method, kv+b.name+"/"+quoted(key), headers, body, b.consistency)
+	ask := newAsk(method, b.path(key), headers, body, b.consistency)
 	ask.place = string(rune(len(b.name))) + b.name + key
 	return ask, nil
 }
+
+func (b *Bucket[T]) path(key string) string { return kv + b.name + "/" + quoted(key) }
 
 // note returns the context of an answer, and lets the session remember it.
 func (b *Bucket[T]) note(path string, answer *answer) (string, error) {

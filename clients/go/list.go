@@ -22,11 +22,13 @@ const (
 //
 // Each key comes once. If a node fails, another one goes on. If visit returns an error, the list ends, and Each returns that error.
 func (b *Bucket[T]) Each(ctx context.Context, visit func(key string, value T) error, options ...ListOption) error {
+	b = b.forCaller()
 	return b.list(ctx, "1", options, func(key string, entry entry) error {
 		found := found[T]{context: entry.Context, versions: present(entry.Values)}
 		if err := b.merged(key, &found); err != nil || !found.has {
 			return err
 		}
+		b.handOut(key, found)
 		return visit(key, found.value)
 	})
 }

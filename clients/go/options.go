@@ -12,7 +12,7 @@ type BucketOption interface {
 	ofBucket()
 }
 
-// A WriteOption is given to Put and Update: TTL.
+// A WriteOption is given to Put, Replace and Update: TTL.
 type WriteOption interface {
 	set(*choices)
 	ofWrite()

@@ -11,12 +11,14 @@ const (
 	sessionTokenMax = 3800 // characters of its token; browsers take cookies of 4096
 )
 
-var seenPart = regexp.MustCompile(`^([\w.-]+/[\w~%-]+)=([\w-]+)$`)
+// A part of the token is path=context. A dot and the context for a put may follow, or only the dot if that is the same.
+var seenPart = regexp.MustCompile(`^([\w.-]+/[\w~%-]+)=([\w-]+)(\.[\w-]*)?$`)
 
 // seen has the contexts of the last keys that a session has read or written, oldest first.
 type seen struct {
-	mutex sync.Mutex
-	parts []seenKey
+	mutex  sync.Mutex
+	parts  []seenKey
+	memory memory
 }
 
 type seenKey struct{ path, context string }
@@ -31,6 +33,12 @@ func newSeen(token string) *seen {
 	for _, part := range parts {
 		if known := seenPart.FindStringSubmatch(part); known != nil {
 			s.note(kv+known[1], known[2])
+			if known[3] == "." {
+				known[3] += known[2]
+			}
+			if known[3] != "" {
+				s.memory.note(slot{path: kv + known[1]}, known[3][1:], false)
+			}
 		}
 	}
 	return s
@@ -82,6 +90,11 @@ func (s *seen) token() string {
 	size := 0
 	for at := len(s.parts) - 1; at >= 0; at-- {
 		part := strings.TrimPrefix(s.parts[at].path, kv) + "=" + s.parts[at].context
+		if forPut := s.memory.peek(slot{path: s.parts[at].path}); forPut == s.parts[at].context {
+			part += "."
+		} else if forPut != "" {
+			part += "." + forPut
+		}
 		size += len(part) + 1
 		if size > sessionTokenMax {
 			break

@@ -70,7 +70,7 @@ export interface ConnectOptions {
    */
   ca?: string | undefined;
   /**
-   * Milliseconds that a request may take; put and update make two. By default a request ends a little after the time that the
+   * Milliseconds that a request may take; replace and update make two. By default a request ends a little after the time that the
    * nodes give themselves.
    */
   timeout?: number | undefined;
@@ -185,17 +185,24 @@ export interface Bucket<V = any> extends AsyncIterable<[key: string, value: V]> 
   get(key: Key, options?: CallOptions): Promise<V | undefined>;
 
   /**
-   * Writes a value in place of everything that the key has now.
+   * Writes a value.
    *
-   * If the user may write and not read, a bucket of mode siblings keeps the value beside those that are there.
+   * In a bucket of mode siblings it replaces only what this client or session has read or written, and is kept beside all other
+   * values. See docs/clients.md#put-and-replace.
    */
   put(key: Key, value: V, options?: WriteOptions): Promise<void>;
+
+  /** Writes a value in place of everything that the key has now, including values that this client has never read. */
+  replace(key: Key, value: V, options?: WriteOptions): Promise<void>;
 
   /** Returns the value of each key, in order. It reads several at a time, and fails if one read does. */
   getMany(keys: Iterable<Key>, options?: CallOptions): Promise<(V | undefined)[]>;
 
-  /** Writes several values at a time. It is not atomic: if it fails, any of them may have been written. */
+  /** Puts several values at a time. It is not atomic: if it fails, any of them may have been written. */
   putMany(entries: Iterable<readonly [key: Key, value: V]>, options?: WriteOptions): Promise<void>;
+
+  /** Like `putMany`, but does a `replace` for each key. */
+  replaceMany(entries: Iterable<readonly [key: Key, value: V]>, options?: WriteOptions): Promise<void>;
 
   /** Returns the seconds that a key's value has left, or undefined if it is missing, does not expire, or has siblings. */
   getTtl(key: Key, options?: CallOptions): Promise<number | undefined>;

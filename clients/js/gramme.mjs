@@ -61,6 +61,8 @@ const MERGES_MAX = 10; // how often one update merges its result with what other
 const CONDITIONS_MAX = 100; // attempts of a call whose condition keeps failing because others write the key
 const BACKOFF_FIRST = 2; // the longest pause after the first of them
 const BACKOFF_MAX = 100; // and after many
+const KNOWN_KEYS = 10_000; // keys whose contexts a client remembers for `put`; it may keep twice as many
+const KNOWN_CONTEXTS_MAX = 100; // contexts of one key, which concurrent puts leave
 const SESSION_KEYS = 16; // keys that a session remembers
 const SESSION_TOKEN_MAX = 3800; // characters of its token; browsers take cookies of 4096
 const FOLLOW_WAIT = 10_000; // how long a node may wait for a change; a node that hangs delays `follow` by as much
@@ -231,13 +233,74 @@ class Session extends Client {
   }
 }
 
-/** The contexts of the last keys that a session has read or written, by their paths. */
+/** What a put may replace. It takes a context out and leaves its own, so concurrent puts do not lose track of each other's values. */
+class Known {
+  constructor(context, isRead = false) {
+    this.contexts = context ? [context] : [];
+    /** Whether the program has read a value, and not written since. */
+    this.isRead = isRead;
+  }
+
+  wrote(context) {
+    this.isRead = false;
+    if (this.contexts.push(context) > KNOWN_CONTEXTS_MAX) this.contexts.shift();
+  }
+}
+
+/** Keeps the entries that were last used. */
+class Recent {
+  #new = new Map();
+  #old = new Map();
+
+  get(path) {
+    const known = this.#new.get(path) ?? this.#old.get(path);
+    return known && this.set(path, known);
+  }
+
+  set(path, known) {
+    if (this.#new.size >= KNOWN_KEYS) [this.#old, this.#new] = [this.#new, new Map()];
+    this.#new.set(path, known);
+    return known;
+  }
+}
+
+/** What a client or session has read or written of each path. Paths that it has only put are apart, so that reads do not evict them. */
+class Memory {
+  #own = new Recent();
+  #blind = new Recent();
+
+  find(path) {
+    return this.#own.get(path) ?? this.#blind.get(path);
+  }
+
+  blind(path) {
+    return this.#blind.get(path) ?? this.#blind.set(path, new Known());
+  }
+
+  note(path, context, isRead) {
+    this.#own.set(path, new Known(context, isRead));
+  }
+
+  /** Notes an update, unless the program may still put a value that stems from an earlier read. */
+  updated(path, context) {
+    if (!this.find(path)?.isRead) this.note(path, context);
+  }
+}
+
+/**
+ * The contexts of the last keys that a session has read or written, by their paths.
+ *
+ * A part of the token is `path=context`. A dot and the context for a put may follow, or only the dot if that is the same.
+ */
 class Seen extends Map {
+  memory = new Memory();
+
   constructor(token) {
     super();
     for (const part of String(token).split('&').slice(-SESSION_KEYS)) {
-      const known = /^([\w.-]+\/[\w~%-]+)=([\w-]+)$/.exec(part);
+      const known = /^([\w.-]+\/[\w~%-]+)=([\w-]+)(\.[\w-]*)?$/.exec(part);
       if (known) this.set(KV + known[1], known[2]); // the token may come from a cookie, so anything may stand there
+      if (known?.[3]) this.memory.note(KV + known[1], known[3].slice(1) || known[2]);
     }
   }
 
@@ -248,7 +311,10 @@ class Seen extends Map {
   }
 
   token() {
-    const parts = [...this].map(([path, context]) => `${path.slice(KV.length)}=${context}`);
+    const parts = [...this].map(([path, context]) => {
+      const forPut = this.memory.find(path)?.contexts.at(-1);
+      return `${path.slice(KV.length)}=${context}${forPut ? `.${forPut === context ? '' : forPut}` : ''}`;
+    });
     while (parts.join('&').length > SESSION_TOKEN_MAX) parts.shift();
     return parts.join('&');
   }
@@ -258,6 +324,7 @@ class Seen extends Map {
 class Bucket {
   #exchange;
   #seen;
+  #memory;
   #merge;
   #codec;
   #ttl;
@@ -277,6 +344,7 @@ class Bucket {
     this.name = name;
     this.#exchange = exchange;
     this.#seen = seen;
+    this.#memory = (seen ?? exchange).memory;
     this.#merge = merge;
     this.#codec = codec;
     this.#ttl = ttl;
@@ -286,37 +354,46 @@ class Bucket {
   /** Returns the value of a key, or undefined. Merges several values, and writes nothing. */
   async get(key, given) {
     const { signal } = options(given, 'get', 'signal');
-    return (await this.#read(key, { signal })).value;
+    return this.#handOut(key, await this.#read(key, { signal }).catch((error) => repeatable(error, () => this.get(key))));
   }
 
-  /** Writes a value in place of everything that the key has now. */
+  /** Writes a value. In a bucket of mode siblings it replaces only what this client has read or written. */
   async put(key, value, given) {
     const { ttl, signal } = options(given, 'put', 'ttl', 'signal');
-    const body = this.#encode(key, value);
-    const found = await this.#look(key, signal).catch((error) => repeatable(error, () => this.put(key, value, { ttl })));
-    return this.#write('PUT', key, found, { body, ttl, signal });
+    return this.#put(key, this.#encode(key, value), this.#memory.find(this.#path(key)), { ttl, signal });
+  }
+
+  /** Writes a value in place of everything that the key has now, including values that this client has never read. */
+  async replace(key, value, given) {
+    const { ttl, signal } = options(given, 'replace', 'ttl', 'signal');
+    return this.#replace(key, this.#encode(key, value), { ttl, signal });
   }
 
   /** Returns the value of each key, in order. */
   async getMany(keys, given) {
     const { signal } = options(given, 'getMany', 'signal');
-    return inBatches([...keys], (key) => this.get(key, { signal }));
+    const all = [...keys];
+    const found = await inBatches(all, (key) => this.#read(key, { signal })).catch((error) => repeatable(error, () => this.getMany(all)));
+    return all.map((key, at) => this.#handOut(key, found[at]));
   }
 
-  /** Writes several pairs of a key and a value. It is not atomic. */
+  /** Puts several pairs of a key and a value. It is not atomic. */
   async putMany(entries, given) {
     const { ttl, signal } = options(given, 'putMany', 'ttl', 'signal');
-    const all = [...entries];
-    await inBatches(all, ([key, value]) => this.put(key, value, { ttl, signal })).catch((error) => {
-      if (error instanceof GrammeError && all.length > 1) error.outcome = 'maybe_applied';
-      repeatable(error, () => this.putMany(all, { ttl }));
-    });
+    const all = [...entries].map(([key, value]) => [key, value, this.#memory.find(this.#path(key))]); // later reads must not count
+    return writeMany(all, signal, async ([key, value, own], how) => this.#put(key, this.#encode(key, value), own, { ttl, ...how }));
+  }
+
+  /** Like `putMany`, but does a `replace` for each key. */
+  async replaceMany(entries, given) {
+    const { ttl, signal } = options(given, 'replaceMany', 'ttl', 'signal');
+    return writeMany([...entries], signal, ([key, value], how) => this.replace(key, value, { ttl, ...how }));
   }
 
   /** Returns the seconds that a key's value has left. */
   async getTtl(key, given) {
     const { signal } = options(given, 'getTtl', 'signal');
-    const { expires } = await this.#read(key, { method: 'HEAD', signal });
+    const { expires } = await this.#read(key, { method: 'HEAD', signal }).catch((error) => repeatable(error, () => this.getTtl(key)));
     return expires && Math.max(0, (Date.parse(expires) - Date.now()) / 1000);
   }
 
@@ -332,7 +409,8 @@ class Bucket {
     const { ttl, signal } = options(given, 'update', 'ttl', 'signal');
     const read = async () => {
       const isCondition = (await this.#settings(signal)).mode !== 'siblings' && !this.#merge;
-      return { ...(await this.#read(key, { signal })), isCondition };
+      const remember = (context) => this.#memory.updated(this.#path(key), context);
+      return { ...(await this.#read(key, { signal })), isCondition, remember };
     };
     for (let attempt = 1; ; attempt += 1) {
       const found = await read().catch((error) => repeatable(error, () => this.update(key, change, { ttl })));
@@ -406,7 +484,7 @@ class Bucket {
   async *items(given) {
     for await (const [key, entry] of this.#list('items', 1, given)) {
       const value = this.#merged(key, { context: entry.context, versions: versionsOf(entry.values) });
-      if (value !== undefined) yield [key, value];
+      if (value !== undefined) yield [key, this.#handOut(key, { value, context: entry.context })];
     }
   }
 
@@ -443,7 +521,7 @@ class Bucket {
       }
       if (found && found.tag !== tag) {
         tag = found.tag;
-        yield found.value;
+        yield this.#handOut(key, found);
       } else {
         await soonest([], Math.max(0, asked + every - now()), signal);
       }
@@ -461,11 +539,35 @@ class Bucket {
     return settings;
   }
 
-  /** Returns what a write needs to replace everything that the key has, but no value. */
-  async #look(key, signal) {
-    const { mode, require_context: isStrict } = await this.#settings(signal);
-    if (isStrict || mode === 'siblings') return this.#read(key, { method: 'HEAD', signal });
-    return {}; // the node replaces what it finds. A user who may only write has no settings, and leaves it to the node
+  /** Returns the value that was found. From now on the program has seen it, so a put may replace it. */
+  #handOut(key, { value, context }) {
+    this.#memory.note(this.#path(key), context, true);
+    return value;
+  }
+
+  /** `own` is what was known when the program called. Reads that have ended since then are those of other tasks. */
+  async #put(key, body, own, { ttl, signal }) {
+    const { mode } = await this.#settings(signal).catch((error) => repeatable(error, () => this.#put(key, body, own, { ttl })));
+    if (mode === 'lww') return this.#replace(key, body, { ttl, signal });
+    const known = own ?? this.#memory.blind(this.#path(key));
+    const context = known.contexts.pop();
+    try {
+      return await this.#writeMerging(key, { context, remember: (written) => known.wrote(written) }, body, { ttl, signal });
+    } catch (error) {
+      // The context may be of another cluster, or of an old secret.
+      if (context && hidden.get(error)?.problem === 'bad_context') return this.#put(key, body, known, { ttl, signal });
+      if (context) known.contexts.push(context);
+      throw error;
+    }
+  }
+
+  async #replace(key, body, { ttl, signal }) {
+    const look = async () => {
+      const { mode, require_context: isStrict } = await this.#settings(signal);
+      return isStrict || mode !== 'lww' ? this.#read(key, { method: 'HEAD', signal }) : {}; // the node replaces what it finds
+    };
+    const found = await look().catch((error) => repeatable(error, () => this.#replace(key, body, { ttl })));
+    return this.#write('PUT', key, found, { body, ttl, signal });
   }
 
   /**
@@ -551,20 +653,25 @@ class Bucket {
           'value',
       );
     }
+    const result = (body) => this.#decode(key, body); // what a read would return, also if the value had a Date
+    return this.#writeMerging(key, found, this.#encode(key, value), { ttl, signal, result });
+  }
+
+  /** Writes a body, and returns `result` of it. If the key takes no further sibling, it is merged with those that are there. */
+  async #writeMerging(key, found, body, { ttl, signal, result }) {
+    const again = (error) => repeatable(error, () => this.#writeMerging(key, found, body, { ttl, result }));
     for (let left = MERGES_MAX - 1; ; left -= 1) {
-      const body = this.#encode(key, value);
-      const written = () => this.#decode(key, body); // what a read would return, also if the value had a Date
       try {
-        return await this.#write('PUT', key, found, { body, ttl, signal, result: written });
+        return await this.#write('PUT', key, found, { body, ttl, signal, result: () => result?.(body) });
       } catch (error) {
         if (!left || !this.#merge || !CROWDED.includes(hidden.get(error)?.problem)) throw error;
       }
-      found = await this.#read(key, { signal });
-      if (found.value !== undefined) value = this.#join(key, value, found.value);
+      found = { ...(await this.#read(key, { signal }).catch(again)), remember: () => {} }; // the program has not seen these values
+      if (found.value !== undefined) body = this.#encode(key, this.#join(key, this.#decode(key, body), found.value));
     }
   }
 
-  /** Sends one write in place of what was found, and returns `result` of the status. */
+  /** Sends one write in place of what was found, and returns `result` of the status. `found.remember` takes the new context. */
   async #write(method, key, found, { body, ttl = this.#ttl, signal, result = () => undefined }) {
     const ask = this.#ask(method, key, { 'Idempotency-Key': randomUUID().replaceAll('-', '') }, body);
     if (found.context) ask.headers['Gramme-Context'] = found.context;
@@ -577,7 +684,9 @@ class Bucket {
     const path = ask.path;
     const finish = (answer) => {
       if (answer.status !== 204 && (answer.status !== 404 || method !== 'DELETE')) throw Problem.of(answer).error(answer);
-      this.#note(path, answer);
+      const context = this.#note(path, answer);
+      if (found.remember) found.remember(context);
+      else this.#memory.note(path, context);
       return result(answer.status);
     };
     return this.#send(ask, signal, finish, found.node);
@@ -595,10 +704,14 @@ class Bucket {
     if (!name.length || name.length > 1024) {
       throw new GrammeError(`a key of ${this.name} has ${name.length} bytes: give 1 to 1024`);
     }
-    const ask = new Ask(method, `${KV}${this.name}/${quoted(name)}`, headers, body, this.#consistency);
+    const ask = new Ask(method, this.#path(name), headers, body, this.#consistency);
     const place = Buffer.concat([Buffer.of(this.name.length), Buffer.from(this.name), name]);
     ask.position = () => createHash('md5').update(place).digest('hex');
     return ask;
+  }
+
+  #path(key) {
+    return `${KV}${this.name}/${quoted(bytesOf(key))}`;
   }
 
   async #send(ask, signal, finish, first) {
@@ -772,6 +885,14 @@ async function inBatches(items, call) {
   await Promise.all(Array.from({ length: 16 }, work));
   if (errors.length > 0) throw errors[0];
   return results;
+}
+
+/** Makes a write for each entry, as `inBatches` does. */
+async function writeMany(entries, signal, write) {
+  await inBatches(entries, (entry) => write(entry, { signal })).catch((error) => {
+    if (error instanceof GrammeError && entries.length > 1) error.outcome = 'maybe_applied';
+    repeatable(error, () => writeMany(entries, undefined, write));
+  });
 }
 
 /** Keeps JSON.stringify from leaving out what JSON cannot hold. `this` has the value as the program gave it. */
@@ -1082,6 +1203,7 @@ async function ended(attempt) {
  * the same request id, and `Gramme-Retry: 1` if the first one may have been applied.
  */
 class Exchange {
+  memory = new Memory();
   #urls;
   #agents;
   #advice;

@@ -23,7 +23,7 @@ async function onThePhone(cart) {
   return { ...cart, [crypto.randomUUID()]: 'cup' };
 }
 
-await carts.put('ann', {}); // in place of everything that an earlier run left
+await carts.replace('ann', {}); // in place of everything that an earlier run left
 await add('ann', 'pen');
 await carts.update('ann', onThePhone);
 try {

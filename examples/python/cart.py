@@ -24,7 +24,7 @@ def on_the_phone(cart):
     return cart | {uuid.uuid4().hex: "cup"}
 
 
-carts.put("ann", {})  # in place of everything that an earlier run left
+carts.replace("ann", {})  # in place of everything that an earlier run left
 add("ann", "pen")
 carts.update("ann", on_the_phone)
 try:

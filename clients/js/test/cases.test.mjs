@@ -50,6 +50,11 @@ class Caller {
 
   get = ({ key }) => this.bucket.get(key);
   put = ({ key, value, letters, ttl }) => this.bucket.put(key, value ?? 'x'.repeat(letters), { ttl });
+  replace = ({ key, value }) => this.bucket.replace(key, value);
+  put_many = ({ key, value }) => this.bucket.putMany([[key, value]]);
+  replace_many = ({ key, value }) => this.bucket.replaceMany([[key, value]]);
+  get_many = async ({ key }) => (await this.bucket.getMany([key]))[0];
+  get_ttl = ({ key }) => this.bucket.getTtl(key);
   add = ({ key, by, name }) => this.bucket.add(key, by, { name });
   delete = ({ key }) => this.bucket.delete(key);
   put_if_absent = ({ key, value, ttl }) => this.bucket.putIfAbsent(key, value, { ttl });

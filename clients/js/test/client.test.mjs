@@ -49,6 +49,31 @@ const keeps = (...values) => (request, response) => {
 const open = ({ url }, options, more) => connect(url, { direct: false, ...more }).bucket('b', options);
 
 describe('calls on one thread', () => {
+  const numbered = (request, response, count) => {
+    const isPut = request.method === 'PUT';
+    response.writeHead(isPut ? 204 : 200, { ...wrote, 'Gramme-Context': `${count}` }).end(isPut ? undefined : '7');
+  };
+  const sent = (node) => node.seen.filter(({ method }) => method === 'PUT').map(({ headers }) => headers['gramme-context']);
+
+  test('a put does not replace what another task reads after it was called', async () => {
+    const node = await start(numbered);
+    const db = connect(node.url, { direct: false });
+    const bucket = db.bucket('b');
+    const settings = db._exchange.settings.bind(db._exchange);
+    db._exchange.settings = (name) => bucket.get('k').then(() => settings(name));
+    await bucket.get('k');
+    await bucket.put('k', 8);
+    assert.deepEqual(sent(node), ['1']);
+  });
+
+  test('concurrent puts replace all earlier ones, so siblings do not pile up', async () => {
+    const node = await start(numbered);
+    const bucket = open(node);
+    const twice = () => Promise.all([bucket.put('k', 8), bucket.put('k', 9)]);
+    await twice().then(twice);
+    assert.deepEqual(sent(node).sort(), ['1', '2', undefined, undefined]);
+  });
+
   test('a cancelled call leaves its answer to nobody', async () => {
     const late = [];
     const came = new EventEmitter();

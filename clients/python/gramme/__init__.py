@@ -26,6 +26,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import concurrent.futures
+import contextlib
 import copy
 import datetime
 import functools
@@ -46,6 +47,7 @@ import threading
 import time
 import urllib.parse
 import uuid
+import weakref
 from collections import OrderedDict
 from typing import (
     Any, AsyncIterator, Awaitable, Callable, Generic, Iterable, Iterator, Literal, Mapping, NamedTuple, TypedDict, TypeVar, Union,
@@ -60,6 +62,7 @@ __all__ = [
 
 V = TypeVar("V")
 T = TypeVar("T")
+_Method = TypeVar("_Method", bound=Callable[..., Any])
 Key = Union[str, bytes]
 Nodes = Union[str, Iterable[str], None]
 Ttl = Union[int, datetime.timedelta]
@@ -92,6 +95,8 @@ _BUCKETS_MAX = 1000  # buckets whose settings the client remembers
 _MERGES_MAX = 10  # how often one update merges its result with what others have written meanwhile
 _CONDITIONS_MAX = 100  # attempts of a call whose condition keeps failing because others write the key
 _BACKOFF_FIRST, _BACKOFF_MAX = 0.002, 0.1  # the longest pause after the first of them, and after many
+_KNOWN_KEYS = 10_000  # keys whose contexts a client remembers for `put`; it may keep twice as many
+_KNOWN_CONTEXTS_MAX = 100  # contexts of one key, which concurrent puts leave
 _SESSION_KEYS = 16  # keys that a session remembers
 _SESSION_TOKEN_MAX = 3800  # characters of its token; browsers take cookies of 4096
 _FOLLOW_WAIT = 10  # how long a node may wait for a change; a node that hangs delays `follow` by as much
@@ -234,7 +239,7 @@ def connect(
     token    the bearer token. By default the one in GRAMME_TOKEN, or in the file that GRAMME_TOKEN_FILE names.
     ca       a PEM file with the authority that has signed the nodes' certificates. By default GRAMME_CA, else the
              authorities of the system. With it, "10.0.0.1:7400" means "https://10.0.0.1:7400".
-    timeout  seconds that a request may take; put and update make two. By default a request ends a little after the time that
+    timeout  seconds that a request may take; replace and update make two. By default a request ends a little after the time that
              the nodes give themselves.
     direct   whether the client learns the ring and asks a home of each key. Otherwise it asks only the named nodes.
 
@@ -324,6 +329,8 @@ class Bucket(Generic[V]):
         self.name = name
         self._exchange = exchange
         self._seen = seen
+        self._memory = exchange.memory if seen is None else seen.memory
+        self._caller: object = None
         self._merge = merge
         self._codec = codec
         self._ttl = ttl
@@ -331,40 +338,39 @@ class Bucket(Generic[V]):
 
     def get(self, key: Key) -> V | None:
         """Returns the value of a key, or None. Merges several values, and writes nothing."""
-        value: V | None = self._read(key).value
-        return value
+        with _repeated_by(lambda: self.get(key)):
+            return self._hand_out(key, self._read(key))
 
     def put(self, key: Key, value: V, *, ttl: Ttl | None = None) -> None:
-        """Writes a value in place of everything that the key has now. It lives for `ttl` seconds, or as its bucket says.
+        """Writes a value, which lives for `ttl` seconds, or as its bucket says.
 
-        If the user may write and not read, a bucket of mode siblings keeps the value beside those that are there.
+        In a bucket of mode siblings it replaces only what this thread or task has read or written, and is kept beside all other
+        values. See docs/clients.md#put-and-replace.
         """
-        body = self._encode(key, value)
-        try:
-            found = self._look(key)
-        except Error as error:
-            error._again = lambda: self.put(key, value, ttl=ttl)
-            raise
-        self._write("PUT", key, found, lambda _: None, body, ttl)
+        self._put(key, self._encode(key, value), ttl, self._memory.find(self._who(), self._path(key)))
+
+    def replace(self, key: Key, value: V, *, ttl: Ttl | None = None) -> None:
+        """Writes a value in place of everything that the key has now, including values that this client has never read."""
+        self._replace(key, self._encode(key, value), ttl)
 
     def get_many(self, keys: Iterable[Key]) -> list[V | None]:
         """Returns the value of each key, in order. It reads several at a time, and fails if one read does."""
-        with concurrent.futures.ThreadPoolExecutor(_BATCH_CALLS_MAX, "gramme") as threads:
-            return list(threads.map(self.get, keys))
+        keys = list(keys)
+        with _repeated_by(lambda: self.get_many(keys)):
+            return list(map(self._hand_out, keys, _in_batches(self._read, keys)))
 
     def put_many(self, values: Mapping[str, V] | Mapping[bytes, V], *, ttl: Ttl | None = None) -> None:
-        """Writes several values at a time. It is not atomic: if it fails, any of them may have been written."""
-        try:
-            with concurrent.futures.ThreadPoolExecutor(_BATCH_CALLS_MAX, "gramme") as threads:
-                list(threads.map(functools.partial(self.put, ttl=ttl), values.keys(), values.values()))
-        except Error as error:
-            error.outcome = "maybe_applied" if len(values) > 1 else error.outcome
-            error._again = lambda: self.put_many(values, ttl=ttl)
-            raise
+        """Puts several values at a time. It is not atomic: if it fails, any of them may have been written."""
+        _write_many(functools.partial(self._for_caller().put, ttl=ttl), values)
+
+    def replace_many(self, values: Mapping[str, V] | Mapping[bytes, V], *, ttl: Ttl | None = None) -> None:
+        """Like `put_many`, but does a `replace` for each key."""
+        _write_many(functools.partial(self._for_caller().replace, ttl=ttl), values)
 
     def get_ttl(self, key: Key) -> float | None:
         """Returns the seconds that a key's value has left, or None if it is missing, does not expire, or has siblings."""
-        expires = self._read(key, method="HEAD").expires
+        with _repeated_by(lambda: self.get_ttl(key)):
+            expires = self._read(key, method="HEAD").expires
         if expires is None:
             return None
         return max(0.0, datetime.datetime.fromisoformat(expires.replace("Z", "+00:00")).timestamp() - time.time())
@@ -377,11 +383,8 @@ class Bucket(Generic[V]):
         the key has changed meanwhile. See docs/clients.md#conditional-writes.
         """
         for attempt in itertools.count(1):
-            try:
+            with _repeated_by(lambda: self.update(key, change, ttl=ttl)):
                 found = self._read_to_update(key)
-            except Error as error:
-                error._again = lambda: self.update(key, change, ttl=ttl)
-                raise
             value = change(found.value)
             try:
                 return self._write_update(key, found, value, ttl)
@@ -432,11 +435,8 @@ class Bucket(Generic[V]):
         """Deletes a key. Returns whether it had a value. A value that is written at the same time stays."""
         found = _Found()  # the node reads the key, and deletes what it finds
         if self._seen is not None or self._settings().get("require_context"):
-            try:
+            with _repeated_by(lambda: self.delete(key)):
                 found = self._read(key, method="HEAD")
-            except Error as error:
-                error._again = lambda: self.delete(key)
-                raise
             if not found.tag:
                 return False
         return self._write("DELETE", key, found, lambda status: status != 404)
@@ -447,10 +447,8 @@ class Bucket(Generic[V]):
         Each key comes once. If a node fails, another one goes on. `after` goes on after a key of an earlier list, such as the
         `key` of a Conflict that ended it.
         """
-        for key, entry in self._list(True, prefix, after):
-            value = self._merged(key, _Found(context=entry.get("context"), versions=_versions(entry["values"])))
-            if value is not None:
-                yield key, value
+        for key, found in self._items(prefix, after):
+            yield key, cast(V, self._hand_out(key, found))
 
     def keys(self, *, prefix: Key = "", after: Key = "") -> Iterator[str]:
         """Goes through all keys that begin with `prefix`, without their values; see `items`."""
@@ -478,7 +476,8 @@ class Bucket(Generic[V]):
         return self._merged(event.get("key", ""), _Found(versions=_versions(values)))
 
     def __contains__(self, key: Key) -> bool:
-        return bool(self._read(key, method="HEAD").tag)
+        with _repeated_by(lambda: key in self):
+            return bool(self._read(key, method="HEAD").tag)
 
     def __iter__(self) -> Iterator[tuple[str, V]]:
         return self.items()
@@ -489,15 +488,69 @@ class Bucket(Generic[V]):
         If a node fails or does not wait for changes, it asks again after `every` seconds.
         """
         for state in self._states(key, every):
-            if isinstance(state, tuple):
-                yield state[0]
+            if isinstance(state, _Found):
+                yield self._hand_out(key, state)
             else:
                 time.sleep(state)
 
     # What follows is for this class and AsyncBucket.
 
-    def _states(self, key: Key, every: float) -> Iterator[tuple[V | None] | float]:
-        """Yields for each read the new state as a tuple of one, or else the seconds until the next read."""
+    def _who(self) -> object:
+        """Returns the task or thread that makes this call. A session is one caller, wherever it is used."""
+        if self._memory is not self._exchange.memory:
+            return None
+        if self._caller is not None:
+            return self._caller
+        try:
+            task = asyncio.current_task()
+        except RuntimeError:  # this thread has no event loop
+            task = None
+        return weakref.ref(task or threading.current_thread())
+
+    def _for_caller(self) -> Bucket[V]:
+        """Returns a bucket whose calls count as those of the present caller, on whichever thread they run."""
+        bucket = copy.copy(self)
+        bucket._caller = self._who()
+        return bucket
+
+    def _hand_out(self, key: Key, found: _Found) -> V | None:
+        """Returns the value that was found. From now on the caller has seen it, so its put may replace it."""
+        self._memory.note(self._who(), self._path(key), _Known(found.context, is_read=True))
+        value: V | None = found.value
+        return value
+
+    def _put(self, key: Key, body: bytes, ttl: Ttl | None, own: _Known | None) -> None:
+        with _repeated_by(lambda: self._put(key, body, ttl, own)):
+            is_lww = self._settings().get("mode") == "lww"
+        if is_lww:
+            return self._replace(key, body, ttl)
+        known = own or self._memory.shared(self._path(key))
+        context = known.take()
+        try:
+            self._write_merging(key, _Found(context=context, remember=known.wrote), body, ttl, lambda _: None)
+        except Error as error:
+            if context and error._problem == "bad_context":  # it is of another cluster, or of an old secret
+                return self._put(key, body, ttl, known)
+            if context:
+                known.contexts.append(context)
+            raise
+
+    def _replace(self, key: Key, body: bytes, ttl: Ttl | None) -> None:
+        with _repeated_by(lambda: self._replace(key, body, ttl)):
+            settings = self._settings()
+            needs_context = settings.get("mode") != "lww" or settings.get("require_context")
+            found = self._read(key, method="HEAD") if needs_context else _Found()  # the node replaces what it finds
+        self._write("PUT", key, found, lambda _: None, body, ttl)
+
+    def _items(self, prefix: Key, after: Key) -> Iterator[tuple[str, _Found]]:
+        for key, entry in self._list(True, prefix, after):
+            found = _Found(context=entry.get("context"), versions=_versions(entry["values"]))
+            value = self._merged(key, found)
+            if value is not None:
+                yield key, found._replace(value=value)
+
+    def _states(self, key: Key, every: float) -> Iterator[_Found | float]:
+        """Yields for each read the new state, or else the seconds until the next read."""
         bucket = copy.copy(self)
         bucket._seen = _Seen() if self._seen is None else self._seen  # in a session, no node answers with an older state
         tag: str | None = None
@@ -514,7 +567,7 @@ class Bucket(Generic[V]):
                 gives_up = math.inf
                 if found.tag != tag:
                     tag = found.tag
-                    yield (found.value,)
+                    yield found
                     continue
             yield max(0.0, asked + every - time.monotonic())
 
@@ -527,26 +580,17 @@ class Bucket(Generic[V]):
             )
         return settings
 
-    def _look(self, key: Key) -> _Found:
-        """Returns what a write needs to replace everything that the key has, but no value."""
-        settings = self._settings()
-        if settings.get("require_context") or settings.get("mode") == "siblings":
-            return self._read(key, method="HEAD")
-        return _Found()  # the node replaces what it finds. A user who may only write has no settings, and leaves it to the node
-
     def _read_to_update(self, key: Key) -> _Found:
         is_condition = self._settings().get("mode") != "siblings" and self._merge is None
-        return self._read(key)._replace(is_condition=is_condition)
+        remember = functools.partial(self._memory.updated, self._who(), self._path(key))
+        return self._read(key)._replace(is_condition=is_condition, remember=remember)
 
     def _write_if(self, key: Key, expected: V, body: bytes | None, ttl: Ttl | None) -> bool:
         """Writes a body, or deletes the key, if it has the expected value. Another write of the same value causes a retry."""
         wanted = self._decode(key, self._encode(key, expected))
         for attempt in itertools.count(1):
-            try:
+            with _repeated_by(lambda: self._write_if(key, expected, body, ttl)):
                 found = self._read(key)._replace(is_condition=True)
-            except Error as error:
-                error._again = lambda: self._write_if(key, expected, body, ttl)
-                raise
             if found.value != wanted:
                 break
             try:
@@ -624,17 +668,21 @@ class Bucket(Generic[V]):
                     "the new value"
                 )
             return unchanged
+        # It returns what a read would, also if the change returned a tuple.
+        return self._write_merging(key, found, self._encode(key, value), ttl, functools.partial(self._decode, key))
+
+    def _write_merging(self, key: Key, found: _Found, body: bytes, ttl: Ttl | None, result: Callable[[bytes], T]) -> T:
+        """Writes a body, and returns `result` of it. If the key takes no further sibling, it is merged with those that are there."""
         for left in reversed(range(_MERGES_MAX)):
-            body = self._encode(key, value)
-            written = self._decode(key, body)  # what a read would return, also if the change returned a tuple
             try:
-                return self._write("PUT", key, found, lambda _: written, body, ttl)
+                return self._write("PUT", key, found, lambda _: result(body), body, ttl)
             except Error as error:
                 if not left or self._merge is None or error._problem not in _CROWDED:
                     raise
-            found = self._read(key)
+            with _repeated_by(lambda: self._write_merging(key, found, body, ttl, result)):
+                found = self._read(key)._replace(remember=lambda _: None)  # the caller has not seen these values
             if found.value is not None:
-                value = self._join(key, self._merge, value, found.value)
+                body = self._encode(key, self._join(key, self._merge, self._decode(key, body), found.value))
         raise AssertionError("the last attempt returns or raises")
 
     def _write(
@@ -657,7 +705,11 @@ class Bucket(Generic[V]):
         def finish(answer: _Answer) -> T:
             if answer.status != 204 and (answer.status != 404 or method != "DELETE"):
                 raise _Problem.of(answer).error(answer)
-            self._note(ask, answer)
+            context = self._note(ask, answer)
+            if found.remember:
+                found.remember(context)
+            else:
+                self._memory.note(self._who(), ask.path, _Known(context))
             return result(answer.status)
 
         return self._send(ask, finish, found.node)
@@ -671,7 +723,10 @@ class Bucket(Generic[V]):
         if not 0 < len(name) <= 1024:
             raise Error(f"a key of {self.name} has {len(name)} bytes: give 1 to 1024")
         position = hashlib.md5(bytes([len(self.name)]) + self.name.encode() + name, usedforsecurity=False).digest()
-        return _Ask(method, f"/v1/kv/{self.name}/{_quoted(name)}", headers, body, self._consistency, position)
+        return _Ask(method, self._path(name), headers, body, self._consistency, position)
+
+    def _path(self, key: Key) -> str:
+        return f"{_KV}{self.name}/{_quoted(_bytes(key))}"
 
     def _send(self, ask: _Ask, finish: Callable[[_Answer], T], first: _Node | None = None) -> T:
         try:
@@ -733,6 +788,32 @@ class _Found(NamedTuple):
     is_condition: bool = False
     """Whether the write that follows requires the key to be unchanged."""
     expires: str | None = None
+    remember: Callable[[str | None], None] | None = None
+    """Takes the context of the write that follows. By default, that becomes what the caller knows of the key."""
+
+
+@contextlib.contextmanager
+def _repeated_by(call: Callable[[], Any]) -> Iterator[None]:
+    """Makes `call` what `again` does for an error in this block."""
+    try:
+        yield
+    except Error as error:
+        error._again = call
+        raise
+
+
+def _in_batches(call: Callable[..., T], *arguments: Iterable[Any]) -> list[T]:
+    with concurrent.futures.ThreadPoolExecutor(_BATCH_CALLS_MAX, "gramme") as threads:
+        return list(threads.map(call, *arguments))
+
+
+def _write_many(write: Callable[[Any, Any], None], values: Mapping[Any, Any]) -> None:
+    try:
+        _in_batches(write, values.keys(), values.values())
+    except Error as error:
+        error.outcome = "maybe_applied" if len(values) > 1 else error.outcome
+        error._again = lambda: _write_many(write, values)
+        raise
 
 
 def _seconds(ttl: Ttl) -> str:
@@ -753,15 +834,82 @@ def _backoff(found: _Found, error: Error, attempt: int) -> float:
     return random.random() * min(_BACKOFF_FIRST * 2.0 ** (attempt - 1), _BACKOFF_MAX)
 
 
+class _Known:
+    """What a put may replace. It takes a context out and leaves its own, so concurrent puts do not lose track of each other's values."""
+
+    def __init__(self, context: str | None = None, is_read: bool = False) -> None:
+        self.contexts = [context] if context else []
+        self.is_read = is_read
+        """Whether the caller has read a value, and not written since."""
+
+    def take(self) -> str | None:
+        try:
+            return self.contexts.pop()
+        except IndexError:
+            return None
+
+    def wrote(self, context: str | None) -> None:
+        self.is_read = False
+        self.contexts.extend([context] if context else [])
+        del self.contexts[:-_KNOWN_CONTEXTS_MAX]
+
+
+class _Recent:
+    """Keeps the entries that were last used. It needs no lock: a race can only forget an entry, which costs a sibling."""
+
+    def __init__(self) -> None:
+        self._new: dict[object, _Known] = {}
+        self._old: dict[object, _Known] = {}
+
+    def get(self, key: object) -> _Known | None:
+        known = self._new.get(key) or self._old.get(key)
+        return known and self.set(key, known)
+
+    def set(self, key: object, known: _Known) -> _Known:
+        if len(self._new) >= _KNOWN_KEYS:
+            self._old, self._new = self._new, {}
+        self._new[key] = known
+        return known
+
+
+class _Memory:
+    """What each caller has read or written of each path. Callers that have not touched a path share the contexts of their puts."""
+
+    def __init__(self) -> None:
+        self._own = _Recent()
+        self._shared = _Recent()
+
+    def find(self, caller: object, path: str) -> _Known | None:
+        return self._own.get((caller, path)) or self._shared.get(path)
+
+    def shared(self, path: str) -> _Known:
+        return self._shared.get(path) or self._shared.set(path, _Known())
+
+    def note(self, caller: object, path: str, known: _Known) -> None:
+        self._own.set((caller, path), known)
+
+    def updated(self, caller: object, path: str, context: str | None) -> None:
+        """Notes an update, unless the caller may still put a value that stems from an earlier read."""
+        known = self.find(caller, path)
+        if known is None or not known.is_read:
+            self.note(caller, path, _Known(context))
+
+
 class _Seen(OrderedDict[str, str]):
-    """The contexts of the last keys that a session has read or written, by their paths."""
+    """The contexts of the last keys that a session has read or written, by their paths.
+
+    A part of the token is `path=context`. A dot and the context for a put may follow, or only the dot if that is the same.
+    """
 
     def __init__(self, token: str = "") -> None:
         super().__init__()
+        self.memory = _Memory()
         for part in token.split("&")[-_SESSION_KEYS:]:
-            known = re.fullmatch(r"([\w.-]+/[\w~%-]+)=([\w-]+)", part, re.ASCII)
+            known = re.fullmatch(r"([\w.-]+/[\w~%-]+)=([\w-]+)(\.[\w-]*)?", part, re.ASCII)
             if known:  # the token may come from a cookie, so anything may stand there
                 self[_KV + known[1]] = known[2]
+                if known[3]:
+                    self.memory.note(None, _KV + known[1], _Known(known[3][1:] or known[2]))
 
     def note(self, path: str, context: str) -> None:
         self[path] = context
@@ -770,7 +918,10 @@ class _Seen(OrderedDict[str, str]):
             self.popitem(last=False)
 
     def token(self) -> str:
-        parts = [f"{path[len(_KV):]}={context}" for path, context in list(self.items())]
+        parts = []
+        for path, context in list(self.items()):
+            for_put = (self.memory.find(None, path) or _Known()).contexts[-1:]
+            parts.append(".".join([f"{path[len(_KV):]}={context}", *([""] if for_put == [context] else for_put)]))
         while len("&".join(parts)) > _SESSION_TOKEN_MAX:
             del parts[0]
         return "&".join(parts)
@@ -829,6 +980,16 @@ class AsyncSession(AsyncClient):
         return self._seen.token() if self._seen is not None else ""
 
 
+def _for_caller(method: _Method) -> _Method:
+    """Lets a call count for the task that makes it, also if `gather` or `wait_for` runs it in another."""
+
+    @functools.wraps(method)
+    def call(self: AsyncBucket[Any], /, *arguments: Any, **named: Any) -> Any:
+        return method(AsyncBucket(self._bucket._for_caller()), *arguments, **named)
+
+    return cast(_Method, call)
+
+
 class AsyncBucket(Generic[V]):
     """The keys of a bucket, for asyncio. `AsyncClient.bucket` makes it; see `Bucket`."""
 
@@ -836,21 +997,38 @@ class AsyncBucket(Generic[V]):
         self.name = bucket.name
         self._bucket = bucket
 
+    @_for_caller
     async def get(self, key: Key) -> V | None:
         """Returns the value of a key, or None; see `Bucket.get`."""
-        return await self._run(self._bucket.get, key)
+        with _repeated_by(lambda: self.get(key)):
+            return self._bucket._hand_out(key, await self._run(self._bucket._read, key))
 
+    @_for_caller
     async def put(self, key: Key, value: V, *, ttl: Ttl | None = None) -> None:
-        """Writes a value in place of everything that the key has now."""
+        """Writes a value in place of what this task has read or written; see `Bucket.put`."""
         return await self._run(functools.partial(self._bucket.put, ttl=ttl), key, value)
 
+    @_for_caller
+    async def replace(self, key: Key, value: V, *, ttl: Ttl | None = None) -> None:
+        """Writes a value in place of everything that the key has now; see `Bucket.replace`."""
+        return await self._run(functools.partial(self._bucket.replace, ttl=ttl), key, value)
+
+    @_for_caller
     async def get_many(self, keys: Iterable[Key]) -> list[V | None]:
         """Returns the value of each key, in order; see `Bucket.get_many`."""
-        return await self._run(self._bucket.get_many, keys)
+        keys = list(keys)
+        with _repeated_by(lambda: self.get_many(keys)):
+            return list(map(self._bucket._hand_out, keys, await self._run(_in_batches, self._bucket._read, keys)))
 
+    @_for_caller
     async def put_many(self, values: Mapping[str, V] | Mapping[bytes, V], *, ttl: Ttl | None = None) -> None:
         """Writes several values, but not atomically; see `Bucket.put_many`."""
         return await self._run(functools.partial(self._bucket.put_many, ttl=ttl), values)
+
+    @_for_caller
+    async def replace_many(self, values: Mapping[str, V] | Mapping[bytes, V], *, ttl: Ttl | None = None) -> None:
+        """Like `put_many`, but does a `replace` for each key."""
+        return await self._run(functools.partial(self._bucket.replace_many, ttl=ttl), values)
 
     async def get_ttl(self, key: Key) -> float | None:
         """Returns the seconds that a key's value has left; see `Bucket.get_ttl`."""
@@ -864,16 +1042,14 @@ class AsyncBucket(Generic[V]):
         """Returns the value that an event of the feed gives its key; see `Bucket.value_in`."""
         return self._bucket.value_in(event)
 
+    @_for_caller
     async def update(
         self, key: Key, change: Callable[[V | None], V | None | Awaitable[V | None]], *, ttl: Ttl | None = None
     ) -> V | None:
         """Writes and returns what `change` returns; see `Bucket.update`. `change` runs in the event loop, and may be a coroutine."""
         for attempt in itertools.count(1):
-            try:
+            with _repeated_by(lambda: self.update(key, change, ttl=ttl)):
                 found = await self._run(self._bucket._read_to_update, key)
-            except Error as error:
-                error._again = lambda: self.update(key, change, ttl=ttl)
-                raise
             changed = change(found.value)
             value = await changed if inspect.isawaitable(changed) else changed
             try:
@@ -882,14 +1058,17 @@ class AsyncBucket(Generic[V]):
                 await asyncio.sleep(_backoff(found, error, attempt))
         raise AssertionError("the last attempt returns or raises")
 
+    @_for_caller
     async def put_if_absent(self, key: Key, value: V, *, ttl: Ttl | None = None) -> bool:
         """Writes a value only if the key has none. Returns whether it did."""
         return await self._run(functools.partial(self._bucket.put_if_absent, ttl=ttl), key, value)
 
+    @_for_caller
     async def compare_and_set(self, key: Key, expected: V, value: V, *, ttl: Ttl | None = None) -> bool:
         """Writes a value only if the key has the `expected` one. Returns whether it did."""
         return await self._run(functools.partial(self._bucket.compare_and_set, ttl=ttl), key, expected, value)
 
+    @_for_caller
     async def delete_if(self, key: Key, expected: V) -> bool:
         """Deletes a key only if it has the `expected` value. Returns whether it did."""
         return await self._run(self._bucket.delete_if, key, expected)
@@ -898,13 +1077,15 @@ class AsyncBucket(Generic[V]):
         """Adds to the number under a key, and returns the sum; see `Bucket.add`."""
         return await self._run(functools.partial(self._bucket.add, name=name, ttl=ttl), key, by)
 
+    @_for_caller
     async def delete(self, key: Key) -> bool:
         """Deletes a key. Returns whether it had a value; see `Bucket.delete`."""
         return await self._run(self._bucket.delete, key)
 
-    def items(self, *, prefix: Key = "", after: Key = "") -> AsyncIterator[tuple[str, V]]:
+    async def items(self, *, prefix: Key = "", after: Key = "") -> AsyncIterator[tuple[str, V]]:
         """Goes through all keys that begin with `prefix`, with their values; see `Bucket.items`."""
-        return self._each(self._bucket.items(prefix=prefix, after=after))
+        async for key, found in self._each(self._bucket._items(prefix, after)):
+            yield key, cast(V, self._bucket._hand_out(key, found))
 
     def keys(self, *, prefix: Key = "", after: Key = "") -> AsyncIterator[str]:
         """Goes through all keys that begin with `prefix`, without their values."""
@@ -927,8 +1108,8 @@ class AsyncBucket(Generic[V]):
         states = self._bucket._states(key, every)
         while True:
             state = await self._run(states.__next__, threads=_OwnThread())
-            if isinstance(state, tuple):
-                yield state[0]
+            if isinstance(state, _Found):
+                yield self._bucket._hand_out(key, state)
             else:
                 await asyncio.sleep(state)
 
@@ -1303,6 +1484,7 @@ class _Exchange:
         self._authorization = _authorization(token)
         self._timeout = math.inf if timeout is None else timeout
         self._direct = direct
+        self.memory = _Memory()
         self._begin()
 
     def _begin(self) -> None:

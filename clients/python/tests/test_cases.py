@@ -38,7 +38,10 @@ class Caller:
 
     @property
     def bucket(self):
-        return self.client.bucket(BUCKET, self.merge)
+        bucket = self.client.bucket(BUCKET, self.merge)
+        if isinstance(bucket, gramme.AsyncBucket):
+            bucket._bucket._caller = self  # a case is one caller, although `awaited` makes a task for each call
+        return bucket
 
     def make(self, call):
         runs = []
@@ -74,6 +77,21 @@ class Caller:
 
     def put(self, key, value=None, letters=0, **options):
         return self.wait(self.bucket.put(key, value or letters * "x", **options))
+
+    def replace(self, key, value):
+        return self.wait(self.bucket.replace(key, value))
+
+    def put_many(self, key, value):
+        return self.wait(self.bucket.put_many({key: value}))
+
+    def replace_many(self, key, value):
+        return self.wait(self.bucket.replace_many({key: value}))
+
+    def get_many(self, key):
+        return self.wait(self.bucket.get_many([key]))[0]
+
+    def get_ttl(self, key):
+        return self.wait(self.bucket.get_ttl(key))
 
     def update(self, key, change):
         return self.wait(self.bucket.update(key, change))

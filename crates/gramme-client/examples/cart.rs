@@ -24,7 +24,7 @@ fn with(mut cart: Cart, line: &str, item: Option<&str>) -> Option<Cart> {
 async fn main() -> Result<(), Error> {
     let nodes = ["http://127.0.0.1:7400", "http://127.0.0.1:7410", "http://127.0.0.1:7420"];
     let carts = Bucket::new(&Client::connect(&nodes, Options::default()).await?, "carts").merge(merge);
-    carts.put("ann", &Cart::from([("line 1".to_string(), Some("pen".to_string()))])).await?;
+    carts.replace("ann", &Cart::from([("line 1".to_string(), Some("pen".to_string()))])).await?;
 
     let laptop = carts.update("ann", |cart| with(cart.unwrap_or_default(), "line 1", None));
     let phone = carts.update("ann", |cart| with(cart.unwrap_or_default(), "line 2", Some("cup")));

@@ -64,8 +64,8 @@ impl Error {
         matches!(self.kind, Kind::Unreachable | Kind::Unavailable)
     }
 
-    /// Returns the siblings of a key, if it has several and its [`crate::Bucket`] has no merge function. Use [`crate::Bucket::replace`] to
-    /// resolve them.
+    /// Returns the siblings of a key, if it has several and its [`crate::Bucket`] has no merge function. Use [`crate::Bucket::resolve`] to
+    /// replace them.
     pub fn siblings(&self) -> Option<&Siblings> {
         self.siblings.as_deref()
     }

@@ -50,6 +50,7 @@ mod follow;
 mod learn;
 mod lines;
 mod list;
+mod memory;
 mod nodes;
 mod problem;
 mod request;

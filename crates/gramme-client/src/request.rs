@@ -1,6 +1,7 @@
 //! Turns calls into HTTP requests: paths, headers and timeouts.
 
 use crate::error::Error;
+use crate::memory::Remember;
 use crate::value::{ContextToken, META_PREFIX};
 use bytes::Bytes;
 use gramme_core::limits::{REQUEST_MS, REQUEST_MS_MAX, VALUE_BYTES_DEFAULT_MAX};
@@ -78,6 +79,7 @@ pub(crate) struct NodeRequest {
     pub(crate) once: bool,
     /// How long the node may hold a long poll while it waits for the key to change.
     pub(crate) long_poll: Duration,
+    pub(crate) remember: Remember,
 }
 
 impl NodeRequest {
@@ -93,6 +95,7 @@ impl NodeRequest {
             retry: false,
             once: false,
             long_poll: Duration::ZERO,
+            remember: Remember::Nothing,
         }
     }
 

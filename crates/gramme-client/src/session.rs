@@ -4,6 +4,7 @@
 use crate::client::Client;
 use crate::contexts::RecentContexts;
 use crate::error::Error;
+use crate::memory::Memory;
 use crate::problem::{Problem, refusal};
 use crate::request::{CONTEXT, KV, MIN, NodeRequest};
 use crate::response::NodeResponse;
@@ -11,17 +12,23 @@ use crate::value::text;
 use hyper::{Method, StatusCode};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// The contexts that a client's session has seen, or `None` for a client without a session.
+/// What a client and its clones have seen.
 #[derive(Clone, Default)]
-pub(crate) struct Session(Option<Arc<Mutex<RecentContexts>>>);
+pub(crate) struct Session {
+    /// What reads must include, or `None` for a client without a session.
+    contexts: Option<Arc<Mutex<RecentContexts>>>,
+    pub(crate) memory: Arc<Memory>,
+}
 
 impl Session {
     fn contexts(&self) -> Option<MutexGuard<'_, RecentContexts>> {
-        self.0.as_ref().map(|contexts| contexts.lock().unwrap_or_else(|poisoned| poisoned.into_inner()))
+        self.contexts
+            .as_ref()
+            .map(|contexts| contexts.lock().unwrap_or_else(|poisoned| poisoned.into_inner()))
     }
 
     pub(crate) fn is_some(&self) -> bool {
-        self.0.is_some()
+        self.contexts.is_some()
     }
 
     fn record(&self, request: &NodeRequest, response: &NodeResponse) {
@@ -36,14 +43,15 @@ impl Client {
     /// another process or from the Python client, or is `""` for a new session. Keys that the session has not read or written recently are
     /// read as usual.
     pub fn session(&self, token: &str) -> Client {
-        let contexts = Arc::new(Mutex::new(RecentContexts::parse(token)));
-        Client { exchange: self.exchange.clone(), session: Session(Some(contexts)) }
+        let memory = Arc::new(Memory::default());
+        let contexts = Arc::new(Mutex::new(RecentContexts::parse(token, &memory)));
+        Client { exchange: self.exchange.clone(), session: Session { contexts: Some(contexts), memory } }
     }
 
     /// Returns the session's contexts for the last 16 keys that it read or wrote, as text that fits in a cookie. Empty if the client has no
     /// session.
     pub fn session_token(&self) -> String {
-        self.session.contexts().map_or_else(String::new, |contexts| contexts.token())
+        self.session.contexts().map_or_else(String::new, |contexts| contexts.token(&self.session.memory))
     }
 
     /// Sends a read of a key.
@@ -78,6 +86,7 @@ impl Client {
                     || response.status == StatusCode::NOT_FOUND && request.method == Method::DELETE =>
             {
                 self.session.record(&request, &response);
+                request.remember.context(text(&response.headers, CONTEXT).as_deref());
                 return Ok(response);
             }
             Ok(response) => refusal(&response),

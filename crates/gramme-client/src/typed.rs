@@ -3,12 +3,14 @@
 
 mod batch;
 mod conditional;
+mod put;
 
 use crate::client::Client;
 use crate::error::{Error, Kind};
 use crate::follow::States;
 use crate::list::{List, Listing};
-use crate::request::{Expected, NodeRequest, Read, Write};
+use crate::memory::Remember;
+use crate::request::{NodeRequest, Read};
 use crate::value::{ContextToken, Got, Sibling, Siblings, context_of, to_sibling};
 use bytes::Bytes;
 use gramme_core::Outcome;
@@ -75,31 +77,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
     /// that contains them; see [`Error::siblings`].
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
         let key = key.as_ref();
-        self.merged(key, &self.read(key).await?)
-    }
-
-    /// Writes a value that replaces all of the key's current values.
-    pub async fn put(&self, key: impl AsRef<[u8]>, value: &T) -> Result<(), Error> {
-        let key = key.as_ref();
-        let body = self.encode(key, value)?;
-        let rules = self.client.rules(&self.name).await?;
-        // A plain `lww` bucket needs no context, because the node replaces whatever it finds.
-        let context = match rules.keeps_siblings || rules.requires_context {
-            true => self.head(key).await?.0,
-            false => None,
-        };
-        self.write(key, body, context).await
-    }
-
-    /// Writes a value that replaces what was read with this context, such as that of [`Error::siblings`].
-    pub async fn replace(
-        &self,
-        key: impl AsRef<[u8]>,
-        value: &T,
-        context: &ContextToken,
-    ) -> Result<(), Error> {
-        let key = key.as_ref();
-        self.write(key, self.encode(key, value)?, Some(context.clone())).await
+        self.value_of(key, &self.read(key).await?)
     }
 
     /// Reads a value, passes it to `change`, and writes and returns the result. If `change` returns `None`, nothing is written, and the key
@@ -121,31 +99,19 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
                 "the bucket {name} keeps only the last value (mode=lww), so its merge function has nothing to merge: type `gramme bucket set {name} mode=siblings`, or give no merge function"
             )));
         }
-        let (mut found, etag) = self.read_with_etag(key).await?;
-        let Some(mut value) = change(self.merged(key, &found)?) else { return self.merged(key, &found) };
+        let (found, etag) = self.read_with_etag(key).await?;
+        let Some(value) = change(self.merged(key, &found)?) else { return self.merged(key, &found) };
+        let body = self.encode(key, &value)?;
+        let remember = Remember::Update(self.client.session.memory.clone(), self.slot(key));
         if is_conditional {
             return self
-                .write_if_unchanged(key, Some(self.encode(key, &value)?), &found, etag)
+                .write_if_unchanged(key, Some(body), &found, etag, remember)
                 .await
                 .map(|()| Some(value));
         }
-        let mut merges = 0;
-        loop {
-            let body = self.encode(key, &value)?;
-            let error = match self.write(key, body, found.context().cloned()).await {
-                Ok(()) => return Ok(Some(value)),
-                Err(error) => error,
-            };
-            // Concurrent writers have hit the key's sibling limit, or have created the key first. Merge with their values, and retry.
-            let is_crowded = matches!(&*error.problem, "too_many_siblings" | "precondition_failed");
-            let Some(merge) = self.merge.as_ref().filter(|_| is_crowded && merges < MERGES_MAX) else {
-                return Err(error);
-            };
-            merges += 1;
-            found = self.read(key).await?;
-            if let Some(other) = self.merged(key, &found)? {
-                value = merge(value, other);
-            }
+        match self.write_merging(key, body, found.context().cloned(), remember).await? {
+            Some(merged) => self.decode(key, &merged).map(Some),
+            None => Ok(Some(value)),
         }
     }
 
@@ -160,8 +126,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
             }
             context = current;
         }
-        let write = Write { context, consistency: self.consistency.clone(), ..Write::default() };
-        Ok(self.client.delete(&self.name, key, &write).await?.is_some())
+        self.send(key, None, context, None, self.remember(key)).await
     }
 
     /// Iterates over the keys that begin with `prefix` and their values, each once and in ring order. If a node fails, another continues.
@@ -199,21 +164,9 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         }
     }
 
-    async fn write(&self, key: &[u8], body: Bytes, context: Option<ContextToken>) -> Result<(), Error> {
-        let is_new = context.is_none() && self.client.rules(&self.name).await?.requires_context;
-        let write = self.put_options(context, is_new.then_some(Expected::Absent));
-        self.client.put_with(&self.name, key, body, &write).await.map(drop)
-    }
-
-    fn put_options(&self, context: Option<ContextToken>, expect: Option<Expected>) -> Write {
-        Write {
-            context,
-            content_type: Some("application/json".to_string()),
-            ttl_seconds: self.ttl,
-            consistency: self.consistency.clone(),
-            expect,
-            ..Write::default()
-        }
+    /// Returns the value for the caller, who has then seen it.
+    fn value_of(&self, key: &[u8], got: &Got) -> Result<Option<T>, Error> {
+        self.merged(key, got).inspect(|_| self.hand_out(key, got.context()))
     }
 
     /// Merges the result of a read into one value.
@@ -235,7 +188,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         }
         if let (None, 2..) = (&self.merge, bodies.len()) {
             let detail = format!(
-                "{} has {} values: give its bucket a merge function, or choose one of them and replace them with it. If the last value should win, type `gramme bucket set {} mode=lww`",
+                "{} has {} values: give its bucket a merge function, or choose a value and call Bucket::resolve. If the last value should win, type `gramme bucket set {} mode=lww`",
                 self.display_key(key),
                 bodies.len(),
                 self.name
@@ -305,8 +258,9 @@ impl<T: Serialize + DeserializeOwned> Items<T> {
     /// Returns the next key and its value, or `None` after the last.
     pub async fn next(&mut self) -> Result<Option<(Bytes, T)>, Error> {
         while let Some(entry) = self.list.next().await? {
-            let context = entry.context.unwrap_or_else(|| ContextToken::new(""));
+            let context = entry.context.clone().unwrap_or_else(|| ContextToken::new(""));
             if let Some(value) = self.bucket.join(&entry.key, &context, &entry.values)? {
+                self.bucket.hand_out(&entry.key, entry.context.as_ref());
                 return Ok(Some((entry.key, value)));
             }
         }
@@ -331,11 +285,9 @@ impl<T: Serialize + DeserializeOwned> Follow<T> {
     /// Waits for the next value; see [`States::next`]. `None` means that the key has no value now, not that the stream has ended.
     pub async fn next(&mut self) -> Result<Option<T>, Error> {
         let got = self.states.next().await?;
-        self.bucket.merged(&self.key, &got)
+        self.bucket.value_of(&self.key, &got)
     }
 }
 
-/// How many times one update merges its result with concurrent writes before it gives up.
-const MERGES_MAX: usize = 10;
 /// How much of a value an error shows.
 const SHOWN_BYTES: usize = 20;

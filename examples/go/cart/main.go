@@ -59,7 +59,7 @@ func main() {
 	must(err)
 	carts = gramme.NewBucket(db, "carts", merge)
 
-	must(carts.Put(ctx, "ann", Cart{})) // in place of everything that an earlier run left
+	must(carts.Replace(ctx, "ann", Cart{})) // in place of everything that an earlier run left
 	must(add("ann", "pen"))
 	_, err = carts.Update(ctx, "ann", onThePhone)
 	must(err)

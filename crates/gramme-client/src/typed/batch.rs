@@ -20,17 +20,39 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         &self,
         keys: impl IntoIterator<Item = K>,
     ) -> Result<Vec<Option<T>>, Error> {
-        stream::iter(keys).map(|key| self.get(key)).buffered(CALLS_MAX).try_collect().await
+        let reads = stream::iter(keys).map(|key| async move {
+            let got = self.read(key.as_ref()).await?;
+            Ok::<_, Error>((self.merged(key.as_ref(), &got)?, key, got.context().cloned()))
+        });
+        let all: Vec<_> = reads.buffered(CALLS_MAX).try_collect().await?;
+        let values = all.into_iter().map(|(value, key, context)| {
+            self.hand_out(key.as_ref(), context.as_ref());
+            value
+        });
+        Ok(values.collect())
     }
 
-    /// Writes several values at a time. It is not atomic: if it fails, any of them may have been written.
+    /// Puts several values at a time. It is not atomic: if it fails, any of them may have been written.
     pub async fn put_many<K: AsRef<[u8]>>(
         &self,
         values: impl IntoIterator<Item = (K, T)>,
     ) -> Result<(), Error> {
-        let puts = stream::iter(values).map(|(key, value)| async move { self.put(key, &value).await });
-        let result = puts.buffer_unordered(CALLS_MAX).try_collect().await;
-        result.map_err(|error| Error { outcome: Outcome::MaybeApplied, ..error })
+        // Reads that end during this call must not count.
+        let all: Vec<_> =
+            values.into_iter().map(|(key, value)| (self.known(key.as_ref()), key, value)).collect();
+        write_many(all.into_iter().map(|(own, key, value)| async move {
+            self.put_over(key.as_ref(), self.encode(key.as_ref(), &value)?, own).await
+        }))
+        .await
+    }
+
+    /// Like [`Bucket::put_many`], but does a [`Bucket::replace`] for each key.
+    pub async fn replace_many<K: AsRef<[u8]>>(
+        &self,
+        values: impl IntoIterator<Item = (K, T)>,
+    ) -> Result<(), Error> {
+        write_many(values.into_iter().map(|(key, value)| async move { self.replace(key, &value).await }))
+            .await
     }
 
     /// Returns how long a key's value has left; `None` if it is missing, does not expire, or has siblings.
@@ -71,6 +93,14 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
             }
         }
     }
+}
+
+/// The error has no write to resend, since that of one key would not complete the others.
+async fn write_many(
+    writes: impl Iterator<Item = impl Future<Output = Result<(), Error>>>,
+) -> Result<(), Error> {
+    let result = stream::iter(writes).buffer_unordered(CALLS_MAX).try_collect().await;
+    result.map_err(|error| Error { outcome: Outcome::MaybeApplied, failed_write: None, ..error })
 }
 
 /// How many calls run at the same time.

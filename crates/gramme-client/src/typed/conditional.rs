@@ -2,7 +2,8 @@
 
 use super::Bucket;
 use crate::error::{Error, Kind};
-use crate::request::{Expected, Write};
+use crate::memory::Remember;
+use crate::request::Expected;
 use crate::value::Got;
 use bytes::Bytes;
 use gramme_core::Outcome;
@@ -29,7 +30,10 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
     /// Writes a value only if the key has none. Returns whether it did.
     pub async fn put_if_absent(&self, key: impl AsRef<[u8]>, value: &T) -> Result<bool, Error> {
         let key = key.as_ref();
-        match self.write_if_unchanged(key, Some(self.encode(key, value)?), &Got::Missing, None).await {
+        match self
+            .write_if_unchanged(key, Some(self.encode(key, value)?), &Got::Missing, None, self.remember(key))
+            .await
+        {
             Err(error) if is_failed_condition(&error) => Ok(false),
             result => result.map(|()| true),
         }
@@ -68,7 +72,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
             if self.merged(key, &found)?.as_ref() != Some(expected) {
                 return Ok(false);
             }
-            match self.write_if_unchanged(key, body.clone(), &found, etag).await {
+            match self.write_if_unchanged(key, body.clone(), &found, etag, self.remember(key)).await {
                 Ok(()) => return Ok(true),
                 Err(error) => back_off(error, &mut attempts).await?,
             }
@@ -82,6 +86,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         body: Option<Bytes>,
         found: &Got,
         etag: Option<String>,
+        remember: Remember,
     ) -> Result<(), Error> {
         let expect = Some(match found {
             Got::Missing | Got::Deleted(_) => Expected::Absent,
@@ -93,19 +98,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
                 Error::new(Kind::NotUnderstood, detail, Outcome::NotApplied, None)
             })?),
         });
-        let context = found.context().cloned();
-        match body {
-            Some(body) => self
-                .client
-                .put_with(&self.name, key, body, &self.put_options(context, expect))
-                .await
-                .map(drop),
-            None => {
-                let write =
-                    Write { context, expect, consistency: self.consistency.clone(), ..Write::default() };
-                self.client.delete(&self.name, key, &write).await.map(drop)
-            }
-        }
+        self.send(key, body, found.context().cloned(), expect, remember).await.map(drop)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Tests of a typed bucket's calls for several keys, for TTLs, and for the events of a feed.
+//! Tests of a typed bucket's calls for several keys, by several tasks, for TTLs, and for the events of a feed.
 
 use crate::mock::{Node, RecordedRequest, Reply};
 use crate::{client, problem, stored};
@@ -40,6 +40,35 @@ async fn several_keys_are_read_in_order_and_a_failed_batch_may_be_partly_written
     assert_eq!(bodies, BTreeSet::from([b"1".to_vec(), b"2".to_vec()]));
     let failure = numbers.put_many([("a", 1), ("refused", 2)]).await.unwrap_err();
     assert_eq!(failure.outcome(), Outcome::MaybeApplied);
+}
+
+#[tokio::test]
+async fn a_task_replaces_its_own_read_and_tasks_without_one_replace_each_others_puts() {
+    let settings = |request: &RecordedRequest| {
+        (request.path == "/v1/buckets/b")
+            .then(|| Reply::Respond(200, vec![], r#"{"mode":"siblings"}"#.into()))
+    };
+    let replies = (1..=6).map(|at| {
+        let (status, body) = if at <= 2 { (200, "7") } else { (204, "") };
+        Reply::Respond(status, vec![("gramme-context", at.to_string())], body.into())
+    });
+    let node = Node::with_interceptor(Arc::new(settings), replies);
+    let numbers: Bucket<u32> = Bucket::new(&client(&[&node.url]), "b");
+    numbers.get("k").await.unwrap();
+    for reads in [true, false, false] {
+        let numbers = numbers.clone();
+        let task = async move {
+            if reads {
+                numbers.get("k").await.unwrap();
+            }
+            numbers.put("k", &8).await.unwrap();
+        };
+        tokio::spawn(task).await.unwrap();
+    }
+    numbers.put("k", &9).await.unwrap();
+    let requests = node.requests();
+    let sent = Vec::from_iter(requests[2..].iter().map(|request| request.header("gramme-context")));
+    assert_eq!(sent, [Some("2"), None, Some("4"), Some("1")]);
 }
 
 #[tokio::test]

@@ -237,13 +237,15 @@ impl Caller {
     }
 
     async fn make(&mut self, call: &Json) {
-        // If an update's change function has not run, a program repeats the entire update.
+        // If an update's change function has not run, a program repeats the entire update. It also repeats a read by itself.
         let is_update_again = call["call"] == "again" && self.last["call"] == "update";
         let made = if is_update_again {
             json!({ "call": "update", "key": "k", "add": self.last["add"] })
         } else {
             call.clone()
         };
+        let made =
+            if call["call"] == "again" && self.last["call"] == "get" { self.last.clone() } else { made };
         let result = self.result(&made).await;
         self.last = made;
         match result {
@@ -282,6 +284,11 @@ impl Caller {
         match call["call"].as_str().unwrap() {
             "get" => Ok(bucket.get(key).await?.into()),
             "put" => bucket.put(key, &value).await.map(|()| Json::Null),
+            "replace" => bucket.replace(key, &value).await.map(|()| Json::Null),
+            "put_many" => bucket.put_many([(key, value)]).await.map(|()| Json::Null),
+            "replace_many" => bucket.replace_many([(key, value)]).await.map(|()| Json::Null),
+            "get_many" => Ok(bucket.get_many([key]).await?.remove(0).into()),
+            "get_ttl" => Ok(bucket.get_ttl(key).await?.map(|left| left.as_secs()).into()),
             "add" => {
                 let request = call["name"].as_str().map(|name| RequestId(name.parse().unwrap()));
                 let write = Write { request, ..Write::default() };
@@ -320,7 +327,7 @@ impl Caller {
             "again" => self.error.as_ref().unwrap().again().await.map(|()| Json::Null),
             "resolve" => {
                 let context = &self.error.as_ref().unwrap().siblings().unwrap().context;
-                bucket.replace(key, &value, context).await.map(|()| Json::Null)
+                bucket.resolve(key, &value, context).await.map(|()| Json::Null)
             }
             "resume" => {
                 self.client = self.db.session(&self.client.session_token());
