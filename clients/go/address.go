@@ -26,10 +26,10 @@ func newNode(url string, tls *tls.Config) *node {
 }
 
 // addresses returns the nodes as http://host:port or https://host:port. One without a scheme gets https if any other has it, or if
-// there is an authority and no other has http.
-func addresses(nodes string, hasAuthority bool) ([]string, error) {
+// the client wants TLS and no other has http.
+func addresses(nodes string, wantsTLS bool) ([]string, error) {
 	usual := "http"
-	if strings.Contains(nodes, "https://") || (hasAuthority && !strings.Contains(nodes, "http://")) {
+	if strings.Contains(nodes, "https://") || (wantsTLS && !strings.Contains(nodes, "http://")) {
 		usual = "https"
 	}
 	var urls []string

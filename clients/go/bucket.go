@@ -104,7 +104,10 @@ func (b *Bucket[T]) readToUpdate(ctx context.Context, key string) (found[T], err
 	if err != nil {
 		return found[T]{}, err
 	}
-	found, err := b.read(ctx, key, http.MethodGet, known{})
+	found, err := b.readToChange(ctx, key)
+	if err == nil && found.mode != "" { // the settings may be some seconds old
+		settings.Mode, err = found.mode, b.checkMode(found.mode)
+	}
 	found.isCondition = settings.Mode != "siblings" && b.merge == nil
 	found.remember = func(written string) { b.memory.updated(b.slot(key), written) }
 	return found, err
@@ -212,12 +215,19 @@ func (b *Bucket[T]) settings(ctx context.Context) (settings, error) {
 		return settings{}, b.wrong
 	}
 	found, err := b.exchange.settingsOf(ctx, b.name)
-	if err == nil && b.merge != nil && found.Mode == "lww" {
-		text := "the bucket %[1]s keeps only the last value (mode=lww), so its merge function has nothing to merge: type " +
-			"`gramme bucket set %[1]s mode=siblings`, or give nil for the merge function"
-		err = mistake(fmt.Sprintf(text, b.name))
+	if err == nil {
+		err = b.checkMode(found.Mode)
 	}
 	return found, err
+}
+
+func (b *Bucket[T]) checkMode(mode string) error {
+	if b.merge == nil || mode != "lww" {
+		return nil
+	}
+	text := "the bucket %[1]s keeps only the last value (mode=lww), so its merge function has nothing to merge: type " +
+		"`gramme bucket set %[1]s mode=siblings`, or give nil for the merge function"
+	return mistake(fmt.Sprintf(text, b.name))
 }
 
 // place names a key for the text of an error.

@@ -58,7 +58,7 @@ type Nodes string
 type Token string
 
 // CA names a PEM file with the authority that has signed the nodes' certificates. By default it is GRAMME_CA, else the client
-// trusts the authorities of this machine. With it, "10.0.0.1:7400" means "https://10.0.0.1:7400".
+// trusts the authorities of this machine. With it or a Token, "10.0.0.1:7400" means "https://10.0.0.1:7400".
 type CA string
 
 // Timeout is how long a request may take; Replace and Update make two. By default a request ends a little after the time that the

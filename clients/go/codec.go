@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strconv"
 	"unicode/utf8"
 )
 
@@ -57,8 +58,47 @@ func decoded[T any](body []byte) (T, error) {
 	if !utf8.Valid(body) {
 		return value, errors.New("it is not UTF-8")
 	}
-	err := json.Unmarshal(body, &value)
-	return value, err
+	if err := json.Unmarshal(body, &value); err != nil {
+		return value, err
+	}
+	return value, checkExact(body, value)
+}
+
+// checkExact fails if a whole number, such as a 64-bit id, has been rounded to a float64. The next write would store it so.
+func checkExact(body []byte, value any) error {
+	var after map[string]bool
+	before := longNumbers(body)
+	for text := range before {
+		whole, err := strconv.ParseUint(text, 10, 64)
+		rounded := strconv.FormatFloat(float64(whole), 'f', -1, 64)
+		if err != nil || rounded == text {
+			continue
+		}
+		if after == nil {
+			written, _ := encoded(value)
+			after = longNumbers(written)
+		}
+		if after[rounded] && !before[rounded] {
+			return fmt.Errorf("%s would be rounded", text)
+		}
+	}
+	return nil
+}
+
+// longNumbers returns the runs of digits and dots that may be too long for a float64.
+func longNumbers(body []byte) map[string]bool {
+	all, length := map[string]bool{}, 0
+	for at := 0; at <= len(body); at++ {
+		if at < len(body) && (body[at] == '.' || body[at] >= '0' && body[at] <= '9') {
+			length++
+			continue
+		}
+		if length >= 16 {
+			all[string(body[at-length:at])] = true
+		}
+		length = 0
+	}
+	return all
 }
 
 func (b *Bucket[T]) encode(key string, value T) ([]byte, error) {

@@ -65,7 +65,12 @@ func (b *Bucket[T]) writeIf(ctx context.Context, method, key string, expected T,
 	wanted, err := b.decode(key, encoded)
 	for attempt := 1; err == nil; attempt++ {
 		var current found[T]
-		if current, err = b.read(ctx, key, http.MethodGet, known{}); err != nil {
+		if method == http.MethodPut {
+			current, err = b.readToChange(ctx, key)
+		} else {
+			current, err = b.read(ctx, key, http.MethodGet, known{})
+		}
+		if err != nil {
 			return false, repeatable(err, func(ctx context.Context) (bool, error) {
 				return b.writeIf(ctx, method, key, expected, body, ttl)
 			})

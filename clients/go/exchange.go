@@ -30,6 +30,7 @@ type exchange struct {
 	named         []*node
 	advice        string
 	authorization string // a header line
+	isLocal       bool   // whether all named nodes are on this machine
 	timeout       time.Duration
 	turns         chan struct{}
 	settings      settingsOfBuckets
@@ -58,11 +59,19 @@ func newExchange(given config) (*exchange, error) {
 		given.nodes = devNodes
 		x.advice = ": start a cluster with `gramme dev`, or name a node in GRAMME_NODE"
 	}
-	urls, err := addresses(given.nodes, given.ca != "")
+	urls, err := addresses(given.nodes, false)
 	if err != nil {
 		return nil, err
 	}
 	if x.authorization, err = authorization(given.token); err != nil {
+		return nil, err
+	}
+	x.isLocal = true
+	for _, url := range urls {
+		_, at, _ := strings.Cut(url, "://")
+		x.isLocal = x.isLocal && isLoopback(at)
+	}
+	if urls, err = addresses(given.nodes, given.ca != "" || (x.authorization != "" && !x.isLocal)); err != nil {
 		return nil, err
 	}
 	for _, url := range urls {

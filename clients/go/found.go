@@ -18,6 +18,8 @@ type found[T any] struct {
 	node      *node  // the one that answered, which is the best one for the write that follows
 	versions  []sibling
 	expires   time.Time
+	mode      string
+	kind      string // the type of the value, if it is a Redis collection
 
 	isCondition bool // whether the write that follows requires the key to be unchanged
 
@@ -93,6 +95,7 @@ func (b *Bucket[T]) read(ctx context.Context, key, method string, had known) (fo
 		} else if f.tag == "" {
 			f.tag = `"` + f.context + `"` // a proxy may have dropped it
 		}
+		f.mode, f.kind = answer.headers.Get("Gramme-Mode"), answer.headers.Get("Gramme-Type")
 		f.expires, _ = time.Parse(time.RFC3339, answer.headers.Get("Gramme-Expires"))
 		if method == http.MethodHead || f.isMissing {
 			return f, nil
@@ -110,6 +113,16 @@ func (b *Bucket[T]) read(ctx context.Context, key, method string, had known) (fo
 		}
 		return f, b.merged(key, &f)
 	})
+}
+
+// readToChange reads a value from which the next write stems.
+func (b *Bucket[T]) readToChange(ctx context.Context, key string) (found[T], error) {
+	f, err := b.read(ctx, key, http.MethodGet, known{})
+	if err == nil && f.kind != "" {
+		text := "%s holds a %s, which this write would turn into a string: change it with Redis commands, or overwrite it with Replace"
+		err = &Error{Kind: Refused, Outcome: NotApplied, text: fmt.Sprintf(text, b.place(key), f.kind)}
+	}
+	return f, err
 }
 
 // merged sets one value for all versions that were found.
@@ -152,8 +165,8 @@ func (b *Bucket[T]) join(key string, one, other T) (T, error) {
 }
 
 func (b *Bucket[T]) conflict(key string, f found[T], versions []Version[T]) error {
-	text := "%s has %d values: give its bucket a merge function, or call Resolve of this error. If the last value should win, type " +
-		"`gramme bucket set %s mode=lww`"
+	text := "%s has %d values: give its bucket a merge function, or call Resolve of this error. If the last value should win, " +
+		"write with Replace, or type `gramme bucket set %s mode=lww`"
 	failure := &Error{Kind: Refused, Outcome: NotApplied, text: fmt.Sprintf(text, b.place(key), len(versions), b.name)}
 	resolve := func(ctx context.Context, value T) error {
 		body, err := b.encode(key, value)

@@ -80,6 +80,29 @@ func TestAddressesAndTokensComeFromTheEnvironment(t *testing.T) {
 	}
 }
 
+func TestATokenLeavesThisMachineInPlaintextOnlyIfTheProgramSaysSo(t *testing.T) {
+	for given, url := range map[string]string{"a:1": "https://a:1", "http://a:1": "http://a:1", "[::1]:1": "http://[::1]:1"} {
+		x := connect(t, given, Token("t")).exchange
+		// This member has answered before, so it is not asked.
+		member := newNode(strings.Split(url, "://")[0]+"://b:1", x.ring.tls)
+		member.id = "b"
+		isUsed := x.member("b", "b:1", []*node{member}, x.named[0], nil, "") != nil
+		if x.named[0].url != url || isUsed == (given == "[::1]:1") {
+			t.Errorf("%s is taken as %s, and the member is used: %v", given, x.named[0].url, isUsed)
+		}
+	}
+}
+
+func TestAWholeNumberIsNeverRounded(t *testing.T) {
+	db := connect(t, start(t, "lww", says(`{"id": -9007199254740993}`)).URL)
+	if value, err := NewBucket[any](db, "b", nil).Get(background, "k"); err == nil || !strings.Contains(err.Error(), "would be rounded") {
+		t.Errorf("as any: %v, %v", value, err)
+	}
+	if value, err := NewBucket[map[string]int64](db, "b", nil).Get(background, "k"); err != nil || value["id"] != -9007199254740993 {
+		t.Errorf("as int64: %v, %v", value, err)
+	}
+}
+
 func TestTLS(t *testing.T) {
 	node := httptest.NewUnstartedServer(http.HandlerFunc(func(out http.ResponseWriter, _ *http.Request) {
 		out.Header().Set("Gramme-Node", "a")

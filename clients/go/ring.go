@@ -182,6 +182,8 @@ func (x *exchange) member(id, at string, known []*node, teller *node, answer *an
 	url := "http://" + at
 	if x.ring.tls != nil {
 		url = "https://" + at
+	} else if x.authorization != "" && x.isLocal && !isLoopback(at) {
+		return nil // the program has not chosen to send its token over the network in plaintext
 	}
 	found := newNode(url, x.ring.tls)
 	for _, node := range known {

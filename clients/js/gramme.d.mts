@@ -66,7 +66,7 @@ export interface ConnectOptions {
   token?: string | undefined;
   /**
    * A PEM file with the authority that has signed the nodes' certificates. By default GRAMME_CA, else the authorities that
-   * Node.js knows. With it, `10.0.0.1:7400` means `https://10.0.0.1:7400`.
+   * Node.js knows. With it or a token, `10.0.0.1:7400` means `https://10.0.0.1:7400`.
    */
   ca?: string | undefined;
   /**

@@ -408,9 +408,10 @@ class Bucket {
   async update(key, change, given) {
     const { ttl, signal } = options(given, 'update', 'ttl', 'signal');
     const read = async () => {
-      const isCondition = (await this.#settings(signal)).mode !== 'siblings' && !this.#merge;
-      const remember = (context) => this.#memory.updated(this.#path(key), context);
-      return { ...(await this.#read(key, { signal })), isCondition, remember };
+      await this.#settings(signal);
+      const found = await this.#readToChange(key, signal);
+      const isCondition = (await this.#settings(signal, found.mode)).mode !== 'siblings' && !this.#merge;
+      return { ...found, isCondition, remember: (context) => this.#memory.updated(this.#path(key), context) };
     };
     for (let attempt = 1; ; attempt += 1) {
       const found = await read().catch((error) => repeatable(error, () => this.update(key, change, { ttl })));
@@ -528,8 +529,16 @@ class Bucket {
     }
   }
 
-  async #settings(signal) {
-    const settings = await this.#exchange.settings(this.name, signal);
+  async #readToChange(key, signal) {
+    const found = await this.#read(key, { signal });
+    if (!found.collection) return found;
+    const text = `${this.#place(key)} holds a ${found.collection}, which this write would turn into a string`;
+    throw new GrammeError(`${text}: change it with Redis commands, or overwrite it with replace`, { kind: 'refused' });
+  }
+
+  /** `mode` is what a read has just told, while the settings may be some seconds old. */
+  async #settings(signal, mode) {
+    const settings = { ...(await this.#exchange.settings(this.name, signal)), ...(mode && { mode }) };
     if (this.#merge && settings.mode === 'lww') {
       throw new GrammeError(
         `the bucket ${this.name} keeps only the last value (mode=lww), so its merge function has nothing to merge: type ` +
@@ -591,7 +600,8 @@ class Bucket {
       }
       const context = this.#note(ask.path, answer, seen);
       const tag = answer.status === 404 ? '' : (answer.headers.etag ?? `"${context}"`); // a proxy may have dropped it
-      const found = { context, node: answer.node, tag, expires: answer.headers['gramme-expires'] };
+      const { 'gramme-expires': expires, 'gramme-mode': mode, 'gramme-type': collection } = answer.headers;
+      const found = { context, node: answer.node, tag, expires, mode, collection };
       if (method === 'HEAD' || !tag) return found;
       const isList = answer.status === 409;
       found.versions = isList ? readJson(answer, (said) => versionsOf(said.siblings)) : [{ value: answer.body }];
@@ -611,7 +621,7 @@ class Bucket {
     if (this.#merge) return values.reduce((a, b) => this.#join(key, a, b));
     const conflict = new Conflict(
       `${this.#place(key)} has ${values.length} values: give its bucket a merge function, or resolve() this error. If the last ` +
-        `value should win, type \`gramme bucket set ${this.name} mode=lww\``,
+        `value should win, write with replace(), or type \`gramme bucket set ${this.name} mode=lww\``,
       {
         bucket: this.name,
         key: textOf(bytesOf(key)),
@@ -633,7 +643,8 @@ class Bucket {
     const wanted = this.#decode(key, this.#encode(key, expected));
     const again = (error) => repeatable(error, () => this.#writeIf(key, expected, { body, ttl }));
     for (let attempt = 1; ; attempt += 1) {
-      const found = { ...(await this.#read(key, { signal }).catch(again)), isCondition: true };
+      const read = body ? this.#readToChange(key, signal) : this.#read(key, { signal });
+      const found = { ...(await read.catch(again)), isCondition: true };
       if (!isDeepStrictEqual(found.value, wanted)) return false;
       try {
         return await this.#write(body ? 'PUT' : 'DELETE', key, found, { body, ttl, signal, result: () => true });
@@ -756,10 +767,10 @@ class Bucket {
   #decode(key, body) {
     if (this.#codec === 'bytes') return body;
     try {
-      return JSON.parse(UTF8.decode(body));
+      return parseExactly(UTF8.decode(body));
     } catch (error) {
       const begins = shown(body.subarray(0, 20).toString());
-      const text = `${this.#place(key)} holds ${begins}, which is no JSON (${error.message}): read it with codec: 'bytes'`;
+      const text = `${this.#place(key)} holds ${begins}, which is no JSON for JavaScript (${error.message}): read it with codec: 'bytes'`;
       throw new GrammeError(text, { kind: 'not_understood' });
     }
   }
@@ -904,6 +915,16 @@ function storable(name, value) {
     (value === undefined && (name === '' || Array.isArray(this))) ||
     given instanceof Map || given instanceof Set || given instanceof Promise || ArrayBuffer.isView(given);
   if (isLost) throw new TypeError(`${shown(given)} is not JSON`);
+  return value;
+}
+
+/** Parses JSON, but fails instead of rounding a whole number, such as a 64-bit id, which the next write would then store. */
+function parseExactly(text) {
+  const value = JSON.parse(text);
+  if (!/\d{16}/.test(text)) return value;
+  for (const [token] of text.replace(/\\./g, '').matchAll(/"[^"]*"|\d[\d.eE+-]*/g)) {
+    if (/^\d{16,}$/.test(token) && `${Number(token)}` !== token) throw new RangeError(`${token} would be rounded`);
+  }
   return value;
 }
 
@@ -1205,6 +1226,7 @@ async function ended(attempt) {
 class Exchange {
   memory = new Memory();
   #urls;
+  #isLocal;
   #agents;
   #advice;
   #authorization;
@@ -1227,13 +1249,15 @@ class Exchange {
   constructor(nodes, { token, ca, timeout = Infinity, direct = true }) {
     nodes ||= process.env.GRAMME_NODE;
     ca ||= process.env.GRAMME_CA;
-    this.#urls = addresses(nodes || DEV_NODES, Boolean(ca));
+    this.#authorization = authorization(token);
+    const given = typeof nodes === 'object' && nodes?.[Symbol.iterator] ? [...nodes] : nodes || DEV_NODES;
+    this.#isLocal = addresses(given, false).every(isLoopback);
+    this.#urls = addresses(given, Boolean(ca || (this.#authorization.Authorization && !this.#isLocal)));
     this.#advice = nodes ? '' : ': start a cluster with `gramme dev`, or name a node in GRAMME_NODE';
     const kept = { keepAlive: true, timeout: IDLE_MAX };
     this.#agents = { 'http:': new http.Agent(kept) };
     const isSecure = this.#urls.some((url) => url.startsWith('https:'));
     if (isSecure) this.#agents['https:'] = new https.Agent({ ...kept, ...authority(ca) });
-    this.#authorization = authorization(token);
     this.#timeout = timeout;
     this.#direct = direct && !getFips(); // the ring goes by MD5, which some systems forbid
     this.#nodes = new Map(this.#urls.map((url) => [url, new Node(url, this.#agents)]));
@@ -1532,6 +1556,8 @@ class Exchange {
    */
   async #member(member, teller, told) {
     if (!member.http || (isLoopback(member.http) && !isLoopback(teller.url))) return undefined;
+    // The program has not chosen to send its token over the network in plaintext.
+    if (this.#authorization.Authorization && this.#isLocal && !this.#agents['https:'] && !isLoopback(member.http)) return undefined;
     const url = `${this.#agents['https:'] ? 'https' : 'http'}://${member.http}`;
     const node = this.#nodes.get(url) ?? new Node(url, this.#agents);
     if (node.id !== member.id) {
@@ -1595,9 +1621,9 @@ function shuffled(list) {
 
 /**
  * Returns the addresses as http://host:port or https://host:port. One without a scheme gets https if any other has it, or if
- * there is an authority and no other has http.
+ * the client wants TLS and no other has http.
  */
-function addresses(nodes, hasAuthority) {
+function addresses(nodes, wantsTls) {
   if (typeof nodes !== 'string' && typeof nodes[Symbol.iterator] !== 'function') {
     throw new GrammeError(`${shown(nodes)} names no node: give addresses first, and then options`);
   }
@@ -1605,7 +1631,7 @@ function addresses(nodes, hasAuthority) {
   const named = given.filter(Boolean);
   if (!named.length) throw new GrammeError('no node was named: give at least one address, such as http://127.0.0.1:7400');
   const schemes = new Set(named.filter((node) => node.includes('://')).map((node) => node.split('://')[0]));
-  const usual = schemes.has('https') || (hasAuthority && !schemes.has('http')) ? 'https' : 'http';
+  const usual = schemes.has('https') || (wantsTls && !schemes.has('http')) ? 'https' : 'http';
   return [...new Set(named.map((node) => address(node.includes('://') ? node : `${usual}://${node}`)))];
 }
 

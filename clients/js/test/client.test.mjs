@@ -5,6 +5,7 @@ import { execFile } from 'node:child_process';
 import { EventEmitter, once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import http from 'node:http';
+import https from 'node:https';
 import net from 'node:net';
 import { after, describe, test } from 'node:test';
 import { promisify } from 'node:util';
@@ -344,6 +345,26 @@ describe('addresses and tokens', () => {
     ]) {
       assert.throws(() => connect(bad), { kind: 'argument', message: why });
     }
+  });
+
+  test('a whole number is never rounded', async () => {
+    const holding = async (text) => open(await start((request, response) => response.writeHead(200, wrote).end(text)));
+    await assert.rejects((await holding('{"id": -9007199254740993}')).update('k', (value) => value), /9007199254740993 would be rounded/);
+    const exact = ['\\', '"9007199254740993', 2 ** 53, 0.12345678901234566, 1e20];
+    assert.deepEqual(await (await holding(JSON.stringify(exact))).get('k'), exact);
+  });
+
+  test('a token leaves this machine in plaintext only if the program says so', async (t) => {
+    const ring = { members: [{ id: 'b', http: 'b.invalid:1' }], homes: [[0]] };
+    const node = await start((request, response) => response.writeHead(200, wrote).end(JSON.stringify(ring)));
+    for (const [name, module] of Object.entries({ http, https })) {
+      const { request } = module;
+      t.mock.method(module, 'request', (to) => (to.host === '127.0.0.1' ? request(to) : assert.fail(`sent by ${name}.`)));
+    }
+    await assert.rejects(connect('a.invalid:1', { token: 't' }).bucket('b').get('k'), /sent by https\./);
+    await assert.rejects(connect('http://a.invalid:1', { token: 't' }).bucket('b').get('k'), /sent by http\./);
+    await assert.rejects(connect(node.url)._exchange.learn(), /sent by http\./);
+    await connect(node.url, { token: 't' })._exchange.learn();
   });
 
   test('a session token is text that anybody may have changed', () => {

@@ -238,7 +238,7 @@ def connect(
              By default those in the variable GRAMME_NODE, else the nodes of `gramme dev`.
     token    the bearer token. By default the one in GRAMME_TOKEN, or in the file that GRAMME_TOKEN_FILE names.
     ca       a PEM file with the authority that has signed the nodes' certificates. By default GRAMME_CA, else the
-             authorities of the system. With it, "10.0.0.1:7400" means "https://10.0.0.1:7400".
+             authorities of the system. With it or a token, "10.0.0.1:7400" means "https://10.0.0.1:7400".
     timeout  seconds that a request may take; replace and update make two. By default a request ends a little after the time that
              the nodes give themselves.
     direct   whether the client learns the ring and asks a home of each key. Otherwise it asks only the named nodes.
@@ -416,6 +416,8 @@ class Bucket(Generic[V]):
         addition that may have counted. It does so if the addition has a `name`, such as the number of an order: then the nodes
         recognise it for 30 minutes, up to 200 of them for each key. A number that begins now lives for `ttl` seconds.
         """
+        if int(by) != by:
+            raise Error(f"{by!r} cannot be added to {self._place(key)}: give a whole number")
         ask = self._ask("POST", key, {"Idempotency-Key": name} if name else {}, b"")
         ask.path += f"?add={int(by)}"
         ask.once = not name
@@ -571,8 +573,9 @@ class Bucket(Generic[V]):
                     continue
             yield max(0.0, asked + every - time.monotonic())
 
-    def _settings(self) -> dict[str, Any]:
-        settings = self._exchange.settings(self.name)
+    def _settings(self, mode: str | None = None) -> dict[str, Any]:
+        """`mode` is what a read has just told, while the settings may be some seconds old."""
+        settings = {**self._exchange.settings(self.name), **({"mode": mode} if mode else {})}
         if self._merge and settings.get("mode") == "lww":
             raise Error(
                 f"the bucket {self.name} keeps only the last value (mode=lww), so its merge function has nothing to merge: type "
@@ -581,16 +584,24 @@ class Bucket(Generic[V]):
         return settings
 
     def _read_to_update(self, key: Key) -> _Found:
-        is_condition = self._settings().get("mode") != "siblings" and self._merge is None
-        remember = functools.partial(self._memory.updated, self._who(), self._path(key))
-        return self._read(key)._replace(is_condition=is_condition, remember=remember)
+        self._settings()
+        found = self._read_to_change(key)
+        is_condition = self._settings(found.mode).get("mode") != "siblings" and self._merge is None
+        return found._replace(is_condition=is_condition, remember=functools.partial(self._memory.updated, self._who(), self._path(key)))
+
+    def _read_to_change(self, key: Key) -> _Found:
+        found = self._read(key)
+        if found.collection:
+            advice = "change it with Redis commands, or overwrite it with replace"
+            raise Error(f"{self._place(key)} holds a {found.collection}, which this write would turn into a string: {advice}", "refused")
+        return found
 
     def _write_if(self, key: Key, expected: V, body: bytes | None, ttl: Ttl | None) -> bool:
         """Writes a body, or deletes the key, if it has the expected value. Another write of the same value causes a retry."""
         wanted = self._decode(key, self._encode(key, expected))
         for attempt in itertools.count(1):
             with _repeated_by(lambda: self._write_if(key, expected, body, ttl)):
-                found = self._read(key)._replace(is_condition=True)
+                found = (self._read(key) if body is None else self._read_to_change(key))._replace(is_condition=True)
             if found.value != wanted:
                 break
             try:
@@ -619,13 +630,15 @@ class Bucket(Generic[V]):
                 raise problem.error(answer)
             context = self._note(ask, answer)
             tag = "" if answer.status == 404 else answer.headers.get("ETag") or f'"{context}"'  # a proxy may have dropped it
+            expires, mode, collection = map(answer.headers.get, ("Gramme-Expires", "Gramme-Mode", "Gramme-Type"))
+            found = _Found(None, context, answer.node, tag, expires=expires, mode=mode, collection=collection)
             if method == "HEAD" or not tag:
-                return _Found(None, context, answer.node, tag, expires=answer.headers.get("Gramme-Expires"))
+                return found
             if answer.status == 409:
                 versions = _read_json(answer, lambda said: _versions(said["siblings"]))
             else:
                 versions = [Version(answer.body, "", "", "")]
-            found = _Found(None, context, answer.node, tag, versions)
+            found = found._replace(versions=versions)
             return found._replace(value=self._merged(key, found))
 
         return self._send(ask, finish)
@@ -640,7 +653,7 @@ class Bucket(Generic[V]):
             return functools.reduce(functools.partial(self._join, key, self._merge), values)
         conflict = Conflict(
             f"{self._place(key)} has {len(values)} values: give its bucket a merge function, or resolve() this error. If the "
-            f"last value should win, type `gramme bucket set {self.name} mode=lww`",
+            f"last value should win, write with replace(), or type `gramme bucket set {self.name} mode=lww`",
             self.name,
             _text(_bytes(key)),
             [version._replace(value=self._decode(key, body)) for body, version in versions.items()],
@@ -788,6 +801,9 @@ class _Found(NamedTuple):
     is_condition: bool = False
     """Whether the write that follows requires the key to be unchanged."""
     expires: str | None = None
+    mode: str | None = None
+    collection: str | None = None
+    """The type of the value, if it is a Redis collection."""
     remember: Callable[[str | None], None] | None = None
     """Takes the context of the write that follows. By default, that becomes what the caller knows of the key."""
 
@@ -1478,10 +1494,12 @@ class _Exchange:
             raise Error(f"timeout={timeout!r} leaves a call no time: give seconds, such as 2.5")
         nodes = nodes or os.environ.get("GRAMME_NODE")
         ca = ca or os.environ.get("GRAMME_CA")
-        self._urls = _addresses(nodes or _DEV_NODES, bool(ca))
+        self._authorization = _authorization(token)
+        given = list(nodes) if nodes and not isinstance(nodes, str) else nodes or _DEV_NODES
+        self._is_local = all(map(_is_loopback, _addresses(given, False)))
+        self._urls = _addresses(given, bool(ca or self._authorization and not self._is_local))
         self._advice = "" if nodes else ": start a cluster with `gramme dev`, or name a node in GRAMME_NODE"
         self._tls = _tls(ca) if any(url.startswith("https:") for url in self._urls) else None
-        self._authorization = _authorization(token)
         self._timeout = math.inf if timeout is None else timeout
         self._direct = direct
         self.memory = _Memory()
@@ -1754,6 +1772,8 @@ class _Exchange:
         another network."""
         if not member.get("http") or _is_loopback(member["http"]) and not _is_loopback(teller.url):
             return None
+        if self._authorization and self._is_local and not self._tls and not _is_loopback(member["http"]):
+            return None  # the program has not chosen to send its token over the network in plaintext
         url = f"{'https' if self._tls else 'http'}://{member['http']}"
         node = self._nodes.get(url) or _Node(url, self._tls)
         if node.id != member["id"]:
@@ -1778,17 +1798,17 @@ class _Exchange:
         return answer
 
 
-def _addresses(nodes: str | Iterable[str], has_authority: bool) -> list[str]:
+def _addresses(nodes: str | Iterable[str], wants_tls: bool) -> list[str]:
     """Returns the addresses as http://host:port or https://host:port.
 
-    One without a scheme gets https if any other has it, or if there is an authority and no other has http.
+    One without a scheme gets https if any other has it, or if the client wants TLS and no other has http.
     """
     given = [node.strip().rstrip("/") for node in (nodes.split(",") if isinstance(nodes, str) else nodes)]
     given = [node for node in given if node]
     if not given:
         raise Error("no node was named: give at least one address, such as http://127.0.0.1:7400")
     schemes = {node.partition("://")[0] for node in given if "://" in node}
-    usual = "https" if "https" in schemes or has_authority and "http" not in schemes else "http"
+    usual = "https" if "https" in schemes or wants_tls and "http" not in schemes else "http"
     return list(dict.fromkeys(_address(node if "://" in node else f"{usual}://{node}") for node in given))
 
 

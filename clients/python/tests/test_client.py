@@ -202,9 +202,17 @@ class Alone(unittest.TestCase):
         with mock.patch.dict(os.environ, GRAMME_NODE="http://a:1,http://b:2", GRAMME_TOKEN="t"):
             exchange = gramme.connect()._exchange
             self.assertEqual((exchange._urls, exchange._authorization["Authorization"]), (["http://a:1", "http://b:2"], "Bearer t"))
-            self.assertEqual(gramme.connect("c:3")._exchange._urls, ["http://c:3"])
+            self.assertEqual(gramme.connect("localhost:3")._exchange._urls, ["http://localhost:3"])
         with mock.patch.dict(os.environ, GRAMME_TOKEN_FILE="/nowhere"), self.assertRaisesRegex(gramme.Error, "/nowhere"):
             gramme.connect("a:1")
+
+    def test_a_token_leaves_this_machine_in_plaintext_only_if_the_program_says_so(self):
+        for nodes, url, asks_members in [("a:1", "https://a:1", 1), ("http://a:1", "http://a:1", 1), ("[::1]:1", "http://[::1]:1", 0)]:
+            exchange = gramme.connect(nodes, token="t")._exchange
+            with mock.patch.object(exchange, "_ask_for_ring", return_value=None) as ask:
+                exchange._ring["tag"] = None
+                exchange._member({"id": "b", "http": "b:1"}, exchange._nodes[url], None)
+            self.assertEqual(ask.call_count, asks_members, nodes)
 
     def test_mistakes_are_told_before_the_first_call(self):
         db = gramme.connect("http://127.0.0.1:1", direct=False)
@@ -217,6 +225,7 @@ class Alone(unittest.TestCase):
             (lambda: gramme.connect("https://a:1", ca="/nowhere"), "/nowhere is no authority"),
             (lambda: gramme.connect("https://a:1", ca=__file__), "holds no certificate"),
             (lambda: db.bucket("b").get(""), "0 bytes"),
+            (lambda: db.bucket("b").add("k", 0.5), "whole number"),
             (lambda: db.bucket("b").get("x" * 1025), "1025 bytes"),
             (lambda: db.bucket("b").get(7), "give text or bytes"),
         ]:

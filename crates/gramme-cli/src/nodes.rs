@@ -84,6 +84,11 @@ impl Nodes {
         self.ca().is_some() || self.addresses().iter().any(|node| node.trim_start().starts_with("https://"))
     }
 
+    /// Returns whether the member that advertises this `host:port` is reached over TLS, which a token may also require.
+    pub fn uses_tls_for(&self, member: &str) -> Result<bool, Failure> {
+        Ok(self.uses_tls() || self.builder()?.uses_tls(&self.addresses(), member))
+    }
+
     /// Returns the addresses that the user gave. Here and below, a flag overrides the environment.
     pub fn addresses(&self) -> Vec<String> {
         if !self.node.is_empty() {
@@ -106,7 +111,7 @@ impl Nodes {
 
     /// Returns a client for a single node, given its advertised HTTP address.
     pub fn single_node_client(&self, address: &str) -> Result<Client, Failure> {
-        let scheme = if self.uses_tls() { "https" } else { "http" };
+        let scheme = if self.uses_tls_for(address)? { "https" } else { "http" };
         Ok(self.builder()?.without_asking(&[format!("{scheme}://{address}")])?)
     }
 

@@ -9,21 +9,31 @@ use std::net::IpAddr;
 pub(crate) enum Scheme {
     Http,
     Https,
+    /// `http` on this machine and `https` elsewhere, for a client that has a token and was given only local nodes.
+    ByHost,
 }
 
 impl Scheme {
     /// Returns the scheme for addresses that have none. It is `https` if any given node uses it, or if the caller gave a CA and no node
-    /// uses `http`. So a client that starts with TLS never downgrades.
-    pub(crate) fn infer<S: AsRef<str>>(nodes: &[S], has_authority: bool) -> Scheme {
+    /// uses `http`. So a client that starts with TLS never downgrades. A token leaves this machine in plaintext only if the caller wrote
+    /// `http://` and named a node elsewhere.
+    pub(crate) fn infer<S: AsRef<str>>(nodes: &[S], has_authority: bool, has_token: bool) -> Scheme {
         let any = |scheme| nodes.iter().any(|node: &S| node.as_ref().trim_start().starts_with(scheme));
-        if any("https://") || has_authority && !any("http://") { Scheme::Https } else { Scheme::Http }
+        let is_local = nodes
+            .iter()
+            .all(|node| base_url(node.as_ref(), Scheme::Http).is_ok_and(|base| is_loopback(&base)));
+        if any("https://") || (has_authority || has_token && !is_local) && !any("http://") {
+            Scheme::Https
+        } else if has_token && is_local {
+            Scheme::ByHost
+        } else {
+            Scheme::Http
+        }
     }
 
-    fn name(self) -> &'static str {
-        match self {
-            Scheme::Http => "http",
-            Scheme::Https => "https",
-        }
+    /// Whether the node at `host:port` is reached over TLS.
+    pub(crate) fn uses_tls(self, authority: &str) -> bool {
+        self == Scheme::Https || self == Scheme::ByHost && !is_loopback(&format!("http://{authority}"))
     }
 }
 
@@ -36,7 +46,7 @@ pub(crate) fn base_url(node: &str, scheme: Scheme) -> Result<String, Error> {
         ))
     };
     let (scheme, authority) = match trimmed.split_once("://") {
-        None => (scheme.name(), trimmed),
+        None => (if scheme.uses_tls(trimmed) { "https" } else { "http" }, trimmed),
         Some((scheme @ ("http" | "https"), rest)) => (scheme, rest),
         Some((scheme, _)) => return Err(bad(&format!("{scheme} is not spoken here"))),
     };
@@ -53,7 +63,9 @@ pub(crate) fn base_url(node: &str, scheme: Scheme) -> Result<String, Error> {
 /// which its caller gave.
 pub(crate) fn advertised_url(node: &str, scheme: Scheme, named: &[String]) -> Result<String, Error> {
     let base = base_url(node, scheme)?;
-    if scheme == Scheme::Https && base.starts_with("http://") && !named.contains(&base) {
+    if base.strip_prefix("http://").is_some_and(|authority| scheme.uses_tls(authority))
+        && !named.contains(&base)
+    {
         return Err(Error::argument(format!("{node:?} has no TLS, which this client uses: write https://")));
     }
     Ok(base)
@@ -114,12 +126,26 @@ mod tests {
     }
 
     #[test]
+    fn a_token_leaves_this_machine_in_plaintext_only_if_the_caller_says_so() {
+        for (named, node, url) in [
+            ("n1:1", "n1:1", Some("https://n1:1")),
+            ("http://n1:1", "n2:1", Some("http://n2:1")),
+            ("localhost:1", "127.0.0.1:2", Some("http://127.0.0.1:2")),
+            ("http://localhost:1", "n2:1", Some("https://n2:1")),
+            ("http://localhost:1", "http://n2:1", None),
+        ] {
+            let scheme = Scheme::infer(&[named], false, true);
+            assert_eq!(advertised_url(node, scheme, &[]).ok().as_deref(), url, "{named}");
+        }
+    }
+
+    #[test]
     fn a_client_that_begins_with_tls_uses_it_for_all_nodes_without_a_scheme() {
-        let scheme = Scheme::infer(&["n1:7400", "https://n2:7400"], false);
+        let scheme = Scheme::infer(&["n1:7400", "https://n2:7400"], false, false);
         assert_eq!(base_url("n1:7400", scheme).unwrap(), "https://n1:7400");
         assert_eq!(base_url("http://n1:7400", scheme).unwrap(), "http://n1:7400");
-        assert_eq!(Scheme::infer(&["n1:7400"], true), Scheme::Https);
-        assert_eq!(Scheme::infer(&["n1:7400"], false), Scheme::Http);
-        assert_eq!(Scheme::infer(&["n1:7400", "http://n2:7400"], true), Scheme::Http);
+        assert_eq!(Scheme::infer(&["n1:7400"], true, false), Scheme::Https);
+        assert_eq!(Scheme::infer(&["n1:7400"], false, false), Scheme::Http);
+        assert_eq!(Scheme::infer(&["n1:7400", "http://n2:7400"], true, false), Scheme::Http);
     }
 }

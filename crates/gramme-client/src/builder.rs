@@ -38,7 +38,7 @@ impl Builder {
     }
 
     /// Trusts only nodes whose certificates this CA has signed. `pem` may hold several certificates. By default, the client trusts the
-    /// system's CAs. With a CA, `host:port` means `https://host:port`.
+    /// system's CAs. With a CA, `host:port` means `https://host:port`, as it does with a token for another machine.
     pub fn ca_pem(mut self, pem: impl Into<Vec<u8>>) -> Builder {
         self.authority = Some(Authority { pem: pem.into(), source: "the given text".to_string() });
         self
@@ -81,7 +81,7 @@ impl Builder {
     /// Creates a client that knows only `nodes`, and sends nothing before its first call. With [`Builder::direct`], it discovers the other
     /// members in the background.
     pub fn without_asking<S: AsRef<str>>(self, nodes: &[S]) -> Result<Client, Error> {
-        let scheme = Scheme::infer(nodes, self.authority.is_some());
+        let scheme = self.scheme(nodes);
         let named =
             nodes.iter().map(|node| base_url(node.as_ref(), scheme)).collect::<Result<Vec<_>, _>>()?;
         if named.is_empty() {
@@ -94,6 +94,15 @@ impl Builder {
             Exchange::new(nodes, ring, self.options.token.as_deref(), scheme, tls, self.timeout)?;
         exchange.timeout_factor = self.timeout_factor.unwrap_or(1);
         Ok(Client { exchange: Arc::new(exchange), session: Session::default() })
+    }
+
+    /// Returns whether a client of these `nodes` would use TLS for the member that advertises this `host:port`.
+    pub fn uses_tls<S: AsRef<str>>(&self, nodes: &[S], member: &str) -> bool {
+        self.scheme(nodes).uses_tls(member)
+    }
+
+    fn scheme<S: AsRef<str>>(&self, nodes: &[S]) -> Scheme {
+        Scheme::infer(nodes, self.authority.is_some(), self.options.token.is_some())
     }
 }
 

@@ -53,7 +53,7 @@ impl Client {
 }
 
 pub(crate) const EXACT: HeaderName = HeaderName::from_static("gramme-exact");
-const TYPE: HeaderName = HeaderName::from_static("gramme-type");
+pub(crate) const TYPE: HeaderName = HeaderName::from_static("gramme-type");
 /// How long a node may take to read a large collection.
 pub(crate) const LARGE_READ_MS: u64 = 10 * REQUEST_MS;
 /// A conservative estimate of how fast a cluster stores a collection of small elements. It is used to scale the timeout.

@@ -42,6 +42,7 @@ mod buckets;
 mod builder;
 mod client;
 mod contexts;
+mod current;
 mod error;
 mod exact;
 mod exchange;

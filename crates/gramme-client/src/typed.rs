@@ -6,6 +6,7 @@ mod conditional;
 mod put;
 
 use crate::client::Client;
+use crate::current::{Current, display_key};
 use crate::error::{Error, Kind};
 use crate::follow::States;
 use crate::list::{List, Listing};
@@ -91,19 +92,28 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         key: impl AsRef<[u8]>,
         change: impl FnOnce(Option<T>) -> Option<T>,
     ) -> Result<Option<T>, Error> {
-        let key = key.as_ref();
-        let is_conditional = self.has_conditional_updates().await?;
-        if self.merge.is_some() && self.client.rules(&self.name).await?.is_lww {
-            let name = &self.name;
-            return Err(Error::argument(format!(
-                "the bucket {name} keeps only the last value (mode=lww), so its merge function has nothing to merge: type `gramme bucket set {name} mode=siblings`, or give no merge function"
-            )));
-        }
-        let (found, etag) = self.read_with_etag(key).await?;
+        self.update_once(key.as_ref(), change, &mut false).await
+    }
+
+    /// Sets `is_conditional` if only a condition keeps this update from overwriting a concurrent one.
+    async fn update_once(
+        &self,
+        key: &[u8],
+        change: impl FnOnce(Option<T>) -> Option<T>,
+        is_conditional: &mut bool,
+    ) -> Result<Option<T>, Error> {
+        let rules = self.client.rules(&self.name).await?;
+        self.check_mode(rules.is_lww)?;
+        let current = self.client.read_current(&self.name, key, self.consistency.clone()).await?;
+        // The rules may be some seconds old.
+        self.check_mode(current.is_lww == Some(true))?;
+        *is_conditional = self.merge.is_none() && current.is_lww.unwrap_or(!rules.keeps_siblings);
+        current.refuse_collection(&self.name, key)?;
+        let Current { got: found, etag, .. } = current;
         let Some(value) = change(self.merged(key, &found)?) else { return self.merged(key, &found) };
         let body = self.encode(key, &value)?;
         let remember = Remember::Update(self.client.session.memory.clone(), self.slot(key));
-        if is_conditional {
+        if *is_conditional {
             return self
                 .write_if_unchanged(key, Some(body), &found, etag, remember)
                 .await
@@ -144,13 +154,17 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
     }
 
     async fn read(&self, key: &[u8]) -> Result<Got, Error> {
-        Ok(self.read_with_etag(key).await?.0)
+        Ok(self.client.read_current(&self.name, key, self.consistency.clone()).await?.got)
     }
 
-    async fn read_with_etag(&self, key: &[u8]) -> Result<(Got, Option<String>), Error> {
-        let read = Read { consistency: self.consistency.clone(), ..Read::default() };
-        let (found, via) = self.client.get_with(&self.name, key, &read).await?;
-        Ok((found, via.etag))
+    fn check_mode(&self, is_lww: bool) -> Result<(), Error> {
+        if self.merge.is_none() || !is_lww {
+            return Ok(());
+        }
+        let name = &self.name;
+        Err(Error::argument(format!(
+            "the bucket {name} keeps only the last value (mode=lww), so its merge function has nothing to merge: type `gramme bucket set {name} mode=siblings`, or give no merge function"
+        )))
     }
 
     /// Returns the key's current context, and whether it has a value.
@@ -188,7 +202,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         }
         if let (None, 2..) = (&self.merge, bodies.len()) {
             let detail = format!(
-                "{} has {} values: give its bucket a merge function, or choose a value and call Bucket::resolve. If the last value should win, type `gramme bucket set {} mode=lww`",
+                "{} has {} values: give its bucket a merge function, or choose a value and call Bucket::resolve. If the last value should win, write with Bucket::replace, or type `gramme bucket set {} mode=lww`",
                 self.display_key(key),
                 bodies.len(),
                 self.name
@@ -229,10 +243,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
     }
 
     fn display_key(&self, key: &[u8]) -> String {
-        match std::str::from_utf8(key) {
-            Ok(text) => format!("{}/{}", self.name, text.escape_debug()),
-            Err(_) => format!("{}/{}", self.name, key.escape_ascii()),
-        }
+        display_key(&self.name, key)
     }
 }
 

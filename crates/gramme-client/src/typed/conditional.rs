@@ -1,9 +1,9 @@
 //! Conditional writes of typed buckets (`docs/clients.md#conditional-writes`).
 
 use super::Bucket;
-use crate::error::{Error, Kind};
+use crate::current::{Current, unchanged};
+use crate::error::Error;
 use crate::memory::Remember;
-use crate::request::Expected;
 use crate::value::Got;
 use bytes::Bytes;
 use gramme_core::Outcome;
@@ -18,9 +18,11 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         key: impl AsRef<[u8]>,
         mut change: impl FnMut(Option<T>) -> Option<T>,
     ) -> Result<Option<T>, Error> {
-        let (is_conditional, mut attempts) = (self.has_conditional_updates().await?, 0);
+        let mut attempts = 0;
         loop {
-            match self.update(key.as_ref(), &mut change).await {
+            let mut is_conditional = false;
+            let result = self.update_once(key.as_ref(), &mut change, &mut is_conditional).await;
+            match result {
                 Err(error) if is_conditional => back_off(error, &mut attempts).await?,
                 result => return result,
             }
@@ -56,11 +58,6 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         self.write_if_equal(key.as_ref(), expected, None).await
     }
 
-    /// Whether only a condition keeps an update from overwriting a concurrent one.
-    pub(super) async fn has_conditional_updates(&self) -> Result<bool, Error> {
-        Ok(self.merge.is_none() && !self.client.rules(&self.name).await?.keeps_siblings)
-    }
-
     /// Another write of the same value causes a retry.
     async fn write_if_equal(&self, key: &[u8], expected: &T, body: Option<Bytes>) -> Result<bool, Error>
     where
@@ -68,7 +65,11 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
     {
         let mut attempts = 0;
         loop {
-            let (found, etag) = self.read_with_etag(key).await?;
+            let current = self.client.read_current(&self.name, key, self.consistency.clone()).await?;
+            if body.is_some() {
+                current.refuse_collection(&self.name, key)?;
+            }
+            let Current { got: found, etag, .. } = current;
             if self.merged(key, &found)?.as_ref() != Some(expected) {
                 return Ok(false);
             }
@@ -88,16 +89,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         etag: Option<String>,
         remember: Remember,
     ) -> Result<(), Error> {
-        let expect = Some(match found {
-            Got::Missing | Got::Deleted(_) => Expected::Absent,
-            Got::One(_) | Got::Siblings(_) => Expected::Tag(etag.ok_or_else(|| {
-                let detail = format!(
-                    "the read of {} has no ETag, which a condition needs: let your proxy pass that header",
-                    self.display_key(key)
-                );
-                Error::new(Kind::NotUnderstood, detail, Outcome::NotApplied, None)
-            })?),
-        });
+        let expect = Some(unchanged(found, etag, &self.name, key)?);
         self.send(key, body, found.context().cloned(), expect, remember).await.map(drop)
     }
 }

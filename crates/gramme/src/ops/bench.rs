@@ -222,7 +222,9 @@ impl Bench {
     fn tls(&self, addresses: &[String], nodes: &[SocketAddr]) -> Result<Option<Tls>, Failure> {
         let is_cluster = self.redis.is_empty();
         let uses_tls = match is_cluster {
-            true => self.nodes.uses_tls(),
+            true => addresses
+                .iter()
+                .try_fold(false, |any, member| self.nodes.uses_tls_for(member).map(|one| any || one))?,
             false => addresses.iter().any(|address| address.trim().starts_with("rediss://")),
         };
         if !uses_tls {

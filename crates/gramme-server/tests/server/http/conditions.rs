@@ -3,6 +3,14 @@
 use crate::cluster::{Cluster, ONE};
 use gramme_testing::{Redis, until};
 
+#[test]
+fn a_read_tells_the_mode_by_which_a_client_decides_whether_its_update_needs_a_condition() {
+    let cluster = Cluster::start(&ONE);
+    assert_eq!(cluster.get(0, "/v1/kv/b/k").is(404).header("gramme-mode"), "siblings");
+    cluster.put(0, "/v1/kv/default/k", b"v").is(204);
+    assert_eq!(cluster.get(0, "/v1/kv/default/k").is(200).header("gramme-mode"), "lww");
+}
+
 /// Checks the table in docs/http.md, row by row.
 #[test]
 fn conditional_writes_do_what_the_table_says() {

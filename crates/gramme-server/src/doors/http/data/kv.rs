@@ -413,6 +413,7 @@ fn read_response(
     }
     browsers::sandbox(headers);
     output::put(headers, "vary", "accept");
+    output::put(headers, "gramme-mode", got.mode.as_str());
     output::put(headers, "gramme-siblings", &values.len().to_string());
     output::put_acks(headers, got.acks, 0, false, &got.explain);
     output::put(headers, "gramme-node", &service.node().to_string());
