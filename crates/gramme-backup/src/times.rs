@@ -2,7 +2,7 @@
 
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
-use jiff::{Span, SpanRelativeTo, Timestamp, ZonedDateTime};
+use jiff::{Span, Timestamp, ZonedDateTime};
 use std::time::Duration;
 
 /// The argument of `--at`.
@@ -80,9 +80,7 @@ fn parse_local(text: &str, now: &ZonedDateTime) -> Option<DateTime> {
 
 /// Parses a positive duration such as `90s`, `5m` or `7 days`.
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let span =
-        text.trim().parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
-    let duration = span.ok().and_then(|span| Duration::try_from(span).ok()).filter(|span| !span.is_zero());
+    let duration = gramme_text::units::duration(text).filter(|span| !span.is_zero());
     duration.ok_or_else(|| "write a number and a unit up to weeks, such as 30s, 5m, 12h or 7d".to_owned())
 }
 

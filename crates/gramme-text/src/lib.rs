@@ -1,4 +1,4 @@
-//! Parses and formats text for the server and the command line: figures, times, options, escapes, and the lossless JSON of a value.
+//! Parses and formats text for the server and the command line: figures, times, units, options, escapes, and the lossless JSON of a value.
 #![forbid(unsafe_code)]
 
 pub mod escapes;
@@ -6,6 +6,7 @@ pub mod exact;
 pub mod figures;
 pub mod options;
 pub mod time;
+pub mod units;
 
 use std::net::SocketAddr;
 

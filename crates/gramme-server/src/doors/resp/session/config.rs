@@ -187,12 +187,12 @@ impl Values {
             Values::Memory => {
                 let text = word(text);
                 let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-                let factor = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, factor)| *factor);
+                let factor = gramme_text::units::redis_size_unit(unit);
                 let bytes = digits
                     .parse::<i64>()
                     .ok()
                     .zip(factor)
-                    .and_then(|(count, factor)| count.checked_mul(factor));
+                    .and_then(|(count, factor)| count.checked_mul(factor as i64));
                 bytes.ok_or_else(|| "argument must be a memory value".into())
             }
         }
@@ -202,16 +202,6 @@ impl Values {
 const POLICY: &str = "maxmemory-policy";
 const NOTIFICATIONS: &str = "notify-keyspace-events";
 const COUNT: Values = Values::Between(0, i64::MAX);
-const UNITS: [(&str, i64); 8] = [
-    ("", 1),
-    ("b", 1),
-    ("k", 1000),
-    ("kb", 1 << 10),
-    ("m", 1_000_000),
-    ("mb", 1 << 20),
-    ("g", 1_000_000_000),
-    ("gb", 1 << 30),
-];
 /// The parameters that tune Redis's in-memory encodings: their names, defaults and valid values.
 const ENCODINGS: [(&[&str], i64, Values); 12] = [
     (&["hash-max-listpack-entries", "hash-max-ziplist-entries"], 512, COUNT),
