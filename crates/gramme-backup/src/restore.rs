@@ -120,6 +120,10 @@ impl Restore {
     }
 
     async fn restore(self, client: &Client) -> Result<(), Failure> {
+        if let Some(into) = &self.into {
+            // The cluster refuses a name that only looks like that of a Redis database.
+            client.bucket(into).await?;
+        }
         let status = super::status(client).await?;
         let state = SavedState::choose(&self.which, self.at.as_ref(), |backup| is_own(&status, backup))?;
         let (manifest, mode) = (&state.backup.manifest, self.mode());
@@ -242,7 +246,11 @@ impl Restore {
             (Count::default(), PendingRows::default(), encode_record(&Record::new()));
         for bucket in buckets.iter().filter(|bucket| !settings.is_refused(bucket)) {
             let mut list = client.list(bucket, listing.clone())?;
-            while let Some(entry) = list.next().await? {
+            // A backup of an earlier release may have a bucket whose name is refused while it is empty.
+            let unless_refused = |error: gramme_client::Error| {
+                if error.problem_type() == "no_such_database" { Ok(None) } else { Err(error) }
+            };
+            while let Some(entry) = list.next().await.or_else(unless_refused)? {
                 let key = Key::new(bucket, &entry.key).map_err(|bad| Failure::failed(bad.to_string()))?;
                 if self.selects_key(&entry.key) && !saved_keys.contains(&key) {
                     count.read += 1;

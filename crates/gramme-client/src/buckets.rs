@@ -17,10 +17,17 @@ impl Client {
 
     /// Changes the bucket settings named in `settings`, and returns all of the bucket's settings.
     pub async fn set_bucket(&self, bucket: &str, settings: &Json) -> Result<Json, Error> {
-        let mut request = NodeRequest::json(Method::PUT, bucket_path("/v1/buckets", bucket)?, settings)?;
-        if settings.get("consistency").is_some() {
-            request.timeout = Some(COMMIT_TIMEOUT);
-        }
+        self.put_settings(bucket_path("/v1/buckets", bucket)?, settings).await
+    }
+
+    /// Like [`Client::set_bucket`], for settings from a backup: any bucket may get them, even if that closes a Redis database.
+    pub async fn restore_bucket(&self, bucket: &str, settings: &Json) -> Result<Json, Error> {
+        self.put_settings(format!("{}?restore=1", bucket_path("/v1/buckets", bucket)?), settings).await
+    }
+
+    async fn put_settings(&self, path: String, settings: &Json) -> Result<Json, Error> {
+        let mut request = NodeRequest::json(Method::PUT, path, settings)?;
+        request.timeout = Some(if settings["mode"] == "lww" { SIBLINGS_TIMEOUT } else { COMMIT_TIMEOUT });
         self.json(&request).await
     }
 
@@ -88,3 +95,5 @@ impl Client {
 const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a node may take to commit a layout. A hedged request would compete with the first.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a node may take to look for siblings in all keys of a bucket.
+const SIBLINGS_TIMEOUT: Duration = Duration::from_secs(600);

@@ -7,6 +7,8 @@
 //! * `pages`, `cursor`: list a bucket's keys, and resume a listing
 //! * `buckets`: lists and empties buckets
 //! * `databases`: the buckets that Redis clients select by number
+//! * `lookalikes`: refuses names that only look like theirs
+//! * `siblings`: finds the values that the mode `lww` would hide
 //! * `receipts`: a connection's writes, for WAIT
 //! * `unread`: limits the memory for replies that clients have not read
 //! * `time_slice`: makes long tasks yield to other clients
@@ -18,8 +20,10 @@ mod client;
 mod current;
 mod cursor;
 pub(crate) mod databases;
+pub(crate) mod lookalikes;
 mod pages;
 mod receipts;
+pub(crate) mod siblings;
 pub(crate) mod sizes;
 mod time_slice;
 mod unread;

@@ -106,7 +106,7 @@ impl Restorer<'_> {
         }
         let mut attempt = 1;
         let applied = loop {
-            match self.client.set_bucket(name_of(wanted), wanted).await {
+            match self.client.restore_bucket(name_of(wanted), wanted).await {
                 // A cluster that has just started declines a conversion until its members have found each other.
                 Err(error)
                     if attempt < ATTEMPTS_MAX

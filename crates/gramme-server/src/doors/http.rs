@@ -15,6 +15,7 @@ mod routes;
 
 use crate::config::tls::{ClientStream, Negotiated};
 use crate::doors::resp::console::Console;
+use crate::keys::lookalikes;
 use crate::net::memory_limit::STALL_TIMEOUT;
 use crate::net::throttling::is_retransmission;
 use crate::net::{ConnectionPermit, Door, Phase, connection_limit};
@@ -128,9 +129,16 @@ pub(crate) async fn serve(
             true => Err(Problem::tls_required()),
             false => admit(&service, &request),
         };
-        let admitted = admitted.map(|()| tower.call(request));
+        let lookalike = lookalike_in(request.uri())
+            .map(|(bucket, is_for_settings)| (service.clone(), bucket.to_owned(), is_for_settings));
+        let mut admitted = admitted.map(|()| tower.call(request));
         let metrics = metrics.clone();
         async move {
+            if let Some((service, bucket, is_for_settings)) = lookalike.filter(|_| admitted.is_ok())
+                && let Some(refusal) = Box::pin(lookalikes::refusal(&service, &bucket, is_for_settings)).await
+            {
+                admitted = Err(Problem::refused(StatusCode::BAD_REQUEST, "no_such_database", refusal));
+            }
             let mut response = match admitted {
                 Ok(pending) => pending.await.unwrap_or_else(|never: Infallible| match never {}),
                 Err(problem) => problem.into_response(),
@@ -221,6 +229,18 @@ pub(crate) fn while_opening(request: &[u8], startup: Startup) -> Vec<u8> {
 /// reveal nothing secret.
 fn is_health_check(path: &str) -> bool {
     matches!(path, "/livez" | "/readyz")
+}
+
+/// Returns the bucket that a request names, if it only looks like that of a Redis database, and whether the request is for its
+/// settings. Its removal and a restore are exempt.
+fn lookalike_in(uri: &Uri) -> Option<(&str, bool)> {
+    let (kind, rest) = uri.path().strip_prefix("/v1/")?.split_once('/')?;
+    let bucket = match kind {
+        "kv" | "elements" | "feed" => rest.split('/').next()?,
+        "buckets" if uri.query() != Some("restore=1") => rest,
+        _ => return None,
+    };
+    lookalikes::advice(bucket).map(|_| (bucket, kind == "buckets"))
 }
 
 fn op_of(method: &Method, uri: &Uri) -> Op {

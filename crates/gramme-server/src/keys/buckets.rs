@@ -1,10 +1,11 @@
 //! Lists the cluster's buckets, and deletes a bucket's keys. The cluster keeps no list of buckets: their names are part of the keys.
 
 use super::cursor::Cursor;
-use super::{Listing, databases};
+use super::{Listing, databases, siblings};
 use crate::service::{Service, failure_of, multi_write_failure};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
+use gramme_core::bucket::Mode;
 use gramme_core::limits::{FLUSH_ONE_BY_ONE_KEYS_MAX, KEY_BYTES_MAX, REMOVED_KEYS_MAX, REQUEST_MS, ROUND_MS};
 use gramme_core::record::Content;
 use gramme_core::{Context, Incarnation, Key, Outcome, PartitionId, Record};
@@ -122,13 +123,23 @@ pub(crate) async fn remove(service: &Service, bucket: &str, from: Cursor) -> Res
         failure.map_or(Ok(()), |failure| Err(multi_write_failure(failure, removed.keys > 0)))?;
     }
     if removed.next.is_none() && with_settings(service).await?.contains(bucket) {
-        let request = AdminRequest::SetBucket(bucket.to_owned(), databases::default_settings(bucket)).into();
-        match service.call(REQUEST_MS, request).await {
-            Response::Bucket(_) => {}
-            other => return Err(multi_write_failure(failure_of(other), removed.keys > 0)),
-        }
+        reset(service, bucket).await.map_err(|failure| multi_write_failure(failure, removed.keys > 0))?;
     }
     Ok(removed)
+}
+
+/// Gives a bucket the default settings, unless they would hide values that have survived its removal.
+async fn reset(service: &Service, bucket: &str) -> Result<(), Box<Failure>> {
+    let (settings, defaults) = (service.bucket_settings(bucket).await?, databases::default_settings(bucket));
+    if (settings.mode, defaults.mode) == (Mode::Siblings, Mode::Lww)
+        && let Some(refusal) = siblings::find_hidden(service, bucket, &settings).await?
+    {
+        return Err(Box::new(Failure::not_applied(Reason::Invalid(format!("the default {refusal}")))));
+    }
+    match service.call(REQUEST_MS, AdminRequest::SetBucket(bucket.to_owned(), defaults).into()).await {
+        Response::Bucket(_) => Ok(()),
+        other => Err(failure_of(other)),
+    }
 }
 
 /// Deletes the keys of a bucket, and calls `deleted` after each step. Keys that are written concurrently survive.

@@ -1,6 +1,6 @@
 //! Tests of listing buckets, their limits, and their removal.
 
-use crate::cluster::{Cluster, ONE, THREE};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use gramme_testing::{Redis, until};
 use serde_json::Value;
 
@@ -53,4 +53,34 @@ fn siblings_that_are_refused_for_their_size_are_told_so() {
     cluster.put(0, "/v1/buckets/b", br#"{"siblings_max": 4, "value_bytes_max": 100}"#).is(200);
     let detail = cluster.put(0, "/v1/kv/b/k", b"0123456789").problem(409);
     assert!(detail.contains("has 4 siblings, as many as its bucket allows"), "{detail}");
+}
+
+#[test]
+fn lww_is_refused_while_it_would_hide_a_value_on_any_page_also_with_a_node_down() {
+    let mut cluster = Cluster::start(&ClusterConfig { engine: "log", partitions: 1, shards: &[1], ..THREE });
+    let keys = Vec::from_iter((0..600).map(|key| format!("{key} v")));
+    assert_eq!(Redis::connect(cluster.resp(0)).call(&format!("MSET {}", keys.join(" "))), "+OK");
+    cluster.stop(2);
+    let set = |body: &str| cluster.put(0, "/v1/buckets/default", body.as_bytes());
+    set(r#"{"mode": "siblings"}"#).is(200);
+    let [pen, _] = ["pen", "ink"].map(|value| cluster.put(0, "/v1/kv/default/z", value.as_bytes()).is(204));
+    for body in [
+        r#"{"mode": "lww"}"#,
+        r#"{"mode": "lww", "evict": "lru"}"#,
+        r#"{"mode": "lww", "consistency": "strict"}"#,
+    ] {
+        assert!(set(body).problem(409).contains("such as one of the key \"z\""), "{body}");
+    }
+    let last_call = cluster.request(0, "POST", "/v1/buckets/default/remove?after=0-7a", &[], b"");
+    assert!(last_call.problem(400).contains("would hide"));
+
+    cluster
+        .request(0, "DELETE", "/v1/kv/default/z", &[("gramme-context", pen.header("gramme-context"))], b"")
+        .is(204);
+    set(r#"{"mode": "lww"}"#).is(409);
+    let ink = cluster.get(0, "/v1/kv/default/z").is(200);
+    cluster
+        .request(0, "PUT", "/v1/kv/default/z", &[("gramme-context", ink.header("gramme-context"))], b"ink")
+        .is(204);
+    set(r#"{"mode": "lww"}"#).is(200);
 }

@@ -49,6 +49,48 @@ fn a_bucket_that_keeps_siblings_does_not_become_a_database() {
 }
 
 #[test]
+fn no_setting_closes_a_database() {
+    let cluster = Cluster::start(&ONE);
+    let mut redis = Redis::connect(cluster.resp(0));
+    let set = |number: usize, body: &str| {
+        cluster.put(0, &format!("/v1/buckets/redis-db-{number}"), body.as_bytes())
+    };
+    for (number, body) in
+        (1..).zip([r#"{"evict": "lru"}"#, r#"{"ttl": 60}"#, r#"{"w": "all"}"#, r#"{"keys_max": 9}"#])
+    {
+        set(number, r#"{"mode": "siblings"}"#).is(400);
+        set(number, body).is(200);
+        assert!(set(number, r#"{"mode": "siblings"}"#).problem(400).contains("which SELECT refuses"));
+        transcript(&mut redis, &[(&format!("SELECT {number}"), "+OK"), ("HSET h f v", ":1")]);
+    }
+    cluster.put(0, "/v1/buckets/redis-db-9?restore=1", br#"{"mode": "siblings", "ttl": 60}"#).is(200);
+}
+
+#[test]
+fn a_name_that_misses_a_database_is_refused_unless_its_bucket_is_in_use() {
+    let cluster = Cluster::start(&ONE);
+    for (name, advice) in
+        [("redis-db-0", "bucket default"), ("redis-db1", "bucket redis-db-1"), ("redis-db-16", "redis-db-15")]
+    {
+        let set = cluster.put(0, &format!("/v1/buckets/{name}"), br#"{"ttl": 60}"#);
+        for refused in [
+            set,
+            cluster.put(0, &format!("/v1/kv/{name}/k"), b"v"),
+            cluster.get(0, &format!("/v1/kv/{name}")),
+        ] {
+            assert!(refused.problem(400).ends_with(advice), "{name}");
+        }
+    }
+    cluster.put(0, "/v1/buckets/redis-db-0?restore=1", br#"{"ttl": 600}"#).is(200);
+    cluster.put(0, "/v1/kv/redis-db-0/k", b"v").is(204);
+    cluster.put(0, "/v1/buckets/redis-db-0", br#"{"ttl": 0}"#).is(200);
+    cluster.get(0, "/v1/buckets/redis-db-0").is(200);
+    assert_eq!(cluster.get(0, "/v1/kv/redis-db-0/k").is(200).text(), "v");
+    cluster.request(0, "POST", "/v1/buckets/redis-db-0/remove", &[], b"").is(200);
+    cluster.put(0, "/v1/buckets/redis-db-0", br#"{"ttl": 60}"#).is(400);
+}
+
+#[test]
 pub(crate) fn a_database_is_emptied_and_the_others_keep_what_they_have() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));

@@ -267,7 +267,19 @@ fn a_bucket_says_what_it_wants() {
         bad(r#"{"r": 2}"#),
         "r: 2 replies were requested, but this cluster keeps N=1 copies: use 1 to 1"
     );
-    assert_eq!(bad(r#"{"ttl": -1}"#), "ttl is -1: use a whole number of seconds, or 0 for ever");
+    assert_eq!(
+        bad(r#"{"ttl": -1}"#),
+        "ttl is -1: use a whole number of seconds, such as 90, 30m or 7d, or 0 for ever"
+    );
+    let units = cluster
+        .put(
+            0,
+            "/v1/buckets/c",
+            br#"{"ttl": "30m", "feed": "1d", "bytes_max": "1GB", "value_bytes_max": "2KiB"}"#,
+        )
+        .json();
+    let taken = ["ttl", "feed", "bytes_max", "value_bytes_max"].map(|option| units[option].as_u64().unwrap());
+    assert_eq!(taken, [1800, 86_400, 1 << 30, 2048]);
     assert!(bad("[]").starts_with("the body is not a JSON object"));
     assert_eq!(cluster.get(0, "/v1/buckets/b").json(), set, "nothing of it was taken");
 }

@@ -14,7 +14,7 @@ use serde_json::{Map, Value as Json, json};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme bucket ls\n  gramme bucket get carts\n  gramme bucket set carts r=one w=quorum\n  gramme bucket set sessions mode=lww ttl=3600\n  gramme bucket set redis-db-1 consistency=strict\n  gramme bucket set carts bytes_max=1000000000\n  gramme bucket rm carts"
+    after_help = "Examples:\n  gramme bucket ls\n  gramme bucket get carts\n  gramme bucket set carts r=one w=quorum\n  gramme bucket set sessions mode=lww ttl=1h\n  gramme bucket set redis-db-1 consistency=strict\n  gramme bucket set carts bytes_max=1GB\n  gramme bucket rm carts"
 )]
 pub(crate) struct Bucket {
     #[command(subcommand)]
@@ -33,7 +33,7 @@ enum Action {
     #[command(after_help = "Example:\n  gramme bucket get carts")]
     Get(Get),
     /// Change the given settings of a bucket, and keep the others
-    #[command(after_help = "Example:\n  gramme bucket set sessions mode=lww ttl=3600")]
+    #[command(after_help = "Example:\n  gramme bucket set sessions mode=lww ttl=1h")]
     Set(Set),
     /// Delete all keys of a bucket, and its settings
     #[command(

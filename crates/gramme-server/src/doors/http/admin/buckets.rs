@@ -1,11 +1,12 @@
 //! Handles `/v1/buckets`: bucket settings, names and removal.
 
+mod mode;
 mod regions;
 pub(crate) mod strict;
 
 use crate::doors::http::problem::{Problem, level, level_problem, unknown};
 use crate::doors::http::{failed, input};
-use crate::keys::{Cursor, buckets, databases};
+use crate::keys::{Cursor, buckets};
 use crate::service::Service;
 use axum::Json;
 use axum::extract::{Path, Request, State};
@@ -17,6 +18,7 @@ use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Layout, RegionId};
 use gramme_node::request;
 use gramme_node::request::AdminRequest;
+use gramme_text::units::Unit;
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
@@ -91,24 +93,17 @@ pub(crate) async fn put(
 ) -> Result<Json<Bucket>, Problem> {
     let (parts, body) = request.into_parts();
     let bucket = input::bucket_of(&parts.uri, PREFIX)?;
-    input::query(&parts.uri, &[])?;
+    let is_restore = input::query(&parts.uri, &["restore"])?.iter().any(|(_, value)| value == b"1");
     let mut wanted = input::object(body, "{\"r\": \"one\", \"mode\": \"lww\"}").await?;
+    // This may read every key, so the settings are read after it.
+    mode::settle(&service, &bucket, &mut wanted, is_restore).await?;
     let consistency = wanted.remove("consistency").as_ref().map(strict::Consistency::parse).transpose()?;
     let before = request_settings(&service, request::Request::Bucket(bucket.clone())).await?;
-    let mut settings = changed(before, &bucket, &wanted, &service.layout(), service.region_id())?;
+    let settings = changed(before, &bucket, &wanted, &service.layout(), service.region_id())?;
     match consistency {
-        Some(strict::Consistency::Strict) => {
-            strict::convert(&service, &bucket, &mut settings, wanted.contains_key("mode")).await?
-        }
+        Some(strict::Consistency::Strict) => strict::convert(&service, &bucket, &settings).await?,
         Some(strict::Consistency::Eventual) => strict::convert_back(&service, &bucket).await?,
         None => {}
-    }
-    // SELECT leaves the mode of a bucket with settings as it is, and could never open this database.
-    if settings.uses_quotas()
-        && !wanted.contains_key("mode")
-        && databases::is_unused(&service, &bucket).await?
-    {
-        settings.mode = Mode::Lww;
     }
     let settings =
         request_settings(&service, AdminRequest::SetBucket(bucket.clone(), settings).into()).await?;
@@ -143,6 +138,11 @@ fn set(
             .as_u64()
             .ok_or_else(|| Problem::bad_request(format!("{option} is {value}: use a whole number of {unit}")))
     };
+    let quantity = |unit: Unit, zero: &str| {
+        let parsed = value.as_u64().or_else(|| unit.parse(value.as_str()?));
+        parsed
+            .ok_or_else(|| Problem::bad_request(format!("{option} is {value}: use {}{zero}", unit.advice())))
+    };
     match option {
         "r" => settings.r = parse_level(layout, option, value)?,
         "w" => settings.w = parse_level(layout, option, value)?,
@@ -169,18 +169,19 @@ fn set(
             })?;
         }
         "ttl" => {
-            let ms = integer("seconds, or 0 for ever")?.checked_mul(1000);
+            let ms = quantity(Unit::Seconds, ", or 0 for ever")?.checked_mul(1000);
             settings.ttl_ms =
                 ms.ok_or_else(|| Problem::bad_request(format!("ttl is {value}: that is too large")))?;
         }
         "feed" => {
-            let seconds = integer("seconds for which deletes are kept, or 0 for no feed")?.try_into();
+            let seconds =
+                quantity(Unit::Seconds, ", for which deletes are kept, or 0 for no feed")?.try_into();
             settings.feed_s =
                 seconds.map_err(|_| Problem::bad_request(format!("feed is {value}: that is too large")))?;
         }
-        "value_bytes_max" => settings.value_bytes_max = integer("bytes")?,
+        "value_bytes_max" => settings.value_bytes_max = quantity(Unit::Bytes, "")?,
         "siblings_max" => settings.siblings_max = integer("siblings")?,
-        "bytes_max" => settings.bytes_max = integer("bytes, or 0 for no quota")?,
+        "bytes_max" => settings.bytes_max = quantity(Unit::Bytes, ", or 0 for no quota")?,
         "keys_max" => settings.keys_max = integer("keys, or 0 for no quota")?,
         "shares" => {
             let shares = value.as_u64().and_then(|shares| shares.try_into().ok());

@@ -10,7 +10,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::request::Parts;
 use gramme_api::strict::{Recovered, StrictBuckets};
-use gramme_core::bucket::{BucketSettings, Mode};
+use gramme_core::bucket::BucketSettings;
 use gramme_core::limits::{REQUEST_MS, REQUEST_MS_MAX};
 use gramme_node::request::{AdminRequest, Request, Response};
 use serde_json::Value;
@@ -32,13 +32,11 @@ impl Consistency {
     }
 }
 
-/// Begins a bucket's conversion, and waits a little for it, which is enough for a small bucket. An empty bucket gets the mode `lww`,
-/// unless the request names a mode.
+/// Begins a bucket's conversion, and waits a little for it, which is enough for a small bucket.
 pub(super) async fn convert(
     service: &Service,
     bucket: &str,
-    settings: &mut BucketSettings,
-    names_mode: bool,
+    settings: &BucketSettings,
 ) -> Result<(), Problem> {
     if service.store.name() == "memory" {
         return Err(Problem::bad_request(
@@ -47,14 +45,6 @@ pub(super) async fn convert(
     }
     if !service.is_strict(bucket) {
         check_regions(service, bucket, settings).await?;
-    }
-    if settings.mode == Mode::Siblings && !names_mode {
-        if buckets::has_keys(service, bucket).await? {
-            return Err(Problem::bad_request(format!(
-                "the bucket {bucket} keeps siblings, and a strict bucket would keep only the last written of each key: reconcile them (`gramme ls {bucket} --conflicts`), and then add mode=lww"
-            )));
-        }
-        settings.mode = Mode::Lww;
     }
     settings.check_strict().map_err(Problem::bad_request)?;
     change(service, AdminRequest::MakeStrict(bucket.to_owned()).into()).await?;
