@@ -48,6 +48,14 @@ impl ClusterSize {
     }
 }
 
+/// Returns a warning with a remedy if a cluster keeps one copy although its members could keep more.
+pub fn one_copy(n: u64, members: u64) -> Option<String> {
+    let copies = members.min(3);
+    (n == 1 && copies > 1).then(|| {
+        format!("N=1 keeps one copy of each key, which is lost with its disk: run `gramme cluster copies {copies}`, and then plan and commit")
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,6 +10,7 @@
 use super::margin::{Groups, Layouts, Requirements, Zones};
 use super::weakness::Weakness;
 use super::{Member, State, strict};
+use crate::config::partitions::one_copy;
 use gramme_api::overview::{Change, Level, NodeTransfers, Outage, Verdict};
 use gramme_api::status::Health;
 use gramme_core::Layout;
@@ -199,7 +200,10 @@ fn healthy(facts: &Facts<'_>, margin: &Margin<'_>, summary: &str) -> Verdict {
         }
         None => format!("any {spare} may fail without failing a request at quorum"),
     };
-    Verdict { level: Level::Healthy, sentence: format!("{summary}; {claim}"), may_fail: spare as u64 }
+    let newest = facts.layouts.newest;
+    let advice = one_copy(newest.n() as u64, newest.members().len() as u64);
+    let sentence = Vec::from_iter([summary.to_owned(), claim].into_iter().chain(advice)).join("; ");
+    Verdict { level: Level::Healthy, sentence, may_fail: spare as u64 }
 }
 
 fn degraded(facts: &Facts<'_>, live: &Zones<'_>, margin: &Margin<'_>, mut summary: String) -> Verdict {

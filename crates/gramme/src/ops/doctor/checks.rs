@@ -209,8 +209,9 @@ fn partitions(overview: &Overview) -> CheckResults {
 fn layout(status: &Status, members: u64) -> CheckResults {
     let n = status.layout.n;
     if n == 1 {
-        let message = "N=1 keeps one copy of each key, which is lost with its disk: for durability, create a cluster of three nodes with N=3";
-        return vec![(Warn, message.to_string())];
+        let alone = "N=1 keeps one copy of each key, which is lost with its disk: add two nodes, and run `gramme cluster copies 3`";
+        let message = gramme_server::partitions::one_copy(n, members).unwrap_or_else(|| alone.to_owned());
+        return vec![(Warn, message)];
     }
     let mut results = CheckResults::new();
     if members <= n {
@@ -399,6 +400,7 @@ mod tests {
         let spread = |zones: u64, in_one_zone: u64, majorities: Json| json!({ "zones": zones, "in_one_zone": in_one_zone, "majorities": majorities });
         for (results, verdict, expected) in [
             (with(1, 1, spread(1, 16, json!({ "a": 16 }))), Warn, "N=1 keeps one copy"),
+            (with(1, 3, spread(1, 16, json!({ "a": 16 }))), Warn, "its disk: run `gramme cluster copies 3`"),
             (with(3, 3, spread(3, 0, json!({}))), Fine, "with N=3 and 3 nodes there is no fallback"),
             (with(3, 4, spread(2, 2, json!({}))), Bad, "all copies of 2 partitions are in one zone"),
             (

@@ -45,6 +45,8 @@ pub(crate) async fn report(service: &Service) -> Result<api::Plan, Problem> {
         plan.region_effects.extend(total_bytes.map(size));
     }
     plan.warnings.extend(outgrown(planned.plan.last(), service.shards.count()));
+    let last = planned.plan.last();
+    plan.warnings.extend(crate::config::partitions::one_copy(last.n() as u64, last.members().len() as u64));
     Ok(plan)
 }
 

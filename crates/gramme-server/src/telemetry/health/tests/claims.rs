@@ -271,8 +271,9 @@ fn a_cluster_that_is_set_up_without_a_margin_is_healthy_and_says_why_none_may_fa
         assert!(
             Scene::new(3, n)
                 .verdict()
-                .ends_with(&format!("with N={n} no node may fail without failing requests"))
+                .contains(&format!("with N={n} no node may fail without failing requests"))
         );
+        assert_eq!(Scene::new(3, n).verdict().contains("run `gramme cluster copies 3`"), n == 1);
     }
     let all = |nodes| {
         let settings = BucketSettings { w: bucket::Level::All, ..BucketSettings::default_for("carts") };
