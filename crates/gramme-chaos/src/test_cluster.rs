@@ -43,7 +43,7 @@ impl TestCluster {
         let (nodes, total) = (topology.nodes(), topology.nodes() + later);
         let port = port.map_or_else(|| free_ports(total), |port| check_ports(port, total))?;
         fs::create_dir_all(dir).map_err(|e| Failure::io("cannot make", dir, &e))?;
-        if fs::read_dir(dir).is_ok_and(|mut inside| inside.next().is_some()) {
+        if gramme_cli::paths::is_occupied(dir) {
             return Err(Failure::failed(format!("{} is not empty: choose another --dir", dir.display())));
         }
         let members = (0..total).map(|node| member(port, node)).collect::<Result<Vec<_>, _>>()?;

@@ -25,4 +25,11 @@ pub fn is_url(path: &Path) -> bool {
     path.to_string_lossy().split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/'))
 }
 
+/// Whether a directory has entries other than those that file systems and tools leave in empty ones.
+pub fn is_occupied(directory: &Path) -> bool {
+    const STRAY: [&str; 6] = ["lost+found", ".snapshot", ".zfs", ".DS_Store", ".gitkeep", ".keep"];
+    let mut entries = directory.read_dir().into_iter().flatten();
+    entries.any(|entry| !entry.is_ok_and(|entry| STRAY.iter().any(|stray| entry.file_name() == *stray)))
+}
+
 const NO_URL: &str = "this is a URL, and only local paths work here: use a local or mounted path, and copy to or from remote storage with a tool such as rclone";

@@ -281,8 +281,7 @@ fn initial_nodes(dir: &Path, spec: &ClusterSpec) -> u16 {
 }
 
 fn check_empty(dir: &Path) -> Result<(), Failure> {
-    let in_use = fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
-    if in_use || dir.is_file() {
+    if gramme_cli::paths::is_occupied(dir) || dir.is_file() {
         return Err(Failure::failed(format!(
             "{} exists and is no directory of `gramme dev`: choose another --dir, or an empty one",
             dir.display()
@@ -292,6 +291,10 @@ fn check_empty(dir: &Path) -> Result<(), Failure> {
 }
 
 fn create(dir: &Path, spec: &ClusterSpec) -> Result<(), Failure> {
+    // A rename cannot replace a mount point, or a directory with stray files.
+    if dir.exists() {
+        return populate(dir, spec);
+    }
     let mut temporary = dir.as_os_str().to_owned();
     temporary.push(format!(".{}.draft", std::process::id()));
     let temporary = PathBuf::from(temporary);
@@ -470,6 +473,8 @@ pub(super) mod tests {
         fs::write(temp.path().join("thesis.tex"), "").unwrap();
         assert!(refusal(open(&start(temp.path(), None, None))).contains("is no directory of `gramme dev`"));
         assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 1);
+        fs::rename(temp.path().join("thesis.tex"), temp.path().join("lost+found")).unwrap();
+        assert!(open(&start(temp.path(), Some(1), Some(free_port(1)))).is_ok(), "a stray file is nobody's");
     }
 
     #[test]
