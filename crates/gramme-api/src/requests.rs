@@ -89,7 +89,7 @@ pub struct PauseTransfers {
     pub paused: bool,
 }
 
-/// `PUT /v1/buckets/{bucket}`. An option that is `None` keeps its value.
+/// `PUT /v1/buckets/{bucket}`. An option that is `None` keeps its value. Seconds and bytes may also be text, such as `30m` or `1GB`.
 #[derive(Clone, Debug, Default, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BucketChange {
@@ -104,8 +104,10 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub buffered: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(extend("type" = ["integer", "string", "null"])))]
     pub ttl: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(extend("type" = ["integer", "string", "null"])))]
     pub value_bytes_max: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub siblings_max: Option<u64>,
@@ -118,9 +120,11 @@ pub struct BucketChange {
     pub commands_in: Option<String>,
     /// The seconds for which the change feed keeps deletes; 0 switches the feed off.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(extend("type" = ["integer", "string", "null"])))]
     pub feed: Option<u64>,
     /// The quota on the bytes of the keys and values; 0 removes it.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(extend("type" = ["integer", "string", "null"])))]
     pub bytes_max: Option<u64>,
     /// The quota on the number of keys; 0 removes it.
     #[serde(skip_serializing_if = "Option::is_none")]

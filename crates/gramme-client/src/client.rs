@@ -270,6 +270,11 @@ impl Client {
         self.broadcast(NodeRequest::new(Method::GET, STATUS.to_string())).await
     }
 
+    /// Makes every known node start a new cluster without the members that have never run. Returns the same as [`Client::statuses`].
+    pub async fn bootstrap(&self) -> Vec<(String, Result<Json, Error>)> {
+        self.broadcast(NodeRequest::new(Method::POST, "/v1/cluster/bootstrap".to_string())).await
+    }
+
     /// Queries every known node for its clients' recent requests per partition; see docs/http-operators.md.
     pub async fn loads(&self) -> Vec<(String, Result<Json, Error>)> {
         self.broadcast(NodeRequest::new(Method::GET, LOAD.to_string())).await

@@ -5,7 +5,7 @@
 //! The state of a replica is given by the first line that applies. "Metadata" is the row in which the node stores the replica's state:
 //!
 //! ```text
-//! other homes have not yet reported what they remember of it since startup    Unverified, for 2 s at most
+//! other homes have not yet reported what they remember of it since startup    Unverified; see `Verification`
 //! metadata: became a home in a ring change, and has not pulled everything     Filling
 //! metadata: has lost data, and has not pulled everything                      Refilling
 //! metadata: has pulled everything from every other home                       Complete
@@ -103,16 +103,22 @@ impl HomeCopy {
 
 /// Tracks which other homes have reported, since the process started, what they remember of a replica. Their reports reveal whether the
 /// data directory was replaced with an older backup of itself.
+///
+/// A replica waits without a limit until it reaches one other home, or all of them if its directory is known to be a copy. It never waits
+/// for all after an ordinary restart, or one home that is down would take the others with it. Homes that it reaches get a timeout, since
+/// one whose disk is full does not report.
 #[derive(Debug)]
 pub(crate) struct Verification {
     started_at: Mono,
+    /// Since when it has reached the homes that it needs; `None` while it does not.
+    reached_at: Option<Mono>,
     heard: BTreeSet<NodeId>,
     is_over: bool,
 }
 
 impl Verification {
     pub(crate) fn begin(now: Mono) -> Verification {
-        Verification { started_at: now, heard: BTreeSet::new(), is_over: false }
+        Verification { started_at: now, reached_at: Some(now), heard: BTreeSet::new(), is_over: false }
     }
 
     /// Records that another home has reported what it remembers, or that everything was pulled from it.
@@ -126,27 +132,43 @@ impl Verification {
         now: impl FnOnce() -> Mono,
         co_homes: impl FnOnce() -> Vec<NodeId>,
         is_connected: impl Fn(NodeId) -> bool,
+        is_copy: bool,
     ) -> bool {
-        if !self.is_over {
-            let waited = now().since(self.started_at);
-            let missing: Vec<NodeId> =
-                co_homes().into_iter().filter(|home| !self.heard.contains(home)).collect();
-            self.is_over = missing.is_empty()
-                || waited >= Duration::from_millis(CHECK_MS)
-                || waited >= Duration::from_millis(CHECK_MS / 4) && !missing.into_iter().any(is_connected);
+        if self.is_over {
+            return true;
         }
+        let (now, homes) = (now(), co_homes());
+        let missing = || homes.iter().filter(|home| !self.heard.contains(home));
+        let (missing, absent) = (missing().count(), missing().filter(|&&home| !is_connected(home)).count());
+        if absent > 0 && (is_copy || absent == homes.len()) {
+            self.reached_at = None;
+            return false;
+        }
+        let waited = now.since(*self.reached_at.get_or_insert(now));
+        self.is_over = missing == 0
+            || waited >= Duration::from_millis(CHECK_MS)
+            || absent == missing && now.since(self.started_at) >= CONNECT_TIME;
         self.is_over
     }
+
+    /// Whether the last call of [`Verification::is_over`] has found that homes are down, without which it will not end.
+    pub(crate) fn is_stalled(&self, now: Mono) -> bool {
+        self.reached_at.is_none() && now.since(self.started_at) >= CONNECT_TIME
+    }
 }
+
+/// How long after a start the homes that are running have connected.
+const CONNECT_TIME: Duration = Duration::from_millis(CHECK_MS / 4);
 
 /// A node's data directory.
 ///
 /// A Complete directory becomes Refilling when a peer reports a different store id for this node, because the writes acknowledged from that
 /// other directory are missing here. The node remembers such store ids, so hearing one again does not trigger another refill.
 ///
-/// A new directory normally waits for all members to confirm it. But a new cluster can start without members that have never run, if a
-/// majority has seen this directory and nobody in that majority has heard from the missing members. The node always waits for a member that
-/// has run, even if it is down: that member may be the only one that knows what this node had before it lost its disk.
+/// A new directory waits for all members to confirm it, since empty nodes cannot tell a new cluster from one whose data is on the members
+/// that are down. Only a node that was told that its cluster is new gets a [`Hearsay`] that lets it start without some members: if a
+/// majority has seen this directory, and nobody in that majority has heard from the missing members. The node always waits for a member
+/// that has run, even if it is down: that member may be the only one that knows what this node had before it lost its disk.
 ///
 /// The node does not wait for removed members. A Complete directory stays Complete when members join, because new members cannot have known
 /// an earlier directory of this node.
@@ -360,12 +382,13 @@ mod tests {
         let is_over = |ms, heard: &[NodeId], connected: &[NodeId]| {
             let mut verification = Verification::begin(Mono::default());
             heard.iter().for_each(|&home| verification.heard(home));
-            verification.is_over(|| at(ms), || HOMES.to_vec(), |home| connected.contains(&home))
+            verification.is_over(|| at(ms), || HOMES.to_vec(), |home| connected.contains(&home), false)
         };
         assert!(is_over(0, &HOMES, &HOMES));
         assert!(!is_over(CHECK_MS / 4 - 1, &HOMES[1..], &[]));
         assert!(is_over(CHECK_MS / 4, &HOMES[1..], &[]));
         assert!(!is_over(CHECK_MS - 1, &HOMES[1..], &HOMES));
         assert!(is_over(CHECK_MS, &[], &HOMES));
+        assert!(!is_over(1000 * CHECK_MS, &[], &[]), "no other home can tell what it has lost");
     }
 }

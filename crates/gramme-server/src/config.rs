@@ -2,6 +2,8 @@
 
 pub mod cluster_file;
 pub mod identity;
+pub(crate) mod members_file;
+pub mod origin;
 pub mod partitions;
 pub mod seed_file;
 pub mod settings;

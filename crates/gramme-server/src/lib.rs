@@ -41,7 +41,8 @@ mod shard;
 mod telemetry;
 mod users;
 
-pub use config::{cluster_file, identity, partitions, seed_file, settings};
+pub use config::{cluster_file, identity, origin, partitions, seed_file, settings};
 pub use gramme_storage::delay_syncs;
+pub use gramme_storage::directory::has_store;
 pub use os::panics::exit_on_shard_panic;
 pub use telemetry::{load, logs};

@@ -4,4 +4,5 @@ pub(crate) mod clock;
 pub(crate) mod files;
 pub(crate) mod panics;
 pub(crate) mod random;
+pub(crate) mod replace;
 pub(crate) mod script_timer;

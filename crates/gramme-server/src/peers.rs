@@ -22,6 +22,7 @@ pub(crate) mod channels;
 mod cluster_state;
 mod connection;
 mod dial;
+pub(crate) mod founding;
 mod handshake;
 mod interests;
 mod keyring;

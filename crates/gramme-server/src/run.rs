@@ -11,6 +11,7 @@
 
 mod error;
 mod migration;
+mod notes;
 mod opening;
 mod place;
 mod removal;
@@ -28,6 +29,8 @@ pub use sockets::Sockets;
 
 use crate::config::cluster_file::ClusterFile;
 use crate::config::identity::Identity;
+use crate::config::members_file::MembersFile;
+use crate::config::origin::Origin;
 use crate::config::settings::{EngineKind, Settings};
 use crate::config::store::Store;
 use crate::config::strict_file::StrictFile;
@@ -45,7 +48,9 @@ use crate::telemetry::memory::MemoryGauge;
 use crate::telemetry::metrics::Metrics;
 use gramme_core::NodeId;
 use gramme_node::Upkeep;
+use gramme_storage::directory::has_store;
 use gramme_wire::hello::{Hello, PROTOCOL};
+use notes::Notes;
 use place::{address_warning, advertised, http, name, place};
 use signals::Signals;
 use sockets::{accept_loop, warn_about_client_limit};
@@ -156,7 +161,7 @@ impl Server {
         let not_a_member =
             || RunError::NotAMember { node: settings.node_id, file: settings.cluster_file.clone() };
         let may_start = member.is_some() || !settings.seeds.is_empty();
-        if !may_start && (settings.engine == EngineKind::Memory || !settings.data_dir.exists()) {
+        if !may_start && (settings.engine == EngineKind::Memory || !has_store(&settings.data_dir)) {
             return Err(not_a_member());
         }
         let opening = Opening::begin(&sockets, tls.as_ref(), files_max, Startup::Opening)?;
@@ -169,9 +174,10 @@ impl Server {
             if !may_start && !Identity::exists(&store).await? {
                 return Ok(None);
             }
-            Identity::open(store.clone(), settings.node_id, members).await.map(Some)
+            let remembered = MembersFile::of(&settings).map(|file| file.read()).unwrap_or_default();
+            Identity::open(store.clone(), settings.node_id, members, remembered).await.map(Some)
         });
-        let identity = match identity {
+        let mut identity = match identity {
             Ok(Some(identity)) => identity,
             Ok(None) => {
                 store.close();
@@ -182,6 +188,10 @@ impl Server {
                 return Err(RunError::Identity(settings.data_dir.clone(), e));
             }
         };
+        let notes = Notes::open(&settings);
+        if notes.origin == Origin::New {
+            identity.declare_new();
+        }
 
         let addresses = sockets.addresses();
         let name = name(&settings, member.as_ref());
@@ -256,10 +266,11 @@ impl Server {
             hint_bytes_max,
             script_ms,
             upkeep,
+            is_copy: notes.origin == Origin::Copy,
         };
         let opened = server.open_shards(&plan).and_then(|shards| {
             let (admit_clients, admission) = oneshot::channel();
-            server.open_doors(service, doors, (sockets, admission), settings.cluster_file.clone())?;
+            server.open_doors(service, doors, (sockets, admission), settings.cluster_file.clone(), notes)?;
             shards.into_iter().try_for_each(Readiness::blocking_recv).map_err(|_| shard_exited())?;
             drop(opening);
             admit_clients.send(()).map_err(|()| RunError::Start("the listeners closed during startup".into()))
@@ -362,6 +373,7 @@ impl Server {
         doors: Doors,
         (sockets, admission): (Sockets, oneshot::Receiver<()>),
         cluster_file: PathBuf,
+        notes: Notes,
     ) -> Result<(), RunError> {
         service.connection_limit.measure();
         warn_about_client_limit(&service);
@@ -369,6 +381,7 @@ impl Server {
         let (memory, cluster) = (service.memory.clone(), service.cluster.clone());
         let serve = async move {
             tokio::select! {
+                () = notes.follow(service.clone()) => {}
                 () = accept_loop(service, doors, sockets, admission) => {}
                 () = memory.monitor() => {}
                 () = cluster.strict_file.clone().follow(cluster.rings()) => {}

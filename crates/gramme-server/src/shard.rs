@@ -47,6 +47,8 @@ pub(crate) struct ShardConfig {
     pub(crate) script_ms: u64,
     /// How often background work runs.
     pub(crate) upkeep: Upkeep,
+    /// Whether the data directory is a copy.
+    pub(crate) is_copy: bool,
 }
 
 /// Reports that the shard has opened, or why it could not.
@@ -74,7 +76,8 @@ pub(crate) fn main(index: usize, config: ShardConfig, opened: Opened) {
 }
 
 async fn run(index: usize, config: ShardConfig, opened: Opened) {
-    let ShardConfig { service, doors, start, cache_bytes, hint_bytes_max, script_ms, upkeep } = config;
+    let ShardConfig { service, doors, start, cache_bytes, hint_bytes_max, script_ms, upkeep, is_copy } =
+        config;
     let shards = service.shards.clone();
     let metrics = Rc::new(ShardMetrics::new(&service.metrics, index));
     let inbox = Rc::new(Inbox::default());
@@ -104,6 +107,7 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
         shards: shards.count(),
         store,
         directory,
+        is_copy,
         remembered: cluster.strict_file.noted(),
         cache_bytes,
         hint_bytes_max,

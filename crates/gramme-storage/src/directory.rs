@@ -72,6 +72,13 @@ impl Kind {
     }
 }
 
+/// Whether a directory has a store, even a damaged one. Other files, such as `lost+found`, do not count.
+pub fn has_store(path: &Path) -> bool {
+    // A directory that cannot be searched may have one.
+    let may_exist = |name: &&str| path.join(name).try_exists().unwrap_or(true);
+    ["FORMAT", Kind::Fjall.database(), Kind::Log.database()].iter().any(may_exist)
+}
+
 /// Why a store could not be opened. The directory has not been changed.
 #[derive(Debug)]
 pub enum OpenError {

@@ -1,6 +1,7 @@
 //! `gramme cluster`: decides which nodes are members and what each stores. `init` does so once, before the first node
 //! starts. Later changes are staged, planned and committed.
 
+mod bootstrap;
 pub(crate) mod cert;
 mod commit;
 mod follow;
@@ -16,6 +17,7 @@ mod show;
 mod stage;
 mod upgrade;
 
+use bootstrap::Bootstrap;
 use cert::Cert;
 use clap::{Args, Subcommand};
 use commit::{Commit, ForceCommit};
@@ -47,6 +49,8 @@ enum Action {
     Init(Init),
     /// Write the files from which nodes form a cluster by themselves
     Seed(Seed),
+    /// Start a new cluster without the members that have never run
+    Bootstrap(Bootstrap),
     /// Create and renew the certificates of nodes, and show when they expire
     Cert(Cert),
     /// Rotate the cluster secret while the nodes run
@@ -92,6 +96,7 @@ impl Cluster {
         match self.action {
             Action::Init(init) => init.run(),
             Action::Seed(seed) => seed.run(),
+            Action::Bootstrap(bootstrap) => bootstrap.run(),
             Action::Resize(resize) => resize.run(),
             Action::Cert(cert) => cert.run(),
             Action::Secret(secret) => secret.run(),

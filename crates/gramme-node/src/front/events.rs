@@ -29,7 +29,12 @@ impl Node {
             Event::Fact(Fact::Roots { from, reply, roots }) => {
                 trees::roots::compare(self, from, reply, &roots);
             }
-            Event::Fact(Fact::Directory(state)) => set_directory_state(self, state),
+            Event::Fact(Fact::Directory(state)) => {
+                set_directory_state(self, state);
+                if self.options.shard == 0 && state == DataState::Complete {
+                    startup::check_for_total_loss(self);
+                }
+            }
             Event::Fact(Fact::Layouts(installing)) => self.layout_switch.enqueue(installing),
             Event::Fact(Fact::NewestLayout(newest)) => startup::on_newest_layout(self, newest),
             Event::Fact(Fact::StrictBucketsLost) => self.startup.are_strict_buckets_lost.set(true),

@@ -31,8 +31,14 @@ impl Replica {
         &self,
         co_homes: impl FnOnce() -> Vec<NodeId>,
         is_connected: impl Fn(NodeId) -> bool,
+        is_copy: bool,
     ) -> bool {
-        self.verification.borrow_mut().is_over(|| self.env.now(), co_homes, is_connected)
+        self.verification.borrow_mut().is_over(|| self.env.now(), co_homes, is_connected, is_copy)
+    }
+
+    /// Whether that check waits for homes that are down.
+    pub(crate) fn is_verification_stalled(&self) -> bool {
+        self.verification.borrow().is_stalled(self.env.now())
     }
 
     /// Records that another home has reported what it remembers of this replica.

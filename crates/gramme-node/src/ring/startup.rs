@@ -8,6 +8,7 @@
 //! *forgotten* until it has their layout again, or all members turn out to have lost it.
 
 use super::stage;
+use crate::data_state::DataState;
 use crate::env::Fact;
 use crate::probe::Probe;
 use crate::ring::Membership;
@@ -71,7 +72,8 @@ pub(super) fn on_gossip(node: &Membership) {
 
 /// Gives up the forgotten strict buckets once this node has the gossip of all members, and still lacks them.
 pub(crate) fn check_for_total_loss(node: &Membership) {
-    if !has_forgotten_any(node) {
+    // A new directory may still wait for members that the first layout lacks.
+    if !has_forgotten_any(node) || node.directory.get() == DataState::Unverified {
         return;
     }
     let (head, listings) = (stage::head(node).1, node.startup.listings.borrow());

@@ -70,7 +70,8 @@ impl Shard {
     /// The reports are part of anti-entropy, so without it there is nothing to wait for.
     pub(crate) fn is_verified(&self, replica: &Replica) -> bool {
         let is_connected = |home| self.is_connected(home);
-        !self.options.exchange || replica.is_verified(|| self.co_homes(replica.partition()), is_connected)
+        !self.options.exchange
+            || replica.is_verified(|| self.co_homes(replica.partition()), is_connected, self.options.is_copy)
     }
 
     /// The generation that this node reports with the seen clock of a home replica.
@@ -84,10 +85,14 @@ impl Shard {
         all && self.directory.get() != DataState::Unverified
     }
 
-    /// Whether a home replica is complete by its own account, and not yet verified.
+    /// Whether a home replica is complete by its own account, and is about to be verified.
     pub(crate) fn is_verifying(&self) -> bool {
         let homes = self.homes.borrow();
-        homes.values().any(|replica| self.generation_of(replica).complete && !self.is_verified(replica))
+        homes.values().any(|replica| {
+            self.generation_of(replica).complete
+                && !self.is_verified(replica)
+                && !replica.is_verification_stalled()
+        })
     }
 
     /// The frontier of a home replica here, for use by other nodes; empty while the copy is not complete.

@@ -26,6 +26,8 @@ pub struct Options {
     /// The id of the data directory.
     pub store: StoreId,
     pub directory: DataState,
+    /// Whether the data directory is a copy of the one that the node last used, and so may be an old one.
+    pub is_copy: bool,
     /// The strict buckets that this node has noted outside its data directory, before this start.
     pub remembered: StrictBuckets,
     /// The size of the cache of decoded records, in bytes.

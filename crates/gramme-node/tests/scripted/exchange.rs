@@ -332,6 +332,22 @@ fn after_a_start_silence_waits_for_the_word_of_the_co_homes_or_two_seconds() {
     assert!(harness.peer_read("k").0, "nobody can wait for ever");
 }
 
+/// Its "not found" used to count after two seconds at most, although the homes that were down may have had the key.
+#[test]
+fn a_home_that_may_be_on_an_old_directory_waits_for_one_co_home_and_a_copy_for_all() {
+    for (harness, down) in [(Harness::unverified(MemoryEngine::new()), 1..3), (Harness::copied(), 2..3)] {
+        let counts = || harness.node.status().complete;
+        harness.lose(&harness.list[down]);
+        harness.pass_ms(10 * CHECK_MS);
+        assert!(!counts() && !harness.node.status().is_verifying, "it is ready for writes");
+        harness.world.unreachable.borrow_mut().clear();
+        harness.post(gramme_node::Event::PeerUp(harness.list[2]));
+        assert!(!counts(), "that home has yet to report");
+        harness.pass_ms(CHECK_MS);
+        assert!(counts());
+    }
+}
+
 /// Until then it cannot vouch for a frontier. A node that pulled its rows without one could not distinguish reclaimed records from those
 /// that this home never had, and would keep values that were overwritten long ago.
 #[test]

@@ -126,6 +126,14 @@ impl Harness {
         harness
     }
 
+    /// Like [`Harness::unverified`], on a data directory that is known to be a copy.
+    pub fn copied() -> Harness {
+        let layout = Harness::layout(3);
+        let list = layout.preference_list(PARTITION).to_vec();
+        let options = Options { is_copy: true, ..Harness::options(list[0], layout, DataState::Complete) };
+        Harness::run(World::new(MemoryEngine::new(), 1), options, list, 3)
+    }
+
     fn start_verified(
         copies: usize,
         place: usize,
@@ -192,6 +200,7 @@ impl Harness {
             shards: 1,
             store: StoreId(1),
             directory,
+            is_copy: false,
             remembered: Default::default(),
             cache_bytes: 1 << 20,
             hint_bytes_max: 1 << 20,

@@ -20,6 +20,10 @@ pub(crate) struct Identity {
     engine: Store,
     node: NodeId,
     directory: Directory,
+    /// The members that this node had noted outside its data directory. A new directory waits for them too.
+    remembered: BTreeSet<NodeId>,
+    /// Whether the cluster is known to be new, so that this node may start without the members that have never run.
+    is_cluster_new: bool,
 }
 
 /// Why a node refuses to start on a data directory. The directory is left unchanged.
@@ -67,8 +71,9 @@ impl Identity {
         engine: Store,
         node: NodeId,
         members: impl IntoIterator<Item = NodeId>,
+        remembered: BTreeSet<NodeId>,
     ) -> Result<Identity, IdentityError> {
-        let others: BTreeSet<NodeId> = members.into_iter().filter(|&member| member != node).collect();
+        let others = others(node, members, &remembered);
         let peers = read_peers(&engine).await?;
         let stored = match engine.get(&node_row(KIND_IDENTITY, &[])).await {
             Ok(Some(bytes)) => Some(decode_identity(&bytes)),
@@ -95,7 +100,7 @@ impl Identity {
         };
         let directory = Directory::new(store, state, elsewhere, peers, others);
         let is_proven = directory.state() != state;
-        let identity = Identity { engine, node, directory };
+        let identity = Identity { engine, node, directory, remembered, is_cluster_new: false };
         if is_new || is_proven {
             identity.save().await?;
         }
@@ -165,6 +170,30 @@ impl Identity {
         Ok(changed)
     }
 
+    /// Tells this node that its cluster is new, which takes effect at the next [`Identity::update_members`].
+    pub(crate) fn declare_new(&mut self) {
+        self.is_cluster_new = true;
+    }
+
+    /// Like [`Identity::update_members`], on an administrator's word that the members that nobody has heard from have no data. Changes
+    /// nothing unless the directory becomes complete.
+    pub(crate) async fn bootstrap(
+        &mut self,
+        members: impl IntoIterator<Item = NodeId>,
+        hearsay: Hearsay,
+    ) -> Result<Option<DataState>, EngineError> {
+        let others = others(self.node, members, &BTreeSet::new());
+        self.change(|directory| {
+            let mut tried = directory.clone();
+            let has_begun = tried.set_members(others, hearsay);
+            if has_begun {
+                *directory = tried;
+            }
+            has_begun
+        })
+        .await
+    }
+
     /// Records the ring's current members, and what is known about members that may never have started. Returns the same as
     /// [`Identity::record_peer_report`]. If the write fails, the next ring update or handshake retries it.
     pub(crate) async fn update_members(
@@ -172,7 +201,8 @@ impl Identity {
         members: impl IntoIterator<Item = NodeId>,
         hearsay: Hearsay,
     ) -> Result<Option<DataState>, EngineError> {
-        let others = members.into_iter().filter(|&member| member != self.node).collect();
+        let others = others(self.node, members, &self.remembered);
+        let hearsay = if self.is_cluster_new { hearsay } else { Hearsay::default() };
         self.change(|directory| directory.set_members(others, hearsay)).await
     }
 
@@ -207,7 +237,7 @@ impl Identity {
                 tracing::info!(node = %self.node, "every other member has seen this store: this node's \"not found\" replies now count toward read quorums")
             }
             (_, DataState::Complete) => {
-                tracing::warn!(node = %self.node, missing, "a new cluster is starting without {missing}, which no member has ever heard from. Start the missing nodes, or replace them with `gramme cluster replace`. If this cluster has been in use before, its data is on those nodes: start them before any client writes")
+                tracing::warn!(node = %self.node, missing, "a new cluster is starting without {missing}, which no member has ever heard from. Start the missing nodes, or replace them with `gramme cluster replace`")
             }
             _ => {}
         }
@@ -222,6 +252,14 @@ impl Identity {
         );
         self.engine.commit(batch).await
     }
+}
+
+fn others(
+    node: NodeId,
+    members: impl IntoIterator<Item = NodeId>,
+    remembered: &BTreeSet<NodeId>,
+) -> BTreeSet<NodeId> {
+    members.into_iter().chain(remembered.iter().copied()).filter(|&member| member != node).collect()
 }
 
 /// Reads the store ids that peers have presented. A peer whose row is unreadable is given a random store id that matches no store, so it is

@@ -68,7 +68,7 @@ async fn cluster_state(id: u64, shards: u8, seeds: Vec<String>) -> Arc<ClusterSt
         nonce: [0; 16],
     };
     let store = Store::Memory(MemoryEngine::new());
-    let identity = Identity::open(store, NodeId(id), FILE.map(NodeId)).await.unwrap();
+    let identity = Identity::open(store, NodeId(id), FILE.map(NodeId), Default::default()).await.unwrap();
     let strict_file =
         crate::config::strict_file::StrictFile::open(Default::default(), hello.cluster, hello.node);
     Arc::new(ClusterState::new(

@@ -11,7 +11,7 @@
 //! A node that has restarted is not ready until its replicas count toward read quorums. Otherwise a rolling restart would stop the next
 //! node too early.
 //!
-//! A new cluster is not ready until it has enabled the formats that its commands need. That takes all members, so the same exception applies.
+//! A new cluster waits for all its members, so the same exception applies.
 
 use crate::peers::Absence;
 use crate::service::Service;
@@ -71,7 +71,8 @@ pub(crate) async fn evaluate(service: &Service) -> Readiness {
     let (has_quorum, mut detail) = quorum(&shards, reachable, needed);
     let is_new = shards.iter().any(|shard| shard.directory == DataState::Unverified);
     let uptime = service.started.elapsed();
-    let is_first = reachable < needed
+    let is_first = !has_quorum
+        && !unreachable.is_empty()
         && layout.member(service.node()).is_some()
         && !presence.has_had_quorum()
         && unreachable.iter().all(|&member| {

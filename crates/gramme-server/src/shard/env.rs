@@ -3,9 +3,10 @@
 //! Each shard has its own `Env`, and only the shard's thread uses it.
 
 use crate::config::store::Store;
-use crate::os::clock::{boot_time, mono, wall_ms};
+use crate::os::clock::{mono, wall_ms};
 use crate::os::random::Random;
 use crate::os::script_timer;
+use crate::peers::founding::verify_by_ring;
 use crate::peers::{ClusterState, Links, Peers, RegionSender, Relay};
 use crate::runtime::inbox::Inbox;
 use crate::runtime::mailbox::{Envelope, Shards};
@@ -15,9 +16,7 @@ use crate::telemetry::metrics::ShardMetrics;
 use bytes::Bytes;
 use gramme_commands::script::Meter;
 use gramme_core::NodeId;
-use gramme_core::limits::BEGIN_WITHOUT_MS;
 use gramme_core::notifications::Notifications;
-use gramme_node::data_state::Hearsay;
 use gramme_node::env::Task;
 use gramme_node::{Accounts, CacheUsage, Event, Fact, Memory, Mono, Probe, Ring, Runtime};
 use gramme_storage::AnyEngine;
@@ -30,7 +29,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 pub(crate) struct TokioEnv {
-    /// The time when this process started, by [`boot_time`]. It is the same for all shards of the process.
+    /// The time when this process started, by [`crate::os::clock::boot_time`]. It is the same for all shards of the process.
     start: Duration,
     shard: usize,
     shards: Shards,
@@ -247,38 +246,5 @@ impl Runtime for TokioEnv {
             _ => {}
         }
         self.metrics.probe(probe);
-    }
-}
-
-/// Checks after a ring change whether this node's store can now be marked as complete. That depends on which members have confirmed the
-/// store's id, and a new ring can change the set of members and what is known about them. Shortly after startup, the node still waits for
-/// members that no node has ever heard from, because they may be about to connect.
-async fn verify_by_ring(cluster: Arc<ClusterState>, shards: Shards, start: Duration) {
-    let uptime = boot_time().saturating_sub(start);
-    let remaining = Duration::from_millis(BEGIN_WITHOUT_MS).saturating_sub(uptime);
-    if !remaining.is_zero() {
-        check_members(&cluster, &shards, false).await;
-        tokio::time::sleep(remaining).await;
-    }
-    check_members(&cluster, &shards, true).await;
-}
-
-async fn check_members(cluster: &ClusterState, shards: &Shards, may_begin: bool) {
-    let mut identity = cluster.identity.lock().await;
-    let ring = cluster.ring();
-    let members = ring.newest.members();
-    let unheard = members.iter().filter(|member| may_begin && ring.unheard.contains(&member.id));
-    let hearsay = Hearsay {
-        unheard: unheard
-            .map(|member| (member.id, format!("{} at {}", member.name, member.address)))
-            .collect(),
-        agreeing: ring.agreeing.clone(),
-    };
-    match identity.update_members(members.iter().map(|member| member.id), hearsay).await {
-        Ok(Some(state)) => shards.broadcast(&Fact::Directory(state), None),
-        Ok(None) => {}
-        Err(e) => {
-            tracing::warn!("this node could not record that its store is complete, and will retry: {e}")
-        }
     }
 }

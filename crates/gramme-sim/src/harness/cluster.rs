@@ -194,6 +194,7 @@ impl Cluster {
                 shards: self.0.options.shards,
                 store,
                 directory,
+                is_copy: false,
                 remembered: self.0.hosts.borrow()[host].remembered.clone(),
                 cache_bytes: self.0.options.cache_bytes,
                 hint_bytes_max: HINT_BYTES_MAX,

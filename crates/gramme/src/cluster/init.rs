@@ -142,6 +142,11 @@ impl Init {
             let member = file.layout.members().iter().find(|member| member.name == node.name);
             let id = member.expect("the layout was made of this list").id;
             self.directory(node, id, &file, &[], &self.host).write(operator.as_ref())?;
+            if is_local {
+                let data = self.out.join(&node.name).join("data");
+                gramme_server::origin::create_new(&data)
+                    .map_err(|e| Failure::io("cannot make", &data, &e))?;
+            }
         }
         if size.partitions() > partitions as u64 && size.outgrows(partitions as u64).is_some() {
             let advice = match origin {

@@ -77,10 +77,10 @@ fn problems(file: &std::path::Path) -> Result<Vec<String>, Vec<String>> {
         errors.extend(error.0);
         Vec::new()
     });
-    // A node with a data directory has run before, so it may have joined since the cluster file was written.
+    // A node with a store has run before, so it may have joined since the cluster file was written.
     let may_start = |cluster: &ClusterFile| {
         let is_member = cluster.layout.member(settings.node_id).is_some();
-        is_member || !settings.seeds.is_empty() || settings.data_dir.exists()
+        is_member || !settings.seeds.is_empty() || gramme_server::has_store(&settings.data_dir)
     };
     let cluster = match &settings.seed_file {
         Some(seed_file) => super::seeded::read_cluster(seed_file).map(|(cluster, _)| cluster),

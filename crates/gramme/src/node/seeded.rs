@@ -37,7 +37,7 @@ pub(crate) fn read_cluster(seed_file: &Path) -> Result<(ClusterFile, Option<Path
 pub(super) fn prepare(settings: &Settings, seed_file: &Path) -> Result<Option<Settings>, Failure> {
     settings.check().map_err(|error| Failure::usage(error.0.join("\ngramme: ")))?;
     let (cluster, beside) = read_cluster(seed_file).map_err(Failure::usage)?;
-    let has_data = settings.data_dir.read_dir().is_ok_and(|mut entries| entries.next().is_some());
+    let has_data = gramme_server::has_store(&settings.data_dir);
     let node_id = match read_id(settings)?.filter(|_| has_data) {
         Some((owner, _)) if owner != cluster.cluster => {
             return Err(Failure::failed(format!(

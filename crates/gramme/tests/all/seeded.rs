@@ -128,6 +128,7 @@ fn an_empty_founder_waits_for_the_cluster_and_a_volume_refuses_another_seed() {
     pods.resize_to("p0,p1");
     (0..2).for_each(|pod| pods.kill(pod));
     std::fs::remove_dir_all(pods.dir.path().join("p0")).unwrap();
+    std::fs::create_dir_all(pods.dir.path().join("p0/data/lost+found")).unwrap();
     pods.start(0);
     pods.await_text(0, "/readyz", "waits for the other nodes");
     pods.start(1);

@@ -29,6 +29,7 @@ impl TwoShards {
                 shards: 2,
                 store: StoreId(1),
                 directory: DataState::Complete,
+                is_copy: false,
                 remembered: Default::default(),
                 cache_bytes: 1 << 20,
                 hint_bytes_max: 1 << 20,

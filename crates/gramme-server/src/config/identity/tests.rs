@@ -18,7 +18,7 @@ fn disk() -> Store {
 }
 
 async fn open(disk: &Store, node: NodeId) -> Identity {
-    Identity::open(disk.clone(), node, [ME, B, C]).await.unwrap()
+    Identity::open(disk.clone(), node, [ME, B, C], BTreeSet::new()).await.unwrap()
 }
 
 #[test]
@@ -131,6 +131,7 @@ fn a_new_cluster_begins_without_a_machine_that_never_started() {
     run(async {
         let disk = disk();
         let mut me = open(&disk, ME).await;
+        me.declare_new();
         assert_eq!(
             me.update_members([ME, B, C], hearsay(&[B, C], &[])).await,
             Ok(None),
@@ -158,9 +159,11 @@ fn a_new_cluster_begins_without_a_machine_that_never_started() {
 fn a_node_that_may_have_lost_its_disk_waits_for_members_that_have_run() {
     run(async {
         let mut me = open(&disk(), ME).await;
+        me.declare_new();
         me.record_peer_report(B, None).await.unwrap();
         assert_eq!(me.update_members([ME, B, C], hearsay(&[], &[B])).await, Ok(None), "B has heard from C");
         let mut me = open(&disk(), ME).await;
+        me.declare_new();
         me.meet(C, StoreId(3)).await.unwrap();
         me.record_peer_report(B, None).await.unwrap();
         assert_eq!(me.update_members([ME, B, C], hearsay(&[C], &[B])).await, Ok(None), "it has met C itself");
@@ -170,9 +173,26 @@ fn a_node_that_may_have_lost_its_disk_waits_for_members_that_have_run() {
 }
 
 #[test]
+fn empty_nodes_wait_for_all_members_unless_an_administrator_says_that_the_rest_have_no_data() {
+    run(async {
+        let mut me = Identity::open(disk(), ME, [ME, B, C], [ME, B, C, D].into()).await.unwrap();
+        assert_eq!(
+            me.bootstrap([ME, B, C], hearsay(&[B, C], &[])).await,
+            Ok(None),
+            "one of three is no cluster"
+        );
+        me.record_peer_report(B, None).await.unwrap();
+        assert_eq!(me.update_members([ME, B, C], hearsay(&[C], &[B])).await, Ok(None), "C may have the data");
+        assert_eq!(me.record_peer_report(C, None).await, Ok(None), "and so may D, which has joined later");
+        assert_eq!(me.bootstrap([ME, B, C], Hearsay::default()).await, Ok(Some(DataState::Complete)));
+    });
+}
+
+#[test]
 fn half_of_the_members_do_not_begin_a_cluster() {
     run(async {
         let mut me = open(&disk(), ME).await;
+        me.declare_new();
         me.record_peer_report(B, None).await.unwrap();
         assert_eq!(me.update_members([ME, B, C, D], hearsay(&[C, D], &[B])).await, Ok(None));
         me.record_peer_report(C, None).await.unwrap();
@@ -208,7 +228,7 @@ fn whether_a_store_has_an_owner_is_seen_without_giving_it_one() {
 #[test]
 fn a_member_alone_has_nobody_to_ask() {
     run(async {
-        let me = Identity::open(disk(), ME, [ME]).await.unwrap();
+        let me = Identity::open(disk(), ME, [ME], BTreeSet::new()).await.unwrap();
         assert_eq!(me.state(), DataState::Complete);
     });
 }
@@ -254,7 +274,7 @@ fn another_members_directory_is_refused_and_untouched() {
     run(async {
         let disk = disk();
         let theirs = open(&disk, B).await.store();
-        let refused = Identity::open(disk.clone(), ME, [ME, B, C]).await.err().unwrap();
+        let refused = Identity::open(disk.clone(), ME, [ME, B, C], BTreeSet::new()).await.err().unwrap();
         assert_eq!(refused, IdentityError::OtherMember { found: B, expected: ME });
         assert_eq!(open(&disk, B).await.store(), theirs);
     });

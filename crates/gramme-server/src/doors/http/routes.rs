@@ -2,8 +2,8 @@
 //! permission before the handler runs.
 
 use super::admin::{
-    buckets, changes, cluster, overview, plan, records, redis, repair, restore, ring, snapshot, transfers,
-    ui, upgrade, users,
+    bootstrap, buckets, changes, cluster, overview, plan, records, redis, repair, restore, ring, snapshot,
+    transfers, ui, upgrade, users,
 };
 use super::data::{elements, feed, fields, kv, list};
 use super::{RouterState, input};
@@ -132,6 +132,7 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::DELETE, "/v1/cluster/staged", All(Admin), Some(Audit::Path), || delete(changes::unstage)),
     row(Method::POST, "/v1/cluster/commit", All(Admin), Some(Audit::Body), || post(changes::commit)),
     row(Method::POST, "/v1/cluster/abort", All(Admin), Some(Audit::Path), || post(changes::abort)),
+    row(Method::POST, "/v1/cluster/bootstrap", All(Admin), Some(Audit::Path), || post(bootstrap::post)),
     row(Method::POST, "/v1/cluster/upgrade", All(Admin), Some(Audit::Path), || post(upgrade::post)),
     row(Method::POST, "/v1/cluster/transfers", All(Admin), Some(Audit::Body), || post(transfers::post)),
     row(Method::POST, "/v1/cluster/repair/now", All(Admin), Some(Audit::Path), || post(repair::now)),

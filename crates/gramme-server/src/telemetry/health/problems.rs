@@ -144,12 +144,12 @@ fn unproven(status: &Status) -> Problem {
     } else if status.node.trust != Trust::Proving {
         problem(
             "it has just started, and is checking with the other nodes that it has lost no data",
-            "wait a moment",
+            "wait a moment, or start the members that are down: it needs one other home of each key, and all of them if its data directory is a copy",
         )
     } else {
         problem(
             "its store is new, and not every other member has answered it yet",
-            "start the members that are down; a member that has never started is skipped once a majority has answered",
+            "start all members, also those that joined later, since they may have the cluster's data; if those that are down have none, gramme cluster bootstrap --yes-others-have-no-data",
         )
     }
 }
