@@ -1,6 +1,7 @@
 //! The client, with its key operations and cluster administration calls.
 
 use crate::builder::Builder;
+use crate::current::unchanged;
 use crate::error::Error;
 use crate::exchange::Exchange;
 use crate::list::{List, Listing};
@@ -206,7 +207,8 @@ impl Client {
     }
 
     /// Reads a key, calls `f` to merge its siblings (none, one or several) into one value, and writes that with their context. If another
-    /// client writes concurrently, the next `update` resolves the new siblings.
+    /// client writes concurrently, the next `update` resolves the new siblings. In a strict or `lww` bucket, this call then fails with
+    /// status 412 instead.
     pub async fn update(
         &self,
         bucket: &str,
@@ -214,7 +216,11 @@ impl Client {
         f: impl FnOnce(&[Sibling]) -> Bytes,
     ) -> Result<Written, Error> {
         let key = key.as_ref();
-        let got = self.get(bucket, key).await?;
+        let current = self.read_current(bucket, key, None).await?;
+        current.refuse_collection(bucket, key)?;
+        let got = current.got;
+        let expect =
+            (current.is_lww == Some(true)).then(|| unchanged(&got, current.etag, bucket, key)).transpose()?;
         let context = got.context().cloned();
         let (versions, content_type) = match got {
             Got::Siblings(several) => {
@@ -227,7 +233,7 @@ impl Client {
             Got::One(value) => (vec![value::to_sibling(&value)], Some(value.content_type)),
             Got::Deleted(_) | Got::Missing => (Vec::new(), None),
         };
-        let write = Write { context, content_type, ..Write::default() };
+        let write = Write { context, content_type, expect, ..Write::default() };
         self.put_with(bucket, key, f(&versions), &write).await
     }
 

@@ -265,6 +265,15 @@ async fn an_update_resolves_siblings_and_writes_with_their_context() {
     assert_eq!(put.header("content-type"), Some("text/plain"));
 }
 
+#[tokio::test]
+async fn an_update_of_bytes_in_an_lww_bucket_is_conditional() {
+    let headers =
+        vec![("gramme-context", "read".into()), ("gramme-mode", "lww".into()), ("etag", "\"1\"".into())];
+    let node = Node::start([Reply::Respond(200, headers, "pen".into()), stored()]);
+    client(&[&node.url]).update("b", "k", |_| "ink".into()).await.unwrap();
+    assert_eq!(node.requests()[1].header("if-match"), Some("\"1\""));
+}
+
 fn line(key: &str) -> String {
     format!(
         r#"{{"key":"{key}","siblings":1,"context":"c","values":[{{"id":"a.1","content_type":"text/plain","text":"v"}}]}}"#
