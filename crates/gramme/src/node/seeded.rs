@@ -133,16 +133,18 @@ async fn find_id(
 
 /// Returns each seed's peer address and reply.
 async fn ask_seeds(settings: &Settings) -> Result<Vec<(String, Reply)>, Failure> {
-    let mut builder = Client::builder();
+    let (mut builder, mut scheme) = (Client::builder(), "http");
     if let Some(token) = &settings.token {
         builder = builder.token(token.reveal());
     }
     if let Some(tls) =
         settings.tls.as_ref().filter(|_| settings.client_tls != gramme_server::settings::ClientTls::Off)
     {
-        builder = builder.ca_file(&tls.ca)?;
+        (builder, scheme) = (builder.ca_file(&tls.ca)?, "https");
     }
-    let addresses = Vec::from_iter(settings.seeds.iter().map(|seed| http_address(settings, seed)));
+    let addresses = Vec::from_iter(
+        settings.seeds.iter().map(|seed| format!("{scheme}://{}", http_address(settings, seed))),
+    );
     let client = builder.without_asking(&addresses)?;
     let ask = |address: String| {
         let client = client.clone();
