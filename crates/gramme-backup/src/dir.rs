@@ -1,6 +1,6 @@
 //! The backups at one location: their names, their order and their manifests.
 
-use super::local::{Local, private_dir};
+use super::local::Local;
 use super::location::Location;
 use super::manifest::Manifest;
 use super::notice::Notices;
@@ -28,7 +28,10 @@ impl BackupDir {
     /// Opens a location, and creates a local directory if it does not exist.
     pub(super) fn create(location: &Location) -> Result<BackupDir, Failure> {
         if let Location::Local(dir) = location {
-            private_dir().recursive(true).create(dir).map_err(|e| Failure::io("cannot make", dir, &e))?;
+            gramme_files::private_dir()
+                .recursive(true)
+                .create(dir)
+                .map_err(|e| Failure::io("cannot make", dir, &e))?;
         }
         BackupDir::open(location)
     }

@@ -4,9 +4,9 @@ use super::points::is_point_file;
 use super::storage::{Listing, MANIFEST, PARTIAL, PRUNED, Storage, Upload};
 use bytes::Bytes;
 use gramme_cli::failure::Failure;
+use gramme_files::{Secrecy, private_dir};
 use std::fs;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 pub(super) struct Local {
@@ -189,7 +189,7 @@ impl NewFile {
         };
         // The name may be a link to an earlier backup's file, which must not be overwritten.
         drop(fs::remove_file(&path));
-        let file = fs::File::options().write(true).create_new(true).mode(0o600).open(&path);
+        let file = gramme_files::create(&path, Secrecy::OwnerOnly);
         let file = file.map_err(|e| Failure::io("cannot write", &path, &e))?;
         Ok(NewFile { file, path, final_path, name: Some(format!("{backup}/{name}")) })
     }
@@ -216,13 +216,6 @@ impl Drop for NewFile {
             drop(fs::remove_file(&self.path));
         }
     }
-}
-
-/// Creates directories that only their owner can read, since a backup has all values, and the hashes of tokens.
-pub(super) fn private_dir() -> fs::DirBuilder {
-    let mut builder = fs::DirBuilder::new();
-    builder.mode(0o700);
-    builder
 }
 
 /// Returns the names in a directory, except those that are not UTF-8.

@@ -6,14 +6,45 @@ use crate::{fit, wrap};
 use comfy_table::{Table, presets};
 use gramme_text::escapes::{self, Escaping};
 pub use gramme_text::figures::{counted, grouped};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::ioctl_fionread;
 use serde_json::Value as Json;
+use std::fs::File;
 use std::io::{IsTerminal, Write};
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileTypeExt;
 
 /// Returns stdout. Files and pipes get the bytes unchanged. On a terminal, control characters are escaped.
 pub fn stdout() -> Box<dyn Write> {
     let out = std::io::stdout().lock();
     if out.is_terminal() { Box::new(Escaping::new(out)) } else { Box::new(out) }
+}
+
+/// If stdout is a file, makes it private. A command calls this before it prints a secret or the data of a bucket.
+pub fn restrict_stdout() {
+    if let Ok(file) = stdout_file() {
+        gramme_files::restrict(&file);
+    }
+}
+
+/// Waits until what was printed is on disk or, in a pipe, until the other end has read it.
+pub fn await_delivery() -> std::io::Result<()> {
+    let file = stdout_file()?;
+    let kind = file.metadata()?.file_type();
+    let mut is_closed = false;
+    while kind.is_fifo() && ioctl_fionread(&file)? > 0 {
+        if is_closed {
+            return Err(std::io::ErrorKind::BrokenPipe.into());
+        }
+        let pause = Timespec { tv_sec: 0, tv_nsec: 2_000_000 };
+        is_closed =
+            poll(&mut [PollFd::new(&file, PollFlags::empty())], Some(&pause)).is_ok_and(|ready| ready > 0);
+    }
+    if kind.is_file() { file.sync_data() } else { Ok(()) }
+}
+
+fn stdout_file() -> std::io::Result<File> {
+    std::io::stdout().as_fd().try_clone_to_owned().map(File::from)
 }
 
 /// Prints a message to stderr. Control characters are escaped, since it may quote keys, values or files.

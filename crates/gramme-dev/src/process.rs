@@ -7,7 +7,7 @@
 use gramme_cli::failure::Failure;
 use gramme_cli::new_cluster::SETTINGS_FILE;
 use rustix::process::{Pid, Signal, kill_process};
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -98,10 +98,11 @@ pub fn last_words(dir: &Path) -> Vec<String> {
 }
 
 fn open_log(path: &Path) -> Result<File, Failure> {
-    let too_long = path.metadata().is_ok_and(|metadata| metadata.len() > LOG_BYTES_MAX);
-    let mut options = OpenOptions::new();
-    options.create(true).append(!too_long).write(true).truncate(too_long);
-    options.open(path).map_err(|e| Failure::io("cannot write", path, &e))
+    let open = || {
+        let file = gramme_files::open_log(path)?;
+        if file.metadata()?.len() > LOG_BYTES_MAX { file.set_len(0).map(|()| file) } else { Ok(file) }
+    };
+    open().map_err(|e| Failure::io("cannot write", path, &e))
 }
 
 /// The name of a node's log file.

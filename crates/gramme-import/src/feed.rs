@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use consumer::{Consumer, CursorFile, line_of};
 use gramme_cli::failure::Failure;
 use gramme_cli::nodes::Nodes;
-use gramme_cli::output::stdout;
+use gramme_cli::output::{await_delivery, restrict_stdout, stdout};
 use gramme_client::{Client, FeedRequest, FeedStart};
 use std::io::Write;
 use std::path::PathBuf;
@@ -74,14 +74,22 @@ impl Feed {
             CursorFile::open(self.cursor.as_deref())?,
             self.json,
         )?;
+        if self.exec.is_none() {
+            restrict_stdout();
+        }
         let mut output = stdout();
         while let Some(batch) = consumer.next_batch().await? {
             let lines: Vec<u8> =
                 batch.iter().flat_map(|event| [line_of(event), b"\n"]).flatten().copied().collect();
             match &self.exec {
-                Some(_) if lines.is_empty() => {}
+                _ if lines.is_empty() => {}
                 Some(command) => pass_to(command, &lines).await?,
-                None => output.write_all(&lines).and_then(|()| output.flush())?,
+                None => {
+                    output.write_all(&lines).and_then(|()| output.flush())?;
+                    if self.cursor.is_some() {
+                        await_delivery()?;
+                    }
+                }
             }
             consumer.save()?;
         }

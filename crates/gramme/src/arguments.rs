@@ -10,6 +10,7 @@ use crate::ops::{bench, doctor, repair, ring, status, top, transfers, user};
 use crate::{cluster, completions, version};
 use clap::{Parser, Subcommand};
 use gramme_cli::failure::Failure;
+use rustix::fs::Mode;
 
 /// A leaderless, always-writeable key-value store.
 #[derive(Parser)]
@@ -86,6 +87,13 @@ enum Command {
 impl Arguments {
     /// Runs the command.
     pub(crate) fn run(self) -> Result<(), Failure> {
+        // These write nothing but the directories of nodes, where the storage engine creates files of its own.
+        if matches!(
+            self.command,
+            Command::Dev(_) | Command::Server(_) | Command::Convert(_) | Command::Chaos(_)
+        ) {
+            rustix::process::umask(Mode::RWXG | Mode::RWXO);
+        }
         match self.command {
             Command::Dev(dev) => dev.run(),
             Command::Server(server) => server.run(),

@@ -4,8 +4,9 @@ use gramme_api::text_file;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::{grouped, remark};
 use gramme_client::{Client, Event, Feed, FeedRequest, FeedStart, Kind};
+use gramme_files::Replacement;
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
@@ -68,16 +69,9 @@ impl CursorFile {
 
 /// Replaces a file atomically and durably: after a crash, a cursor that a reset has discarded must not return.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    let partial = crate::export::partial_path(path);
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let replace = || {
-        let mut file = std::fs::File::create(&partial)?;
-        file.write_all(bytes)?;
-        file.sync_data()?;
-        std::fs::rename(&partial, path)?;
-        std::fs::File::open(directory)?.sync_all()
-    };
-    replace().map_err(|error| Failure::io("cannot write", path, &error))
+    Replacement::begin(path)
+        .and_then(|file| file.commit_with(bytes))
+        .map_err(|error| Failure::io("cannot write", path, &error))
 }
 
 impl Consumer {

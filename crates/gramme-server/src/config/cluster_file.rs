@@ -9,10 +9,9 @@ use gramme_core::codec::{BadBytes, Reader, Writer, checksum32};
 use gramme_core::context::Secret;
 use gramme_core::secrets::Secrets;
 use gramme_core::{ClusterId, Layout};
+use gramme_files::Secrecy;
 use std::fmt;
-use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::io;
 use std::path::{Path, PathBuf};
 
 #[derive(Clone, PartialEq, Eq)]
@@ -97,42 +96,16 @@ impl ClusterFile {
 
     /// Writes the file, which must not exist yet. Only its owner can read it. It is durable when this returns.
     pub fn write(&self, path: &Path) -> Result<(), ClusterFileError> {
-        let refused = |e: io::Error| match e.kind() {
+        gramme_files::write_new(path, &self.encode(), Secrecy::OwnerOnly).map_err(|e| match e.kind() {
             io::ErrorKind::AlreadyExists => ClusterFileError::Exists(path.to_owned()),
             _ => ClusterFileError::Io(path.to_owned(), e),
-        };
-        let mut file =
-            OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(refused)?;
-        let written = file
-            .write_all(&self.encode())
-            .and_then(|()| file.sync_all())
-            .and_then(|()| sync_parent_dir(path));
-        written.map_err(|e| {
-            // Remove the half-written file, since the next attempt would refuse to replace it.
-            let _ = std::fs::remove_file(path);
-            refused(e)
         })
     }
 
-    /// Replaces an existing file atomically and durably. The new file has the same owner and mode.
+    /// Replaces the file atomically and durably.
     pub fn replace(&self, path: &Path) -> Result<(), ClusterFileError> {
-        let temporary = path.with_extension("new");
-        let replace = || {
-            let before = std::fs::metadata(path)?;
-            let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-            fchown(&file, Some(before.uid()), Some(before.gid()))?;
-            file.set_permissions(before.permissions())?;
-            file.write_all(&self.encode())?;
-            file.sync_all()?;
-            std::fs::rename(&temporary, path)?;
-            sync_parent_dir(path)
-        };
-        // An interrupted attempt may have left this file. If it cannot be removed, creating it fails.
-        let _ = std::fs::remove_file(&temporary);
-        replace().map_err(|e| {
-            let _ = std::fs::remove_file(&temporary);
-            ClusterFileError::Io(path.to_owned(), e)
-        })
+        gramme_files::replace(path, &self.encode(), Secrecy::OwnerOnly)
+            .map_err(|e| ClusterFileError::Io(path.to_owned(), e))
     }
 
     /// Returns the bytes of the file. Until the first rotation, they are in the format that all releases read.
@@ -201,12 +174,6 @@ pub fn secret_id(secret: &Secret) -> String {
     data_encoding::HEXLOWER.encode(&hash.as_ref()[..4])
 }
 
-/// Syncs the directory that contains a file. Otherwise even a synced file may be missing after a power failure.
-pub(crate) fn sync_parent_dir(path: &Path) -> io::Result<()> {
-    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
-    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
-}
-
 const MAGIC: &[u8; 8] = b"GRAMCLUS";
 const FIRST_VERSION: u8 = 1;
 /// The version that also has the next and the previous secret.
@@ -258,10 +225,10 @@ mod tests {
         let path = dir.path().join("cluster.gramme");
         sample().write(&path).unwrap();
         std::fs::set_permissions(&path, PermissionsExt::from_mode(0o640)).unwrap();
-        std::fs::write(path.with_extension("new"), "half").unwrap();
+        std::fs::write(path.with_added_extension("new"), "half").unwrap();
         rotated().replace(&path).unwrap();
         assert_eq!(ClusterFile::read(&path).unwrap(), rotated());
-        assert_eq!(std::fs::metadata(&path).unwrap().mode() & 0o777, 0o640);
+        assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
         assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 1);
     }
 
@@ -276,14 +243,6 @@ mod tests {
         let again = ClusterFile::create(sample().layout).unwrap().write(&path).unwrap_err();
         assert!(matches!(again, ClusterFileError::Exists(_)), "{again}");
         assert_eq!(ClusterFile::read(&path).unwrap(), made, "the first cluster is untouched");
-    }
-
-    #[test]
-    fn the_name_of_a_file_can_be_synced_wherever_it_lies() {
-        let dir = tempfile::tempdir().unwrap();
-        sync_parent_dir(&dir.path().join("cluster.gramme")).unwrap();
-        sync_parent_dir(Path::new("cluster.gramme")).unwrap();
-        assert!(sync_parent_dir(&dir.path().join("nowhere/cluster.gramme")).is_err());
     }
 
     #[test]

@@ -37,6 +37,10 @@ impl Store {
         if kind != wanted {
             tracing::warn!(%directory, "the store in this directory was written by the {kind} engine, which stays in use; storage.engine applies only to new directories");
         }
+        // An earlier release may have left its files open to all. The data directory itself may be a mount point of another account.
+        if let Ok(database) = std::fs::File::open(settings.data_dir.join(kind.database())) {
+            gramme_files::restrict(&database);
+        }
         let (reserve_bytes, read_threads) =
             (u64::from(settings.reserve_mb) << 20, settings.read_threads as usize);
         if kind == Kind::Log {

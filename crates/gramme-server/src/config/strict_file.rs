@@ -65,7 +65,7 @@ impl StrictFile {
         file.write_all(&encode(self.cluster, buckets))?;
         file.sync_all()?;
         std::fs::rename(temporary, &self.path)?;
-        super::cluster_file::sync_parent_dir(&self.path)
+        gramme_files::sync_parent(&self.path)
     }
 }
 

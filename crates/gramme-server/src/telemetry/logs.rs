@@ -9,9 +9,8 @@ use crate::telemetry::audit;
 use gramme_storage::fjall::COMPACTION_DEFERRED;
 use gramme_text::escapes;
 use gramme_text::escapes::Escaping;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::IsTerminal;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Mutex;
 use tracing::Level;
@@ -68,10 +67,8 @@ impl<'w> FormatFields<'w> for OneLine {
     }
 }
 
-/// Opens the audit log for appending. A new file is readable only by its owner.
 fn audit_file(path: &Path) -> Result<File, String> {
-    let opened = OpenOptions::new().append(true).create(true).mode(0o600).open(path);
-    opened.map_err(|e| {
+    gramme_files::open_log(path).map_err(|e| {
         format!("log.audit_file names {}, which cannot be written: {e}; choose another file", path.display())
     })
 }

@@ -9,7 +9,7 @@ mod list;
 pub(super) mod sync;
 
 pub(crate) use authority::{Authority, CA_CERT, CA_KEY, NODE_CERT, NODE_DAYS, NODE_KEY};
-pub(crate) use files::{Secrecy, write_new};
+pub(crate) use files::{Secrecy, create_dir, write_new};
 pub(crate) use info::CertInfo;
 
 use clap::{Args, Subcommand};
@@ -96,7 +96,7 @@ impl Issue {
     fn run(self, json: bool) -> Result<(), Failure> {
         check_hosts(&self.host)?;
         let authority = Authority::load(&self.ca)?;
-        std::fs::create_dir_all(&self.out).map_err(|e| Failure::io("cannot make", &self.out, &e))?;
+        create_dir(&self.out)?;
         authority.issue(&self.out, &self.host, self.days)?;
         Report::read(&[self.out.join(NODE_CERT)])?.print(json)
     }

@@ -1,7 +1,7 @@
 //! `gramme cluster seed`: writes the one directory that all nodes of a self-forming cluster share, such as the pods of the Helm chart.
 
 use super::cert::files::replace;
-use super::cert::{Authority, CA_CERT, NODE_CERT, NODE_DAYS, NODE_KEY, Secrecy, check_hosts};
+use super::cert::{Authority, CA_CERT, NODE_CERT, NODE_DAYS, NODE_KEY, Secrecy, check_hosts, create_dir};
 use super::init::random_token;
 use clap::Args;
 use gramme_cli::failure::Failure;
@@ -10,7 +10,6 @@ use gramme_cli::output::{print_json, print_text};
 use gramme_server::cluster_file::ClusterFile;
 use gramme_server::seed_file::{Founder, SeedFile};
 use serde_json::json;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 #[derive(Args)]
@@ -82,8 +81,7 @@ impl Seed {
                 (cluster, authority, random_token()?, (SEED_FILE, text.into_bytes()))
             }
         };
-        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.out);
-        created.map_err(|e| Failure::io("cannot make", &self.out, &e))?;
+        create_dir(&self.out)?;
         if self.out.join("gramme.toml").exists() || self.out.join("ca.key").exists() {
             return Err(Failure::usage(format!(
                 "{} is a directory of `gramme cluster init`: choose another --out",

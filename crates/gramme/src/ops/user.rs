@@ -6,7 +6,7 @@ use gramme_api::settings::{self, Users};
 use gramme_cli::api::parse;
 use gramme_cli::failure::Failure;
 use gramme_cli::nodes::Nodes;
-use gramme_cli::output::{lines, print_json, print_line, print_text, remark, table};
+use gramme_cli::output::{lines, print_json, print_line, print_text, remark, restrict_stdout, table};
 use gramme_client::Client;
 use serde_json::{Value as Json, json};
 
@@ -156,6 +156,9 @@ fn change(nodes: &Nodes, user: &str, request: UserChange, json: bool) -> Result<
     nodes.with_client(|client| async move {
         let changed = client.change_user(user, &json!(request)).await?;
         let user: settings::User = parse(&changed)?;
+        if user.token.is_some() {
+            restrict_stdout();
+        }
         match &user.token {
             // Only the token goes to stdout, so that it can be redirected straight into a token file.
             Some(token) if !json => {

@@ -129,6 +129,7 @@ impl Ledger {
         let Some(path) = self.path.as_ref().filter(|_| !changes.is_empty()) else { return Ok(()) };
         let append = || {
             let mut file = File::options().append(true).open(path)?;
+            gramme_files::restrict(&file);
             file.write_all(&keys_frame(changes.into_iter())).and_then(|()| file.sync_data())
         };
         append().map_err(|error| Failure::io("cannot write", path, &error))

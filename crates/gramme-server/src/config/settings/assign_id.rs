@@ -2,12 +2,10 @@
 //!
 //! Invariant: the file is replaced atomically, and the new file has the same settings as the old one, plus the id.
 
-use crate::config::cluster_file::sync_parent_dir;
 use gramme_core::NodeId;
-use std::fs::OpenOptions;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use gramme_files::Secrecy;
+use std::io;
+use std::path::Path;
 use toml::Table;
 use toml::de::DeTable;
 
@@ -19,15 +17,13 @@ pub(super) fn write_id(path: &Path, id: NodeId) -> Result<(), String> {
             path.display()
         )
     };
-    // If `path` is a symlink, replace its target and keep the link.
-    let path = std::fs::canonicalize(path).map_err(describe_error)?;
-    let before = std::fs::read_to_string(&path).map_err(describe_error)?;
+    let before = std::fs::read_to_string(path).map_err(describe_error)?;
     let after = with_id(&before, id).ok_or_else(|| {
         describe_error(io::Error::other(
             "its [node] section is in a form that cannot be edited automatically",
         ))
     })?;
-    replace(&path, &after).map_err(describe_error)
+    gramme_files::replace(path, after.as_bytes(), Secrecy::Public).map_err(describe_error)
 }
 
 /// Returns the text with the id added to `[node]`, or `None` if that would change the meaning of the rest.
@@ -50,28 +46,6 @@ fn with_id(text: &str, id: NodeId) -> Option<String> {
     let node = expected.entry("node").or_insert_with(|| Table::new().into());
     node.as_table_mut()?.insert("id".to_owned(), id.to_string().into());
     (toml::from_str::<Table>(&after).ok()? == expected).then_some(after)
-}
-
-/// Atomically replaces a file's contents, keeping its permissions. The change is durable when this returns.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".new");
-    let new = PathBuf::from(name);
-    let permissions = std::fs::metadata(path)?.permissions();
-    let written = write(&new, text, permissions).and_then(|()| std::fs::rename(&new, path));
-    if written.is_err() {
-        // If this fails, the leftover file is harmless: the next attempt overwrites it.
-        let _ = std::fs::remove_file(&new);
-    }
-    written?;
-    sync_parent_dir(path)
-}
-
-fn write(path: &Path, text: &str, permissions: std::fs::Permissions) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    file.set_permissions(permissions)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()
 }
 
 #[cfg(test)]

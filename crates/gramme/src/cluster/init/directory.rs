@@ -4,7 +4,7 @@ use super::list::{NodeSpec, host_of, port_of};
 use super::operator::Operator;
 use crate::cluster::cert::directory::TOKEN;
 use crate::cluster::cert::{
-    CA_CERT, NODE_CERT, NODE_DAYS, NODE_KEY, Secrecy, merge_hosts, normalize_host, write_new,
+    CA_CERT, NODE_CERT, NODE_DAYS, NODE_KEY, Secrecy, create_dir, merge_hosts, normalize_host, write_new,
 };
 use gramme_cli::failure::Failure;
 use gramme_cli::new_cluster::{CLUSTER_FILE, SETTINGS_FILE};
@@ -28,7 +28,7 @@ pub(super) struct Directory<'a> {
 impl Directory<'_> {
     /// Writes the directory, with certificates and a token if an operator is given.
     pub(super) fn write(&self, operator: Option<&Operator>) -> Result<(), Failure> {
-        std::fs::create_dir_all(&self.path).map_err(|e| Failure::io("cannot make", &self.path, &e))?;
+        create_dir(&self.path)?;
         self.file.write(&self.path.join(CLUSTER_FILE)).map_err(|e| Failure::failed(e.to_string()))?;
         let role = self.redis_role.map(|role| format!("redis_role = \"{}\"\n", role.to_ascii_lowercase()));
         let settings = match operator {

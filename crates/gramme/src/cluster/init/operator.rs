@@ -3,13 +3,13 @@
 
 use super::list::NodeSpec;
 use crate::cluster::cert::directory::{Directory, TOKEN};
-use crate::cluster::cert::{Authority, CA_CERT, Secrecy, write_new};
+use crate::cluster::cert::files::replace;
+use crate::cluster::cert::{Authority, CA_CERT, Secrecy, create_dir, write_new};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use gramme_cli::failure::Failure;
 use gramme_cli::new_cluster::CLUSTER_FILE;
 use gramme_server::cluster_file::ClusterFile;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 pub(super) struct Operator {
@@ -33,11 +33,7 @@ impl Operator {
                 (Authority::generate(&format!("Gramme cluster {}", file.cluster))?, random_token()? + "\n")
             }
         };
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(path)
-            .map_err(|e| Failure::io("cannot make", path, &e))?;
+        create_dir(path)?;
         authority.save(path)?;
         file.write(&path.join(CLUSTER_FILE)).map_err(|e| Failure::failed(e.to_string()))?;
         write_new(&path.join(TOKEN), token.as_bytes(), Secrecy::OwnerOnly)?;
@@ -65,9 +61,7 @@ pub(super) fn add_to_profile(path: &Path, nodes: &[NodeSpec]) -> Result<(), Fail
     let file = path.join(PROFILE);
     let text = std::fs::read_to_string(&file).map_err(|e| Failure::io("cannot read", &file, &e))?;
     let text = with_nodes(&text, &nodes.iter().map(NodeSpec::url).collect::<Vec<_>>());
-    let new = path.join("client.env.new");
-    std::fs::write(&new, text).map_err(|e| Failure::io("cannot write", &new, &e))?;
-    std::fs::rename(&new, &file).map_err(|e| Failure::io("cannot replace", &file, &e))
+    replace(&file, text.as_bytes(), Secrecy::Public)
 }
 
 fn with_nodes(profile: &str, urls: &[String]) -> String {

@@ -2,10 +2,9 @@
 
 use crate::cluster::cert::directory::{Directory, REVOKED, TOKEN};
 use crate::cluster::cert::files::{read_text, replace, sync_parent};
-use crate::cluster::cert::{CertInfo, Secrecy, write_new};
+use crate::cluster::cert::{CertInfo, Secrecy, create_dir, write_new};
 use crate::cluster::init::{PROFILE, shell_quote};
 use gramme_cli::failure::Failure;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 /// What was stolen.
@@ -47,8 +46,7 @@ impl Record {
     pub(super) fn create(&self, out: &Path, arguments: &str) -> Result<(), Failure> {
         let out = std::path::absolute(out).map_err(|e| Failure::io("cannot find", out, &e))?;
         let partial = out.with_added_extension("partial");
-        let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&partial);
-        made.map_err(|e| Failure::io("cannot make", &partial, &e))?;
+        create_dir(&partial)?;
         for (name, text) in [
             (ARGUMENTS, format!("{arguments}\n")),
             (TOKEN, format!("{}\n", self.token)),
