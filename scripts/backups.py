@@ -151,7 +151,7 @@ def change(cluster: Local, keys: list[int]) -> None:
 
 
 def contents(cluster: Local) -> list[str]:
-    return sorted(cluster.order("export", "carts").splitlines())
+    return sorted(cluster.order("export", "carts", "--format", "jsonl").splitlines())
 
 
 def added_bytes(server: Server, place: str, name: str) -> int:
@@ -165,7 +165,7 @@ def added_bytes(server: Server, place: str, name: str) -> int:
 def interrupt(cluster: Local, place: str, names: Callable[[str], set[str]], server: Server | None) -> None:
     """Kills the server, or else the command, once a backup has stored some files."""
     before, listed = names(""), cluster.order("backup", "list", place, "--json")
-    creating = begin(cluster, "backup", "create", place)
+    creating = begin(cluster, "backup", "create", place, "--unencrypted")
     wait_until(lambda: any(len(names(name)) > 3 for name in names("") - before), "the backup has begun")
     (server or creating).kill()
     error = creating.communicate()[1].strip().rpartition("\n")[2]
@@ -193,7 +193,7 @@ def check_chain(cluster: Local, server: Server, count: int, is_quick: bool) -> N
                 interrupt(cluster, remote, lambda name: set(server.sizes(f"chain/{name}".rstrip("/"))), victim)
         names = {}
         for place in places:
-            created = json.loads(cluster.order("backup", "create", place, "--json"))
+            created = json.loads(cluster.order("backup", "create", place, "--unencrypted", "--json"))
             names[place] = created["backup"]
             added = added_bytes(server, place, created["backup"])
             # With few keys, the manifest outweighs the changes.
@@ -216,16 +216,16 @@ def check_chain(cluster: Local, server: Server, count: int, is_quick: bool) -> N
 
 def switch_to_https(cluster: Local, server: Server) -> None:
     os.environ["AWS_ENDPOINT_URL"] = f"https://127.0.0.1:{server.ports['s3.port.https']}"
-    error = begin(cluster, "backup", "create", "s3://shop/chain").communicate()[1].strip()
+    error = begin(cluster, "backup", "create", "s3://shop/chain", "--unencrypted").communicate()[1].strip()
     require("AWS_CA_BUNDLE" in error, f"an unknown CA is refused: {error}")
     os.environ["AWS_CA_BUNDLE"] = str(server.directory / "ca.pem")
 
 
 def check_concurrency(cluster: Local, place: str) -> None:
     """Runs two backups while two prunes repeat. A backup may fail, but whatever is listed afterwards can be restored."""
-    cluster.order("backup", "create", place)
+    cluster.order("backup", "create", place, "--unencrypted")
     write(cluster, list(range(1000)))
-    creating = [begin(cluster, "backup", "create", place, *flags) for flags in [[], ["--full"]]]
+    creating = [begin(cluster, "backup", "create", place, "--unencrypted", *flags) for flags in [[], ["--full"]]]
     while any(process.poll() is None for process in creating):
         command = [cluster.gramme, "backup", "prune", place, "--keep", "1"]
         pruning = [subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) for _ in range(2)]
@@ -242,6 +242,7 @@ def scheduled_commands(location: str) -> Iterator[tuple[str, list[list[str]]]]:
     unit = (ROOT / "deploy/systemd/gramme-backup.service").read_text()
     variables = dict(re.findall(r"(BACKUP_\w+)=(\S+)", unit), BACKUP_LOCATION=location)
     unit = re.sub(r"\$\{(\w+)\}", lambda match: variables[match[1]], unit).replace("$$", "$").replace("%%", "%")
+    unit = unit.replace(" $BACKUP_FLAGS", "")
     yield "the systemd service", [shlex.split(line) for line in re.findall(r"^ExecStart=(.*)", unit, re.MULTILINE)]
     job = (ROOT / "deploy/kubernetes/backup.yaml").read_text().replace("$(BACKUP_LOCATION)", location)
     yield "the CronJob", [["gramme", *json.loads(args)] for args in re.findall(r"args: (.*)", job)]
@@ -273,7 +274,7 @@ def check_points(cluster: Local, place: str) -> None:
     for value in ("first", "second", "third"):
         cluster.order("put", "points", "key", value, "--replace")
         metrics.unlink(missing_ok=True)
-        with begin(cluster, *words.split(), "--identity", IDENTITY) as follower:
+        with begin(cluster, *words.replace("$FOLLOW_FLAGS", "").split(), "--identity", IDENTITY) as follower:
             wait_until(metrics.exists, "the follower has stored a point")
             follower.kill()
         (backup,) = json.loads(cluster.order("backup", "list", place, "--json"))
@@ -293,7 +294,7 @@ def check_multipart(cluster: Local) -> None:
         command = [cluster.gramme, "put", "films", "long", "--node", cluster.nodes[0]]
         subprocess.run(command, input=random.randbytes(LARGE_VALUE_BYTES), check=True, stdout=subprocess.DEVNULL)
     for flags in [[], ["--identity", IDENTITY]]:
-        created = json.loads(cluster.order("backup", "create", "s3://shop/large", "--json", *flags))
+        created = json.loads(cluster.order("backup", "create", "s3://shop/large", "--json", *(flags or ["--unencrypted"])))
         cluster.order("backup", "verify", "s3://shop/large", *flags)
         is_large = created["written_compressed"] > 2 * LARGE_VALUE_BYTES
         require(is_large, f"{'an encrypted' if flags else 'a'} multipart upload reads back intact")

@@ -54,7 +54,7 @@ class Consumer:
         return []
 
     def is_equal(self) -> bool:
-        lines = self.cluster.order("export", "default", "--format", "entries", "--node", self.cluster.nodes[0]).splitlines()
+        lines = self.cluster.order("export", "default", "--no-snapshot", "--node", self.cluster.nodes[0]).splitlines()
         bucket = {entry["key"]: contents(entry["values"]) for entry in map(json.loads, lines)}
         return bucket == {key: contents(json.loads(values)) for key, values in self.query("SELECT key, vals FROM keys")}
 

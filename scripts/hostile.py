@@ -95,20 +95,21 @@ class Trial:
             (self.cluster.directory / "odd.tsv").write_text(f"{text}\tb\n{text}\n", encoding="utf-8")
             self.terminal("import", "odd.tsv", "--bucket", "odd", "--key", "id")
         for bucket in ("one", "two", "columns"):
-            for words in (["ls"], ["ls", "--json"], ["export", "--json"], *(["export", "--format", it] for it in ("csv", "tsv", "entries"))):
+            for words in (["ls"], ["ls", "--json"], ["export", "--json"], *(["export", "--format", it] for it in ("csv", "tsv", "jsonl"))):
                 self.terminal(*words, bucket)
         self.terminal("status", "--load")
         self.terminal("doctor")
 
     def exports(self, texts):
         def rows(bucket):
-            return sorted(map(json.loads, self.cluster.order("export", bucket).rstrip("\n").split("\n")), key=lambda row: row["id"])
+            lines = self.cluster.order("export", bucket, "--format", "jsonl").rstrip("\n").split("\n")
+            return sorted(map(json.loads, lines), key=lambda row: row["id"])
 
         for form, separator, unfit in (("csv", ",", "\0"), ("tsv", "\t", "\0\r\n")):
             stored = [{"id": f"{at:03}", "=1+2": text} for at, text in enumerate(texts) if not set(text) & set(unfit)]
             for row in stored:
                 self.put(form, row["id"], json.dumps(row))
-            self.cluster.order("export", form, "--out", f"rows.{form}")
+            self.cluster.order("export", form, "--format", form, "--out", f"rows.{form}")
             with (self.cluster.directory / f"rows.{form}").open(encoding="utf-8", newline="") as file:
                 cells = [cell for row in csv.reader(file, delimiter=separator) for cell in row]
             self.wrong += [f"{form} has the formula {ascii(cell[:60])}" for cell in cells if cell.strip().startswith(tuple("=+-@"))]

@@ -36,7 +36,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The last backup is not a snapshot, so it may have only part of a transaction"
-          description: "Its warning in `journalctl -u gramme-backup` has the reason."
+          description: "Remove --no-snapshot from the job, once the cluster takes snapshots again."
 
       # For a follower that the nodes do not know, as after their restart. One that they know fires GrammeRestorePointLate. No label ties
       # a follower to its cluster, so that alert replaces this one only if there is a single cluster.

@@ -83,4 +83,4 @@ tests:
           - exp_labels: { severity: ticket }
             exp_annotations:
               summary: "The last backup is not a snapshot, so it may have only part of a transaction"
-              description: "Its warning in `journalctl -u gramme-backup` has the reason."
+              description: "Remove --no-snapshot from the job, once the cluster takes snapshots again."

@@ -83,7 +83,12 @@ def compare_with_model(cluster: Cluster) -> None:
 
 
 def export(region: Region, bucket: str) -> Entries:
-    return {entry["key"]: entry["values"] for entry in map(json.loads, region.query("export", bucket, "--format", "entries").splitlines())}
+    """In the middle of a recovery, the cluster may take no snapshot. Its current values must then be right."""
+    done = region.attempt("export", bucket)
+    if done.returncode and "--no-snapshot" not in done.stderr:
+        raise Finding(f"in {region.name}, `gramme export {bucket}` exited with {done.returncode}:\n{done.stderr}")
+    lines = region.query("export", bucket, "--no-snapshot") if done.returncode else done.stdout
+    return {entry["key"]: entry["values"] for entry in map(json.loads, lines.splitlines())}
 
 
 def all_items(exports: dict[str, Entries]) -> dict[Item, str]:

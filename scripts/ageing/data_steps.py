@@ -35,11 +35,11 @@ def convert_empty(cluster: Cluster, consistency: str) -> None:
     file = cluster.site.directory / "entries.jsonl"
     with cluster.clients.avoiding(CONVERTED):
         await_equal_regions(cluster, CONVERTED)
-        file.write_text(cluster.home.query("export", CONVERTED, "--format", "entries"))
+        file.write_text(cluster.home.query("export", CONVERTED))
         cluster.redis(CONVERTED).ask("FLUSHDB")
         await_equal_regions(cluster, CONVERTED)
         cluster.set_bucket(CONVERTED, f"consistency={consistency}")
-        cluster.home.run("import", file, "--bucket", CONVERTED, "--format", "entries")
+        cluster.home.run("import", file, "--bucket", CONVERTED)
         await_equal_regions(cluster, CONVERTED)
 
 

@@ -1,4 +1,4 @@
-//! `gramme backup create`: makes one backup, from a snapshot if the cluster can take one and keep it until it is read.
+//! `gramme backup create`: makes one backup, from a snapshot unless the user asks for none.
 
 use super::job::{ClusterInfo, Created, Job};
 use super::keys::{EncryptionFlags, Keys};
@@ -11,7 +11,7 @@ use gramme_cli::clock::now_ms;
 use gramme_cli::failure::Failure;
 use gramme_cli::nodes::Nodes;
 use gramme_cli::output::{counted, grouped, print_json, print_text, remark};
-use gramme_cli::snapshot::SnapshotFlags;
+use gramme_cli::snapshot::{self, SnapshotFlags};
 use gramme_client::{Client, RecordsSource};
 use gramme_text::time::iso;
 use serde_json::json;
@@ -41,21 +41,14 @@ pub(super) struct Create {
 
 impl Create {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let keys = self.encryption.load()?;
+        let keys = self.encryption.load(&self.dir)?;
         self.nodes.clone().with_client(|client| async move { self.create(client, keys).await })
     }
 
     async fn create(self, client: Client, keys: Keys) -> Result<(), Failure> {
         let cluster = ClusterInfo::read(&client).await?;
         let job = Job::open(&self.dir, &self.encryption, keys, cluster.id, self.full, self.json)?;
-        let created = match self.create_from_snapshot(&client, &job, &cluster).await? {
-            Ok(created) => created,
-            Err(reason) => {
-                self.moment.warning("backup", &reason).iter().for_each(|warning| remark(warning));
-                job.run(&client, &cluster, &Source::new(&client, RecordsSource::Live), Err(&reason), None)
-                    .await?
-            }
-        };
+        let created = self.copy(&client, &job, &cluster).await?;
         self.print_result(&created, &job.keys)?;
         let gauges = [
             ("gramme_backup_last_success_timestamp_seconds", now_ms() / 1000),
@@ -64,25 +57,19 @@ impl Create {
         self.metrics_file.iter().try_for_each(|path| metrics::write(path, &gauges))
     }
 
-    /// Begins again if a snapshot is lost. Returns the reason if the backup is to be made without one.
-    async fn create_from_snapshot(
-        &self,
-        client: &Client,
-        job: &Job,
-        cluster: &ClusterInfo,
-    ) -> Result<Result<Created, String>, Failure> {
+    /// Begins again if a snapshot is lost.
+    async fn copy(&self, client: &Client, job: &Job, cluster: &ClusterInfo) -> Result<Created, Failure> {
         let mut attempts = 1;
         loop {
-            let snapshot = match self.moment.take(client).await? {
-                Ok(snapshot) => snapshot,
-                Err(reason) => return Ok(Err(reason)),
+            let Some(snapshot) = self.moment.take(client).await? else {
+                return job.run(client, cluster, &Source::new(client, RecordsSource::Live), None, None).await;
             };
             let source = Source::new(client, RecordsSource::Snapshot(snapshot.id));
-            let result = job.run(client, cluster, &source, Ok(snapshot), None).await;
+            let result = job.run(client, cluster, &source, Some(snapshot), None).await;
             snapshot.close(client).await;
-            let Some(reason) = source.error().filter(|_| result.is_err()) else { return result.map(Ok) };
+            let Some(reason) = source.error().filter(|_| result.is_err()) else { return result };
             if attempts == SNAPSHOTS_MAX {
-                return self.moment.allow_none(reason).map(|()| Err(reason.to_owned()));
+                return Err(snapshot::failure(&format!("{SNAPSHOTS_MAX} snapshots were lost"), reason));
             }
             remark(&format!("The backup begins again with a new snapshot: {reason}"));
             attempts += 1;

@@ -76,7 +76,7 @@ struct Stored {
 
 impl Follow {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let keys = self.encryption.load()?;
+        let keys = self.encryption.load(&self.dir)?;
         self.nodes.clone().with_client(|client| async move {
             let cluster = ClusterInfo::read(&client).await?;
             let job = Job::open(&self.dir, &self.encryption, keys, cluster.id, false, self.json)?;
@@ -130,7 +130,7 @@ impl Follow {
                 return chain.add_point(client, job, &cluster, snapshot).await;
             }
             let source = Source::new(client, RecordsSource::Snapshot(snapshot.id));
-            let created = job.run(client, &cluster, &source, Ok(snapshot), Some(followed)).await?;
+            let created = job.run(client, &cluster, &source, Some(snapshot), Some(followed)).await?;
             let (records, bytes) = (created.manifest.records(), created.compressed);
             *chain = Chain::new(created.manifest, &Points::default());
             Ok(Stored { is_backup: true, records, bytes })

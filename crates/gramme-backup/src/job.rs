@@ -95,13 +95,13 @@ impl Job {
         Ok(())
     }
 
-    /// `snapshot` is the one that `source` reads, or the reason why there is none.
+    /// `snapshot` is the one that `source` reads.
     pub(super) async fn run(
         &self,
         client: &Client,
         cluster: &ClusterInfo,
         source: &Source,
-        snapshot: Result<Snapshot, &str>,
+        snapshot: Option<Snapshot>,
         followed: Option<Followed>,
     ) -> Result<Created, Failure> {
         let (backup_dir, keys, time) = (self.backup_dir.clone(), self.keys.clone(), self.time_for_name()?);
@@ -121,8 +121,8 @@ impl Job {
                 buckets,
                 groups: cluster.groups.clone(),
                 users,
-                snapshot: snapshot.ok().map(|Snapshot { id, time_ms, .. }| Moment { id, time_ms }),
-                no_snapshot: snapshot.err().map(str::to_owned),
+                snapshot: snapshot.map(|Snapshot { id, time_ms, .. }| Moment { id, time_ms }),
+                no_snapshot: snapshot.is_none().then(|| "--no-snapshot was given".to_owned()),
                 followed,
                 ..target.manifest(saved.into_iter().map(|saved| saved.part).collect())
             };

@@ -7,6 +7,7 @@
     reason = "the library prefers post-quantum keys, which the age tool of Debian cannot make or use"
 )]
 
+use super::location::Location;
 use age::x25519;
 use clap::Args;
 use gramme_cli::failure::Failure;
@@ -29,7 +30,7 @@ pub(super) struct EncryptionFlags {
     /// Encrypt to this age public key, besides the first key of --identity; may be repeated [env: GRAMME_BACKUP_RECIPIENTS]
     #[arg(long, value_name = "KEY", value_delimiter = ',')]
     recipient: Vec<String>,
-    /// Do not encrypt, even if the previous backup is encrypted
+    /// Do not encrypt, even in S3 or after an encrypted backup
     #[arg(long, conflicts_with_all = ["identity", "recipient"])]
     pub(super) unencrypted: bool,
 }
@@ -58,7 +59,8 @@ impl IdentityFlag {
 }
 
 impl EncryptionFlags {
-    pub(super) fn load(&self) -> Result<Keys, Failure> {
+    /// Returns the keys for new backups in `location`. File modes protect those in a directory, but nothing does in S3.
+    pub(super) fn load(&self, location: &Location) -> Result<Keys, Failure> {
         if self.unencrypted {
             return Ok(Keys::default());
         }
@@ -68,7 +70,13 @@ impl EncryptionFlags {
             true => variable.split(',').filter(|key| !key.is_empty()).collect(),
             false => self.recipient.iter().map(String::as_str).collect(),
         };
-        Keys::new(self.identity.load()?, &recipients)
+        let keys = Keys::new(self.identity.load()?, &recipients)?;
+        if matches!(location, Location::S3 { .. }) && !keys.encrypts() {
+            return Err(Failure::usage(
+                "a backup in S3 needs a key: make one with age-keygen and add --identity or --recipient, or else add --unencrypted",
+            ));
+        }
+        Ok(keys)
     }
 }
 

@@ -69,7 +69,7 @@ pub struct Backup {
 enum Action {
     /// Copy the records of a running cluster into a directory or an S3 bucket
     #[command(
-        after_help = "Examples:\n  gramme backup create /backups/shop\n  gramme backup create s3://backups/shop --identity backup.key\n\nA later backup stores only the records that changed, and the deletes. Delete old backups with `gramme backup prune`. With --identity or --recipient, the backup is encrypted. For S3, set AWS_REGION or AWS_ENDPOINT_URL, and use a role, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
+        after_help = "Examples:\n  gramme backup create /backups/shop\n  gramme backup create s3://backups/shop --identity backup.key\n\nA later backup stores only the records that changed, and the deletes. Delete old backups with `gramme backup prune`. With --identity or --recipient, the backup is encrypted; S3 needs one of them, or --unencrypted. For S3, also set AWS_REGION or AWS_ENDPOINT_URL, and use a role, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
     )]
     Create(create::Create),
     /// Store a restore point every minute, until it is stopped

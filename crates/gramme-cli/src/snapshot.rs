@@ -7,12 +7,12 @@ use gramme_client::{Client, Follower, Kind};
 
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct SnapshotFlags {
-    /// Fail unless all keys can be saved as they were at one moment [default: warn, and go on]
-    #[arg(long)]
-    pub snapshot: bool,
-    /// Take no snapshot: save each key as it is when it is read
+    /// Has no effect, since it is the default
+    #[arg(long, hide = true)]
+    snapshot: bool,
+    /// Take no snapshot: save each key as it is when it is read, and so perhaps only part of a transaction
     #[arg(long, conflicts_with = "snapshot")]
-    pub no_snapshot: bool,
+    no_snapshot: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -24,32 +24,20 @@ pub struct Snapshot {
 }
 
 impl SnapshotFlags {
-    /// Returns a snapshot, or else the reason why the command goes on without one.
-    pub async fn take(self, client: &Client) -> Result<Result<Snapshot, String>, Failure> {
+    /// Returns a snapshot, unless the user has asked for none.
+    pub async fn take(self, client: &Client) -> Result<Option<Snapshot>, Failure> {
         if self.no_snapshot {
-            return Ok(Err("--no-snapshot was given".to_owned()));
+            return Ok(None);
         }
-        match take(client, None).await? {
-            Ok(snapshot) => Ok(Ok(snapshot)),
-            Err(reason) => self.allow_none(&reason).map(|()| Err(reason)),
-        }
+        take(client, None).await?.map(Some).map_err(|reason| failure("no snapshot can be taken", &reason))
     }
+}
 
-    /// Fails if the user has demanded a snapshot.
-    pub fn allow_none(self, reason: &str) -> Result<(), Failure> {
-        match self.snapshot {
-            true => Err(Failure::failed(format!("there is no snapshot, which --snapshot demands: {reason}"))),
-            false => Ok(()),
-        }
-    }
-
-    /// Returns the warning for a backup or an export that goes on without a snapshot, unless the user has asked for that.
-    pub fn warning(self, what: &str, reason: &str) -> Option<String> {
-        let warning = format!(
-            "warning: this {what} is not a snapshot, so it may have only part of a transaction: {reason}"
-        );
-        (!self.no_snapshot).then_some(warning)
-    }
+/// The failure of a command that has no snapshot, or has lost it.
+pub fn failure(what: &str, reason: &str) -> Failure {
+    Failure::failed(format!(
+        "{what} ({reason}): remove the cause and try again, or add --no-snapshot, which may save only part of a transaction"
+    ))
 }
 
 /// Returns a new snapshot, or else the reason why the cluster takes none.

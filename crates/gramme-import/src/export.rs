@@ -1,9 +1,9 @@
-//! `gramme export`: writes all keys of a bucket as rows. It streams them from one node, and fails over to another.
+//! `gramme export`: writes all keys of a bucket. It streams them from one node, and fails over to another.
 //!
-//! A key with several siblings does not fit in a row. Such keys are counted, reported and skipped, and the exit code says so.
-//! `--format entries` is lossless: it writes each key with all its siblings, including their types, bytes, metadata and expiry. `import`
-//! can restore those entries.
+//! The default format, `entries`, is lossless: it has each key with all its siblings, including their types, bytes, metadata and expiry.
+//! The others hold less. Keys that do not fit are counted, reported and skipped, and the exit code says so.
 
+mod destination;
 mod redis;
 mod report;
 mod sink;
@@ -14,10 +14,13 @@ use crate::import::reject_duplicate_columns;
 use crate::rows::{Format, Writer};
 use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
+use destination::Destination;
+use gramme_api::settings::Bucket;
+use gramme_cli::api::parse;
 use gramme_cli::failure::Failure;
 use gramme_cli::keys::readable;
 use gramme_cli::nodes::Nodes;
-use gramme_cli::output::{counted, grouped, stdout};
+use gramme_cli::output::{counted, grouped};
 use gramme_cli::progress::Progress;
 use gramme_cli::snapshot::SnapshotFlags;
 use gramme_client::{Client, Entry};
@@ -25,21 +28,20 @@ use gramme_rdb::FileWriter;
 use sink::{Outcome, Sink};
 use source::Source;
 use std::ffi::OsString;
-use std::fs::File;
 use std::io::{BufWriter, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme export packages --format tsv --out packages.tsv\n  gramme export packages | jq .name\n  gramme export packages --columns name,version --out packages.csv\n  gramme export carts --format entries > all.jsonl    import restores all of it\n  gramme export default --out dump.rdb                redis-server loads it\n  gramme export default --to redis://10.0.0.9 --follow\n\n--format entries keeps everything, and rdb all that Redis can hold. Other formats take JSON objects, hashes and sorted sets, and skip values that they cannot represent exactly.\n\nRows are in ring order. A key with several siblings is reported on stderr and skipped, except with --format entries. The exit code is 3 if there was such a key, and 1 if anything else could not be written."
+    after_help = "Examples:\n  gramme export carts --out carts.jsonl               import restores all of it\n  gramme export packages --format tsv --out packages.tsv\n  gramme export packages --format jsonl | jq .name\n  gramme export packages --columns name,version --out packages.csv\n  gramme export default --out dump.rdb                redis-server loads it\n  gramme export default --to redis://10.0.0.9 --follow\n\nThe format entries keeps everything, and rdb all that Redis can hold. The others take JSON objects, hashes and sorted sets, without their keys and TTLs, and skip values that they cannot represent exactly.\n\nRows are in ring order. Only entries can hold a key with several siblings. The exit code is 3 if such a key was skipped, and 1 if anything else could not be written."
 )]
 pub struct Export {
     /// The bucket
     bucket: String,
-    /// The output format [default: from the extension of --out, else jsonl]
+    /// The output format [default: entries; tsv, csv or rdb if --out ends so; else jsonl with --columns]
     #[arg(long, ignore_case = true)]
     format: Option<FileFormat>,
-    /// The output file, which appears only once it is complete [default: stdout]
+    /// The output file, which only you can read, and which appears only once it is complete [default: stdout]
     #[arg(long, value_name = "FILE", value_parser = gramme_cli::paths::whole())]
     out: Option<PathBuf>,
     /// Only keys with this prefix
@@ -69,6 +71,9 @@ pub struct Export {
     /// With --to or --format rdb, accept that Redis keeps no content types and metadata
     #[arg(long)]
     drop_metadata: bool,
+    /// With --format rdb, accept streams on which Redis 8.8 and Valkey 9.1 crash, for a file that an earlier release will load
+    #[arg(long)]
+    older_redis: bool,
     #[command(flatten)]
     moment: SnapshotFlags,
     /// Print the totals as JSON on stderr, and no progress
@@ -111,6 +116,8 @@ struct Totals {
     failed: u64,
     /// Rows that came from collections, whose type the file does not record.
     collections: u64,
+    /// Whether no column has the keys of all rows.
+    loses_keys: bool,
     /// Rows that lost their TTL or metadata, which the file cannot hold.
     lost_attributes: u64,
     /// The first of those keys.
@@ -126,9 +133,7 @@ struct Totals {
     reasons: Vec<String>,
     /// Requested columns that no row has.
     missing_columns: Vec<String>,
-    /// The time of the snapshot, if all keys have come from it.
     snapshot_ms: Option<u64>,
-    warning: Option<String>,
 }
 
 impl Export {
@@ -157,9 +162,11 @@ impl Export {
     fn file_format(&self) -> FileFormat {
         let from_extension = self.out.as_deref().and_then(|out| match out.extension() {
             Some(extension) if extension.eq_ignore_ascii_case("rdb") => Some(FileFormat::Rdb),
-            _ => Format::from_extension(out).map(FileFormat::Rows),
+            // Entries are JSON lines too.
+            _ => Format::from_extension(out).filter(|format| *format != Format::Jsonl).map(FileFormat::Rows),
         });
-        self.format.or(from_extension).unwrap_or(FileFormat::Rows(Format::Jsonl))
+        let default = if self.columns.is_empty() { Format::Entries } else { Format::Jsonl };
+        self.format.or(from_extension).unwrap_or(FileFormat::Rows(default))
     }
 
     fn is_for_redis(&self) -> bool {
@@ -167,37 +174,33 @@ impl Export {
     }
 
     async fn export(self, client: &Client) -> Result<(), Failure> {
-        let partial = self.out.as_deref().map(partial_path);
-        let output: Box<dyn Write> = match &partial {
-            Some(path) => Box::new(File::create(path).map_err(|e| Failure::io("cannot write", path, &e))?),
-            None => stdout(),
-        };
-        let mut sink = self.sink(Box::new(BufWriter::with_capacity(1 << 18, output)));
+        let is_lww = !self.hidden && parse::<Bucket>(&client.bucket(&self.bucket).await?)?.is_lww();
+        let destination = Destination::open(self.out.as_deref())?;
+        let mut sink = self.sink(Box::new(BufWriter::with_capacity(1 << 18, destination.writer()?)), is_lww);
         let mut progress = Progress::begin(None, self.json);
         let mut totals = Totals::default();
         let copied = self.copy(client, &mut sink, &mut totals, &mut progress).await;
         let elapsed = progress.end();
-        let result = copied.and_then(|()| {
-            totals.formulas = sink.formulas();
-            totals.missing_columns = sink.finish()?;
-            Ok(())
-        });
-        if let (Some(partial), Some(out)) = (&partial, &self.out) {
-            match &result {
-                Ok(()) => std::fs::rename(partial, out).map_err(|e| Failure::io("cannot write", out, &e))?,
-                // A partial file must not look like an export. Return the export's error, and ignore any from this removal.
-                Err(_) => drop(std::fs::remove_file(partial)),
+        (totals.formulas, totals.loses_keys) =
+            (sink.formulas(), sink.loses_keys() && self.columns.is_empty());
+        match copied.and_then(|()| Ok(sink.finish()?)) {
+            Ok(missing_columns) => totals.missing_columns = missing_columns,
+            Err(failure) => {
+                if totals.written > 0 {
+                    destination.abandon();
+                }
+                return Err(failure);
             }
         }
-        result?;
-        self.report(&totals, elapsed);
-        if self.is_for_redis() { self.check_equal(&totals) } else { totals.check_complete() }
+        let verdict = if self.is_for_redis() { self.check_equal(&totals) } else { self.check_rows(&totals) };
+        self.report(&totals, elapsed, destination.end(verdict.is_ok())?.as_deref());
+        verdict
     }
 
-    fn sink(&self, output: Box<dyn Write>) -> Sink {
+    fn sink(&self, output: Box<dyn Write>, is_lww: bool) -> Sink {
         match self.file_format() {
             FileFormat::Rdb => Sink::Rdb(FileWriter::new(output, redis::database_of(&self.bucket) as u64)),
-            FileFormat::Rows(Format::Entries) => Sink::Entries(output),
+            FileFormat::Rows(Format::Entries) => Sink::Entries(output, is_lww),
             FileFormat::Rows(format) => {
                 Sink::Rows(Writer::new(output, format, self.columns.clone()).verbatim(self.verbatim))
             }
@@ -222,7 +225,10 @@ impl Export {
             Ok(())
         };
         let copied = copied.await;
-        (totals.snapshot_ms, totals.warning) = source.close().await;
+        if let Some(snapshot) = source.snapshot {
+            totals.snapshot_ms = Some(snapshot.time_ms);
+            snapshot.close(client).await;
+        }
         copied
     }
 }
@@ -283,12 +289,6 @@ impl Totals {
         }
         Ok(())
     }
-}
-
-pub(crate) fn partial_path(out: &Path) -> PathBuf {
-    let mut name = out.as_os_str().to_owned();
-    name.push(".partial");
-    name.into()
 }
 
 /// The maximum number of skipped keys that are listed with a reason.

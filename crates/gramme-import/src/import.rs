@@ -19,8 +19,8 @@ use clap::Args;
 use encoding_rs::Encoding;
 use gramme_cli::failure::Failure;
 use gramme_cli::nodes::Nodes;
-use gramme_cli::paths;
 use gramme_cli::progress::Progress;
+use gramme_cli::{clock, paths};
 use gramme_client::Client;
 use gramme_core::limits::IMPORT_BYTES_MAX;
 use input::Input;
@@ -32,6 +32,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::io::BufRead;
 use std::path::{Path, PathBuf};
 use store::{RowResult, store};
+use target::Target;
 use tokio::task::JoinSet;
 use totals::Totals;
 use window::Window;
@@ -39,7 +40,7 @@ use window::Window;
 #[derive(Args)]
 #[command(
     override_usage = "gramme import [OPTIONS] --bucket <BUCKET> --key <COLUMN> <FILE>\n       gramme import [OPTIONS] redis://<HOST>:<PORT>\n       gramme import [OPTIONS] <DUMP>.rdb",
-    after_help = "Examples:\n  gramme import packages.tsv --bucket packages --key name\n  gramme import - --format jsonl --bucket events --key id < events.jsonl\n  gramme import headerless.csv --bucket users --columns id,name,mail --key id\n  gramme import all.jsonl --bucket carts     from `export --format entries`\n  gramme import redis://10.0.0.9:6379        all keys of a running Redis\n  gramme import dump.rdb                     all keys of a Redis dump\n\nEach row is stored as a JSON object, with its columns in order. It replaces the current value, so importing twice leaves one version. The exit code is 1 if any row failed; import the file again to store what is missing.\n\nFor Redis, the exit code is 0 only if both sides are equal, apart from what --accept allows."
+    after_help = "Examples:\n  gramme import packages.tsv --bucket packages --key name\n  gramme import - --format jsonl --bucket events --key id < events.jsonl\n  gramme import headerless.csv --bucket users --columns id,name,mail --key id\n  gramme import all.jsonl --bucket carts     from `gramme export`\n  gramme import redis://10.0.0.9:6379        all keys of a running Redis\n  gramme import dump.rdb                     all keys of a Redis dump\n\nEach row is stored as a JSON object, with its columns in order. It replaces the current value, so importing twice leaves one version. The exit code is 1 if any row failed; import the file again to store what is missing.\n\nFor Redis, the exit code is 0 only if both sides are equal, apart from what --accept allows."
 )]
 pub struct Import {
     /// The file, - for stdin, or the address of a Redis server to copy
@@ -50,7 +51,7 @@ pub struct Import {
     /// The column that holds the key, or in JSON a nested field such as user.id; entries already have keys
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
-    /// The file's format [default: from its extension]
+    /// The file's format [default: from its extension; without --key, an export needs none]
     #[arg(long, ignore_case = true)]
     format: Option<Format>,
     /// The column names of a TSV or CSV file that has no header
@@ -108,7 +109,9 @@ impl Import {
             return Err(Failure::usage("--bucket is missing: name the bucket for the rows"));
         }
         gramme_core::id::check_bucket(&self.bucket).map_err(|error| Failure::usage(error.to_string()))?;
-        let Some(format) = self.format.or_else(|| Format::infer(&self.file)) else {
+        // Only entries need no key column, and the reader of JSON lines recognizes them.
+        let without_extension = self.key.is_none().then_some(Format::Jsonl);
+        let Some(format) = self.format.or_else(|| Format::infer(&self.file)).or(without_extension) else {
             return Err(Failure::usage(
                 "cannot infer the format from the file name: add --format tsv, csv, jsonl or entries",
             ));
@@ -119,13 +122,20 @@ impl Import {
         let reader = self.reader(input, format)?;
         let has_collections = bytes.is_some() && self.prescan(format)?;
         self.nodes.clone().with_spread_client(|client| async move {
-            target::prepare(&client, &self.bucket, has_collections).await?;
+            clock::follow_cluster(&client).await;
+            let mut target = Target::open(&client, &self.bucket, reader.has_keys()).await?;
+            if reader.is_from_lww() {
+                target.prefer_lww().await?;
+            }
+            if has_collections {
+                target.allow_collections().await.map_err(|reason| self.refusal(&reason))?;
+            }
             let mut progress = Progress::begin(bytes, self.json);
             let mut totals = Totals::default();
             // The rows of a pipe would wait for their batch to fill.
             let allows_batches = bytes.is_some() && self.concurrency >= CONCURRENCY;
             let batch = NewKeys::new(&client, &self.bucket, allows_batches).await;
-            let result = self.store(&client, reader, batch, &bytes_read, &mut totals, &mut progress).await;
+            let result = self.store(target, reader, batch, &bytes_read, &mut totals, &mut progress).await;
             totals.report(&self.bucket, progress.end(), self.json)?;
             match result {
                 Err(reason) => Err(Failure::failed(self.with_file_name(&reason))),
@@ -146,6 +156,7 @@ impl Import {
     fn copy_dump(&self) -> Result<(), Failure> {
         self.reject_row_flags()?;
         self.nodes.with_spread_client(async |client| {
+            clock::follow_cluster(&client).await;
             redis::dump::import(&client, &self.file, &self.redis, self.json).await
         })
     }
@@ -154,6 +165,7 @@ impl Import {
         self.reject_row_flags()?;
         let address = Address::parse(address)?;
         self.nodes.with_spread_client(async |client| {
+            clock::follow_cluster(&client).await;
             redis::live::import(&client, &address, &self.redis, self.json).await
         })
     }
@@ -174,7 +186,7 @@ impl Import {
             })?;
         match &self.key {
             Some(key) if reader.has_keys() && key != "key" => Err(Failure::usage(self.with_file_name(
-                "it holds entries, as `export --format entries` writes them, which have keys of their own: leave --key out",
+                "it holds entries, as `gramme export` writes them, which have keys of their own: leave --key out",
             ))),
             _ => Ok(reader),
         }
@@ -206,15 +218,17 @@ impl Import {
             progress.at(rows, bytes_read.get());
         };
         progress.end();
-        error.map_or(Ok(has_collections), |reason| {
-            Err(Failure::failed(format!("{}; nothing was stored", self.with_file_name(&reason))))
-        })
+        error.map_or(Ok(has_collections), |reason| Err(self.refusal(&reason)))
+    }
+
+    fn refusal(&self, reason: &str) -> Failure {
+        Failure::failed(format!("{}; nothing was stored", self.with_file_name(reason)))
     }
 
     /// Stores the rows of the file. Returns an error if it had to stop before the end.
     async fn store<R: BufRead>(
         &self,
-        client: &Client,
+        mut target: Target<'_>,
         mut reader: Reader<R>,
         mut batch: NewKeys<'_>,
         bytes_read: &Cell<u64>,
@@ -224,7 +238,13 @@ impl Import {
         let mut in_flight = InFlight::new(self.concurrency.into());
         let (mut seen, mut result, mut has_ended) = (KeySet::default(), Ok(()), false);
         while !has_ended {
-            match reader.next() {
+            let mut next = reader.next();
+            if let Ok(Some(Ok(row))) = &next
+                && row.values.iter().any(RowValue::is_collection)
+            {
+                next = target.allow_collections().await.and(next);
+            }
+            match next {
                 Ok(Some(row)) => {
                     totals.rows += 1;
                     progress.at(totals.rows, bytes_read.get());
@@ -244,7 +264,7 @@ impl Import {
             }
             if has_ended || batch.is_due() {
                 let rows = batch.send(totals).await;
-                if let Err(reason) = in_flight.start_all(client, &self.bucket, rows, totals).await {
+                if let Err(reason) = in_flight.start_all(target.client, &self.bucket, rows, totals).await {
                     (has_ended, result) = (true, Err(reason));
                 }
             }

@@ -36,7 +36,7 @@ pub(crate) enum Format {
     Tsv,
     /// Comma-separated values with a header line, quoted as in RFC 4180
     Csv,
-    /// One JSON object per line, as it was stored; import also accepts an array of objects
+    /// One JSON object per line, as it was stored, without its key; import also accepts an array of objects
     Jsonl,
     /// One line per key of any type, with all its siblings, bytes, metadata and expiry
     Entries,

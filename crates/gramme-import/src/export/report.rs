@@ -5,6 +5,8 @@ use gramme_cli::failure::Failure;
 use gramme_cli::output::{counted, grouped, remark};
 use gramme_cli::progress::rate;
 use serde_json::json;
+use std::path::Path;
+use std::time::Duration;
 
 impl Export {
     /// Succeeds only if Redis gets all that the bucket has.
@@ -24,22 +26,41 @@ impl Export {
                 totals.bare_keys.join(", ")
             )));
         }
+        if !totals.disputed_keys.is_empty() && self.to.is_none() && !self.older_redis {
+            return Err(Failure::failed(format!(
+                "Redis 8.8 and Valkey 9.1 would crash on the stream {}: use --to for them, or --older-redis for earlier releases",
+                totals.disputed_keys.join(" or ")
+            )));
+        }
         Ok(())
     }
 
-    pub(super) fn report(&self, totals: &Totals, elapsed: std::time::Duration) {
+    /// Succeeds only if all keys are in the file. Rows may lack some of what a key has only if the user has asked for rows with a flag.
+    pub(super) fn check_rows(&self, totals: &Totals) -> Result<(), Failure> {
+        totals.check_complete()?;
+        let is_lossy = totals.loses_keys || totals.lost_attributes + totals.collections > 0;
+        if is_lossy && self.format.is_none() && self.columns.is_empty() {
+            return Err(Failure::failed(
+                "a table loses the names, types, TTLs or metadata of these keys: use a .jsonl file, or insist with --format csv or tsv",
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn report(&self, totals: &Totals, elapsed: Duration, file: Option<&Path>) {
         if self.json {
             let report = json!({
                 "keys": totals.keys, "written": totals.written, "conflicts": totals.conflicts, "failed": totals.failed,
                 "bare": totals.lost_attributes, "collections": totals.collections, "formulas": totals.formulas,
                 "bare_keys": totals.bare_keys, "field_ttls": totals.field_ttls, "field_ttl_keys": totals.field_ttl_keys,
-                "disputed_keys": totals.disputed_keys, "reasons": totals.reasons, "unseen_columns": totals.missing_columns, "seconds": elapsed.as_secs_f64(),
-                "snapshot": totals.snapshot_ms.map(gramme_text::time::iso), "warning": totals.warning,
+                "disputed_keys": totals.disputed_keys, "reasons": totals.reasons, "unseen_columns": totals.missing_columns,
+                "seconds": elapsed.as_secs_f64(), "file": file.map(Path::to_string_lossy),
+                "snapshot": totals.snapshot_ms.map(gramme_text::time::iso), "keys_lost": totals.loses_keys,
             });
             remark(&report.to_string());
             return;
         }
-        let destination = self.out.as_ref().map(|out| format!(" to {}", out.display())).unwrap_or_default();
+        let destination = file.map(|out| format!(" to {}", out.display())).unwrap_or_default();
         let (rows, speed) = (
             if self.is_for_redis() {
                 counted(totals.written, "key", "keys")
@@ -53,7 +74,7 @@ impl Export {
             elapsed.as_secs_f64(),
             grouped(totals.skipped())
         ));
-        totals.warning.iter().chain(&totals.reasons).for_each(|line| remark(line));
+        totals.reasons.iter().for_each(|line| remark(line));
         if totals.skipped() > totals.reasons.len() as u64 {
             remark(&format!("... and {} more", grouped(totals.skipped() - totals.reasons.len() as u64)));
         }
@@ -64,11 +85,8 @@ impl Export {
                 totals.field_ttl_keys.join(", ")
             ));
         }
-        if !totals.disputed_keys.is_empty() && self.to.is_none() {
-            remark(&format!(
-                "Redis 8.8 and Valkey 9.1 crash when they read the stream {} from this file, since they encode one of its lengths differently: use --to for them",
-                totals.disputed_keys.join(" or ")
-            ));
+        if totals.loses_keys {
+            remark("no column has the names of the keys: --format entries keeps them");
         }
         if totals.lost_attributes > 0 && self.is_for_redis() {
             remark(&format!(
@@ -77,7 +95,7 @@ impl Export {
             ));
         } else if totals.lost_attributes > 0 {
             remark(&format!(
-                "{} expire or have metadata, which rows cannot represent: --format entries keeps it",
+                "{} expire or have a content type or metadata, which rows cannot represent: --format entries keeps it",
                 counted(totals.lost_attributes, "row", "rows")
             ));
         }

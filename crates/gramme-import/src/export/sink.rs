@@ -10,7 +10,8 @@ use std::io::{self, Write};
 /// The output, with or without columns.
 pub(super) enum Sink {
     Rows(Writer<Box<dyn Write>>),
-    Entries(Box<dyn Write>),
+    /// With whether the bucket's mode is `lww`, which its counters and collections need in their next bucket too.
+    Entries(Box<dyn Write>, bool),
     Rdb(gramme_rdb::FileWriter<Box<dyn Write>>),
 }
 
@@ -36,9 +37,9 @@ impl Sink {
             Err(reason) => return Ok(Outcome::Refused(reason)),
         };
         match (self, values.as_slice()) {
-            (Sink::Entries(output), _) => {
-                output.write_all(&entry.line)?;
-                output.write_all(b"\n")?;
+            (Sink::Entries(output, is_lww), _) => {
+                output.write_all(entry.line.strip_suffix(b"}").unwrap_or(&entry.line))?;
+                output.write_all(if *is_lww { b",\"mode\":\"lww\"}\n" } else { b"}\n" })?;
                 Ok(Outcome::Written {
                     loses_attributes: false,
                     loses_type: false,
@@ -52,7 +53,7 @@ impl Sink {
                 }
                 Err(outcome) => outcome,
             }),
-            (Sink::Rows(rows), [value]) => Ok(write_row(rows, value)?),
+            (Sink::Rows(rows), [value]) => Ok(write_row(rows, &entry.key, value)?),
             (Sink::Rows(_), siblings) => Ok(Outcome::Siblings(siblings.len())),
         }
     }
@@ -61,8 +62,12 @@ impl Sink {
     pub(super) fn formulas(&self) -> u64 {
         match self {
             Sink::Rows(rows) => rows.formulas,
-            Sink::Entries(_) | Sink::Rdb(_) => 0,
+            Sink::Entries(..) | Sink::Rdb(_) => 0,
         }
+    }
+
+    pub(super) fn loses_keys(&self) -> bool {
+        matches!(self, Sink::Rows(rows) if rows.loses_keys())
     }
 
     /// Finishes the output. Returns the requested columns that no row has.
@@ -70,19 +75,21 @@ impl Sink {
         match self {
             Sink::Rows(rows) => rows.finish().map(|(_, missing)| missing),
             Sink::Rdb(file) => file.finish().map(|()| Vec::new()),
-            Sink::Entries(mut output) => output.flush().map(|()| Vec::new()),
+            Sink::Entries(mut output, _) => output.flush().map(|()| Vec::new()),
         }
     }
 }
 
-fn write_row(rows: &mut Writer<Box<dyn Write>>, value: &ExactValue<'_>) -> io::Result<Outcome> {
+fn write_row(rows: &mut Writer<Box<dyn Write>>, key: &[u8], value: &ExactValue<'_>) -> io::Result<Outcome> {
     let written = match value.view() {
-        Ok(Some(text)) => rows.row(&text)?,
+        Ok(Some(text)) => rows.row(key, &text)?,
         Ok(None) => Err("it has bytes that are not UTF-8: use --format entries".to_string()),
         Err(reason) => Err(reason),
     };
     Ok(written.map_or_else(Outcome::Refused, |()| Outcome::Written {
-        loses_attributes: value.has_expiry() || value.metadata().is_ok_and(|meta| !meta.is_empty()),
+        loses_attributes: value.has_expiry()
+            || !["", "application/json"].contains(&value.content_type())
+            || value.metadata().is_ok_and(|meta| !meta.is_empty()),
         loses_type: value.kind().is_ok_and(|kind| kind.is_some()),
         has_field_ttls: false,
         is_disputed: false,

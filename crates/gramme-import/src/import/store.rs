@@ -94,7 +94,16 @@ async fn try_store(
         unexpired.insert(0, unexpired[0].clone());
     }
     for value in unexpired {
-        let put = put(client, bucket, key, value, context.clone()).await;
+        let put = loop {
+            match put(client, bucket, key, &value, context.clone()).await {
+                // The import has made sure of the bucket's mode, but this node has yet to learn of it.
+                Err(error)
+                    if value.is_collection()
+                        && error.to_string().contains("keeps siblings")
+                        && backoff.pause().await => {}
+                put => break put,
+            }
+        };
         let mut put = put.map(|written| written.via.retried);
         while backoff.should_retry(put.as_ref().err()).await {
             let Err(failed) = put else { break };
@@ -113,10 +122,10 @@ async fn put(
     client: &Client,
     bucket: &str,
     key: &[u8],
-    value: RowValue,
+    value: &RowValue,
     context: Option<ContextToken>,
 ) -> Result<Written, Error> {
-    let (write, json) = (Write { context, ..Write::default() }, Bytes::from(value.bytes));
+    let (write, json) = (Write { context, ..Write::default() }, Bytes::copy_from_slice(&value.bytes));
     if value.exact.is_none() {
         let write = Write { content_type: Some("application/json".to_owned()), ..write };
         return put_replacing(client, bucket, key, json, &write, &BTreeMap::new()).await;

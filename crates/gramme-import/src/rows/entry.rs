@@ -12,13 +12,16 @@ use serde_json::value::RawValue;
 struct Entry<'j> {
     key: Option<String>,
     key_base64: Option<String>,
+    mode: Option<String>,
     #[serde(borrow)]
     values: Vec<&'j RawValue>,
 }
 
 impl Entry<'_> {
     fn parse(line: &[u8]) -> Result<Entry<'_>, String> {
-        serde_json::from_slice(line).map_err(|error| format!("it is not an entry: {error}"))
+        serde_json::from_slice(line).map_err(|error| {
+            format!("{}: {error}", if error.is_data() { "it is not an entry" } else { object::NOT_JSON })
+        })
     }
 }
 
@@ -57,6 +60,11 @@ pub(super) fn is_entry(text: &[u8]) -> bool {
         let has = |name: &&str| entry.contains_key(*name);
         names.iter().all(has) && ["key", "key_base64"].iter().any(has)
     })
+}
+
+/// Returns whether a line is an entry from a bucket of mode `lww`.
+pub(super) fn is_from_lww(line: &[u8]) -> bool {
+    Entry::parse(line).is_ok_and(|entry| entry.mode.as_deref() == Some("lww"))
 }
 
 fn parse_value(json: &RawValue) -> Result<RowValue, String> {

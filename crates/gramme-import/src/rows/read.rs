@@ -107,6 +107,11 @@ impl<R: BufRead> Reader<R> {
         matches!(self.rows, Rows::Entries)
     }
 
+    /// Whether the file begins with an entry from a bucket of mode `lww`. Ask before reading a row.
+    pub(crate) fn is_from_lww(&self) -> bool {
+        self.has_keys() && self.peeked.as_ref().is_some_and(|line| entry::is_from_lww(&line.text))
+    }
+
     /// Returns warnings about lines that may not have been read as intended.
     pub(crate) fn remarks(&self) -> Vec<String> {
         self.remarks.render()

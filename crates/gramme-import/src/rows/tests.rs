@@ -42,7 +42,8 @@ pub(super) fn read(format: Format, text: impl AsRef<[u8]>) -> RowResults {
 
 pub(super) fn write(format: Format, columns: &[&str], values: &[&str]) -> (String, Vec<String>) {
     let mut writer = Writer::new(Vec::new(), format, columns.iter().map(ToString::to_string).collect());
-    let refused = values.iter().filter_map(|value| writer.row(value.as_bytes()).unwrap().err()).collect();
+    let refused =
+        values.iter().filter_map(|value| writer.row(b"", value.as_bytes()).unwrap().err()).collect();
     (String::from_utf8(writer.finish().unwrap().0).unwrap(), refused)
 }
 
@@ -191,7 +192,7 @@ fn columns_that_were_asked_for_are_all_that_comes_and_in_their_order() {
     assert_eq!(write(Format::Jsonl, &["b", "a"], &rows).0, "{\"b\":true,\"a\":1}\n{\"b\":null}\n");
     assert_eq!(write(Format::Tsv, &["a", "b"], &[]).0, "a\tb\n");
     let mut writer = Writer::new(Vec::new(), Format::Csv, vec!["a".into(), "aa".into()]);
-    writer.row(rows[0].as_bytes()).unwrap().unwrap();
+    writer.row(b"", rows[0].as_bytes()).unwrap().unwrap();
     assert_eq!(writer.finish().unwrap().1, ["aa"], "a column that no row has is told");
 }
 

@@ -16,6 +16,8 @@ pub(crate) struct Writer<W: Write> {
     chosen: bool,
     /// Chosen columns that no row has had so far.
     missing: Vec<String>,
+    /// The columns that have had the key of every row so far. `None` before the first.
+    key_columns: Option<Vec<String>>,
     header_pending: bool,
     verbatim: bool,
     /// How many fields were prefixed with an apostrophe.
@@ -32,6 +34,7 @@ impl<W: Write> Writer<W> {
             columns,
             chosen,
             missing,
+            key_columns: None,
             header_pending: true,
             verbatim: false,
             formulas: 0,
@@ -43,12 +46,14 @@ impl<W: Write> Writer<W> {
         Writer { verbatim, ..self }
     }
 
-    /// Writes a value as a row, or returns why this format cannot represent it. The outer error is an I/O failure.
-    pub(crate) fn row(&mut self, value: &[u8]) -> io::Result<Result<(), String>> {
+    /// Writes the value of a key as a row, or returns why this format cannot represent it. The outer error is an I/O failure.
+    pub(crate) fn row(&mut self, key: &[u8], value: &[u8]) -> io::Result<Result<(), String>> {
         let text = std::str::from_utf8(value).map(str::trim).unwrap_or_default();
         let Ok(row) = object::object(text) else {
             return Ok(Err("its value is not a JSON object: use --format entries".to_string()));
         };
+        let key_columns = self.key_columns.get_or_insert_with(|| row.keys().cloned().collect());
+        key_columns.retain(|column| object::key(&row, column).is_ok_and(|text| text.as_bytes() == key));
         self.missing.retain(|column| !row.contains_key(column));
         if self.format == Format::Jsonl {
             let line = if self.chosen { self.choose(&row)? } else { object::on_one_line(text) };
@@ -67,6 +72,11 @@ impl<W: Write> Writer<W> {
         }
         self.line(fields, false)?;
         Ok(Ok(()))
+    }
+
+    /// Whether an import could take the keys from no column.
+    pub(crate) fn loses_keys(&self) -> bool {
+        self.key_columns.as_ref().is_some_and(Vec::is_empty)
     }
 
     /// Finishes the file. Returns the output, and the chosen columns that no row had.

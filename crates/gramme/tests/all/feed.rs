@@ -2,7 +2,7 @@
 
 use crate::local::{Local, output_text};
 use serde_json::Value as Json;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read};
 
 fn changes(lines: &str) -> Vec<String> {
     let lines = lines.lines().map(|line| serde_json::from_str::<Json>(line).unwrap());
@@ -33,6 +33,13 @@ fn the_cursor_file_advances_only_past_what_the_command_has_taken() {
     assert!(!failed.status.success() && output_text(&failed).contains("its batch comes again"));
     assert_eq!(printed(&["--exec", "cat"]), ["delete pen"]);
     assert_eq!(printed(&[]), [""; 0]);
+
+    // The reader of a pipe takes one byte, and leaves.
+    redis.call("SET unread 1");
+    let mut piped = cluster.begin(0, &["feed", "default", "--cursor", cursor.to_str().unwrap()]);
+    piped.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+    assert!(!piped.wait().unwrap().success());
+    assert_eq!(printed(&[]), ["put unread"]);
 
     let with_bom = format!("\u{feff}{}\r\n", std::fs::read_to_string(&cursor).unwrap());
     std::fs::write(&cursor, with_bom).unwrap();

@@ -40,7 +40,7 @@ impl Copy<'_> {
         }
         progress.end();
         let (extra, examples) = self.extra_keys(names).await?;
-        self.export.report(&totals, began.elapsed());
+        self.export.report(&totals, began.elapsed(), None);
         if extra > 0 {
             return Err(Failure::failed(format!(
                 "{} has {} that the bucket lacks, such as {}: stop all writers, and delete them there or export again with --replace",

@@ -79,7 +79,7 @@ fn any_rows_that_a_format_can_hold_come_back_equal() {
         let values: Vec<String> = rows.iter().map(|row| serde_json::to_string(row).unwrap()).collect();
         let mut writer = Writer::new(Vec::new(), format, Vec::new());
         let accepted: Vec<&String> =
-            values.iter().filter(|value| writer.row(value.as_bytes()).unwrap().is_ok()).collect();
+            values.iter().filter(|value| writer.row(b"", value.as_bytes()).unwrap().is_ok()).collect();
         prop_assert!(format == Format::Tsv || accepted.len() == values.len());
         let (file, _) = writer.finish().unwrap();
         if accepted.is_empty() {

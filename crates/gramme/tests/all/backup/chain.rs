@@ -10,7 +10,8 @@ fn import(cluster: &Local, ids: std::ops::Range<u32>, version: u32) {
 }
 
 fn export(cluster: &Local) -> Vec<String> {
-    let mut rows: Vec<String> = cluster.ok(0, &["export", "carts"], b"").lines().map(String::from).collect();
+    let mut rows: Vec<String> =
+        cluster.ok(0, &["export", "carts", "--format", "jsonl"], b"").lines().map(String::from).collect();
     rows.sort();
     rows
 }

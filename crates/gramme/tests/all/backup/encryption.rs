@@ -84,3 +84,17 @@ fn a_backup_of_format_3_is_restored() {
     assert_eq!(restored["records"], 3, "{restored}");
     assert_eq!(cluster.ok(0, &["get", "carts", "changed"], b""), "new");
 }
+
+#[test]
+fn a_backup_in_s3_needs_a_key_or_unencrypted() {
+    let cluster = Local::start(1);
+    for command in ["create", "follow"] {
+        let mut backup = gramme(&["backup", command, "s3://shop/a", "--node", &cluster.url(0)]);
+        let refused = backup.env("AWS_ENDPOINT_URL", cluster.url(0)).output().unwrap();
+        assert!(
+            refused.status.code() == Some(2) && output_text(&refused).contains("needs a key"),
+            "{}",
+            output_text(&refused)
+        );
+    }
+}

@@ -165,7 +165,7 @@ fn a_missing_point_is_reported_and_new_settings_begin_a_new_backup() {
 }
 
 #[test]
-fn without_a_snapshot_an_export_warns_or_fails_and_a_backup_says_so() {
+fn only_with_no_snapshot_does_an_export_go_without_one_and_a_backup_says_so() {
     let cluster = Local::start(1);
     let (dir, metrics) = (backups(&cluster), cluster.dir.path().join("backup.prom"));
     cluster.ok(
@@ -183,7 +183,20 @@ fn without_a_snapshot_an_export_warns_or_fails_and_a_backup_says_so() {
     let export = |flags: &[&str]| {
         cluster.run(0, &[&["export", "default", "--token", reader.trim()], flags].concat(), b"")
     };
-    let (warned, failed) = (export(&[]), export(&["--snapshot"]));
-    assert!(warned.status.success() && output_text(&warned).contains("this export is not a snapshot"));
+    assert!(export(&["--no-snapshot"]).status.success());
+    let failed = export(&[]);
     assert!(!failed.status.success() && output_text(&failed).contains("`backup` is enough"));
+}
+
+#[test]
+fn a_backup_that_gets_no_snapshot_fails() {
+    let cluster = Local::start(2);
+    cluster.control(&["kill", "1"]);
+    let failed = cluster.run(0, &["backup", "create", &backups(&cluster)], b"");
+    assert!(
+        !failed.status.success() && output_text(&failed).contains("no snapshot can be taken"),
+        "{}",
+        output_text(&failed)
+    );
+    assert_eq!(std::fs::read_dir(backups(&cluster)).unwrap().count(), 0);
 }

@@ -153,7 +153,9 @@ fn a_follower_reconnects_and_copies_a_stream_that_releases_encode_differently() 
     assert!(follower.wait().unwrap().success(), "{:?}", Vec::from_iter(remarks));
     assert_eq!(redis.client.call("XRANGE events - +"), source.call("XRANGE events - +"));
     let file = gramme.dir.path().join("dump.rdb");
-    assert!(export(&gramme, &["default", "--out", file.to_str().unwrap()], 0).contains("the stream events"));
+    assert!(export(&gramme, &["default", "--out", file.to_str().unwrap()], 1).contains("the stream events"));
+    assert!(!file.exists());
+    export(&gramme, &["default", "--out", file.to_str().unwrap(), "--older-redis"], 0);
 }
 
 #[test]

@@ -66,10 +66,14 @@ fn a_bucket_that_cannot_hold_collections_gets_nothing_of_the_file() {
     let cluster = Local::start(1);
     let file = cluster.dir.path().join("all.jsonl");
     std::fs::write(&file, GOLDEN).unwrap();
+    cluster.ok(0, &["bucket", "set", "copy", "mode=siblings", "feed=60"], b"");
     let refused = cluster.run(0, &["import", file.to_str().unwrap(), "--bucket", "copy"], b"");
     assert_eq!(refused.status.code(), Some(1));
     assert!(output_text(&refused).contains("gramme bucket set copy mode=lww"), "{}", output_text(&refused));
     assert_eq!(cluster.ok(0, &["ls", "copy"], b""), "");
+
+    // A new bucket gets the mode, even if the first collection comes late in a pipe.
+    assert!(import(&cluster, "new", GOLDEN).status.success());
 
     // Importing ordinary rows also leaves a bucket that Redis clients can select.
     cluster.ok(0, &["import", "-", "--format", "csv", "--key", "id", "--bucket", "redis-db-5"], b"id\n7\n");

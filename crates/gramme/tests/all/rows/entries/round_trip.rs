@@ -122,7 +122,7 @@ fn read_all(cluster: &Local, node: u16, database: u8, keys: &Keys) -> Vec<[Strin
 
 /// Returns each key's exported values, without the fields that differ between writes. They include the last ids of streams.
 fn exported(cluster: &Local, bucket: &str) -> BTreeSet<String> {
-    let file = cluster.ok(0, &["export", bucket, "--format", "entries"], b"");
+    let file = cluster.ok(0, &["export", bucket], b"");
     let values = |line: &str| {
         let mut entry: Json = serde_json::from_str(line).unwrap();
         let stable = |value: &mut Json| {
@@ -167,8 +167,8 @@ fn keys_of_every_type_come_back_equal_through_export_and_through_backup() {
     assert!(siblings.iter().any(|key| key.contains("meta_base64") && key.contains("content_type_base64")));
 
     let path = |name: &str| source.dir.path().join(name).to_str().unwrap().to_string();
-    source.ok(2, &["export", "default", "--format", "entries", "--out", &path("default.jsonl")], b"");
-    source.ok(2, &["export", "carts", "--format", "entries", "--out", &path("carts.jsonl")], b"");
+    source.ok(2, &["export", "default", "--out", &path("default.jsonl")], b"");
+    source.ok(2, &["export", "carts", "--out", &path("carts.jsonl")], b"");
     source.ok(1, &["backup", "create", &path("backups")], b"");
     drop(clients);
 
