@@ -69,6 +69,8 @@ backup:
   envSecret: gramme-backup
   # A Secret with the files backup.key and s3-ca.pem.
   filesSecret: gramme-backup-files
+  # Stores both kinds of backups without encryption, so that the Secret needs no backup.key.
+  unencrypted: false
   # For the role that may use the bucket.
   serviceAccountAnnotations: {}
   resources:

@@ -9,18 +9,24 @@ volumes:
     projected:
       defaultMode: 0440
       sources:
-        - secret: { name: {{ .Values.backup.filesSecret }}, items: [{ key: backup.key, path: backup.key }, { key: s3-ca.pem, path: s3-ca.pem }] }
+        {{- if not .Values.backup.unencrypted }}
+        - secret: { name: {{ .Values.backup.filesSecret }}, items: [{ key: backup.key, path: backup.key }] }
+        {{- end }}
+        - secret: { name: {{ .Values.backup.filesSecret }}, items: [{ key: s3-ca.pem, path: s3-ca.pem }] }
         - secret: { name: {{ include "gramme.secret" . }}, items: [{ key: ca.pem, path: ca.pem }] }
 {{- end }}
 
 {{- define "gramme.backupContainer" -}}
 - name: {{ first .args }}
   {{- include "gramme.container" .root | nindent 2 }}
-  args: {{ prepend .args "backup" | toJson }}
+  {{- $flags := and .root.Values.backup.unencrypted (has (first .args) (list "create" "follow")) | ternary (list "--unencrypted") list }}
+  args: {{ concat (list "backup") .args $flags | toJson }}
   envFrom: [{ secretRef: { name: {{ .root.Values.backup.envSecret }} } }]
   env:
     {{- include "gramme.client" .root | nindent 4 }}
+    {{- if not .root.Values.backup.unencrypted }}
     - { name: GRAMME_BACKUP_IDENTITY, value: /etc/gramme/backup.key }
+    {{- end }}
     # The image has no CA certificates of its own.
     - { name: AWS_CA_BUNDLE, value: /etc/gramme/s3-ca.pem }
   resources: {{ toJson .root.Values.backup.resources }}
