@@ -100,6 +100,29 @@ fn named_elements_are_added_renamed_and_removed_but_never_overwritten_unseen() {
 }
 
 #[test]
+fn a_field_keeps_its_ttl_when_its_value_or_name_changes() {
+    let cluster = Cluster::start(&THREE);
+    let mut redis = Redis::connect(cluster.resp(0));
+    transcript(
+        &mut redis,
+        &[("HSETEX codes PXAT 4102444800123 FIELDS 1 a 1", ":1"), ("HSET codes z 1", ":1")],
+    );
+    for (node, name) in ["a", "b", "c"].into_iter().enumerate() {
+        let new = json!({ "name": name, "value": "2" });
+        change(
+            &cluster,
+            node,
+            "codes",
+            &[],
+            json!({ "type": "hash", "old": id(&cluster, "codes", 0), "new": new }),
+        )
+        .is(204);
+        assert_eq!(column(&page(&cluster, 0, "codes"), "expires"), json!(["2100-01-01T00:00:00.123Z", null]));
+    }
+    transcript(&mut redis, &[("HGETALL codes", "[c 2 z 1]")]);
+}
+
+#[test]
 fn a_list_item_keeps_its_id_while_its_index_changes() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));

@@ -32,9 +32,10 @@ fn fields_that_are_not_utf8_stay_apart_and_the_view_warns_of_them() {
 fn an_exact_put_that_cannot_be_stored_is_refused_with_advice() {
     let cluster = Cluster::start(&ONE);
     let set = br#"{"type":"set","elements":["a"]}"#;
+    let expiring = br#"{"text":"a","expires":"2100-01-01T00:00:00.000Z"}"#;
     for (path, headers, body, advice) in [
         ("/v1/kv/carts/k", &[EXACT][..], &set[..], "gramme bucket set carts mode=lww"),
-        ("/v1/kv/default/k", &[EXACT, ("gramme-ttl", "5")], set, "leave out the header gramme-ttl"),
+        ("/v1/kv/default/k", &[EXACT, ("gramme-ttl", "5")], expiring, "leave out the header gramme-ttl"),
         ("/v1/kv/default/k", &[EXACT], b"pen", "a value is malformed"),
     ] {
         let refusal = cluster.request(0, "PUT", path, headers, body).problem(400);

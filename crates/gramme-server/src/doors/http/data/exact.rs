@@ -82,12 +82,13 @@ pub(crate) async fn put(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Response<Body>, Problem> {
-    let is_attribute = |name: &str| name == "gramme-ttl" || name.starts_with(super::attributes::META_PREFIX);
-    if let Some(name) = headers.keys().find(|name| is_attribute(name.as_str())) {
+    if let Some(name) = headers.keys().find(|name| name.as_str().starts_with(super::attributes::META_PREFIX))
+    {
         return Err(Problem::bad_request(format!(
-            "with Gramme-Exact the body carries the expiry and the metadata: leave out the header {name}"
+            "with Gramme-Exact the body carries the metadata: leave out the header {name}"
         )));
     }
+    let ttl_ms = input::ttl_ms(headers)?;
     let (body, _permit) = input::body_up_to(JSON_BYTES_MAX, service, headers, body).await?;
     let is_large = body.len() as u64 > COLLECTION_ROW_BYTES_MAX;
     let memory_max = service.memory.limits().collection_bytes();
@@ -114,8 +115,14 @@ pub(crate) async fn put(
             Op::edit(edits)
         }
     };
-    let put = write.put(op, value.content_type, value.meta, None, write.context.clone());
-    let put = keys::expiring_at(service, put, value.expires_ms);
+    let put = write.put(op, value.content_type, value.meta, ttl_ms, write.context.clone());
+    let put = match (ttl_ms, value.expires_ms) {
+        (None, expires_ms) => keys::expiring_at(service, put, expires_ms),
+        (Some(_), None) => put,
+        (Some(_), Some(_)) => {
+            return Err(Problem::bad_request("the body has an expiry: leave out the header gramme-ttl"));
+        }
+    };
     write.consistency.timeout_ms = write.consistency.timeout_ms.max((2 * put.work_ms()).min(REQUEST_MS_MAX));
     execute(service, &write, put).await
 }

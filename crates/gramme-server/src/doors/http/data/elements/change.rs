@@ -119,7 +119,17 @@ impl Change {
         let added = added.map(|(name, value)| Edit { name, to: EditOp::Value(value.clone()) });
         let removed = old_name.filter(|name| added.as_ref().is_none_or(|added| added.name != **name));
         let removed = removed.map(|name| Edit { name: name.clone(), to: EditOp::Remove });
-        Ok(Edits { kind: self.kind, clears: false, list: removed.into_iter().chain(added).collect() })
+        // A new value drops the TTL of its field, so that is set again.
+        let ttl = old_name
+            .filter(|_| self.kind == Kind::Hash)
+            .and_then(|name| elements.expires_ms(name))
+            .zip(added.as_ref());
+        let ttl = ttl.map(|(at_ms, added)| Edit { name: added.name.clone(), to: EditOp::Expire(at_ms) });
+        Ok(Edits {
+            kind: self.kind,
+            clears: false,
+            list: [removed, added, ttl].into_iter().flatten().collect(),
+        })
     }
 
     /// Runs XDEL and XADD on a draft, since they maintain the stream's ids, counters and limits.

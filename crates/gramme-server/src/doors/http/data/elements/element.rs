@@ -18,6 +18,8 @@ pub(super) struct Element {
     value: Option<Bytes>,
     /// The alternating fields and values of a stream entry.
     fields: Vec<Bytes>,
+    /// When a field of a hash expires.
+    expires_ms: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -32,6 +34,8 @@ pub(super) struct ElementJson {
     fields: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires: Option<String>,
 }
 
 /// Returns how many elements clients see. A stream also stores its header and groups as elements.
@@ -69,12 +73,19 @@ impl Element {
                 (Some(id.to_string().into()), None, entries::fields_of(&value).unwrap_or_default())
             }
         };
-        Some(Element { stored_name, name, value, fields })
+        let expires_ms = (elements.kind() == Kind::Hash).then(|| elements.expires_ms(&stored_name)).flatten();
+        Some(Element { stored_name, name, value, fields, expires_ms })
     }
 
     fn scored(member: Bytes, score: f64) -> Element {
         let value = Some(double_text(score).into());
-        Element { stored_name: member.clone(), name: Some(member), value, fields: Vec::new() }
+        Element {
+            stored_name: member.clone(),
+            name: Some(member),
+            value,
+            fields: Vec::new(),
+            expires_ms: None,
+        }
     }
 
     pub(super) fn name(&self) -> Option<&Bytes> {
@@ -104,6 +115,7 @@ impl Element {
             value: self.value.as_ref().map(string),
             fields: self.fields.iter().map(string).collect(),
             encoding: (!is_text).then_some(gramme_text::exact::BASE64),
+            expires: self.expires_ms.map(gramme_text::time::iso),
         }
     }
 }
