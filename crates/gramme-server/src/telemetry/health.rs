@@ -4,6 +4,7 @@
 //! Invariant: only this module assesses health; `gramme status` and the dashboard just display the result. It sends no requests and reads
 //! no clock.
 
+mod backups;
 mod catch_up;
 mod change;
 mod failures;
@@ -156,6 +157,7 @@ pub(crate) fn overview(
         .collect();
     let mut overview =
         Overview { verdict, problems: Vec::new(), nodes, outages, failures, change, regions, strict, local };
+    backups::add(&mut overview);
     votes::add(&mut overview);
     quotas::add(&mut overview);
     Overview { problems: overview.list_problems(), ..overview }

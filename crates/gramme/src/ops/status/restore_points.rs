@@ -8,13 +8,8 @@ pub(super) fn render(overview: &Overview) -> Option<String> {
     let points = overview.nodes.iter().filter_map(|node| node.status.as_ref()?.restore_point);
     let newest = points.min_by_key(|point| point.age_ms)?;
     let (age, interval) = (span(newest.age_ms / 1000), span(newest.interval_ms / 1000));
-    let is_late = newest.age_ms / LATE_INTERVALS > newest.interval_ms;
-    let remedy = if is_late { ": read the log of `gramme backup follow`" } else { "" };
-    Some(format!("the newest restore point is {age} old, and one is due every {interval}{remedy}"))
+    Some(format!("the newest restore point is {age} old, and one is due every {interval}"))
 }
-
-/// The alert and the dashboard use the same number.
-const LATE_INTERVALS: u64 = 3;
 
 #[cfg(test)]
 mod tests {
@@ -29,12 +24,11 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_report_counts_and_a_late_one_has_a_remedy() {
+    fn the_newest_report_counts() {
         assert_eq!(line(&[]), None);
         assert_eq!(
             line(&[50_000, 4_000]).unwrap(),
             "the newest restore point is 4 s old, and one is due every 10 s"
         );
-        assert!(line(&[50_000, 31_000]).unwrap().ends_with("read the log of `gramme backup follow`"));
     }
 }

@@ -5,15 +5,11 @@ import { byId, write } from './write.js';
 
 /** @typedef {{ age_ms: number, interval_ms: number }} RestorePoint */
 
-/** The alert and `gramme status` use the same number. */
-const LATE_INTERVALS = 3;
-
 /** @param {{ nodes: { says?: { restore_point?: RestorePoint } | null }[] }} overview */
 export function showRestorePoint(overview) {
   const [newest] = overview.nodes.flatMap(({ says }) => says?.restore_point ?? []).sort((a, b) => a.age_ms - b.age_ms);
   const [panel, line] = /** @type {HTMLElement[]} */ ([byId('backups-panel'), byId('restore-point')]);
   panel.hidden = !newest;
   if (!newest) return;
-  const remedy = newest.age_ms > LATE_INTERVALS * newest.interval_ms ? ' It is late: read the log of gramme backup follow.' : '';
-  write(line, `The newest is ${span(newest.age_ms)} old, and one is due every ${span(newest.interval_ms)}.${remedy}`);
+  write(line, `The newest is ${span(newest.age_ms)} old, and one is due every ${span(newest.interval_ms)}.`);
 }
