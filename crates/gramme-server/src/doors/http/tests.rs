@@ -73,7 +73,17 @@ fn the_console_runs_commands_within_the_users_permissions_and_never_waits() {
         assert!(run(&node.tokens[user], command).starts_with("-NOPERM"), "{command}");
     }
     assert!(run(ADMIN, "BLPOP nothing 0\nDEL jobs").contains("does not wait"));
-    assert!(run(ADMIN, "MULTI\nDEL jobs").contains("was discarded"));
+    for (query, commands) in
+        [("", "DEL jobs\nMULTI"), ("", "DEL jobs\nSELECT 1"), ("?database=16", "DEL jobs")]
+    {
+        assert_eq!(
+            http(node.addresses.http, "POST", &format!("/v1/redis{query}"), Some(ADMIN), commands).0,
+            400
+        );
+    }
+    let (_, moved) =
+        http(node.addresses.http, "POST", "/v1/redis?database=1", Some(ADMIN), "DEL jobs\nSELECT 2");
+    assert!(moved.contains("gramme-database: 2\r\n") && moved.ends_with(":0\r\n+OK\r\n"), "{moved}");
     assert_eq!(run(ADMIN, "BLPOP jobs 0\nLLEN jobs"), "*2\r\n$4\r\njobs\r\n$1\r\nc\r\n:0\r\n");
     assert_eq!(run(ADMIN, "LLEN jobs"), ":0\r\n");
 }

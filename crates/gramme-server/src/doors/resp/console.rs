@@ -1,5 +1,7 @@
 //! Runs the commands of the dashboard's console, as a connection would that sends them and then closes.
 
+mod state;
+
 use super::conn::pipeline::{Batch, Taken, take_commands};
 use super::session::Session;
 use super::state::{RespShard, Shared};
@@ -20,7 +22,7 @@ use tokio::task::spawn_local;
 pub(crate) struct Console {
     redis: Arc<Shared>,
     /// Each HTTP connection has at most one job, so the connection limit bounds it.
-    jobs: mpsc::UnboundedSender<(Job, oneshot::Sender<Bytes>)>,
+    jobs: mpsc::UnboundedSender<(Job, oneshot::Sender<Result<Ran, String>>)>,
 }
 
 pub(crate) struct Job {
@@ -28,20 +30,31 @@ pub(crate) struct Job {
     pub(crate) address: SocketAddr,
     /// Inline commands, or RESP.
     pub(crate) commands: Bytes,
+    /// The database to start in, if the client carries that from one request to the next.
+    pub(crate) database: Option<usize>,
+}
+
+pub(crate) struct Ran {
+    /// In RESP.
+    pub(crate) replies: Bytes,
+    /// The database that is selected after the commands.
+    pub(crate) database: usize,
+    pub(crate) warning: Option<String>,
 }
 
 impl Console {
     /// Must be called on the shard's thread.
     pub(crate) fn start(shard: ShardHandle, redis: Arc<Shared>) -> Console {
-        let (jobs, mut waiting) = mpsc::unbounded_channel::<(Job, oneshot::Sender<Bytes>)>();
+        let (jobs, mut waiting) = mpsc::unbounded_channel();
         let console = Console { redis: redis.clone(), jobs };
         spawn_local(async move {
             while let Some((job, reply)) = waiting.recv().await {
                 let shard = RespShard { shard: shard.clone().for_connection(), redis: redis.clone() };
                 spawn_local(async move {
-                    let (replies, deliveries) = Box::pin(run(&shard, job)).await;
+                    let mut deliveries = Vec::new();
+                    let ran = Box::pin(run(&shard, job, &mut deliveries)).await;
                     // If the client is gone, what its commands have popped is put back.
-                    if reply.send(replies).is_ok() {
+                    if reply.send(ran).is_ok() {
                         deliveries.into_iter().for_each(Delivery::end);
                     }
                 });
@@ -50,8 +63,8 @@ impl Console {
         console
     }
 
-    /// Returns the replies in RESP, or `None` if the node is stopping.
-    pub(crate) async fn run(&self, job: Job) -> Option<Bytes> {
+    /// Returns `None` if the node is stopping. An error says why none of the commands has run.
+    pub(crate) async fn run(&self, job: Job) -> Option<Result<Ran, String>> {
         let (reply, replies) = oneshot::channel();
         self.jobs.send((job, reply)).ok()?;
         replies.await.ok()
@@ -62,11 +75,22 @@ impl Console {
     }
 }
 
-async fn run(shard: &RespShard, Job { who, address, commands }: Job) -> (Bytes, Vec<Delivery>) {
+async fn run(shard: &RespShard, job: Job, deliveries: &mut Vec<Delivery>) -> Result<Ran, String> {
+    let Job { who, address, commands, database } = job;
+    let mut input = BytesMut::from(&[&commands[..], b"\r\n"].concat()[..]);
+    let warning = state::check(input.clone(), database.is_some())?;
     let mut session = Session::new(shard, address, shard.service.addresses.http);
     session.admit(who);
     let (mut parser, mut batch, mut replies) = (Parser::new(), Batch::default(), Outgoing::new());
-    let mut input = BytesMut::from(&[&commands[..], b"\r\n"].concat()[..]);
+    if let Some(database @ 1..) = database {
+        let mut select = BytesMut::from(format!("SELECT {database}\r\n").as_str());
+        take_commands(shard, &mut session, &mut parser, &mut select, &mut batch, &mut replies).await;
+        let reply = replies.copy_to_bytes(replies.remaining());
+        if session.scope.database != database {
+            let error = String::from_utf8_lossy(&reply[1..]);
+            return Err(format!("database {database} cannot be selected: {}", error.trim_end()));
+        }
+    }
     while take_commands(shard, &mut session, &mut parser, &mut input, &mut batch, &mut replies).await
         == Taken::Some
         && !session.should_close()
@@ -81,7 +105,9 @@ async fn run(shard: &RespShard, Job { who, address, commands }: Job) -> (Bytes, 
     } else if session.queue.is_some() {
         replies.put_slice(b"-ERR the transaction was discarded: send MULTI and EXEC together\r\n");
     }
-    (replies.copy_to_bytes(replies.remaining().min(REPLY_BYTES_MAX)), std::mem::take(&mut session.deliveries))
+    deliveries.append(&mut session.deliveries);
+    let replies = replies.copy_to_bytes(replies.remaining().min(REPLY_BYTES_MAX));
+    Ok(Ran { replies, database: session.scope.database, warning })
 }
 
 /// Longer replies are cut off. A browser is slow to show even this much.

@@ -1,8 +1,9 @@
 //! Handles `/v1/redis`: the dashboard's console for Redis commands, and this node's slowest ones.
 
+use crate::doors::http::data::output;
 use crate::doors::http::problem::Problem;
 use crate::doors::http::{admit, input};
-use crate::doors::resp::console::{Console, Job};
+use crate::doors::resp::console::{Console, Job, Ran};
 use crate::net::caller;
 use crate::service::Service;
 use axum::Json;
@@ -11,6 +12,7 @@ use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Response, StatusCode, header};
 use gramme_api::redis::SlowCommands;
+use gramme_core::limits::DATABASES;
 use std::sync::Arc;
 
 /// `POST /v1/redis`. Each command is checked against the user's permissions, as at the Redis port.
@@ -20,16 +22,28 @@ pub(crate) async fn run(
     request: Request,
 ) -> Result<Response<Body>, Problem> {
     let (parts, body) = request.into_parts();
-    input::query(&parts.uri, &[])?;
+    let database =
+        input::query(&parts.uri, &["database"])?.pop().map(|(_, number)| database(&number)).transpose()?;
     let (commands, _permit) = input::body_up_to(BODY_BYTES_MAX, &service, &parts.headers, body).await?;
     let revoked = || Problem::refused(StatusCode::FORBIDDEN, "forbidden", "the token is no longer valid");
     let who = admit::authenticate(&service, &parts.headers).ok_or_else(revoked)?;
     let address = caller::address().unwrap_or(service.addresses.http);
-    let replies = console.run(Job { who, address, commands }).await.ok_or_else(Problem::overloaded)?;
+    let ran = console.run(Job { who, address, commands, database }).await.ok_or_else(Problem::overloaded)?;
+    let Ran { replies, database, warning } = ran.map_err(Problem::bad_request)?;
     let mut response = Response::new(Body::from(replies));
+    output::put(response.headers_mut(), "gramme-database", &database.to_string());
+    if let Some(warning) = warning {
+        output::put(response.headers_mut(), "gramme-warning", &warning);
+    }
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     crate::doors::http::browsers::sandbox(response.headers_mut());
     Ok(response)
+}
+
+fn database(number: &[u8]) -> Result<usize, Problem> {
+    let text = String::from_utf8_lossy(number);
+    let invalid = || Problem::bad_request(format!("database is {text:?}: use 0 to {}", DATABASES - 1));
+    text.parse().ok().filter(|number| *number < DATABASES).ok_or_else(invalid)
 }
 
 /// `GET /v1/redis/slow`.
