@@ -6,8 +6,9 @@ import path from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import { chromium } from 'playwright-core';
 
-const { CHROMIUM, GRAMME, NODES, SOURCES } = process.env;
+const { CHROMIUM, GRAMME, NODES, SOURCES, TLS } = process.env;
 export const nodes = JSON.parse(NODES);
+const origin = TLS ? nodes[0].replace('http:', 'https:') : nodes[0];
 const QUIET = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync'];
 const TYPES = { '.css': 'text/css', '.js': 'text/javascript', '.html': 'text/html; charset=utf-8' };
 
@@ -15,6 +16,9 @@ export const start = () => chromium.launch({ executablePath: CHROMIUM, args: QUI
 
 /** Runs a command of the program at one node. */
 export const gramme = (node, ...words) => execFileSync(GRAMME, [...words, '--node', nodes[node]], { encoding: 'utf8' });
+
+/** Kills, starts, pauses or resumes a node. */
+export const dev = (verb, node) => execFileSync(GRAMME, ['dev', verb, String(node)], { cwd: process.env.CLUSTER_DIR });
 
 /** Runs a Redis command at the first node. */
 export const redis = (...words) => execFileSync('redis-cli', ['-p', process.env.REDIS_PORT, ...words], { encoding: 'utf8' }).trim();
@@ -46,7 +50,7 @@ async function serveSources(context) {
 
 /** Opens a page, which begins with what comes after # in its address. `troubles` names everything that no page should do. */
 export async function open(browser, fragment, options = {}) {
-  const context = await browser.newContext({ viewport: { width: 1280, height: 900 }, ...options });
+  const context = await browser.newContext({ viewport: { width: 1280, height: 900 }, ignoreHTTPSErrors: Boolean(TLS), ...options });
   if (SOURCES) await serveSources(context);
   const page = await context.newPage();
   const troubles = [];
@@ -57,14 +61,20 @@ export async function open(browser, fragment, options = {}) {
   page.on('pageerror', (error) => troubles.push(error.stack));
   page.on('request', (request) => {
     const url = request.url();
-    if (!url.startsWith(nodes[0]) && !url.startsWith('data:')) troubles.push(`a request to ${url}`);
+    if (!url.startsWith(origin) && !url.startsWith('data:')) troubles.push(`a request to ${url}`);
   });
-  await page.goto(`${nodes[0]}/ui${fragment}`);
+  await page.goto(`${origin}/ui${fragment}`);
   return { page, troubles };
 }
 
 /** Presses the button with this name, in a page or a part of it. */
 export const press = (within, name) => within.getByRole('button', { name, exact: true }).click();
+
+/** Types a token into the form that asks for one. */
+export async function logIn(page, token) {
+  await page.locator('#token').fill(token);
+  await press(page, 'Go on');
+}
 
 /** Creates a key with a JSON value that expires in two hours. */
 export async function create(page, bucket, key, value) {

@@ -1,15 +1,14 @@
 // Kills a zone of a cluster of six nodes, makes requests fail, and checks that the first screen says what is wrong.
 
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
 import { after, before, test } from 'node:test';
-import { ask, gramme, open, see, start } from './browser.mjs';
+import { ask, dev, gramme, open, see, start } from './browser.mjs';
 
 let browser;
 before(async () => { browser = await start(); });
 after(() => browser.close());
 
-const kill = (node) => execFileSync(process.env.GRAMME, ['dev', 'kill', String(node)], { cwd: process.env.CLUSTER_DIR });
+const kill = (node) => dev('kill', node);
 
 test('strict buckets share one table, and are marked in the list of buckets', async () => {
   ['bank', 'locks'].forEach((bucket) => gramme(0, 'bucket', 'set', bucket, 'consistency=strict'));

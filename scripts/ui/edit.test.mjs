@@ -41,6 +41,49 @@ test('neither an edit nor a delete removes a value that the person has not seen'
   assert.equal(redis('exists', 'raced'), '0');
 });
 
+test('a draft goes only if the person agrees', async () => {
+  redis('set', 'drafted', 'old');
+  const { page } = await open(browser, '#data/default/drafted');
+  await press(page, 'Edit');
+  await page.locator('#merged').fill('mine');
+  await press(page, 'Set expiry');
+  await press(page, 'Never expire');
+  await see(page, '#entry-note', 'Saved.');
+  for (const name of ['Close', 'Cluster']) {
+    await Promise.all([page.waitForEvent('dialog').then((dialog) => dialog.dismiss()), page.getByRole('link', { name }).click()]);
+    await page.waitForURL('**/drafted');
+    assert.equal(await page.locator('#merged').inputValue(), 'mine');
+  }
+  page.once('dialog', (dialog) => dialog.accept());
+  await page.getByRole('link', { name: 'Close' }).click();
+  await page.locator('#entry').waitFor({ state: 'hidden' });
+});
+
+test('a draft outlives the type of its key, but cannot replace a collection', async () => {
+  redis('set', 'turning', 'old');
+  const { page } = await open(browser, '#data/default/turning');
+  await press(page, 'Edit');
+  await page.locator('#merged').fill('mine');
+  redis('eval', "redis.call('del', KEYS[1]) redis.call('hset', KEYS[1], 'pen', '1')", '1', 'turning');
+  await press(page, 'Save');
+  await see(page, '#merge', 'The key now holds a hash, so your text cannot be saved.');
+  assert.equal(await page.locator('#merged').inputValue(), 'mine');
+  assert.deepEqual(await page.locator('#merge button').allTextContents(), ['Cancel']);
+  await press(page, 'Cancel');
+  await press(page, 'Edit');
+  await page.getByLabel('Value').fill('mine too');
+  redis('del', 'turning');
+  await see(page, '#entry-summary', 'no value');
+  assert.equal(await page.getByLabel('Value').inputValue(), 'mine too');
+});
+
+test('a prefix without a bucket asks for one, and then applies', async () => {
+  const { page } = await open(browser, '#data?prefix=tak');
+  await see(page, '#keys-note', 'Choose a bucket');
+  await page.getByRole('link', { name: 'default' }).click();
+  await see(page, '#keys-title', /Keys of default 1$/);
+});
+
 test('a counter, and a string that was a hash, can be edited', async () => {
   redis('incr', 'visits');
   redis('hset', 'former', 'a', '1');

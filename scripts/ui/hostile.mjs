@@ -69,6 +69,7 @@ test('the list has each of them as text, and each leads to its key', async () =>
 
 test('versions and the editor have them as text', async () => {
   const { page, troubles } = await open(browser, '#data', ALONE);
+  page.on('dialog', (dialog) => dialog.accept());
   for (const text of TEXTS.filter((_, at) => at % 5 === 0)) {
     const all = [{ [text]: text, same: 1 }, { [text]: `${text}2`, same: 1 }];
     await put(0, 'versions', text, JSON.stringify(all[0]));

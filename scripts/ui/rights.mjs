@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { ask, gramme, open, press, put, see, start } from './browser.mjs';
+import { ask, gramme, logIn, open, press, put, see, start } from './browser.mjs';
 
 const tokens = {};
 let browser;
@@ -24,8 +24,7 @@ after(() => browser.close());
 /** Opens the page and types a user's token. */
 async function enter(name, fragment) {
   const { page, troubles } = await open(browser, fragment);
-  await page.locator('#token').fill(tokens[name]);
-  await page.getByRole('button', { name: 'Go on' }).click();
+  await logIn(page, tokens[name]);
   page.on('dialog', (dialog) => dialog.accept());
   return { page, troubles };
 }
@@ -90,12 +89,44 @@ test('a user who may only watch the cluster reads no keys', async () => {
   assert.equal(await page.locator('.version').count(), 0);
 });
 
+test('a token with other letters is only wrong', async () => {
+  for (const token of ['пароль', 'a\x7f']) {
+    const { page } = await open(browser, '');
+    await logIn(page, token);
+    await see(page, '#token-remark', 'That is not the token');
+  }
+});
+
+test('the next user of a tab gets a clean page, and the same user keeps a draft', async () => {
+  tokens.gone = add('gone', 'admin');
+  const { page } = await enter('gone', '#data/default/note');
+  await press(page, 'Write a value');
+  await page.locator('#merged').fill('my draft');
+  await page.getByText('Redis console').click();
+  const run = async () => {
+    await page.locator('#console-input').fill('HGETALL shop-cart');
+    await press(page, 'Run');
+  };
+  await page.route('**/v1/redis?*', (route) => route.fulfill({ status: 401 }), { times: 1 });
+  await run();
+  await logIn(page, tokens.gone);
+  await run();
+  await see(page, '#console-log', '"pen"');
+  assert.equal(await page.locator('#merged').inputValue(), 'my draft');
+
+  gramme(0, 'user', 'remove', 'gone', '--token', tokens.ada);
+  await run();
+  await logIn(page, tokens.shop);
+  await see(page, '#user', 'shop');
+  assert.doesNotMatch(await page.locator('body').textContent(), /"pen"|HGETALL/);
+  assert.equal(await page.locator('#merged').count(), 0);
+});
+
 test('an administrator keeps one, and a wrong token is asked for again', async () => {
   tokens.nobody = 'wrong';
   const { page } = await enter('nobody', '#data/carts/ann');
   await see(page, '#token-remark', 'That is not the token');
-  await page.locator('#token').fill(tokens.ada);
-  await page.getByRole('button', { name: 'Go on' }).click();
+  await logIn(page, tokens.ada);
   await page.locator('.version', { hasText: 'pears' }).getByRole('button', { name: 'Keep this one' }).click();
   await see(page, '#entry-note', 'Kept');
   assert.equal(await (await ask(2, 'carts', 'ann', { headers: bearer('ada') })).text(), 'pears');

@@ -5,7 +5,7 @@ use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use crate::users::{add, request_as};
 use serde_json::{Value as Json, json};
 
-const SCRIPTS: [&str; 38] = [
+const SCRIPTS: [&str; 40] = [
     "main.js",
     "model.js",
     "ring.js",
@@ -44,6 +44,8 @@ const SCRIPTS: [&str; 38] = [
     "bucket-mode.js",
     "note.js",
     "user.js",
+    "drafts.js",
+    "verdict.js",
 ];
 
 #[test]

@@ -24,6 +24,9 @@ export function lettersOf(bytes) {
   return letters.join('');
 }
 
+/** Returns bytes in base64. */
+export const packed = (bytes) => btoa(lettersOf(bytes));
+
 /** Returns the key that a line of a list names, as it stands in an address. */
 export const keyOf = (line) => (line.key === undefined ? coded(unpacked(line.key_base64)) : code(line.key));
 

@@ -1,25 +1,20 @@
-// Turns the type and the metadata of a version into headers, which hold bytes: each is one character. This file does not touch the
-// document.
+// The type and the metadata of a version in base64, which carries any bytes back to the node. This file does not touch the document.
 
-const META = 'gramme-meta-';
+import { packed } from './address.js';
 
-const asHeader = (text) => Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join('');
+const ofText = (text) => packed(new TextEncoder().encode(text));
 
-/** Whether the JSON of a version has its type and metadata as they are. Bytes that are no text come as a sign that says so. */
-export const isWhole = ({ content_type: type, meta }) => ![type, ...Object.entries(meta).flat()].some((text) => text.includes('\ufffd'));
+/** Returns the attributes of a version, as members of a value in the exact form. */
+export const of = (version) => ({
+  content_type_base64: version.content_type_base64 ?? ofText(version.content_type),
+  meta_base64: version.meta_base64 ?? Object.entries(version.meta).map((pair) => pair.map(ofText)),
+});
 
-/** Returns the headers for a version that is whole. */
-export const headers = ({ content_type: type, meta }) => Object.fromEntries([
-  ...(type ? [['content-type', asHeader(type)]] : []),
-  ...Object.entries(meta).map(([name, text]) => [META + name, asHeader(text)]),
-]);
-
-/** Reads an answer of type `multipart/mixed`, in which each byte is one character. Returns the headers of each version by its id. */
-export function ofParts(answer) {
-  const boundary = answer.slice(0, answer.indexOf('\r\n'));
-  return new Map(answer.split(`${boundary}\r\n`).slice(1).map((part) => {
-    const lines = part.slice(0, part.indexOf('\r\n\r\n')).split('\r\n').map((line) => [line.slice(0, line.indexOf(': ')), line.slice(line.indexOf(': ') + 2)]);
-    const [, id] = lines.find(([name]) => name === 'gramme-sibling');
-    return [id, Object.fromEntries(lines.filter(([name]) => name === 'content-type' || name.startsWith(META)))];
-  }));
+/** Returns the attributes of all versions. Where they differ, the newest decides, which comes first. */
+export function merged(versions) {
+  const all = versions.map(of);
+  return {
+    content_type_base64: all.map((one) => one.content_type_base64).find(Boolean) ?? '',
+    meta_base64: [...new Map(all.reverse().flatMap((one) => one.meta_base64))],
+  };
 }

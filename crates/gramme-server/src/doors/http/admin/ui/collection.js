@@ -127,7 +127,7 @@ export class Viewer {
     page.elements.forEach((element, at) => {
       // As with ZREVRANK, the highest score has rank 0 in reverse order.
       const index = this.type === 'zset' && isReversed ? page.count - 1 - element.index : element.index;
-      const [before, key] = [this.rows.children[at], `${index} ${element.id}`];
+      const [before, key] = [this.rows.children[at], `${index} ${element.id} ${element.expires}`];
       if (before?.dataset.key === key) return;
       const row = this.row(element, index);
       row.dataset.key = key;
@@ -148,7 +148,9 @@ export class Viewer {
       && this.save({ type: this.type, old: element.id }, `The ${this.kind.unit} was deleted.`, 'deleted');
     const actions = styled('td', 'actions');
     if (this.isWritable) actions.append(button('Edit', () => this.edit(element)), button('Delete', remove, 'danger'));
-    return made('tr', ...this.columns.map((column) => styled('td', column, shown(cut(texts[column], CELL_MAX)))), actions);
+    const cells = this.columns.map((column) => styled('td', column, shown(cut(texts[column], CELL_MAX))));
+    if (element.expires) cells.at(-1).append(styled('span', 'quiet', `expires ${new Date(element.expires).toLocaleString()}`));
+    return made('tr', ...cells, actions);
   }
 
   /**
@@ -162,7 +164,10 @@ export class Viewer {
     if (this.type === 'stream' && old) children.push(styled('p', 'quiet', 'Entries cannot change. Saving deletes this one, and appends one with a new ID.'));
     const current = styled('p', 'problem');
     let id = old?.id;
+    const untouched = JSON.stringify(read());
     const submit = async () => {
+      // Saving would only give the entry another ID.
+      if (this.type === 'stream' && old && JSON.stringify(read()) === untouched) return true;
       if (await this.save({ type: this.type, old: id, new: { ...read(), first: first.checked } }, 'Saved.', 'saved')) return true;
       // Once the person has been shown somebody else's change, they may replace it.
       const changed = old?.name !== undefined && this.page?.elements.find(({ name, encoding }) => name === old.name && encoding === old.encoding);

@@ -1,5 +1,6 @@
 // The inputs, buttons and forms from which the data view's forms are built.
 
+import { mayDrop } from './drafts.js';
 import { styled } from './plain.js';
 
 /**
@@ -63,6 +64,7 @@ export function form(title, children, verb, submit, ...others) {
  * @param {HTMLFormElement} shown
  */
 export function present(host, shown) {
+  if (!mayDrop(host)) return;
   host.replaceChildren(shown);
   /** @type {HTMLElement | null} */ (shown.querySelector('input, textarea'))?.focus();
 }

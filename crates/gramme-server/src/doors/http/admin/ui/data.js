@@ -1,6 +1,8 @@
 // The part of the page that shows data: the buckets, the keys of one, and the open key.
 
 import { code, isBucket, keyOf, link, name, read } from './address.js';
+import { followBucket, onRun } from './commands.js';
+import { mayDrop } from './drafts.js';
 import * as entry from './entry.js';
 import { showCreate } from './forms.js';
 import { wantToken } from './login.js';
@@ -127,6 +129,7 @@ async function showBuckets(signal) {
   }), ...granted.map((scope) => made('li', user.linkTo(scope, scope.prefix === '' ? scope.bucket : `${scope.bucket}: keys that begin with “${name(scope.prefix)}”`))));
   if (user.scopes('read').length === 0) say('You may not read any keys.');
   else if (buckets.length + granted.length === 0) say('There is no data yet.');
+  else if (place.prefix !== '' || place.conflicts) say('Choose a bucket: keys are searched within one.');
   else say(incomplete ? `${incomplete[0].toUpperCase()}${incomplete.slice(1)}.` : '');
 }
 
@@ -174,6 +177,7 @@ export function show(next) {
   byId('conflicts').checked = next.conflicts;
   byId('shelf').classList.toggle('open', next.key !== '');
   document.title = [next.key && name(next.key), next.bucket, 'Gramme'].filter(Boolean).join(' – ');
+  if (before?.bucket !== next.bucket) followBucket(next.bucket);
   if (isNew) fill();
   else markOpen();
   entry.open(isBucket(next.bucket) ? next : { ...next, key: '' });
@@ -204,8 +208,9 @@ byId('bucket').addEventListener('focus', () => {
   // A person who may not see all names types one.
   if (byId('buckets').children.length === 0) store.buckets().then(offer, () => {});
 });
-byId('new').addEventListener('click', () => showCreate(byId('create'), place.bucket, (address) => {
+byId('new').addEventListener('click', () => mayDrop(byId('create')) && showCreate(byId('create'), place.bucket, (address) => {
   if (listOf(read(address)) === listOf(place)) fill();
   window.location.hash = address;
 }));
 entry.onWritten(() => fill(true));
+onRun(() => fill(true));

@@ -54,7 +54,7 @@ function choicesOf(choices, area) {
 
 /**
  * Returns an editor that begins with a proposal. `save` gets the text that the person made of it and their time to live, if any; `cancel` is called if
- * they give up. If `addSibling` is given, they can send the same to it instead.
+ * they give up. If `addSibling` is given, they can send the same to it instead. A proposal with an `obstacle` cannot be saved.
  */
 export function editor(proposal, { save, addSibling, cancel }) {
   const area = made('textarea');
@@ -79,7 +79,7 @@ export function editor(proposal, { save, addSibling, cancel }) {
   mark();
   const form = made('form');
   form.id = 'merge';
-  form.className = 'panel editor';
+  form.className = proposal.isEdited ? 'panel editor edited' : 'panel editor';
   form.append(made('h3', proposal.isEdit ? 'Edit' : 'Merge'));
   if (groups.length > 0) {
     form.append(styled('p', 'quiet', 'These fields differ. Choose a value for each.'), styled('div', 'choices', ...groups));
@@ -98,7 +98,8 @@ export function editor(proposal, { save, addSibling, cancel }) {
     className: 'second',
     title: 'Keeps the stored value too. The key is then in conflict until the versions are merged.',
   });
-  form.append(label, area, facts, problem, styled('p', 'row', submit, addSibling ? beside : '', giveUp));
+  if (proposal.obstacle) form.append(label, area, styled('p', 'problem', proposal.obstacle), styled('p', 'row', giveUp));
+  else form.append(label, area, facts, problem, styled('p', 'row', submit, addSibling ? beside : '', giveUp));
   form.addEventListener('submit', (event) => {
     event.preventDefault();
     send(save);

@@ -5,7 +5,7 @@ import * as session from './session.js';
 
 /** @typedef {{ bucket: string, key: string }} Place */
 /** @typedef {{ name?: string, value?: string, fields?: string[] }} Parts */
-/** @typedef {Parts & { index: number, id: string, encoding?: string }} Element */
+/** @typedef {Parts & { index: number, id: string, encoding?: string, expires?: string }} Element */
 /** @typedef {{ type: string, count: number, found: number, elements: Element[] }} Page */
 /** @typedef {{ type: string, old?: string, new?: object }} Change */
 

@@ -1,10 +1,11 @@
 // The open key: its versions side by side, and what a person can do about them.
 
 import { link, name } from './address.js';
-import { isWhole } from './attributes.js';
+import * as attributes from './attributes.js';
 import { prepareBucket } from './bucket-mode.js';
 import { Viewer } from './collection.js';
 import { button } from './controls.js';
+import { draftsIn, mayDrop } from './drafts.js';
 import { editor } from './editor.js';
 import * as elements from './elements.js';
 import * as follow from './follow.js';
@@ -125,19 +126,34 @@ function summary() {
 function editable() {
   const [version] = seen.versions;
   if (version === undefined) return draftOf(undefined);
-  return seen.shown === 1 && !isCollection(0) && isWhole(version) ? draftOf(version) : null;
+  return seen.shown === 1 && !isCollection(0) ? draftOf(version) : null;
+}
+
+/** Returns the start for merging the versions, or `null` if there is only one, or one is a collection or not text. */
+const mergeable = () => (seen.versions.length > 1 && !isCollection(0) ? proposal(seen.versions) : null);
+
+/** Returns how a person's draft goes on, now that the key has been read again. */
+function resumed(draft) {
+  const typed = { text: draft.text, ttl: draft.ttl, isEdited: draft.isEdited };
+  const plain = { ...draft, choices: [], isEdit: true, obstacle: '' };
+  // The draft of a key that is gone keeps its type, its metadata and its expiry.
+  if (seen.shown === 0) return plain;
+  const start = editable() || mergeable();
+  const what = isCollection(0) ? `a ${TYPES[seen.type] || seen.type}` : 'a value that cannot be edited as text';
+  const obstacle = `The key now holds ${what}, so your text cannot be saved. Copy what you need.`;
+  return start ? { ...start, ...typed } : { ...plain, obstacle };
 }
 
 /** Returns the controls for what can be done with the key. */
 function actions() {
   const [showAs, again] = [strings().length > 0 && chooser(), button('Read again', () => load(''))];
   if (!mayWrite()) return [showAs, again, styled('span', 'quiet', 'You may read this key, but not change it.')].filter(Boolean);
-  const canMerge = seen.canChoose && seen.versions.length > 1 && !isCollection(0) && proposal(seen.versions) !== null;
+  const begin = (start) => () => mayDrop(byId('editing')) && merge(start());
   const isCounter = mode === 'lww' && seen.shown === 1 && /^(0|-?[1-9]\d{0,18})$/.test(seen.versions[0].text);
   return [
     showAs,
-    canMerge && button('Merge', () => merge(proposal(seen.versions)), ''),
-    editable() !== null && button(seen.shown === 0 ? 'Write a value' : 'Edit', () => merge(editable()), ''),
+    mergeable() !== null && button('Merge', begin(mergeable), ''),
+    editable() !== null && button(seen.shown === 0 ? 'Write a value' : 'Edit', begin(editable), ''),
     isCounter && button('Increment', () => showIncrement(byId('entry-form'), increment)),
     seen.shown === 1 && button('Set expiry', () => showExpiry(byId('entry-form'), expire)),
     again,
@@ -153,7 +169,7 @@ function draw() {
   if (bar.textContent !== byId('entry-actions').textContent) byId('entry-actions').replaceChildren(bar);
   if (seen.type !== (viewer?.type ?? null)) {
     viewer = seen.type && new Viewer(place, seen.type, changeElement);
-    byId('elements').replaceChildren(viewer?.host ?? '');
+    byId('elements').replaceChildren(...draftsIn(byId('elements')), viewer?.host ?? '');
   }
   byId('editing').replaceChildren();
   drawVersions();
@@ -179,27 +195,30 @@ function keep(version, at) {
   const others = seen.versions.length === 2 ? 'other version' : `${seen.versions.length - 1} other versions`;
   const question = seen.versions.length === 1 ? 'Bring this value back?' : `Keep version ${at + 1}, and remove the ${others}?`;
   if (!window.confirm(question)) return;
-  replace({ ...version, bytes: store.bytesOf(version) }, `Kept: version ${at + 1} is the only one now.`);
+  const value = { attributes: attributes.of(version), expires: version.expires, bytes: store.bytesOf(version) };
+  replace(value, `Kept: version ${at + 1} is the only one now.`);
 }
 
 function remove() {
   const what = seen.shown > 1 ? `all ${seen.shown} versions of ` : '';
   if (!window.confirm(`Delete ${what}${name(place.key)} from ${place.bucket}? This cannot be undone.`)) return;
-  const send = (expected) => change((asked) => store.remove(asked, expected), 'Deleted.', 'deleted', button('Delete it anyway', () => send()));
+  const insist = button('Delete it anyway', () => send());
+  const send = (expected) => change((asked) => store.remove(asked, expected), 'Deleted.', 'deleted', { insist });
   send(seen);
 }
 
 function expire(seconds) {
   const send = async (expected) => {
-    const isSaved = await change((asked) => store.expire(asked, seconds, expected), 'Saved.', 'saved', button('Save anyway', () => send()));
+    const insist = button('Save anyway', () => send());
+    const isSaved = await change((asked) => store.expire(asked, seconds, expected), 'Saved.', 'saved', { insist, keepsDraft: true });
     if (isSaved) byId('entry-form')?.replaceChildren();
     return isSaved;
   };
   return send(seen);
 }
 
-const increment = (amount) => change((asked) => store.add(asked, amount), `Added ${amount}.`, 'added');
-const changeElement = (wanted, done, verb) => change((asked) => elements.change(asked, wanted), done, verb);
+const increment = (amount) => change((asked) => store.add(asked, amount), `Added ${amount}.`, 'added', { keepsDraft: true });
+const changeElement = (wanted, done, verb) => change((asked) => elements.change(asked, wanted), done, verb, { keepsDraft: true });
 
 /** Writes a value in the place of the versions that the person saw. */
 const replace = (value, done) => change(async (asked) => {
@@ -210,9 +229,10 @@ const replace = (value, done) => change(async (asked) => {
 
 /**
  * Sends a write for the open key, shows the result, and returns whether it succeeded. `verb` says what the write does, for the message if it
- * fails. If the key has changed, the person is offered the button `insist`: a busy key never holds still.
+ * fails. If the key has changed, the person is offered the button `insist`: a busy key never holds still. Success closes the editor, unless
+ * the write `keepsDraft`.
  */
-async function change(send, done, verb, insist) {
+async function change(send, done, verb, { insist, keepsDraft = false } = {}) {
   if (isWriting) return false;
   isWriting = true;
   const asked = place;
@@ -221,8 +241,10 @@ async function change(send, done, verb, insist) {
     written();
     // The person may have opened another key meanwhile.
     if (place !== asked) return true;
-    merging = null;
-    byId('editing').replaceChildren();
+    if (!keepsDraft) {
+      merging = null;
+      byId('editing').replaceChildren();
+    }
     const isRead = await load(done, { kind: 'success', min: context });
     if (isRead && done === 'Deleted.' && seen.shown > 0) say('Deleted. Another version came at the same moment, and is kept.');
     else if (isRead && verb === 'saved' && seen.versions.length > 1) say('Saved. Another version came at the same moment, and both are kept.');
@@ -254,8 +276,10 @@ async function refused(error, verb, insist) {
   } else if (error instanceof store.Expired) {
     await load(`${reason}${merging ? ' Give it a new expiry, and save again.' : ''}`, { kind: 'failure' });
   } else if (error.status === 412) {
-    const advice = merging ? 'What it has now is shown above. Take what you need into your text, and save again.' : 'This is what it has now.';
-    if (await load(`${reason} ${advice}`, { kind: 'failure' }) && insist && seen.shown > 0) offer(insist);
+    if (!await load(reason, { kind: 'failure' })) return;
+    const advice = merging?.obstacle ? '' : ' Take what you need into your text, and save again.';
+    say(`${reason} ${merging ? `What it has now is shown above.${advice}` : 'This is what it has now.'}`, 'failure');
+    if (insist && seen.shown > 0) offer(insist);
   }
 }
 
@@ -313,11 +337,10 @@ async function load(note, { kind, min, isUnasked = false } = {}) {
     if (place !== asked || (isUnasked && (merging !== null || isWriting || seen !== before))) return false;
     seen = { ...read, cost: { bytes: 0, searchMs: 0 }, versions: read.versions.map((version) => ({ ...version, size: store.bytesOf(version).length })) };
     [cluster, mode] = [known, bucketMode];
-    const draft = merging && { ...merging, text: byId('merged').value, ttl: byId('ttl')?.value };
+    const isEdited = merging && draftsIn(byId('editing')).length > 0;
+    const draft = merging && { ...merging, text: byId('merged').value, ttl: byId('ttl')?.value, isEdited };
     redraw();
-    // The draft of a key that is gone keeps its type, its metadata and its expiry.
-    if (draft && seen.versions.length === 0) merge({ ...draft, choices: [], isEdit: true });
-    else if (draft) merge({ ...(editable() || proposal(seen.versions) || draft), text: draft.text, ttl: draft.ttl });
+    if (draft) merge(resumed(draft));
     if (!isUnasked || !isFailure()) say(note, kind);
     const [drawn, began] = [seen, performance.now()];
     showWhy(drawn, asked);

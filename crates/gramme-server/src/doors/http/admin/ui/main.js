@@ -1,8 +1,8 @@
-// Shows the cluster or its data, as the page's address says. For the cluster it asks the node every two seconds while the page is
-// visible.
+// Shows the cluster or its data, as the page's address says. For the cluster it asks the node every second while the page is visible.
 
 import * as address from './address.js';
 import * as data from './data.js';
+import { mayDrop } from './drafts.js';
 import { wantToken } from './login.js';
 import * as session from './session.js';
 import * as latency from './latency.js';
@@ -11,32 +11,43 @@ import * as ring from './ring.js';
 import { showChange, showHistory, showPlan } from './changing.js';
 import { showSlowest } from './commands.js';
 import { showNodes } from './nodes.js';
-import { showFigures, showIdentity, showProblems, showVerdict } from './panels.js';
+import { showFigures, showIdentity, showProblems } from './panels.js';
 import { showRegions } from './regions.js';
 import { showFeeds } from './feeds.js';
 import { showRestorePoint } from './backups.js';
 import { showQuotas } from './quotas.js';
 import { showStrictBuckets } from './strict.js';
 import * as user from './user.js';
+import * as verdict from './verdict.js';
 import { byId, write } from './write.js';
 
-const EVERY_MS = 2000;
+const EVERY_MS = 1000;
+/** An answer takes longer while a member is silent. A shorter pause keeps the verdict from expiring meanwhile. */
+const TROUBLED_EVERY_MS = 500;
 const history = new latency.History();
 const rates = new requests.Rates();
 const drawRequests = requests.mount(byId('requests'));
 const drawLatency = latency.mount(byId('latency'));
 let layout = '';
 let markRing = null;
-let answeredAt = null;
 let timer = null;
 let asking = false;
+let isBarred = false;
+let latest = null;
 const isData = () => address.read(window.location.hash) !== null;
+const isWatched = () => !document.hidden && !isData();
 
 async function show() {
   // If this request fails, the charts begin empty.
   const recalled = history.hasGap(performance.now()) && session.ask('v1/cluster/overview/latency').catch(() => ({ nodes: [] }));
-  const compact = session.send('v1/cluster/overview', { headers: { prefer: 'return=minimal' } });
-  const [{ json: overview }, past] = await Promise.all([compact, recalled]);
+  const { json: overview } = await session.send('v1/cluster/overview', { headers: { prefer: 'return=minimal' } });
+  if (!isWatched()) return;
+  verdict.fresh(overview);
+  // The node gives the same answer for a second.
+  const isRepeated = latest?.asked.node.uptime_ms === overview.asked.node.uptime_ms;
+  latest = overview;
+  if (isRepeated) return;
+  const past = await recalled;
   if (overview.asked.layout.hash !== layout) {
     markRing = ring.draw(byId('ring'), byId('copies'), await session.ask('v1/cluster/ring'), (text) => write(byId('ring-words'), text));
     layout = overview.asked.layout.hash;
@@ -46,7 +57,6 @@ async function show() {
   if (past) rates.recall(past.nodes, now);
   history.add(overview, now);
   rates.add(overview, now);
-  showVerdict(overview);
   showIdentity(overview.asked);
   showProblems(overview);
   showRegions(overview);
@@ -63,20 +73,6 @@ async function show() {
   markRing(overview.nodes);
   drawRequests(rates, now);
   drawLatency(history, now);
-  answeredAt = new Date();
-}
-
-function silent(why) {
-  const since = answeredAt === null ? '' : ` What is below is of ${answeredAt.toLocaleTimeString([], { hourCycle: 'h23' })}.`;
-  const banner = byId('banner');
-  write(banner, why === null ? '' : `The node that served this page gives no answer: ${why}.${since} It is asked again every two seconds; another node's /ui shows the cluster as well.`);
-  banner.hidden = why === null || isData();
-  byId('content').classList.toggle('stale', why !== null);
-}
-
-function barred(why) {
-  write(byId('banner'), `${why} You can still see the data that you may read.`);
-  byId('banner').hidden = isData();
 }
 
 /** Opens the data view for a user who may not see the cluster, unless the address asks for the cluster. */
@@ -86,32 +82,41 @@ async function greet() {
 }
 
 async function look() {
-  if (asking || document.hidden || isData()) return;
+  if (asking || !isWatched()) return;
   asking = true;
   clearTimeout(timer);
-  let again = true;
+  let pause = EVERY_MS;
   try {
     await show();
-    silent(null);
-    write(byId('freshness'), `as of ${answeredAt.toLocaleTimeString([], { hourCycle: 'h23' })}`);
+    if (latest?.verdict.level !== 'healthy') pause = TROUBLED_EVERY_MS;
+    if (isBarred) user.refresh();
+    isBarred = false;
   } catch (error) {
+    isBarred = error.status === 403;
     if (error instanceof session.TokenWanted) {
-      silent(null);
+      verdict.paused();
       wantToken(route);
-      again = false;
-    } else if (error.status === 403) {
-      barred(session.sentence(error));
-      again = false;
+      pause = null;
+    } else if (!isWatched()) {
+      pause = null;
+    } else if (isBarred) {
+      verdict.barred(error.message);
     } else if (error instanceof session.NoAnswer) {
-      silent(error.message);
-      write(byId('freshness'), 'no answer');
+      verdict.silent(error.message);
     } else {
-      silent('its answer is not what this page expects');
+      verdict.silent('its answer is not what this page expects');
       console.error(error);
     }
   }
   asking = false;
-  if (again) timer = setTimeout(look, EVERY_MS);
+  if (pause !== null) timer = setTimeout(look, pause);
+}
+
+/** Starts or stops asking about the cluster. */
+function watch() {
+  if (isWatched()) verdict.asking();
+  else verdict.paused();
+  look();
 }
 
 function route() {
@@ -121,24 +126,20 @@ function route() {
   byId('to-cluster').setAttribute('aria-current', place === null ? 'page' : 'false');
   byId('to-data').setAttribute('aria-current', place === null ? 'false' : 'page');
   for (const id of ['skip', 'identity', 'freshness']) byId(id).hidden = place !== null;
-  silent(null);
+  watch();
   if (place === null) {
     data.leave();
     greet();
-    look();
   } else {
     data.show(place);
   }
 }
 
-window.addEventListener('hashchange', route);
-document.addEventListener('visibilitychange', () => {
-  if (isData()) return;
-  if (document.hidden) {
-    clearTimeout(timer);
-    write(byId('freshness'), 'paused');
-  } else {
-    look();
-  }
+window.addEventListener('hashchange', ({ oldURL }) => {
+  const [from, to] = [new URL(oldURL).hash, window.location.hash].map(address.read);
+  const isSameKey = from?.bucket === to?.bucket && from?.key === to?.key;
+  if (isSameKey || mayDrop(byId('entry'))) route();
+  else window.history.pushState(null, '', oldURL);
 });
+document.addEventListener('visibilitychange', watch);
 route();

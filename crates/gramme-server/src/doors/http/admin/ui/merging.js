@@ -1,5 +1,6 @@
 // Proposes one value in the place of several. This file does not touch the document.
 
+import * as attributes from './attributes.js';
 import { joined } from './differ.js';
 import { container, fields, list, object, parts } from './json.js';
 
@@ -70,19 +71,19 @@ export function proposal(versions) {
     isJson: kind !== 'text',
     // An editor of a browser knows one kind of line break, so the other is put back afterwards.
     ending: texts.every((text) => text.includes('\r\n')) ? '\r\n' : '\n',
-    // The newest version decides where they differ.
-    headers: Object.assign({}, ...[...versions].reverse().map((version) => version.headers)),
+    attributes: attributes.merged(versions),
     expires: expires.every(Boolean) ? expires.sort().at(-1) : undefined,
   };
 }
 
 /** Returns the start for editing one version or a new value, or `null` if a text area would change the version's bytes. */
 export function draft(version) {
-  const { text, headers, expires, content_type: type } = version ?? { text: '', headers: { 'content-type': 'text/plain; charset=utf-8' } };
+  const { text, expires, content_type: type } = version ?? { text: '' };
   if (text === undefined) return null;
   const ending = text.includes('\r\n') ? '\r\n' : '\n';
   if (text.replace(/\r\n|\r|\n/g, ending) !== text) return null;
-  return { text, choices: [], isJson: /json/.test(type) && wrong(text) === '', ending, headers, expires, isEdit: true };
+  const isJson = /json/.test(type) && wrong(text) === '';
+  return { text, choices: [], isJson, ending, attributes: version && attributes.of(version), expires, isEdit: true };
 }
 
 /** Returns the text of an object with a field changed, or without it if `value` is `undefined`. */

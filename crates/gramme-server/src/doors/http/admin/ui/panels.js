@@ -3,16 +3,6 @@
 import { figures, problems } from './model.js';
 import { byId, fit, made, write } from './write.js';
 
-export function showVerdict(overview) {
-  const open = problems(overview).length;
-  const level = overview.verdict.level;
-  byId('verdict').dataset.level = level;
-  write(byId('level'), level);
-  const more = open === 0 ? '' : open === 1 ? '; one open problem' : `; ${open} open problems`;
-  write(byId('sentence'), overview.verdict.sentence + more);
-  document.title = level === 'healthy' ? 'Gramme' : `${level}: Gramme`;
-}
-
 export function showIdentity(asked) {
   const { layout } = asked;
   const region = asked.region ? `region ${asked.region}, ` : '';

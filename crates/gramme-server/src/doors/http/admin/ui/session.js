@@ -47,10 +47,15 @@ export const forgetToken = () => sessionStorage.removeItem(TOKEN);
 // Of a key with several values or none, the answer has another status than 200, and says no less for it.
 const isAnswer = (response) => response.ok || response.status === 304 || /siblings\+json/.test(response.headers.get('content-type'));
 
+/** A header holds bytes, one for each character. */
+const bearer = (token) => `Bearer ${lettersOf(new TextEncoder().encode(token))}`;
+
 /** Sends a request, and returns what `read` makes of the response. The path is relative to the page. */
-async function exchange(path, { signal, isLong = false, waitMs = 0, ...options }, read) {
+async function exchange(path, { signal, isLong = false, waitMs = 0, token = sessionStorage.getItem(TOKEN), ...options }, read) {
   const headers = { accept: 'application/json', ...options.headers };
-  if (hasToken()) headers.authorization = `Bearer ${sessionStorage.getItem(TOKEN)}`;
+  // No token has a control character, and no header can.
+  if (/\p{Cc}/u.test(token)) throw new TokenWanted();
+  if (token !== null) headers.authorization = bearer(token);
   const end = new AbortController();
   let isLate = false;
   const timer = setTimeout(() => {
@@ -86,13 +91,12 @@ export const send = (path, options) => exchange(path, options, async (response) 
   json: [204, 304].includes(response.status) ? null : await response.json(),
 }));
 
-/** Returns the answer of a type as a text that has one character for each byte. */
-export const letters = (path, accept) => exchange(path, { headers: { accept } }, async (response) => (
-  lettersOf(new Uint8Array(await response.arrayBuffer()))));
+/** Returns the user who has a token. */
+export const whoHas = (token) => exchange('v1/whoami', { token }, (response) => response.json());
 
-/** Posts a text, and returns the bytes of the response. */
+/** Posts a text, and returns the headers and the bytes of the response. */
 export const postBytes = (path, body) => exchange(path, { method: 'POST', body }, async (response) => (
-  new Uint8Array(await response.arrayBuffer())));
+  { headers: response.headers, bytes: new Uint8Array(await response.arrayBuffer()) }));
 
 /** Reads a list of JSON objects, one a line, and calls `each` with every one as soon as it has come. */
 export const lines = (path, signal, each) => exchange(path, { signal, isLong: true }, async (response) => {

@@ -1,7 +1,6 @@
 // Reads and writes keys with the rights of the person who logged in. This file does not touch the document.
 
-import { code, unpacked } from './address.js';
-import * as attributes from './attributes.js';
+import { code, packed, unpacked } from './address.js';
 import * as session from './session.js';
 
 /** Asks for all versions of a key, but not for the elements of a collection. */
@@ -16,13 +15,6 @@ const stepsOf = (text) => (text || '').split(/, (?=\s*\d+\.\d{3} ms )/).filter(B
   return { ms, what };
 });
 
-/** Returns the versions with the headers that give their type and metadata to a new one. */
-async function withHeaders(place, versions, isWritable) {
-  const isOdd = isWritable && !versions.every(attributes.isWhole);
-  const exact = isOdd ? attributes.ofParts(await session.letters(path('kv', place), 'multipart/mixed')) : new Map();
-  return versions.map((version) => ({ ...version, headers: exact.get(version.id) || attributes.headers(version) }));
-}
-
 /** Reads a key: its versions, the newest first, and how the answer came to be. With `min`, the answer has seen that context. */
 export async function read(place, min) {
   const headers = { ...SUMMARY, 'gramme-explain': '1', ...(min && { 'gramme-min': min }) };
@@ -31,8 +23,6 @@ export async function read(place, min) {
   // A bucket of mode lww shows only the version written last.
   const shown = Number(told.get('gramme-siblings'));
   const values = all.filter((version) => !version.deleted);
-  // The exact bytes of metadata that is no text come only with the versions that readers get.
-  const canChoose = shown > 1 || (values.length > shown && values.every(attributes.isWhole));
   return {
     context: json.context,
     etag: told.get('etag'),
@@ -44,8 +34,8 @@ export async function read(place, min) {
     // Only the version that readers get can be a collection.
     type: told.get('gramme-type'),
     summary: told.has('gramme-type') ? JSON.parse(values[0].text) : null,
-    canChoose,
-    versions: await withHeaders(place, values, shown > 1),
+    canChoose: shown > 1 || values.length > shown,
+    versions: values,
     deletes: all.filter((version) => version.deleted),
   };
 }
@@ -118,24 +108,24 @@ export const bytesOf = (version) => (version.text === undefined ? unpacked(versi
 /** The value that a person wants to write would have expired already. */
 export class Expired extends session.Declined {}
 
-/** Returns the headers with a value's type, metadata and expiry. */
-function valueHeaders(seen, { headers, expires, ttl }) {
-  const now = seen.now + (Date.now() - seen.readAt);
-  const seconds = expires ? Math.ceil((Date.parse(expires) - now) / 1000) : 0;
-  if (expires && seconds <= 0 && !ttl) throw new Expired('The value has expired');
-  // A new value gets its bucket's time to live, unless the person gave one.
-  const isNew = seen.versions.length === 0 && !expires;
-  return { ...headers, ...((ttl || !isNew) && { 'gramme-ttl': ttl || String(seconds) }) };
+/** Writes a value with exactly its attributes and its time of expiry, unless the person gave a `ttl`. A new value has no attributes yet. */
+function putValue(place, seen, { bytes, attributes, expires, ttl }, conditions) {
+  const headers = { ...conditions, ...(ttl && { 'gramme-ttl': ttl }) };
+  // Only this form of a request gives a value its bucket's time to live.
+  if (!attributes) return put(place, bytes, { ...headers, 'content-type': 'text/plain; charset=utf-8' });
+  if (expires && !ttl && Date.parse(expires) <= seen.now + (Date.now() - seen.readAt)) throw new Expired('The value has expired');
+  const body = JSON.stringify({ ...attributes, base64: packed(bytes), ...(!ttl && { expires }) });
+  return put(place, body, { ...headers, 'gramme-exact': '1' });
 }
 
 /**
  * Writes a value in the place of exactly the versions that were `seen`, and returns the new context. If the key has changed
  * since, the node refuses with status 412.
  */
-export const replace = (place, seen, value) => put(place, value.bytes, { ...valueHeaders(seen, value), ...unchanged(seen) });
+export const replace = (place, seen, value) => putValue(place, seen, value, unchanged(seen));
 
 /** Writes a value without a context. In a bucket that keeps siblings, it replaces nothing. */
-export const addSibling = (place, seen, value) => put(place, value.bytes, valueHeaders(seen, value));
+export const addSibling = (place, seen, value) => putValue(place, seen, value, {});
 
 /** Writes a value, and returns the new context. */
 export const put = (place, body, headers) => contextOf(session.send(path('kv', place), { method: 'PUT', headers, body }));

@@ -1,6 +1,7 @@
 // The user who has logged in, and what they may do. The node checks every request itself; the page only leaves out what it would refuse.
 
 import { link, name, recoded } from './address.js';
+import { giveUp, mayDrop } from './drafts.js';
 import { named } from './plain.js';
 import * as session from './session.js';
 import { byId, made, write } from './write.js';
@@ -11,6 +12,8 @@ import { byId, made, write } from './write.js';
 /** @type {Grant[]} */
 const EVERYTHING = [{ right: 'admin', bucket: '', prefix: '' }];
 let grants = EVERYTHING;
+/** The user whose data the page holds. */
+let current = '';
 const [box, userName, logout, clusterLink, newKey] = /** @type {HTMLElement[]} */ (['user', 'user-name', 'logout', 'to-cluster', 'new'].map(byId));
 
 /**
@@ -51,9 +54,22 @@ export const describe = ({ bucket, prefix }) => (prefix === '' ? `the keys of ${
  */
 export const linkTo = ({ bucket, prefix }, text) => Object.assign(made('a', named(text)), { href: link({ bucket, prefix: name(prefix) }) });
 
+/** @param {{ user: string, rights: string[] }} who */
+const identity = (who) => JSON.stringify([who.user, who.rights]);
+
+/** @param {{ user: string, rights: string[] }} who */
+export const isCurrent = (who) => identity(who) === current;
+
+/** Loads a new page, which has none of the data that the earlier user has read or typed. */
+export function startAfresh() {
+  giveUp(document);
+  window.location.reload();
+}
+
 /** Asks who the token belongs to, and shows the name. If that is not known, the page offers everything. */
 export async function refresh() {
   const user = session.hasToken() ? await session.ask('v1/whoami').catch(() => null) : null;
+  if (user) current = identity(user);
   grants = user ? user.rights.map(grantOf) : EVERYTHING;
   box.hidden = !session.hasToken();
   write(userName, user?.user ?? '');
@@ -63,7 +79,7 @@ export async function refresh() {
 }
 
 logout.addEventListener('click', () => {
+  if (!mayDrop(document)) return;
   session.forgetToken();
-  // A new page has none of the data that this user has read.
-  window.location.reload();
+  startAfresh();
 });

@@ -1,6 +1,6 @@
 // Decides how a value can be shown, and turns it into texts and rows. This file does not touch the document.
 
-import { lettersOf } from './address.js';
+import { packed } from './address.js';
 import { container, parts } from './json.js';
 import { bytesOf } from './store.js';
 
@@ -29,7 +29,7 @@ function pictureType(version) {
 }
 
 /** Returns a picture as an address that holds all of it. Browsers run no script in it, and load nothing for it. */
-export const picture = (version) => `data:${pictureType(version)};base64,${btoa(lettersOf(bytesOf(version)))}`;
+export const picture = (version) => `data:${pictureType(version)};base64,${packed(bytesOf(version))}`;
 
 /** Returns a text from JSON as it is, and everything else as JSON. */
 export const plain = (value) => (value.startsWith('"') ? JSON.parse(value) : value);
