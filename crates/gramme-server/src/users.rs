@@ -1,6 +1,7 @@
 //! Authentication and permissions for both doors.
 //!
 //! - [`grants`]: the text form of a permission, such as `read:carts/u4`.
+//! - [`restrictions`]: what a restricted administrator may change.
 //! - [`tokens`]: generates and hashes tokens.
 //! - [`refusals`]: logs refused clients.
 //!
@@ -8,10 +9,11 @@
 
 pub(crate) mod grants;
 pub(crate) mod refusals;
+pub(crate) mod restrictions;
 pub(crate) mod tokens;
 
 use crate::config::settings::Token;
-use gramme_core::gossip::user::{Right, Scope, TokenHash, User};
+use gramme_core::gossip::user::{Denied, Right, Scope, TokenHash, User};
 use gramme_node::Accounts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
@@ -24,6 +26,7 @@ pub(crate) struct UserEntry {
     pub(crate) name: String,
     pub(crate) user: Arc<User>,
     is_admin: bool,
+    denied: Denied,
 }
 
 /// The identity of an authenticated client.
@@ -40,13 +43,18 @@ pub(crate) enum Principal {
 }
 
 impl Principal {
-    /// Returns whether the client may do everything.
+    /// Returns whether the client has all permissions. It may still have restrictions.
     pub(crate) fn is_admin(&self) -> bool {
         match self {
             Principal::Anyone | Principal::Token => true,
             Principal::Node => false,
             Principal::User(entry, _) => entry.is_admin,
         }
+    }
+
+    /// Returns the commands that the client's restrictions deny.
+    pub(crate) fn denied(&self) -> Denied {
+        if let Principal::User(entry, _) = self { entry.denied } else { Denied::default() }
     }
 
     /// Returns whether the client has this permission globally.
@@ -117,7 +125,7 @@ impl Principal {
 pub(crate) enum Credentials<'a> {
     /// A token alone: `security.token`, or `NAME.SECRET` of a user.
     Token(&'a [u8]),
-    /// A user's name and a token.
+    /// A user's name and a token. Clients that were given only a token send an empty name, or `default`.
     Pair(&'a [u8], &'a [u8]),
 }
 
@@ -134,8 +142,8 @@ pub(crate) struct Users {
 impl Users {
     pub(crate) fn set(&self, accounts: Accounts) {
         let entries = accounts.users.into_iter().map(|(name, user)| {
-            let is_admin = user.is_admin();
-            (name.clone(), Arc::new(UserEntry { name, user, is_admin }))
+            let (is_admin, denied) = (user.is_admin(), user.denied());
+            (name.clone(), Arc::new(UserEntry { name, user, is_admin, denied }))
         });
         let entries: BTreeMap<String, Arc<UserEntry>> = entries.collect();
         let count = entries.len() as u64;
@@ -181,12 +189,12 @@ impl Users {
             return Some(anyone);
         }
         let (name, secret) = match credentials {
-            Credentials::Token(secret) | Credentials::Pair(b"" | b"default", secret)
-                if token.is_some_and(|token| token.admits(secret)) =>
-            {
-                return Some(Principal::Token);
+            Credentials::Token(secret) | Credentials::Pair(b"" | b"default", secret) => {
+                if token.is_some_and(|token| token.admits(secret)) {
+                    return Some(Principal::Token);
+                }
+                (tokens::name_in(secret)?, secret)
             }
-            Credentials::Token(secret) => (tokens::name_in(secret)?, secret),
             Credentials::Pair(name, secret) => (name, secret),
         };
         let entry = self.get(std::str::from_utf8(name).ok()?)?;

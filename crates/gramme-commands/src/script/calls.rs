@@ -61,6 +61,12 @@ impl<'r> Calls<'r> {
         if !entry.accepts_arity(words.len()) {
             return Ok(Reply::err("Wrong number of args calling Redis command from script"));
         }
+        if queries::is_denied(draft, entry.name) {
+            let name = entry.name;
+            return Ok(Reply::err(format_args!(
+                "ACL failure in script: this user has no permissions to run the '{name}' command"
+            )));
+        }
         if !matches!(entry.run, Run::Keys(_) | Run::Strings(_)) {
             return self.call_without_keys(draft, entry, words);
         }
@@ -138,7 +144,7 @@ impl<'r> Calls<'r> {
         };
         Ok(Reply::Boolean(match entry.name {
             "publish" | "spublish" => draft.may_publish,
-            _ if self.rules.reads_only && entry.writes() => false,
+            _ if self.rules.reads_only && entry.writes() || queries::is_denied(draft, entry.name) => false,
             // Only the door knows these permissions.
             "select" | "flushall" | "slowlog" | "pubsub" => {
                 return self.query_door(draft, "acl", &[entry.name.into()]);

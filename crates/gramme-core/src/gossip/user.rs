@@ -1,7 +1,9 @@
 //! The users of a cluster: the hashes of their tokens, and their permissions. Gossip spreads one entry per user.
 
+mod dangerous;
 mod edits;
 
+pub use dangerous::{Dangerous, Denied};
 pub use edits::join;
 
 use super::{Entry, Name};
@@ -28,9 +30,12 @@ pub enum Right {
     Backup,
     /// A restriction: the user may run no scripts, even as an administrator. See [`User::may_run_scripts`].
     NoScripts,
+    /// A restriction: the user may not run this command, even as an administrator.
+    No(Dangerous),
 }
 
 impl Right {
+    /// All but those that name a command.
     pub const ALL: [Right; 6] =
         [Right::Read, Right::Write, Right::Admin, Right::Metrics, Right::Backup, Right::NoScripts];
 
@@ -42,6 +47,7 @@ impl Right {
             Right::Metrics => "metrics",
             Right::Backup => "backup",
             Right::NoScripts => "no-scripts",
+            Right::No(command) => command.restriction(),
         }
     }
 
@@ -50,9 +56,14 @@ impl Right {
         matches!(self, Right::Read | Right::Write | Right::Admin)
     }
 
+    /// Whether this takes something away from a user.
+    pub fn is_restriction(self) -> bool {
+        matches!(self, Right::NoScripts | Right::No(_))
+    }
+
     /// Parses the output of [`Right::as_str`].
     pub fn parse(word: &str) -> Option<Right> {
-        Right::ALL.into_iter().find(|right| right.as_str() == word)
+        Right::ALL.into_iter().chain(Dangerous::ALL.map(Right::No)).find(|right| right.as_str() == word)
     }
 }
 
@@ -120,6 +131,12 @@ impl User {
 
     pub fn is_denied_scripts(&self) -> bool {
         self.grants.contains(&Grant { right: Right::NoScripts, scope: Scope::Everything })
+    }
+
+    /// Returns the commands that the user's restrictions deny.
+    pub fn denied(&self) -> Denied {
+        let command = |grant: &Grant| if let Right::No(command) = grant.right { Some(command) } else { None };
+        self.grants.iter().filter_map(command).collect()
     }
 
     fn has(&self, right: Right, covers: impl Fn(&Scope) -> bool) -> bool {
@@ -206,6 +223,7 @@ fn write_grant(w: &mut Writer, grant: &Grant) {
         Right::Metrics => 4,
         Right::Backup => 5,
         Right::NoScripts => 6,
+        Right::No(command) => command as u8,
     });
     match &grant.scope {
         Scope::Everything => w.u8(0),
@@ -229,7 +247,9 @@ fn read_grant(r: &mut Reader<'_>) -> Result<Grant, BadBytes> {
         4 => Right::Metrics,
         5 => Right::Backup,
         6 => Right::NoScripts,
-        _ => return Err(BadBytes::Malformed),
+        code => Right::No(
+            Dangerous::ALL.into_iter().find(|known| *known as u8 == code).ok_or(BadBytes::Malformed)?,
+        ),
     };
     let scope = match r.u8()? {
         0 => Scope::Everything,

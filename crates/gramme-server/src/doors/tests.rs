@@ -28,7 +28,7 @@ pub(super) fn without(right: Right) -> &'static str {
         Read => "no-reader",
         Write => "no-writer",
         Metrics => "no-watcher",
-        Admin | Backup | NoScripts => "no-administrator",
+        Admin | Backup | NoScripts | Right::No(_) => "no-administrator",
     }
 }
 

@@ -2,17 +2,19 @@
 //! overwrite each other.
 
 use crate::service::{Service, failure_of};
-use crate::users::{DEFAULT, UserEntry};
+use crate::users::restrictions::{evaded, is_unrestricted_admin};
+use crate::users::{DEFAULT, Principal};
 use gramme_core::gossip::user::User;
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::request::{AdminRequest, Response};
 use gramme_wire::Failure;
-use std::sync::Arc;
 
 /// Why a user was not changed.
 pub(crate) enum UserChangeError {
     /// The change is not allowed, for the given reason.
     Declined(String),
+    /// The client's restrictions forbid the change.
+    Forbidden(String),
     /// There is no such user.
     Unknown(String),
     /// The request failed.
@@ -23,6 +25,7 @@ pub(crate) enum UserChangeError {
 /// result, `None` means that the user does not exist.
 pub(crate) async fn change<T>(
     service: &Service,
+    who: &Principal,
     name: &str,
     change: impl FnOnce(Option<User>) -> Result<(Option<User>, T), UserChangeError>,
 ) -> Result<T, UserChangeError> {
@@ -38,6 +41,7 @@ pub(crate) async fn change<T>(
     if after == before {
         return Ok(result);
     }
+    check_restrictions(service, who, before.as_ref(), after.as_ref())?;
     check_administrator(service, name, after.as_ref()).map_err(UserChangeError::Declined)?;
     let request = AdminRequest::SetUser {
         name: name.to_owned(),
@@ -57,20 +61,41 @@ pub(crate) fn unknown(name: &str) -> UserChangeError {
     UserChangeError::Unknown(format!("there is no user {name}: `gramme user list` shows all"))
 }
 
-/// Refuses a change that would lock out all administrators.
+/// Refuses a change by which an administrator would evade its restrictions. Concurrent changes can leave a cluster with only restricted
+/// administrators, and these may then lift them.
+fn check_restrictions(
+    service: &Service,
+    who: &Principal,
+    before: Option<&User>,
+    after: Option<&User>,
+) -> Result<(), UserChangeError> {
+    let users = service.cluster.users.all();
+    let has_superior =
+        service.token.is_some() || users.values().any(|known| is_unrestricted_admin(&known.user));
+    match evaded(who.denied(), before, after).filter(|_| has_superior) {
+        None => Ok(()),
+        Some(command) => Err(UserChangeError::Forbidden(format!(
+            "{} has the restriction {}, so it can manage only users who cannot run {} either: ask an administrator without it",
+            who.name(),
+            command.restriction(),
+            command.command().to_uppercase()
+        ))),
+    }
+}
+
+/// Refuses a change that would lock out or restrict all administrators.
 fn check_administrator(service: &Service, name: &str, after: Option<&User>) -> Result<(), String> {
-    let is_usable_admin = |user: &User| user.is_admin() && !user.tokens.is_empty();
     let others = service.cluster.users.all();
-    let is_other_admin = |known: &Arc<UserEntry>| known.name != name && is_usable_admin(&known.user);
-    if service.token.is_some() || after.is_some_and(is_usable_admin) || others.values().any(is_other_admin) {
+    let has_other = others.values().any(|known| known.name != name && is_unrestricted_admin(&known.user));
+    if service.token.is_some() || after.is_some_and(is_unrestricted_admin) || has_other {
         return Ok(());
     }
     Err(match others.is_empty() {
         true => format!(
-            "this node has no security.token, so the first user must be an administrator, or nobody could add another: begin with `gramme user add NAME admin`, then add {name}"
+            "this node has no security.token, so the first user must be an administrator without restrictions, or nobody could add another: begin with `gramme user add NAME admin`, then add {name}"
         ),
         false => format!(
-            "{name} is the last administrator, and this node has no security.token: add another administrator first"
+            "{name} is the last administrator without restrictions, and this node has no security.token: add another administrator first"
         ),
     })
 }

@@ -1,10 +1,18 @@
 //! The text form of a permission: `read`, `read:BUCKET` or `read:BUCKET/PREFIX`. In a prefix, percent signs, spaces and bytes that are not
 //! printable ASCII are percent-encoded.
 
-use gramme_core::gossip::user::{Grant, Right, Scope};
+use gramme_core::gossip::user::{Dangerous, Grant, Right, Scope};
 use gramme_core::id::check_bucket;
 use gramme_core::limits::KEY_BYTES_MAX;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
+
+/// Returns the permissions that a word of a grant or a revoke stands for.
+pub(crate) fn expand(text: &str) -> Vec<&str> {
+    match text {
+        "no-flush" => vec![Dangerous::FlushAll.restriction(), Dangerous::FlushDb.restriction()],
+        _ => vec![text],
+    }
+}
 
 /// Parses a permission that is to be granted.
 pub(crate) fn parse(text: &str) -> Result<Grant, String> {
@@ -30,7 +38,7 @@ pub(crate) fn check_prefix(prefix: &[u8]) -> Result<(), String> {
 pub(crate) fn parse_existing(text: &str) -> Result<Grant, String> {
     let (word, keys) = text.split_once(':').map_or((text, None), |(word, keys)| (word, Some(keys)));
     let right = Right::parse(word).ok_or_else(|| {
-        format!("{word:?} is not a permission: use read, write, metrics, backup, no-scripts or admin, such as read:BUCKET or write:BUCKET/PREFIX")
+        format!("{word:?} is not a permission: use read, write, metrics, backup or admin, such as read:BUCKET or write:BUCKET/PREFIX, or a restriction: no-scripts, no-flush, {}", Dangerous::ALL.map(Dangerous::restriction).join(", "))
     })?;
     let scope = match keys {
         None => Scope::Everything,
@@ -77,6 +85,7 @@ mod tests {
             "metrics",
             "backup",
             "no-scripts",
+            "no-sort_ro",
             "read:carts",
             "write:carts/u4",
             "read:b/a/b:c",

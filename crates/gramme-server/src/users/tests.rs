@@ -28,6 +28,8 @@ fn a_token_names_its_user_and_opens_what_was_granted() {
         Credentials::Token(b"shop.eu.first"),
         Credentials::Token(b"shop.eu.second"),
         Credentials::Pair(b"shop.eu", b"shop.eu.first"),
+        Credentials::Pair(b"default", b"shop.eu.first"),
+        Credentials::Pair(b"", b"shop.eu.first"),
     ] {
         let principal = users.identify(None, credentials).expect("a valid token");
         assert_eq!(principal.name(), "shop.eu");
@@ -44,7 +46,7 @@ fn a_token_names_its_user_and_opens_what_was_granted() {
         Credentials::Token(b"shop.eu.third"),
         Credentials::Token(b"first"),
         Credentials::Pair(b"shop", b"shop.eu.first"),
-        Credentials::Pair(b"default", b"shop.eu.first"),
+        Credentials::Pair(b"default", b"shop.eu.third"),
     ] {
         assert!(users.identify(None, wrong).is_none());
     }

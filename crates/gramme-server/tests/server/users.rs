@@ -1,6 +1,7 @@
 //! Tests of users: they reach every node, can be changed while the cluster serves, and lose access as soon as they are removed.
 
 mod permissions;
+mod restrictions;
 
 use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use gramme_testing::{HttpResponse, Redis, until};

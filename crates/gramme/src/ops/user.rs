@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme user add ada admin\n  gramme user add shop read:carts write:carts\n  gramme user grant shop read:flags/shop-\n  gramme user token add shop\n  gramme user list\n\nPermissions: read, write, metrics, backup, admin, and the restriction no-scripts. read and write can be limited to a bucket (read:BUCKET), or to a key prefix in it (read:BUCKET/PREFIX). docs/users.md explains them."
+    after_help = "Examples:\n  gramme user add ada admin\n  gramme user add shop read:carts write:carts\n  gramme user grant shop read:flags/shop-\n  gramme user grant shop no-flush no-keys\n  gramme user token add shop\n  gramme user list\n\nPermissions: read, write, metrics, backup, admin, and restrictions such as no-flush, no-keys, no-config and no-scripts. read and write can be limited to a bucket (read:BUCKET), or to a key prefix in it (read:BUCKET/PREFIX). docs/users.md explains them."
 )]
 pub(crate) struct User {
     #[command(subcommand)]
@@ -67,7 +67,7 @@ struct Name {
 struct Permissions {
     /// The user
     user: String,
-    /// Permissions: read, write, metrics, backup, admin, no-scripts, or limited ones such as read:BUCKET and write:BUCKET/PREFIX
+    /// Permissions: read, write, metrics, backup, admin, limited ones such as read:BUCKET and write:BUCKET/PREFIX, or restrictions such as no-flush
     #[arg(required = true, value_name = "RIGHT")]
     rights: Vec<String>,
     /// Print as JSON

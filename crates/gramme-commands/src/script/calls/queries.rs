@@ -10,6 +10,7 @@ use crate::{Draft, Interrupt, type_name, word};
 use bytes::{Buf, BufMut, Bytes};
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_core::collection::elements_of;
+use gramme_core::gossip::user::Denied;
 use gramme_core::limits::{DBSIZE_COUNTED_MAX, SCRIPT_QUERIES_MAX};
 use gramme_wire::resp::Reply;
 use std::collections::BTreeSet;
@@ -40,6 +41,12 @@ impl Query {
         }
         (usize::from(database) < BUCKETS_OF_DATABASES.len() && !words.is_empty())
             .then_some(Query { database, words })
+    }
+
+    /// Returns what a door adds to a script's query replies to deny it these commands. It decodes as no query.
+    pub fn denial(denied: Denied) -> Option<(Bytes, Reply)> {
+        let names = Vec::from_iter(denied.iter().map(|command| command.command()));
+        (!names.is_empty()).then(|| ([DENIAL, names.join(" ").as_bytes()].concat().into(), Reply::Ok))
     }
 
     /// Returns whether this and an encoded query are calls of SCAN that differ at most in their cursor.
@@ -166,6 +173,12 @@ impl Calls<'_> {
     }
 }
 
+/// Whether the script's user has a restriction on a command. The door says so before any reply, but after a request to track keys.
+pub(super) fn is_denied(draft: &Draft<'_>, command: &str) -> bool {
+    let names = draft.query_replies.iter().take(2).find_map(|(query, _)| query.strip_prefix(DENIAL));
+    names.is_some_and(|names| names.split(|byte| *byte == b' ').any(|name| name == command.as_bytes()))
+}
+
 /// Whether the door has replied to a query, or to fewer than `max` others.
 pub(super) fn may_ask(draft: &Draft<'_>, query: &Query, max: usize) -> bool {
     let query = query.encode();
@@ -197,6 +210,8 @@ pub fn scan_page(reply: &Reply) -> Option<(&str, &[Reply])> {
 fn key_name(reply: &Reply) -> Option<&Bytes> {
     if let Reply::Value(name) = reply { Some(name) } else { None }
 }
+
+const DENIAL: &[u8] = b"denied ";
 
 #[cfg(test)]
 mod tests {

@@ -19,7 +19,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gramme_core::Key;
-use gramme_core::gossip::user::Right;
+use gramme_core::gossip::user::{Dangerous, Right};
 use gramme_wire::{Failure, Reason};
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub(super) fn admit<B>(service: &Service, request: &axum::http::Request<B>) -> R
     let is_closed = service.cluster.users.anonymous(service.token.as_ref()).is_none();
     if is_closed && !is_open(request.uri().path()) {
         match authenticate(service, request.headers()) {
-            Some(who) if who.is_admin() => {}
+            Some(who) if who.is_admin() && who.denied().is_empty() => {}
             Some(who) => authorize(service, &who, request.method(), request.uri())?,
             None => return Err(unauthorized(service, request)),
         }
@@ -123,6 +123,19 @@ fn unauthorized<B>(service: &Service, request: &axum::http::Request<B>) -> Probl
 /// Rejects a request for which the client lacks permission. Requests that match no route are left to the router.
 fn authorize(service: &Service, who: &Principal, method: &Method, uri: &Uri) -> Result<(), Problem> {
     let Some(route) = routes::find(method, uri) else { return Ok(()) };
+    let log = || {
+        service.refusals.log(
+            RefusalReason::Forbidden,
+            who.name(),
+            Caller,
+            format_args!("{method} {}", uri.path()),
+        )
+    };
+    if let Some(command) = acts_like(route).iter().find(|command| who.denied().has(**command)) {
+        log();
+        let detail = format!("{} has the restriction {}", who.name(), command.restriction());
+        return Err(Problem::refused(StatusCode::FORBIDDEN, "forbidden", detail));
+    }
     let (right, keys) = match route.needs {
         Needs::Nothing | Needs::User => return Ok(()),
         Needs::All(right) if who.may(right) => return Ok(()),
@@ -144,13 +157,19 @@ fn authorize(service: &Service, who: &Principal, method: &Method, uri: &Uri) -> 
             (right, Some(bucket))
         }
     };
-    service.refusals.log(
-        RefusalReason::Forbidden,
-        who.name(),
-        Caller,
-        format_args!("{method} {}", uri.path()),
-    );
+    log();
     Err(forbidden(who, right, keys.as_deref(), route.needs))
+}
+
+/// Returns the Redis commands whose restrictions also deny a route.
+fn acts_like(route: &Route) -> &'static [Dangerous] {
+    match (route.method.as_str(), route.path) {
+        ("PUT", "/v1/buckets/{bucket}") => &[Dangerous::Config],
+        (_, "/v1/buckets/{bucket}/remove") => &[Dangerous::FlushDb, Dangerous::FlushAll, Dangerous::Config],
+        (_, "/v1/buckets/{bucket}/remove-hidden") => &[Dangerous::FlushDb, Dangerous::FlushAll],
+        ("POST", "/v1/cluster/records") => &[Dangerous::Restore],
+        _ => &[],
+    }
 }
 
 fn forbidden(who: &Principal, permission: Right, bucket: Option<&str>, needs: Needs) -> Problem {

@@ -154,6 +154,7 @@ impl Session {
         self.scope.may_use_all_databases = may(|who| who.may(Right::Read) && who.may(Right::Write));
         self.scope.may_read_all = may(|who| who.may(Right::Read));
         self.scope.is_admin = may(|_| false);
+        self.scope.denied = who.as_ref().map(Principal::denied).unwrap_or_default();
         self.who = who;
     }
 

@@ -116,7 +116,7 @@ fn elements_and_expiries_follow_the_permissions_on_their_key() {
     assert!(refusal.contains("gramme user grant clerk read:default/PREFIX"), "{refusal}");
 }
 
-fn log_in(cluster: &Cluster, token: &str) -> Redis {
+pub(super) fn log_in(cluster: &Cluster, token: &str) -> Redis {
     let mut redis = Redis::connect(cluster.resp(0));
     assert_eq!(redis.call(&format!("AUTH {token}")), "+OK");
     redis
@@ -195,4 +195,14 @@ fn info_in_an_administrators_script_shows_all_databases() {
     let script = ["EVAL", "return redis.call('INFO', 'keyspace')", "0"];
     gramme_testing::until(|| ["db0:", "db3:"].iter().all(|line| redis.call_words(&script).contains(line)))
         .unwrap();
+}
+
+#[test]
+fn a_users_token_is_a_plain_password_in_hello() {
+    let cluster = Cluster::start(&ONE);
+    let token = add(&cluster, "", "ada", &["admin"]);
+    let mut redis = Redis::connect(cluster.resp(0));
+    assert!(redis.call(&format!("HELLO 3 AUTH default {token}x")).starts_with("-WRONGPASS"));
+    redis.call(&format!("HELLO 3 AUTH default {token}"));
+    assert_eq!(redis.call("ACL WHOAMI"), "ada");
 }

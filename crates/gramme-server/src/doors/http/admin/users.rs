@@ -60,19 +60,19 @@ pub(crate) async fn whoami(
     parts: Parts,
 ) -> Result<Json<api::User>, Problem> {
     input::query(&parts.uri, &[])?;
-    let Some(who) = admit::authenticate(&service, &parts.headers) else {
-        return Err(Problem::refused(
-            StatusCode::UNAUTHORIZED,
-            "unauthorized",
-            "this token has just been removed",
-        ));
-    };
+    let who = sender(&service, &parts)?;
     if let Principal::User(known, _) = &who {
         return Ok(Json(describe(&known.name, &known.user)));
     }
     let right = if who.is_admin() { Right::Admin } else { Right::Metrics };
     let permissions = vec![right.as_str().to_owned()];
     Ok(Json(api::User { name: who.name().to_owned(), permissions, ..api::User::default() }))
+}
+
+fn sender(service: &Service, parts: &Parts) -> Result<Principal, Problem> {
+    let removed =
+        || Problem::refused(StatusCode::UNAUTHORIZED, "unauthorized", "this token has just been removed");
+    admit::authenticate(service, &parts.headers).ok_or_else(removed)
 }
 
 /// `POST /v1/users/{user}`: adds or changes a user as the body specifies, and returns the user. The response includes a new token if the
@@ -86,7 +86,7 @@ pub(crate) async fn post(
     input::query(&parts.uri, &[])?;
     let change = parse_change(&input::object(body, EXAMPLE).await?)?;
     let new_token = change.token.then(|| tokens::generate(&name));
-    let mut user = user_changes::change(&service, &name, |before| {
+    let mut user = user_changes::change(&service, &sender(&service, &parts)?, &name, |before| {
         let user = apply(&change, &name, before, new_token.as_deref())?;
         let shown = describe(&name, &user);
         Ok((Some(user), shown))
@@ -104,7 +104,7 @@ pub(crate) async fn remove(
     parts: Parts,
 ) -> Result<Json<api::RemovedUser>, Problem> {
     input::query(&parts.uri, &[])?;
-    user_changes::change(&service, &name, |before| match before {
+    user_changes::change(&service, &sender(&service, &parts)?, &name, |before| match before {
         Some(_) => Ok((None, ())),
         None => Err(user_changes::unknown(&name)),
     })
@@ -123,11 +123,10 @@ fn parse_change(body: &Map<String, Value>) -> Result<UserChange<Grant>, Problem>
             "grant" | "revoke" => {
                 let permissions = value.as_array().ok_or_else(|| invalid("a list of rights"))?;
                 let parse = if name == "grant" { grants::parse } else { grants::parse_existing };
-                let parse_grant = |permission: &Value| {
-                    let text = permission.as_str().ok_or_else(|| invalid("a list of rights"))?;
-                    parse(text).map_err(Problem::bad_request)
-                };
-                let permissions = permissions.iter().map(parse_grant).collect::<Result<_, Problem>>()?;
+                let texts: Option<Vec<&str>> = permissions.iter().map(Value::as_str).collect();
+                let texts =
+                    texts.ok_or_else(|| invalid("a list of rights"))?.into_iter().flat_map(grants::expand);
+                let permissions = texts.map(parse).collect::<Result<_, _>>().map_err(Problem::bad_request)?;
                 *(if name == "grant" { &mut change.grant } else { &mut change.revoke }) = permissions;
             }
             "remove_token" => {
@@ -194,6 +193,9 @@ impl From<UserChangeError> for Problem {
     fn from(error: UserChangeError) -> Problem {
         match error {
             UserChangeError::Declined(reason) => Problem::refused(StatusCode::CONFLICT, "declined", reason),
+            UserChangeError::Forbidden(reason) => {
+                Problem::refused(StatusCode::FORBIDDEN, "forbidden", reason)
+            }
             UserChangeError::Unknown(reason) => {
                 Problem::refused(StatusCode::NOT_FOUND, "unknown_user", reason)
             }

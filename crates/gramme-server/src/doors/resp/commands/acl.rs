@@ -7,11 +7,11 @@ use crate::doors::resp::session::{Session, unknown_subcommand, wrong_arity};
 use crate::doors::resp::{RespShard, word};
 use crate::service::user_changes;
 use crate::service::user_changes::UserChangeError;
-use crate::users::{DEFAULT, tokens};
+use crate::users::{DEFAULT, Principal, tokens};
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
 use gramme_commands::table::{self};
-use gramme_core::gossip::user::{Grant, Right, Scope, User};
+use gramme_core::gossip::user::{Dangerous, Grant, Right, Scope, User};
 use gramme_wire::resp::Reply;
 
 /// `ACL subcommand [argument...]`.
@@ -40,6 +40,10 @@ pub(crate) fn acl<'a>(session: &'a mut Session, shard: &'a RespShard, args: &'a 
             ("setuser", [name, rules @ ..]) => set_user(session, shard, name, rules).await,
             ("deluser", names @ [_, ..]) => remove_users(session, shard, names).await,
             ("cat", []) => Reply::texts(CATEGORIES),
+            ("cat", [category]) if matches!(&*word(category), "admin" | "dangerous") => {
+                let commands = rules::in_category(&word(category)).into_iter().map(Dangerous::command);
+                Reply::texts(commands.chain(ONLY_FOR_ADMINS.split(' ')))
+            }
             ("cat", [category]) if CATEGORIES.contains(&&*word(category)) => {
                 let category = word(category);
                 Reply::texts(
@@ -67,7 +71,7 @@ pub(crate) fn acl<'a>(session: &'a mut Session, shard: &'a RespShard, args: &'a 
 
 async fn set_user(session: &Session, shard: &RespShard, name: &[u8], rules: &[Bytes]) -> Reply {
     let name = String::from_utf8_lossy(name).into_owned();
-    let set = user_changes::change(&shard.service, &name, |before| {
+    let set = user_changes::change(&shard.service, sender(session), &name, |before| {
         let user = rules::apply(before.unwrap_or(User { is_off: true, ..User::default() }), rules);
         user.map(|user| (Some(user), ())).map_err(UserChangeError::Declined)
     });
@@ -87,8 +91,10 @@ async fn remove_users(session: &Session, shard: &RespShard, names: &[Bytes]) -> 
         if name == DEFAULT {
             return Reply::err("The 'default' user cannot be removed");
         }
-        let is_there =
-            user_changes::change(&shard.service, &name, |before| Ok((None, before.is_some()))).await;
+        let is_there = user_changes::change(&shard.service, sender(session), &name, |before| {
+            Ok((None, before.is_some()))
+        })
+        .await;
         let shown = shard.service.cluster.users.name_for_log(&name, matches!(is_there, Ok(true)));
         log_audit(session, &format!("ACL DELUSER {shown}"), is_there.is_ok());
         match is_there {
@@ -99,6 +105,10 @@ async fn remove_users(session: &Session, shard: &RespShard, names: &[Bytes]) -> 
     Reply::Integer(removed)
 }
 
+fn sender(session: &Session) -> &Principal {
+    session.who().expect("ACL runs only after a client has authenticated")
+}
+
 /// Records an admin command in the audit log.
 fn log_audit(session: &Session, action: &str, is_done: bool) {
     session.log_audit(action, if is_done { "done" } else { "refused" });
@@ -107,6 +117,7 @@ fn log_audit(session: &Session, action: &str, is_done: bool) {
 fn refused(error: UserChangeError) -> Reply {
     match error {
         UserChangeError::Declined(reason) | UserChangeError::Unknown(reason) => Reply::err(reason),
+        UserChangeError::Forbidden(reason) => Reply::Error(format!("NOPERM {reason}")),
         UserChangeError::Failed(failure) => Reply::Failed(failure),
     }
 }
@@ -156,7 +167,9 @@ fn password(bits: usize) -> Reply {
 }
 
 const SUBCOMMANDS: [&str; 8] = ["whoami", "users", "list", "getuser", "setuser", "deluser", "cat", "genpass"];
-const CATEGORIES: [&str; 17] = [
+/// The commands of `@admin` and `@dangerous` that have no restriction, because they need the permission `admin`.
+const ONLY_FOR_ADMINS: &str = "acl|deluser acl|getuser acl|list acl|setuser acl|users client|kill client|list client|unblock monitor slowlog";
+const CATEGORIES: [&str; 19] = [
     "read",
     "write",
     "fast",
@@ -174,4 +187,6 @@ const CATEGORIES: [&str; 17] = [
     "transaction",
     "pubsub",
     "scripting",
+    "admin",
+    "dangerous",
 ];

@@ -1,4 +1,4 @@
-//! Checks that a user has the permissions for a command. Administrators can only be denied scripts.
+//! Checks that a user has the permissions for a command. Restrictions bind administrators too.
 
 use super::scope::Scope;
 use crate::doors::resp::dispatch::handlers::{Handler, handler};
@@ -13,6 +13,7 @@ use crate::users::refusals::RefusalReason;
 use bytes::Bytes;
 use gramme_commands::table::{self, Entry, Needs};
 use gramme_commands::{script, sort_prefixes};
+use gramme_core::gossip::user::Dangerous;
 use gramme_core::gossip::user::Right::{self, Admin, Read, Write};
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
@@ -27,8 +28,8 @@ pub(crate) fn check(
     args: &[Bytes],
     address: SocketAddr,
 ) -> Result<(), Reply> {
-    let obstacle = match who.script_obstacle().filter(|_| is_scripting(entry, args)) {
-        Some(obstacle) => obstacle.to_owned(),
+    let obstacle = match restriction(who, entry, args) {
+        Some(obstacle) => obstacle,
         None if who.is_admin() => return Ok(()),
         None => match missing_permission(service, who, scope, entry, args) {
             Some(missing) => format!("lacks the permission {missing}"),
@@ -43,11 +44,15 @@ pub(crate) fn check(
     )))
 }
 
-/// Returns whether a command runs or manages scripts.
-fn is_scripting(entry: &Entry, args: &[Bytes]) -> bool {
-    let explained = || args.get(1).and_then(|name| table::find(name));
-    let entry = if entry.name == "gramme.explain" { explained() } else { Some(entry) };
-    entry.is_some_and(|entry| entry.is_in_category("scripting"))
+/// Returns why the client may not run a command with any arguments, as words that follow its name.
+fn restriction(who: &Principal, entry: &Entry, args: &[Bytes]) -> Option<String> {
+    let entry = if entry.name == "gramme.explain" { table::find(args.get(1)?)? } else { entry };
+    if let Some(obstacle) = who.script_obstacle().filter(|_| entry.is_in_category("scripting")) {
+        return Some(obstacle.to_owned());
+    }
+    let denied = Some(who.denied()).filter(|denied| !denied.is_empty())?;
+    let command = Dangerous::parse(entry.name).filter(|command| denied.has(*command))?;
+    Some(format!("has the restriction {}", command.restriction()))
 }
 
 /// Returns the permission that the client lacks, in the syntax of `gramme user grant`.

@@ -3,6 +3,7 @@
 use crate::doors::resp::RespShard;
 use crate::keys::{KeyClient, databases};
 use gramme_core::bucket::Level;
+use gramme_core::gossip::user::Denied;
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Scope {
@@ -23,6 +24,8 @@ pub(crate) struct Scope {
     /// Whether the user may read every bucket, so that its scripts may see the sizes of databases and the keys in channel names.
     pub(crate) may_read_all: bool,
     pub(crate) is_admin: bool,
+    /// The commands that the user may not run, in scripts either.
+    pub(crate) denied: Denied,
     /// Whether the command is a script whose reads the client tracks.
     pub(crate) tracks_script: bool,
     /// R and W for commands that do not specify them. With `None`, the bucket's settings apply.

@@ -7,7 +7,7 @@ use crate::net::client_state;
 use crate::service::failure_of;
 use bytes::Bytes;
 use gramme_commands::round;
-use gramme_commands::script::{Text, keys_among};
+use gramme_commands::script::{Query, Text, keys_among};
 use gramme_commands::table::{self, Entry};
 use gramme_core::limits::{BULK_FROM, REQUEST_MS, SCRIPT_MEMORY_BYTES_MAX};
 use gramme_core::{Key, Outcome};
@@ -29,6 +29,7 @@ pub(crate) fn command(entry: &Entry, args: &[Bytes], text: Option<Text>, scope: 
     (command.script, command.declared_only, command.may_publish) =
         (Some(source), scope.has_limits, !scope.has_closed_channels);
     command.query_replies.extend(scope.tracks_script.then(gramme_commands::script::tracking::request));
+    command.query_replies.extend(Query::denial(scope.denied));
     command
 }
 

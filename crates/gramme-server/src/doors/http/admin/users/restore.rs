@@ -3,10 +3,11 @@
 //! A cluster with no token and no users is open to everyone until its first user is added. It therefore accepts the restore only from a
 //! client that is an administrator in the backup; anyone else would be locked out partway through.
 
-use super::grants;
+use super::{grants, sender};
 use crate::doors::http::admit::authenticate_among;
 use crate::doors::http::{Problem, input};
 use crate::service::{Service, user_changes};
+use crate::users::restrictions::is_unrestricted_admin;
 use crate::users::{Users, tokens};
 use axum::Json;
 use axum::extract::{Request, State};
@@ -45,11 +46,11 @@ pub(in crate::doors::http) async fn post(
         check_no_lockout(&users, &parts.headers)?;
     }
     // An open cluster's first user must be an administrator.
-    users.sort_by_key(|(_, user)| !is_usable_admin(user));
-    let (mut added, mut kept) = (Vec::new(), Vec::new());
+    users.sort_by_key(|(_, user)| !is_unrestricted_admin(user));
+    let (who, mut added, mut kept) = (sender(&service, &parts)?, Vec::new(), Vec::new());
     for (name, user) in users {
         let was_removed = service.cluster.users.was_removed(&name);
-        let is_new = user_changes::change(&service, &name, |before| match before {
+        let is_new = user_changes::change(&service, &who, &name, |before| match before {
             None if !was_removed => Ok((Some(user), true)),
             before => Ok((before, false)),
         });
@@ -92,7 +93,7 @@ fn check_no_lockout(users: &[(String, User)], headers: &HeaderMap) -> Result<(),
     }
     let admins: Vec<&str> = users
         .iter()
-        .filter(|(_, user)| is_usable_admin(user))
+        .filter(|(_, user)| is_unrestricted_admin(user))
         .map(|(name, _)| &**name)
         .take(NAMES_MAX)
         .collect();
@@ -107,10 +108,6 @@ fn check_no_lockout(users: &[(String, User)], headers: &HeaderMap) -> Result<(),
             "this cluster lets everybody in, and with the users of the backup it would lock you out: {theirs}add an administrator with `gramme user add NAME admin`, and use that one's token"
         ),
     ))
-}
-
-fn is_usable_admin(user: &User) -> bool {
-    user.is_admin() && !user.tokens.is_empty()
 }
 
 /// The maximum number of administrators that the error lists.

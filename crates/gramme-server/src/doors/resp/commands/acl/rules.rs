@@ -8,9 +8,11 @@
 use crate::doors::resp::conn::permissions::CHANNELS;
 use crate::keys::databases;
 use crate::users::grants;
+use crate::users::restrictions::has_permission_for;
 use crate::users::tokens::{self, PASSWORD_BYTES_MIN};
 use bytes::Bytes;
-use gramme_core::gossip::user::{Grant, Right, Scope, User};
+use gramme_commands::table;
+use gramme_core::gossip::user::{Dangerous, Grant, Right, Scope, User};
 use std::collections::BTreeSet;
 
 /// A user's command and key rules.
@@ -23,6 +25,7 @@ pub(super) struct Rules {
     metrics: bool,
     backup: bool,
     no_scripts: bool,
+    denied: BTreeSet<Dangerous>,
     /// The key scopes, each with its read flag and its write flag.
     keys: Vec<(Scope, bool, bool)>,
 }
@@ -36,6 +39,7 @@ impl Rules {
                 Right::Metrics => rules.metrics = true,
                 Right::Backup => rules.backup = true,
                 Right::NoScripts => rules.no_scripts = true,
+                Right::No(command) => _ = rules.denied.insert(*command),
                 Right::Read => rules.add_keys(scope.clone(), true, false),
                 Right::Write => rules.add_keys(scope.clone(), false, true),
             }
@@ -57,6 +61,12 @@ impl Rules {
         }
     }
 
+    /// Lifts the restrictions on the commands of a category.
+    fn allow(&mut self, category: &str) {
+        let commands = in_category(category);
+        self.denied.retain(|command| !commands.contains(command));
+    }
+
     /// Returns the permissions that these rules grant, or a sentence that explains why they cannot be stored.
     fn grants(&self) -> Result<BTreeSet<Grant>, String> {
         let everything = || Scope::Everything;
@@ -64,11 +74,14 @@ impl Rules {
         let is_limited = keys.any(|(scope, read, write)| *scope != everything() || !read || !write);
         let mut grants = BTreeSet::new();
         grants.extend(self.no_scripts.then(|| Grant { right: Right::NoScripts, scope: everything() }));
+        grants.extend(
+            self.denied.iter().map(|&command| Grant { right: Right::No(command), scope: everything() }),
+        );
         if self.all {
             grants.insert(Grant { right: Right::Admin, scope: everything() });
             return match self.keys.is_empty() || is_limited {
                 false => Ok(grants),
-                true => Err("+@all includes admin commands for the whole cluster, and needs all keys: use +@read +@write for some keys, or allkeys for an administrator".to_owned()),
+                true => Err("admin commands concern the whole cluster, and need all keys: use +@read +@write for some keys, or add -@admin, or allkeys for an administrator".to_owned()),
             };
         }
         for (scope, read, write) in &self.keys {
@@ -94,18 +107,26 @@ impl Rules {
     }
 
     pub(super) fn commands(&self) -> String {
-        let scripts = if self.no_scripts { " -@scripting" } else { "" };
-        if self.all {
-            return format!("+@all{scripts}");
-        }
+        let is_denied = |category: &&str| !self.all && in_category(category).is_subset(&self.denied);
+        let category = ["dangerous", "admin"].into_iter().find(is_denied);
+        let is_all = self.all || self.read && self.write && category.is_some();
         let words = [
-            (self.read, " +@read"),
-            (self.write, " +@write"),
-            (self.metrics, " +@metrics"),
-            (self.backup, " +@backup"),
+            (is_all, "+@all"),
+            (!is_all, "-@all"),
+            (!is_all && self.read, "+@read"),
+            (!is_all && self.write, "+@write"),
+            (!self.all && self.metrics, "+@metrics"),
+            (!self.all && self.backup, "+@backup"),
+            (self.no_scripts, "-@scripting"),
         ];
-        let words = words.into_iter().filter_map(|(has, word)| has.then_some(word));
-        format!("-@all{}{scripts}", words.collect::<String>())
+        let words = words.into_iter().filter(|(has, _)| *has).map(|(_, word)| word.to_owned());
+        let covered = category.map(in_category).unwrap_or_default();
+        let others = self.denied.difference(&covered).map(|command| format!("-{}", command.command()));
+        words
+            .chain(category.map(|category| format!("-@{category}")))
+            .chain(others)
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     pub(super) fn keys(&self) -> String {
@@ -161,9 +182,10 @@ pub(super) fn without_secrets(given: &[Bytes]) -> String {
 /// Applies rules to a user, in order. The error is a message for the client.
 pub(super) fn apply(mut user: User, given: &[Bytes]) -> Result<User, String> {
     let mut rules = Rules::from_user(&user);
-    let before = rules.clone();
+    let (before, mut named) = (rules.clone(), BTreeSet::new());
     for rule in given {
-        match &*String::from_utf8_lossy(rule).to_ascii_lowercase() {
+        let lower = String::from_utf8_lossy(rule).to_ascii_lowercase();
+        match &*lower {
             "on" => user.is_off = false,
             "off" => user.is_off = true,
             "resetpass" => user.tokens.clear(),
@@ -175,12 +197,45 @@ pub(super) fn apply(mut user: User, given: &[Bytes]) -> Result<User, String> {
             "resetkeys" => rules.keys.clear(),
             "allcommands" | "+@all" => {
                 (rules.all, rules.read, rules.write, rules.no_scripts) = (true, true, true, false);
+                rules.denied.clear();
             }
             "nocommands" | "-@all" => {
-                rules = Rules { keys: rules.keys, no_scripts: rules.no_scripts, ..Rules::default() };
+                rules = Rules {
+                    keys: rules.keys,
+                    no_scripts: rules.no_scripts,
+                    denied: rules.denied,
+                    ..Rules::default()
+                };
             }
-            "+@read" => rules.read = true,
-            "+@write" => rules.write = true,
+            "+@read" => {
+                rules.read = true;
+                rules.allow("read");
+            }
+            "+@write" => {
+                rules.write = true;
+                rules.allow("write");
+            }
+            "+@admin" | "+@dangerous" if !(rules.read && rules.write) => {
+                return Err(format!(
+                    "{lower} makes the user an administrator, who can read and write all keys: use allkeys +@all"
+                ));
+            }
+            "+@admin" | "+@dangerous" => {
+                rules.all = true;
+                rules.allow(&lower[2..]);
+            }
+            "-@admin" | "-@dangerous" => {
+                rules.all = false;
+                rules.denied.extend(in_category(&lower[2..]));
+            }
+            _ if let Some(command) = lower.strip_prefix('-').and_then(Dangerous::parse) => {
+                rules.denied.insert(command);
+                named.remove(&command);
+            }
+            _ if let Some(command) = lower.strip_prefix('+').and_then(Dangerous::parse) => {
+                rules.denied.remove(&command);
+                named.insert(command);
+            }
             "+@metrics" => rules.metrics = true,
             "+@backup" => rules.backup = true,
             "+@scripting" => rules.no_scripts = false,
@@ -224,7 +279,23 @@ pub(super) fn apply(mut user: User, given: &[Bytes]) -> Result<User, String> {
     if rules != before {
         user.grants = rules.grants()?;
     }
-    Ok(user)
+    match named.difference(&rules.denied).find(|command| !has_permission_for(&user, **command)) {
+        Some(command) => Err(format!(
+            "+{} only lifts a restriction, and this user lacks the permission for that command: give it the keys and the category too",
+            command.command()
+        )),
+        None => Ok(user),
+    }
+}
+
+/// Returns the commands with a restriction that Redis puts into a category.
+pub(super) fn in_category(category: &str) -> BTreeSet<Dangerous> {
+    let is_in = |command: &Dangerous| match category {
+        "dangerous" => true,
+        "admin" => matches!(command, Dangerous::Config | Dangerous::Latency | Dangerous::Role),
+        _ => table::find(command.command().as_bytes()).is_some_and(|entry| entry.is_in_category(category)),
+    };
+    Dangerous::ALL.into_iter().filter(is_in).collect()
 }
 
 /// Parses a channel pattern.
@@ -270,8 +341,9 @@ fn keys(pattern: &[u8]) -> Result<Scope, String> {
 
 fn unknown(rule: &[u8]) -> String {
     format!(
-        "the rule '{}' is not supported: use on, off, >PASSWORD, #HASH, ~PREFIX*, %R~PREFIX*, %W~PREFIX*, allkeys, &PREFIX*, allchannels, +@read, +@write, +@all, -@scripting, and reset, resetkeys, resetpass or -@all to start over",
-        String::from_utf8_lossy(&rule[..rule.len().min(SHOWN_BYTES_MAX)])
+        "the rule '{}' is not supported: use on, off, >PASSWORD, #HASH, ~PREFIX*, %R~PREFIX*, %W~PREFIX*, allkeys, &PREFIX*, allchannels, +@read, +@write, +@all, -@scripting, -@admin, -@dangerous, - or + before one of {}, and reset, resetkeys, resetpass or -@all to start over",
+        String::from_utf8_lossy(&rule[..rule.len().min(SHOWN_BYTES_MAX)]),
+        Dangerous::ALL.map(Dangerous::command).join(" ")
     )
 }
 

@@ -38,6 +38,39 @@ fn rules_become_rights_and_are_shown_as_rules() {
 }
 
 #[test]
+fn later_rules_override_earlier_ones_as_in_redis() {
+    for (rules, is_admin, shown) in [
+        ("~* &* +@all -@dangerous", false, "+@all -@dangerous"),
+        ("~app:* +@read +@write -@dangerous", false, "+@all -@dangerous"),
+        ("~app:* +@all -@admin", false, "+@all -@admin"),
+        ("~* +@read -@dangerous", false, "-@all +@read -@dangerous"),
+        (
+            "~* +@all -@dangerous +INFO +sort +keys",
+            false,
+            "+@all -@admin -flushall -flushdb -restore -sort_ro",
+        ),
+        ("~* -@dangerous +@read +@write", false, "+@all -@admin -info"),
+        ("~* +@all -@dangerous +@read", false, "+@all -@admin -flushall -flushdb -info -restore -sort"),
+        ("~* +@all -FLUSHALL -config", true, "+@all -config -flushall"),
+        ("~* +@all -keys -@admin +@admin", true, "+@all -keys"),
+        ("~* +@all -@dangerous +@dangerous", true, "+@all"),
+        ("~* -flushall -@admin +@all", true, "+@all"),
+        ("~* +@all +flushdb -flushdb -keys +keys", true, "+@all -flushdb"),
+    ] {
+        let user = set(&User::default(), rules).expect(rules);
+        assert_eq!((user.is_admin(), &*Rules::from_user(&user).commands()), (is_admin, shown), "{rules}");
+        let one_by_one = rules.rsplit_once(" -").map(|(first, last)| (set(&User::default(), first), last));
+        if let Some((Ok(first), last)) = one_by_one {
+            assert_eq!(
+                set(&first, &format!("-{last}")).map(|user| user.denied()),
+                Ok(user.denied()),
+                "{rules}"
+            );
+        }
+    }
+}
+
+#[test]
 fn rules_that_were_shown_give_another_user_the_same_rights() {
     for granted in [
         &["read:carts"][..],
@@ -50,6 +83,8 @@ fn rules_that_were_shown_give_another_user_the_same_rights() {
         &["backup"],
         &["admin", "no-scripts"],
         &["read", "no-scripts"],
+        &["admin", "no-config", "no-latency", "no-role", "no-flushall"],
+        &["read:carts", "write:logs", "metrics", "no-config", "no-latency", "no-role", "no-keys"],
         &[],
     ] {
         let grants = granted.iter().map(|right| grants::parse(right).expect(right)).collect();
@@ -81,6 +116,11 @@ fn what_cannot_be_kept_exactly_is_refused_in_one_sentence() {
         (&User::default(), "~app:* +@all", "use +@read +@write for some keys"),
         (&User::default(), "~a*b +@read", "is not a prefix"),
         (&User::default(), "~a* +get", "'+get' is not supported"),
+        (&User::default(), "~a* +@all -@dangerous +flushdb", "lacks the permission"),
+        (&User::default(), "~* +@all -@admin +config", "lacks the permission"),
+        (&User::default(), "~a* +@read +@write +@admin", "need all keys"),
+        (&User::default(), "~* +@all -config|set", "is not supported"),
+        (&reader, "+@dangerous", "use allkeys +@all"),
         (&reader, "+@write", "without a key pattern"),
         (&reader, "<never-had-this-password", "no such password"),
     ] {
@@ -114,6 +154,7 @@ fn damaged_rules_are_refused_or_give_rights_that_can_be_shown() {
         format!("on {PASSWORD} ~app:* +@read +@write"),
         format!("reset #{} %R~(carts/u4%FF)* %W~b* +@read +@write +@metrics", "ab".repeat(32)),
         "off resetpass allkeys &* +@all".to_owned(),
+        "~* +@all -@dangerous +info +@read -keys".to_owned(),
     ];
     let words: [&[u8]; 12] =
         [b" ", b"~", b"*", b"%", b"(", b")*", b"/", b"<", b"!", b"-@all", b"resetkeys", b"\xff"];
