@@ -1,8 +1,7 @@
 //! Waits for a node to start, by polling its `/readyz` until it returns 200. A starting node is not listening yet, or returns 503.
 //! Meanwhile the caller watches the node's process. A node that is asking to join serves no requests yet, but counts as started.
+//! Only `/readyz` is polled, because it needs no token, and the cluster may get users while it runs.
 
-use gramme_api::layout::Layouts;
-use gramme_cli::api::parse;
 use gramme_client::{Client, Options};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -24,7 +23,7 @@ pub async fn ready(http: &str) {
 /// Waits until the node serves requests, or is asking to join.
 pub async fn ready_or_joining(http: &str) {
     let joining = async {
-        while fetch_layout(http).await.is_none_or(|layout| layout.is_member) {
+        while report(http, "ring: ").await.is_none_or(|place| place == "member") {
             sleep(LAYOUT_POLL_INTERVAL).await;
         }
     };
@@ -36,15 +35,9 @@ pub async fn ready_or_joining(http: &str) {
 
 /// Waits until the node has been removed from its cluster, and has handed over all its data.
 pub(super) async fn gone(http: &str) {
-    while fetch_layout(http).await.is_none_or(|layout| !layout.is_gone) {
+    while report(http, "ring: ").await.is_none_or(|place| place != "gone") {
         sleep(LAYOUT_POLL_INTERVAL).await;
     }
-}
-
-/// Returns the layout as the node at `http` sees it, or `None` if the node does not respond.
-async fn fetch_layout(http: &str) -> Option<Layouts> {
-    let client = client(&[format!("http://{http}")]).ok()?;
-    parse(&client.layout().await.ok()?).ok()
 }
 
 /// Returns a client that knows only these nodes.
@@ -63,7 +56,7 @@ async fn check_ready(http: &str) -> std::io::Result<bool> {
 pub(super) async fn lacking_quorum(http: &str) -> String {
     let mut has_lacked = false;
     loop {
-        let shortage = timeout(RESPONSE_TIMEOUT, quorum_shortage(http)).await.ok().flatten();
+        let shortage = report(http, "[-] quorum: ").await;
         match shortage {
             Some(explanation) if has_lacked => return explanation,
             _ => has_lacked = shortage.is_some(),
@@ -72,10 +65,12 @@ pub(super) async fn lacking_quorum(http: &str) -> String {
     }
 }
 
-async fn quorum_shortage(http: &str) -> Option<String> {
+/// Returns the rest of the line of `/readyz?verbose` that has this start, or `None` if the node sends no such line.
+async fn report(http: &str, start: &str) -> Option<String> {
     let mut response = String::new();
-    send_get(http, "/readyz?verbose=1").await.ok()?.read_to_string(&mut response).await.ok()?;
-    response.lines().find_map(|line| line.strip_prefix("[-] quorum: ")).map(str::to_owned)
+    let exchange = async { send_get(http, "/readyz?verbose=1").await?.read_to_string(&mut response).await };
+    timeout(RESPONSE_TIMEOUT, exchange).await.ok()?.ok()?;
+    response.lines().find_map(|line| line.strip_prefix(start)).map(str::to_owned)
 }
 
 async fn send_get(http: &str, path: &str) -> std::io::Result<TcpStream> {

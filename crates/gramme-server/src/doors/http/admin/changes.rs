@@ -105,6 +105,16 @@ async fn layouts(service: &Service, request: request::Request) -> Result<Json<La
     Ok(Json(to_json::layouts(service.node(), &service.name, &status, names)))
 }
 
+/// Returns a word for this node's place in the ring.
+pub(super) async fn membership(service: &Service) -> Option<&'static str> {
+    let status = ring(service, AdminRequest::Ring.into()).await.ok()?;
+    Some(match (status.is_member, status.is_decommissioned) {
+        (_, true) => "gone",
+        (true, false) => "member",
+        (false, false) => "no member",
+    })
+}
+
 async fn ring(service: &Service, request: request::Request) -> Result<RingStatus, Problem> {
     // An abort needs a Paxos vote, and so does declaring a removed node lost, which is committed immediately.
     let is_vote = match &request {

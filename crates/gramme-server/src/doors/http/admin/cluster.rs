@@ -2,7 +2,7 @@
 
 use super::compact::{self, Form};
 use super::names::key_name;
-use super::{busy, load};
+use super::{busy, changes, load};
 use crate::doors::http::problem::Problem;
 use crate::doors::http::{admit, failed, input};
 use crate::keys::sizes::{self, Replicas};
@@ -364,7 +364,7 @@ pub(crate) async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// `GET /readyz`: reports whether clients should use this node. With `?verbose`, lists each check.
+/// `GET /readyz`: reports whether clients should use this node. With `?verbose`, lists each check, and says whether it is a member.
 pub(crate) async fn readyz(
     State(service): State<Arc<Service>>,
     parts: Parts,
@@ -377,6 +377,7 @@ pub(crate) async fn readyz(
         for (name, passed, detail) in &checks {
             text.push_str(&format!("[{}] {name}: {detail}\n", if *passed { "+" } else { "-" }));
         }
+        text.extend(changes::membership(&service).await.map(|word| format!("ring: {word}\n")));
     }
     text.push_str(if ready { "ok\n" } else { "not ready\n" });
     let mut response = Response::new(Body::from(text));
