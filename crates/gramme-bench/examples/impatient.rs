@@ -73,9 +73,9 @@ impl Client {
         let key = &self.key;
         match (&*self.load.workload, number) {
             ("http", Some(number)) => format!(
-                "PUT /v1/kv/default/{key} HTTP/1.1\r\nhost: g\r\ncontent-length: 12\r\n\r\n{number:012}"
+                "PUT /v1/kv/default/{key} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 12\r\n\r\n{number:012}"
             ),
-            ("http", None) => format!("GET /v1/kv/default/{key} HTTP/1.1\r\nhost: g\r\n\r\n"),
+            ("http", None) => format!("GET /v1/kv/default/{key} HTTP/1.1\r\nhost: localhost\r\n\r\n"),
             ("hset", Some(number)) => format!("HSET {key} field {number}\r\n"),
             ("hset", None) => format!("HGET {key} field\r\n"),
             ("script", Some(number)) => format!("EVAL \"{SCRIPT}\" 1 {key} {number}\r\n"),

@@ -89,7 +89,7 @@ impl Protocol {
     }
 
     fn head(&self, out: &mut Vec<u8>, method: &str, key: &str, length: Option<usize>) {
-        append(out, format_args!("{method} /v1/kv/default/{key} HTTP/1.1\r\nHost: bench\r\n"));
+        append(out, format_args!("{method} /v1/kv/default/{key} HTTP/1.1\r\nHost: localhost\r\n"));
         if let Some(token) = &self.token {
             append(out, format_args!("Authorization: Bearer {token}\r\n"));
         }
@@ -343,7 +343,7 @@ mod tests {
         out.clear();
         assert!(!protocol(Door::Http, None).hello(&mut out));
         protocol(Door::Http, None).write(&mut out, "k", b"v");
-        let expected = "PUT /v1/kv/default/k HTTP/1.1\r\nHost: bench\r\nAuthorization: Bearer secret\r\nContent-Length: 1\r\n\r\nv";
+        let expected = "PUT /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer secret\r\nContent-Length: 1\r\n\r\nv";
         assert_eq!(String::from_utf8_lossy(&out), expected);
     }
 

@@ -231,7 +231,7 @@ impl Server {
         let service = Service::new(
             Arc::new(cluster),
             shards.clone(),
-            settings.token.clone(),
+            &settings,
             store.clone(),
             metrics,
             watched,
@@ -241,7 +241,6 @@ impl Server {
             HostReport::new(&settings, warnings, tls),
             files_max,
             memory,
-            settings.redis_role,
         );
         let (presence, connection_limit) =
             (service.cluster.presence.clone(), service.connection_limit.clone());

@@ -6,7 +6,7 @@ pub(crate) mod regions;
 pub(crate) mod sampling;
 pub(crate) mod user_changes;
 
-use crate::config::settings::{RedisRole, Token};
+use crate::config::settings::{RedisRole, Settings, Token};
 use crate::config::store::Store;
 use crate::net::memory_limit::MemoryLimit;
 use crate::net::{Addresses, ConnectionLimit, Door, Phase};
@@ -70,6 +70,8 @@ pub(crate) struct Service {
     pub(crate) cluster: Arc<ClusterState>,
     pub(crate) shards: Shards,
     pub(crate) token: Option<Token>,
+    /// The names that the settings give this node, some with a port.
+    pub(crate) hosts: Vec<String>,
     pub(crate) store: Store,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) phase: watch::Receiver<Phase>,
@@ -98,7 +100,7 @@ impl Service {
     pub(crate) fn new(
         cluster: Arc<ClusterState>,
         shards: Shards,
-        token: Option<Token>,
+        settings: &Settings,
         store: Store,
         metrics: Arc<Metrics>,
         phase: watch::Receiver<Phase>,
@@ -108,14 +110,20 @@ impl Service {
         host: HostReport,
         files_max: usize,
         memory: Arc<MemoryGauge>,
-        redis_role: RedisRole,
     ) -> Arc<Service> {
         let load = Load::new(cluster.first.partitions(), shards.count());
         cluster.channels.limit_memory(memory.budget.buffer_bytes(usize::MAX));
         Arc::new(Service {
             cluster,
             shards,
-            token,
+            token: settings.token.clone(),
+            hosts: settings
+                .hosts
+                .iter()
+                .chain([&settings.http, &settings.peer])
+                .chain(&settings.advertise)
+                .cloned()
+                .collect(),
             store,
             metrics,
             phase,
@@ -124,7 +132,7 @@ impl Service {
             location,
             host,
             load,
-            redis_role,
+            redis_role: settings.redis_role,
             started: Instant::now(),
             connection_limit: ConnectionLimit::new(files_max),
             request_memory: MemoryLimit::new(

@@ -71,8 +71,9 @@ pub fn http_over(
     headers: &[(&str, &str)],
     body: &[u8],
 ) -> std::io::Result<HttpResponse> {
-    let mut head = format!("{method} {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n");
-    for (name, value) in headers {
+    let mut head = format!("{method} {path} HTTP/1.1\r\nconnection: close\r\n");
+    let host = headers.iter().all(|(name, _)| *name != "host").then_some(&("host", "localhost"));
+    for (name, value) in headers.iter().chain(host) {
         head.push_str(&format!("{name}: {value}\r\n"));
     }
     if !body.is_empty() || method == "PUT" {

@@ -38,7 +38,7 @@ impl Departure {
     }
 
     /// Resolves once the client has left.
-    pub(crate) async fn wait(&self) {
+    pub async fn wait(&self) {
         let left = self.0.left.notified();
         if !self.has_left() {
             left.await;

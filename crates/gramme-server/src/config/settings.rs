@@ -109,6 +109,8 @@ pub struct Settings {
     pub client_tls: ClientTls,
     /// Whether a door without a token or TLS may listen on an address that other machines can reach.
     pub insecure: bool,
+    /// Further host names that the HTTP door serves without a token. `*` stands for all.
+    pub hosts: Vec<String>,
     /// The log level: `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,gramme_node=debug`.
     pub log_level: String,
     pub log_format: LogFormat,

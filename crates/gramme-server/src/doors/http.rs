@@ -7,7 +7,9 @@ pub(crate) mod admin;
 mod admit;
 mod browsers;
 pub(crate) mod data;
+mod hang_up;
 mod head;
+mod hosts;
 mod input;
 mod methods;
 mod problem;
@@ -18,7 +20,7 @@ use crate::doors::resp::console::Console;
 use crate::keys::lookalikes;
 use crate::net::memory_limit::STALL_TIMEOUT;
 use crate::net::throttling::is_retransmission;
-use crate::net::{ConnectionPermit, Door, Phase, connection_limit};
+use crate::net::{ConnectionPermit, Door, Phase, client_state, connection_limit};
 use crate::service::{Service, failure_of};
 use crate::telemetry::metrics::{Op, RequestResult, ShardMetrics};
 pub(crate) use admin::overview::Overview;
@@ -34,6 +36,7 @@ use axum::response::IntoResponse;
 use data::waiting::Waited;
 use gramme_core::Outcome;
 use gramme_node::request;
+use hang_up::WatchedSocket;
 use hyper::body::Incoming;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::TokioIo;
@@ -113,9 +116,12 @@ pub(crate) async fn serve(
         Some(Negotiated::Forbidden(socket)) => (socket.into(), true),
         None => return,
     };
-    if permit.may_be_retransmitted() {
+    let may_be_retransmitted = permit.may_be_retransmitted();
+    if may_be_retransmitted {
         tokio::select! {
-            is_stale = Box::pin(begins_with_retransmitted_write(&socket, &service)) => if is_stale { return },
+            is_stale = Box::pin(begins_with_retransmitted_write(&socket, &service)) => if is_stale {
+                client_state::note_departure();
+            },
             _ = phase.wait_for(|phase| *phase != Phase::Serving) => return,
             () = permit.evicted() => return,
         }
@@ -127,6 +133,9 @@ pub(crate) async fn serve(
         let in_browser = browsers::is_navigation(request.headers());
         let admitted = match must_use_tls && !is_health_check(request.uri().path()) {
             true => Err(Problem::tls_required()),
+            false if may_be_retransmitted && !request.method().is_safe() && client_state::has_left() => {
+                Err(Problem::overloaded())
+            }
             false => admit(&service, &request),
         };
         let lookalike = lookalike_in(request.uri())
@@ -156,13 +165,16 @@ pub(crate) async fn serve(
                 request_result(&response),
                 started.elapsed().saturating_sub(waited),
             );
-            Ok::<_, Infallible>(response)
+            // An error ends the connection. Sending to a closed socket costs more than all else that a dropped request takes.
+            if client_state::is_cancelled() { Err("the client has left") } else { Ok(response) }
         }
     });
-    let (stream, timer) = head::with_timer(&mut socket);
-    let ended = {
+    let watched = WatchedSocket::new(&mut socket);
+    let (stream, timer) = head::with_timer(&watched);
+    let served = async {
         let connection = hyper::server::conn::http1::Builder::new()
             .timer(timer)
+            .half_close(true)
             .serve_connection(TokioIo::new(stream), handler);
         let mut connection = std::pin::pin!(connection);
         tokio::select! {
@@ -176,6 +188,11 @@ pub(crate) async fn serve(
                 connection.await
             }
         }
+    };
+    let ended = tokio::select! {
+        biased;
+        ended = served => ended,
+        () = watched.until_reset() => return,
     };
     if let Err(e) = ended {
         tracing::debug!("an HTTP connection was interrupted: {e}");

@@ -46,6 +46,16 @@ pub(crate) fn note_departure() {
     let _ = STATE.try_with(|state| state.departure.report());
 }
 
+/// Whether this task's client has closed its connection, or at least its sending half.
+pub(crate) fn has_left() -> bool {
+    STATE.try_with(|state| state.departure.has_left()).unwrap_or(false)
+}
+
+/// Resolves once [`has_left`] is true.
+pub(crate) async fn departure() {
+    current().departure.unwrap_or_default().wait().await;
+}
+
 /// Whether a request of this task's client was dropped, because the client had left.
 pub(crate) fn is_cancelled() -> bool {
     STATE.try_with(|state| state.departure.is_cancelled()).unwrap_or(false)

@@ -66,6 +66,26 @@ fn a_write_that_is_retransmitted_after_an_overload_undoes_no_newer_one() {
     assert_eq!(Redis::connect(door).call("SET k newest"), "+OK", "a client that stays is served");
 }
 
+#[test]
+fn an_http_client_that_closes_its_sending_half_gets_its_responses_and_ends_its_long_poll() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = start_alone(directory.path());
+    let door = server.addresses().http;
+    until(|| http(door, "GET", "/readyz", &[], b"").status == 200).unwrap();
+    let head = "HTTP/1.1\r\nhost: localhost\r\n";
+    let pipeline =
+        format!("PUT /v1/kv/default/k {head}content-length: 3\r\n\r\npenGET /v1/kv/default/k {head}\r\n");
+    let responses = send_and_close(door, &pipeline);
+    assert!(responses.starts_with("HTTP/1.1 204 ") && responses.ends_with("\r\n\r\npen"), "{responses}");
+
+    send_and_close(door, &format!("PUT /v1/kv/default/k {head}content-length: 9\r\n\r\ncut"));
+    assert_eq!(http(door, "GET", "/v1/kv/default/k", &[], b"").body, b"pen");
+
+    let began = Instant::now();
+    let response = send_and_close(door, &format!("GET /v1/kv/default/none {head}prefer: wait=60\r\n\r\n"));
+    assert!(response.starts_with("HTTP/1.1 404 ") && began.elapsed().as_secs() < 60, "{response}");
+}
+
 /// The FIN used to count only if it had arrived with the write, and only at the Redis door.
 #[test]
 fn after_an_overload_the_first_write_of_a_connection_waits_for_a_late_fin() {
@@ -89,6 +109,6 @@ fn after_an_overload_the_first_write_of_a_connection_waits_for_a_late_fin() {
 
     overload(Door::Http);
     let old = "PUT /v1/kv/default/k HTTP/1.1\r\nhost: localhost\r\ncontent-length: 3\r\n\r\nold";
-    assert_eq!(send_and_close(addresses.http, old), "");
+    assert!(send_and_close(addresses.http, old).starts_with("HTTP/1.1 503 "));
     assert_eq!(http(addresses.http, "GET", "/v1/kv/default/k", &[], b"").body, b"third");
 }

@@ -1,6 +1,6 @@
 //! Tests the HTTP door's responses to people who explore it with curl or a browser.
 
-use crate::cluster::{Cluster, ONE};
+use crate::cluster::{Cluster, ClusterConfig, ONE};
 use gramme_testing::Redis;
 
 const BROWSER: (&str, &str) = ("accept", "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8");
@@ -46,17 +46,38 @@ fn pages_of_other_sites_change_nothing() {
     let read = cluster.request(0, "GET", "/v1/kv/default/hits", &[("sec-fetch-site", "cross-site")], b"");
     assert_eq!(read.is(200).text(), "3", "a link may lead here");
 
-    // Over plain HTTP, a browser sends only `Origin`. The test client sends `Host: test`.
+    // Over plain HTTP, a browser sends only `Origin`. The test client sends `Host: localhost`.
     let add = |headers: &[(&str, &str)]| {
         cluster.request(0, "POST", "/v1/kv/default/hits?add=1", headers, b"").status
     };
-    for origin in ["http://other.example", "http://test.other.example", "null"] {
+    for origin in ["http://other.example", "http://localhost.other.example", "null"] {
         assert_eq!(add(&[("origin", origin)]), 403, "{origin}");
     }
-    assert_eq!(add(&[("origin", "http://test:7400")]), 200);
+    assert_eq!(add(&[("origin", "http://localhost:7400")]), 200);
     for through_a_proxy in [("x-forwarded-host", "proxy.example"), ("gramme-retry", "0")] {
         assert_eq!(add(&[("origin", "http://proxy.example"), through_a_proxy]), 200);
     }
+}
+
+/// Guards against DNS rebinding, after which a page's requests are same-origin.
+#[test]
+fn a_node_without_a_token_refuses_foreign_host_names() {
+    let cluster =
+        Cluster::start(&ClusterConfig { flags: vec![("security.hosts", "db.example".into())], ..ONE });
+    let get = |host: &str, path: &str| cluster.request(0, "GET", path, &[("host", host)], b"");
+    for own in ["localhost", "app.LOCALHOST:1", "127.0.0.1:7400", "10.0.0.4", "[::1]:7400", "DB.example.:80"]
+    {
+        assert_eq!(get(own, "/v1/kv").status, 200, "{own}");
+    }
+    for foreign in
+        ["shop.invalid:7400", "shop", "localhost.shop.invalid", "127.0.0.1.shop.invalid", "a.db.example"]
+    {
+        assert!(get(foreign, "/v1/kv").problem(403).contains("security.hosts"), "{foreign}");
+        assert_eq!([get(foreign, "/ui").status, get(foreign, "/livez").status], [403, 200], "{foreign}");
+    }
+    let bearer = format!("Bearer {}", crate::users::add(&cluster, "", "ada", &["admin"]));
+    cluster.request(0, "GET", "/v1/kv", &[("host", "shop.invalid"), ("authorization", &bearer)], b"").is(200);
+    assert!(get("shop.invalid", "/readyz?verbose").text().contains("ring: member\n"));
 }
 
 /// `If-None-Match` also applies to the 409 response that lists the siblings.

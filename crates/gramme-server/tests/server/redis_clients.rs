@@ -12,6 +12,7 @@ fn a_request_over_http_runs_no_command() {
         "PUT /k HTTP/1.0\r\n\r\nSET k 1\r\n",
         "GET / HTTP/1.1\r\n\r\nSET k 1\r\n",
         "GET /\r\nHost: x\r\n\r\nSET k 1\r\n",
+        "SET k HTTP/1.1\r\nHost: x\r\n\r\n",
         "post\r\nSET k 1\r\n",
     ] {
         let mut redis = Redis::connect(cluster.resp(0));

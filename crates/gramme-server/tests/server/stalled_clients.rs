@@ -38,7 +38,8 @@ fn first_reply(stalled: &[TcpStream]) -> String {
 #[test]
 fn uploads_that_stop_hold_up_no_write_and_are_answered() {
     let cluster = Cluster::start(&ONE);
-    let prefix = format!("PUT /v1/kv/b/half HTTP/1.1\r\nhost: test\r\ncontent-length: {LARGE}\r\n\r\nhalf");
+    let prefix =
+        format!("PUT /v1/kv/b/half HTTP/1.1\r\nhost: localhost\r\ncontent-length: {LARGE}\r\n\r\nhalf");
     let stalled = stall_after(cluster.http(0), &prefix);
     cluster.put(0, "/v1/kv/b/small", b"apples").is(204);
     cluster.put(0, "/v1/kv/b/large", &vec![b'x'; 1 << 20]).is(204);

@@ -43,7 +43,8 @@ fn metrics(port: u16) -> String {
 /// Sends an HTTP request, and returns the whole response.
 pub(crate) fn http(port: u16, request: &str, body: &str) -> String {
     let (mut socket, length) = (TcpStream::connect(("127.0.0.1", port)).unwrap(), body.len());
-    let head = format!("{request} HTTP/1.1\r\nhost: test\r\nconnection: close\r\ncontent-length: {length}");
+    let head =
+        format!("{request} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {length}");
     socket.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
     let mut response = String::new();
     socket.read_to_string(&mut response).unwrap();

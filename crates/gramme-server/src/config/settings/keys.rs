@@ -111,6 +111,7 @@ pub const KEYS: &[Key] = &[
     key("security.insecure", Kind::Flag, |d, v| {
         one_of(&mut d.insecure, v, &[("true", true), ("false", false)])
     }),
+    key("security.hosts", Kind::List, |d, v| put_hosts(&mut d.hosts, v)),
     key("tls.cert", Kind::Text, |d, v| put_path(d, v, |d| &mut d.tls_cert)),
     key("tls.key", Kind::Text, |d, v| put_path(d, v, |d| &mut d.tls_key)),
     key("tls.ca", Kind::Text, |d, v| put_path(d, v, |d| &mut d.tls_ca)),
@@ -173,6 +174,7 @@ pub(super) struct Draft {
     token: Option<Token>,
     token_from_file: Option<Token>,
     insecure: Option<bool>,
+    hosts: Option<Vec<String>>,
     tls_cert: Option<PathBuf>,
     tls_key: Option<PathBuf>,
     tls_ca: Option<PathBuf>,
@@ -222,6 +224,7 @@ impl Draft {
             token: None,
             token_from_file: None,
             insecure: None,
+            hosts: None,
             tls_cert: None,
             tls_key: None,
             tls_ca: None,
@@ -345,6 +348,7 @@ impl Draft {
             tls,
             client_tls: self.client_tls.unwrap_or(ClientTls::Required),
             insecure: self.insecure.unwrap_or(false),
+            hosts: self.hosts.unwrap_or_default(),
             log_level: self.log_level.unwrap_or_else(|| "info".into()),
             log_format: self.log_format.unwrap_or(LogFormat::Text),
             audit_file: self.audit_file,
@@ -423,6 +427,19 @@ fn put_addresses(slot: &mut Option<Vec<String>>, text: &str) -> Result<(), Strin
     addresses.iter().try_for_each(|address| check_reachable(address))?;
     *slot = Some(addresses);
     Ok(())
+}
+
+fn put_hosts(slot: &mut Option<Vec<String>>, text: &str) -> Result<(), String> {
+    let hosts = slot
+        .insert(text.split(',').map(str::trim).filter(|host| !host.is_empty()).map(str::to_owned).collect());
+    let is_name =
+        |host: &str| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+    match hosts.iter().find(|host| *host != "*" && !is_name(host)) {
+        Some(host) => {
+            Err(format!("has {host:?}: write names without a port, such as \"db.example\", or \"*\" for all"))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Checks an address that this node advertises or connects to.

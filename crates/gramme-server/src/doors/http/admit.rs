@@ -2,7 +2,7 @@
 
 use super::problem::Problem;
 use super::routes::{self, Audit, Needs, Route};
-use super::{STALL_TIMEOUT, input};
+use super::{STALL_TIMEOUT, hosts, input, is_health_check};
 use crate::config::settings::Token;
 use crate::net::caller::{self, Caller};
 use crate::service::{Service, node_auth};
@@ -27,6 +27,9 @@ use std::sync::Arc;
 pub(super) fn admit<B>(service: &Service, request: &axum::http::Request<B>) -> Result<(), Problem> {
     reject_cross_site(request)?;
     let is_closed = service.cluster.users.anonymous(service.token.as_ref()).is_none();
+    if !is_closed && !is_health_check(request.uri().path()) {
+        hosts::check(service, request.headers())?;
+    }
     if is_closed && !is_open(request.uri().path()) {
         match authenticate(service, request.headers()) {
             Some(who) if who.is_admin() && who.denied().is_empty() => {}

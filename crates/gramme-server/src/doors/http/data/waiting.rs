@@ -5,7 +5,7 @@
 
 use super::conditions::{Conditions, KeyState};
 use super::output;
-use crate::net::Phase;
+use crate::net::{Phase, client_state};
 use crate::service::Service;
 use axum::http::HeaderMap;
 use gramme_core::Key;
@@ -57,10 +57,11 @@ impl Wait {
             0 => self.conditions.is_empty(),
             _ => self.conditions.matches(state) && !self.conditions.none_matches(state),
         };
-        is_known && Instant::now() < self.deadline() && *service.phase.borrow() == Phase::Serving
+        let is_serving = *service.phase.borrow() == Phase::Serving;
+        is_known && Instant::now() < self.deadline() && is_serving && !client_state::has_left()
     }
 
-    /// Waits until the key may differ from `got`, the deadline passes, or the node stops.
+    /// Waits until the key may differ from `got`, the deadline passes, the node stops, or the client may have left.
     pub(super) async fn for_change(&mut self, service: &Service, key: &Key, got: Got) {
         let tag = got.record.tag();
         let expires_ms = got.record.values(got.now_ms).filter_map(|value| value.expires_ms()).min();
@@ -76,6 +77,7 @@ impl Wait {
         let mut phase = service.phase.clone();
         tokio::select! {
             () = self.watch(service, key, tag, until) => {}
+            () = client_state::departure() => {}
             _ = phase.wait_for(|phase| *phase != Phase::Serving) => {}
         }
         self.waited = self.started.elapsed();

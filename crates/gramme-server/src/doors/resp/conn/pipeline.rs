@@ -60,7 +60,7 @@ pub(crate) async fn take_commands(
                 return Taken::Some;
             }
         };
-        if is_http(&args) {
+        if is_http(&args, buf) {
             batch.finish(shard, session, out).await;
             let address = shard.service.addresses.http;
             let refusal = Reply::err(format_args!("this is the Redis port: HTTP is served at {address}"));
@@ -303,12 +303,13 @@ pub(crate) fn write_reply(
 }
 
 /// Returns whether a client speaks HTTP. A web page can make a browser send a request to this door, with commands in
-/// its body.
-fn is_http(args: &[Bytes]) -> bool {
+/// its body, or with one such as DEL as its method. `unparsed` is the input after `args`.
+fn is_http(args: &[Bytes], unparsed: &[u8]) -> bool {
     let is = |name: &[u8]| args[0].eq_ignore_ascii_case(name);
     let is_request = || {
         let is_command = table::find(&args[0]).is_some_and(|entry| entry.accepts_arity(args.len()));
-        args.last().is_some_and(|last| last.starts_with(b"HTTP/")) && !is_command
+        let has_host = unparsed.get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"host:"));
+        args.last().is_some_and(|last| last.starts_with(b"HTTP/")) && (!is_command || has_host)
     };
     is(b"post") || is(b"host:") || (args.len() == 3 && is_request())
 }
