@@ -119,6 +119,16 @@ impl MemoryLimits {
         self.limit_bytes / 16 / shards as u64
     }
 
+    /// The size of the large values that a shard reads at once, and of those that its requests hold. Each may be copied several times.
+    pub(crate) fn read_bytes(&self, shards: usize) -> usize {
+        (self.limit_bytes / 32 / shards as u64).clamp(1 << 20, 256 << 20) as usize
+    }
+
+    /// The size of the strings that rounds work on at once. A single value may be larger.
+    pub(crate) fn round_bytes(&self) -> usize {
+        usize::try_from(self.limit_bytes / 8).unwrap_or(usize::MAX).max(4 << 20)
+    }
+
     /// The memory for the long keys in a shard's log of recent writes.
     pub(crate) fn recent_rows_bytes(&self, shards: usize) -> usize {
         (self.limit_bytes / 64 / shards as u64).clamp(256 << 10, 16 << 20) as usize

@@ -31,6 +31,7 @@ pub(crate) mod loss;
 mod outline;
 mod pages;
 mod pinned;
+mod read_budget;
 mod recent;
 pub mod rows;
 mod stored_record;
@@ -49,6 +50,8 @@ pub(crate) use outline::{Detail, open_outline};
 pub(crate) use pages::{Pages, page_cost};
 use pinned::PinnedRows;
 pub(crate) use pinned::RowPin;
+use read_budget::ReadBudget;
+pub(crate) use read_budget::{HeldBytes, Hold, Holding, SMALL_BYTES_MAX};
 pub(crate) use recent::Recent;
 pub(crate) use stored_record::{RowLock, StoredRecord, element_bytes, is_hint};
 pub(crate) use view::View;
@@ -95,6 +98,7 @@ pub(crate) struct Store {
     loading: tokio::sync::Mutex<()>,
     /// Each read that waits for the engine holds a clone.
     reading: Rc<()>,
+    read_budget: ReadBudget,
 }
 
 const READS_AT_ONCE: usize = 4;
@@ -181,6 +185,7 @@ impl Store {
             changed_rows: RefCell::default(),
             loading: tokio::sync::Mutex::default(),
             reading: Rc::default(),
+            read_budget: ReadBudget::default(),
         })
     }
 
@@ -226,10 +231,11 @@ impl Store {
         self.disk.borrow().latency(self.env.now())
     }
 
-    /// Whether more reads wait for the engine than it serves at once.
+    /// Whether more reads wait for the engine than it serves at once, or some wait for memory.
     pub(crate) fn has_read_backlog(&self) -> bool {
         Rc::strong_count(&self.reading) - 1 > READS_AT_ONCE
             && self.env.engine().has_read_backlog() != Some(false)
+            || self.waits_for_holders()
     }
 
     pub(crate) fn is_stalled(&self) -> bool {
@@ -238,36 +244,47 @@ impl Store {
 
     /// Returns the latest state of a row, durable or not, for a caller that will change it. The caller must hold the
     /// row's lock, from [`Store::lock`].
-    pub(crate) async fn latest(&self, row: &Bytes) -> Result<Rc<StoredRecord>, EngineError> {
+    pub(crate) fn latest(&self, row: &Bytes) -> impl Future<Output = Result<Rc<StoredRecord>, EngineError>> {
+        self.latest_for(row, Holding::No)
+    }
+
+    async fn latest_for(&self, row: &Bytes, holding: Holding) -> Result<Rc<StoredRecord>, EngineError> {
         if let Some(stored) = self.cached(row).or_else(|| self.pinned.borrow().latest(row)) {
             return Ok(stored);
         }
-        let fetched = self.fetch(row).await?;
+        let fetched = self.fetch(row, holding).await?;
         // If the row was appended while the engine was reading, the appended state is newer.
         Ok(self.cached(row).unwrap_or(fetched))
     }
 
     /// Returns the state of a row for a reader. If the latest state is not yet durable, waits for its batch, unless the state comes from a
     /// buffered write.
-    pub(crate) async fn durable(&self, row: &Bytes) -> Result<Rc<StoredRecord>, EngineError> {
+    pub(crate) fn durable(&self, row: &Bytes) -> impl Future<Output = Result<Rc<StoredRecord>, EngineError>> {
+        self.durable_for(row, Holding::No)
+    }
+
+    async fn durable_for(&self, row: &Bytes, holding: Holding) -> Result<Rc<StoredRecord>, EngineError> {
         if let Some(stored) = self.read_from_memory(row).await? {
             return Ok(stored);
         }
-        let fetched = self.fetch(row).await?;
+        let fetched = self.fetch(row, holding).await?;
         // `fetched` may come from a batch that the engine already shows but that is not yet durable.
         Ok(self.once_durable(row).await?.unwrap_or(fetched))
     }
 
     /// Like [`Store::durable`], but returns only the encoded record of a home's row. Does not decode a record that the
     /// cache would not keep.
-    pub(crate) async fn durable_bytes(&self, row: &Bytes) -> Result<Bytes, EngineError> {
+    pub(crate) async fn durable_bytes(&self, row: &Bytes, holding: Holding) -> Result<Bytes, EngineError> {
         if self.state.borrow().cache.is_enabled() {
-            return Ok(self.durable(row).await?.encoded.clone());
+            return Ok(self.durable_for(row, holding).await?.encoded.clone());
         }
         if let Some(stored) = self.read_from_memory(row).await? {
             return Ok(stored.encoded.clone());
         }
-        let bytes = self.read(row).await?.unwrap_or_default();
+        let bytes = match self.read_for(row, holding).await? {
+            (Some(bytes), Some(hold)) => hold.attach_bytes(bytes),
+            (bytes, _) => bytes.unwrap_or_default(),
+        };
         if !bytes.is_empty() {
             check_record(&bytes).map_err(|error| self.undecodable(row, &bytes, error))?;
         }
@@ -466,10 +483,11 @@ impl Store {
         }
     }
 
-    async fn fetch(&self, row: &Bytes) -> Result<Rc<StoredRecord>, EngineError> {
+    async fn fetch(&self, row: &Bytes, holding: Holding) -> Result<Rc<StoredRecord>, EngineError> {
         for _ in 0..READS_MAX {
             let started_at = self.state.borrow().durable;
-            let stored = match self.read(row).await? {
+            let (bytes, hold) = self.read_for(row, holding).await?;
+            let stored = match bytes {
                 None => StoredRecord::default(),
                 Some(bytes) => {
                     let bytes = self.state.borrow().cache.unpinned(bytes);
@@ -490,23 +508,9 @@ impl Store {
             if state.durable == started_at && !state.overlay.contains_key(row) {
                 state.cache.insert(row, stored.clone());
             }
-            return Ok(stored);
+            return Ok(hold.map(|hold| hold.attach(&stored)).unwrap_or(stored));
         }
         Err(EngineError::Busy)
-    }
-
-    async fn read(&self, row: &Bytes) -> Result<Option<Bytes>, EngineError> {
-        let _reading = (self.reading.clone(), PendingRead::begin(self));
-        let value = match self.env.engine().get(row).await {
-            Ok(value) => value,
-            Err(EngineError::Corrupt(place)) => return Err(self.damaged(row, place)),
-            Err(cause) => return Err(cause),
-        };
-        let state = self.state.borrow();
-        match &state.broken {
-            Some(cause) if state.in_doubt.contains(row) => Err(cause.clone()),
-            _ => Ok(value),
-        }
     }
 
     fn decode(&self, row: &Bytes, bytes: Bytes) -> Result<StoredRecord, EngineError> {

@@ -67,6 +67,8 @@ pub struct JournalCheck {
 const BOUNDS: Bounds =
     Bounds { waiting_bytes_max: 64 << 20, waiting_batches_max: 16 << 10, group_bytes_max: 8 << 20 };
 const WAITING_READS_MAX: usize = 4 << 10;
+/// A longer value would hold up the caller's thread, even if it is in the page cache.
+const INLINE_BYTES_MAX: usize = 128 << 10;
 /// The default limit on the reads that run at once.
 pub const READ_THREADS: usize = 32;
 
@@ -133,7 +135,18 @@ impl DiskEngine {
 
 impl Engine for DiskEngine {
     fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Bytes>, EngineError>> {
-        let cached = self.log().and_then(|log| log.get_cached(key)).ok_or_else(|| self.store.reads.get(key));
+        self.get_within(key, usize::MAX)
+    }
+
+    fn get_within(
+        &self,
+        key: &[u8],
+        bytes_max: usize,
+    ) -> impl Future<Output = Result<Option<Bytes>, EngineError>> {
+        let cached = self.log().and_then(|log| log.get_cached(key, bytes_max.min(INLINE_BYTES_MAX)));
+        let cached =
+            cached.filter(|found| !matches!(found, Err(EngineError::TooLarge(len)) if *len <= bytes_max));
+        let cached = cached.ok_or_else(|| self.store.reads.get(key, bytes_max));
         async move {
             match cached {
                 Ok(value) => value,

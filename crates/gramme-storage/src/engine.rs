@@ -121,7 +121,10 @@ pub fn get_each(
 ) -> Result<Values, EngineError> {
     let (mut values, mut bytes) = (Values::with_capacity(keys.len()), 0);
     while let Some(key) = keys.get(values.len()).filter(|_| bytes < bytes_max) {
-        let value = get(key)?;
+        let value = match get(key) {
+            Err(EngineError::TooLarge(_)) => break,
+            value => value?,
+        };
         bytes += value.as_ref().map_or(0, Bytes::len);
         values.push(value);
     }
@@ -157,6 +160,8 @@ pub enum EngineError {
     Full,
     /// The node has too little memory. Nothing was changed. Carries a complete message for clients.
     OutOfMemory(String),
+    /// The value has this many bytes, more than the caller of [`Engine::get_within`] accepts.
+    TooLarge(usize),
     /// The engine's queue is full. Nothing was read or written: try again later.
     Busy,
     /// The engine cannot store such a row, and has written nothing; the text says why.
@@ -178,6 +183,7 @@ impl fmt::Display for EngineError {
                 write!(f, "this node's disk has no space left: delete keys, or free up disk space")
             }
             EngineError::OutOfMemory(message) => f.write_str(message),
+            EngineError::TooLarge(bytes) => write!(f, "a value of {bytes} bytes is too large for this read"),
             EngineError::Busy => write!(f, "too many operations are waiting for the disk: try again later"),
             EngineError::Refused(cause) => write!(f, "the store cannot hold this row: {cause}"),
             EngineError::Poisoned(cause) => {
@@ -204,8 +210,18 @@ pub trait Engine: Clone + 'static {
     /// resolved, and perhaps later ones.
     fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Bytes>, EngineError>>;
 
-    /// Reads these keys in order, at the cost of one trip to the disk's threads. Stops once the values reach `bytes_max`, so the result
-    /// may be shorter than `keys`. Fails as a whole.
+    /// Like [`Engine::get`], but fails with [`EngineError::TooLarge`] rather than allocate a value of more than `bytes_max`. An engine
+    /// that has its values in memory returns them whatever their size.
+    fn get_within(
+        &self,
+        key: &[u8],
+        _bytes_max: usize,
+    ) -> impl Future<Output = Result<Option<Bytes>, EngineError>> {
+        self.get(key)
+    }
+
+    /// Reads these keys in order, at the cost of one trip to the disk's threads. Stops once the values reach `bytes_max`, and may stop
+    /// before a single value that exceeds it. So the result may be shorter than `keys`, or empty. Fails as a whole.
     fn get_many(
         &self,
         keys: &[Bytes],
@@ -214,7 +230,10 @@ pub trait Engine: Clone + 'static {
         async move {
             let (mut values, mut bytes) = (Values::new(), 0);
             while let Some(key) = keys.get(values.len()).filter(|_| bytes < bytes_max) {
-                let value = self.get(key).await?;
+                let value = match self.get_within(key, bytes_max).await {
+                    Err(EngineError::TooLarge(_)) => break,
+                    value => value?,
+                };
                 bytes += value.as_ref().map_or(0, Bytes::len);
                 values.push(value);
             }
@@ -279,6 +298,9 @@ pub trait AnyEngine {
     /// See [`Engine::get`].
     fn get<'a>(&'a self, key: &'a [u8]) -> Pending<'a, Option<Bytes>>;
 
+    /// See [`Engine::get_within`].
+    fn get_within<'a>(&'a self, key: &'a [u8], bytes_max: usize) -> Pending<'a, Option<Bytes>>;
+
     /// See [`Engine::get_many`].
     fn get_many<'a>(&'a self, keys: &'a [Bytes], bytes_max: usize) -> Pending<'a, Values>;
 
@@ -319,6 +341,10 @@ pub trait AnyEngine {
 impl<E: Engine> AnyEngine for E {
     fn get<'a>(&'a self, key: &'a [u8]) -> Pending<'a, Option<Bytes>> {
         Box::pin(Engine::get(self, key))
+    }
+
+    fn get_within<'a>(&'a self, key: &'a [u8], bytes_max: usize) -> Pending<'a, Option<Bytes>> {
+        Box::pin(Engine::get_within(self, key, bytes_max))
     }
 
     fn get_many<'a>(&'a self, keys: &'a [Bytes], bytes_max: usize) -> Pending<'a, Values> {

@@ -195,8 +195,12 @@ impl DiskEngine {
 
 impl LogFiles {
     /// Reads a row from the page cache, or returns `None` if that would wait for the disk.
-    pub(crate) fn get_cached(&self, key: &[u8]) -> Option<Result<Option<Bytes>, EngineError>> {
-        self.0.look_up(key, true)
+    pub(crate) fn get_cached(
+        &self,
+        key: &[u8],
+        bytes_max: usize,
+    ) -> Option<Result<Option<Bytes>, EngineError>> {
+        self.0.look_up(key, bytes_max, true)
     }
 
     pub(crate) fn lacks(&self, key: &[u8]) -> bool {

@@ -125,6 +125,17 @@ impl Head {
     }
 }
 
+/// Fails if a value is longer than `bytes_max` once it is unpacked. It is stored in `stored_len` bytes, which begin with `start`.
+pub(crate) fn check_len(
+    key: &[u8],
+    start: &[u8],
+    stored_len: usize,
+    bytes_max: usize,
+) -> Result<(), EngineError> {
+    let len = Head::parse(key, start).map_or(stored_len, |head| head.value_len);
+    if len <= bytes_max { Ok(()) } else { Err(EngineError::TooLarge(len)) }
+}
+
 /// Returns the value that was written.
 pub(crate) fn unpack(key: &[u8], stored: Bytes) -> Result<Bytes, EngineError> {
     match Head::parse(key, &stored) {

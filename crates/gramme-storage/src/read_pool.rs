@@ -17,7 +17,11 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 pub(crate) trait Tables: Send + Sync {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.get_within(key, usize::MAX)
+    }
+
+    fn get_within(&self, key: &[u8], bytes_max: usize) -> Result<Option<Bytes>, EngineError>;
     fn scan(&self, scan: &Scan, detail: Detail) -> Result<Page, EngineError>;
 }
 
@@ -48,7 +52,7 @@ struct State {
 type ResultSender<T> = oneshot::Sender<Result<T, EngineError>>;
 
 enum Read {
-    Get(Bytes, ResultSender<Option<Bytes>>),
+    Get(Bytes, usize, ResultSender<Option<Bytes>>),
     GetMany(Vec<Bytes>, usize, ResultSender<Values>),
     Scan(Scan, Detail, ResultSender<Page>),
 }
@@ -69,8 +73,8 @@ impl ReadPool {
         Arc::new(ReadPool { waiting_max, threads_max: threads_max.max(1), state, wakeup: Condvar::new() })
     }
 
-    pub(crate) fn get(self: &Arc<Self>, key: &[u8]) -> Submitted<Option<Bytes>> {
-        self.submit(|sender| Read::Get(Bytes::copy_from_slice(key), sender))
+    pub(crate) fn get(self: &Arc<Self>, key: &[u8], bytes_max: usize) -> Submitted<Option<Bytes>> {
+        self.submit(|sender| Read::Get(Bytes::copy_from_slice(key), bytes_max, sender))
     }
 
     pub(crate) fn get_many(self: &Arc<Self>, keys: &[Bytes], bytes_max: usize) -> Submitted<Values> {
@@ -193,9 +197,12 @@ impl Read {
     fn run(self, tables: &dyn Tables) -> Option<bool> {
         let began = Instant::now();
         match self {
-            Read::Get(key, sender) => respond(sender, || tables.get(&key)).map(|ended| ended - began >= SLOW),
+            Read::Get(key, bytes_max, sender) => {
+                respond(sender, || tables.get_within(&key, bytes_max)).map(|ended| ended - began >= SLOW)
+            }
             Read::GetMany(keys, bytes_max, sender) => {
-                let ended = respond(sender, || get_each(&keys, bytes_max, |key| tables.get(key)))?;
+                let ended =
+                    respond(sender, || get_each(&keys, bytes_max, |key| tables.get_within(key, bytes_max)))?;
                 Some(ended - began >= SLOW * keys.len() as u32)
             }
             Read::Scan(scan, detail, sender) => respond(sender, || tables.scan(&scan, detail)).and(None),

@@ -7,7 +7,7 @@ use gramme_storage::convert::convert;
 use gramme_storage::directory::Kind;
 use gramme_storage::fjall::FjallOptions;
 use gramme_storage::log::LogOptions;
-use gramme_storage::{Batch, DiskEngine, Engine, Scan, conformance};
+use gramme_storage::{Batch, DiskEngine, Engine, EngineError, Scan, conformance};
 use std::path::Path;
 
 fn outliner(_: &[u8], value: &Bytes) -> Option<Vec<u8>> {
@@ -55,6 +55,28 @@ async fn engines_with_outlines_conform() {
         let (dir, count) = (tempfile::tempdir().unwrap(), std::cell::Cell::new(0));
         let fresh = async || open(&dir.path().join(count.replace(count.get() + 1).to_string()), kind);
         conformance::check_all(fresh, 1).await;
+    }
+}
+
+#[tokio::test]
+async fn a_bounded_read_reports_the_unpacked_size_of_a_larger_value() {
+    for kind in [Kind::Log, Kind::Fjall] {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = open(dir.path(), kind);
+        set(&engine, 0, &noise(10)).await;
+        let half_noise = [noise(200_000), vec![0; 200_000].into()].concat();
+        for value in [noise(3000), noise(300_000), vec![7; 300_000].into(), half_noise.into()] {
+            set(&engine, 1, &value).await;
+            let rows = [0, 1].map(|row| Bytes::from(vec![0, 1, row]));
+            for bytes_max in [100, value.len() - 1] {
+                assert_eq!(
+                    engine.get_within(&rows[1], bytes_max).await,
+                    Err(EngineError::TooLarge(value.len()))
+                );
+                assert_eq!(engine.get_many(&rows, bytes_max).await, Ok(vec![Some(noise(10))]));
+            }
+            assert!(engine.get_within(&rows[1], value.len()).await == Ok(Some(value)));
+        }
     }
 }
 

@@ -94,6 +94,8 @@ struct Reading {
     incomplete: u32,
     fastest: Option<NodeId>,
     not_asked: VecDeque<NodeId>,
+    /// The peers whose large records were dropped. They are asked again once this node has had the memory to read its own.
+    postponed: Vec<NodeId>,
     gather: PendingReplies,
     asked_peers: usize,
     hedge_at: Mono,
@@ -145,6 +147,7 @@ impl Reading {
         let row = rows::key_row(partition, KIND_DATA, &get.key);
         Ok(Reading {
             not_asked: readers(node, partition),
+            postponed: Vec::new(),
             gather,
             quorum: Quorum::new(need, get.pr as usize),
             explain: Explain::new(node, get.explain),
@@ -355,7 +358,8 @@ impl Reading {
 
     fn ask(&self, replica: NodeId) {
         if replica == self.node.id() {
-            local::read_here(&self.node, self.partition, &self.get.key, self.gather.ask_here(replica));
+            let (deadline, respond) = (self.gather.deadline(), self.gather.ask_here(replica));
+            local::read_here(&self.node, self.partition, &self.get.key, deadline, respond);
         } else {
             let base = self.node.store.base(&self.row).map(|elements| elements.checksum());
             let (key, have) = (self.get.key.clone(), None);

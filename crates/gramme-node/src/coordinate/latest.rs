@@ -2,13 +2,17 @@
 
 use super::batch::{must_split, split_for_peers};
 use crate::coordinate::Coordinator;
+use crate::replica::Replica;
 use crate::request::Health;
+use crate::store::Detail;
 use futures_util::future::join_all;
 use gramme_core::codec::mark_of;
 use gramme_core::{Key, NodeId, PartitionId};
+use gramme_storage::Scan;
 use gramme_wire::transact::Latest;
 use gramme_wire::{PeerReply, PeerRequest};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Replies to a primary's `Check`.
@@ -21,7 +25,38 @@ pub(crate) async fn latest(node: &Coordinator, primary: NodeId, keys: &[Key]) ->
         return latest;
     }
     Box::pin(node.store.preload(keys.iter().copied())).await;
-    keys.iter().map(from_memory).collect()
+    let mut latest: Vec<Latest> = keys.iter().map(from_memory).collect();
+    if latest.iter().filter(|&&write| write == Latest::Unknown).count() <= OUTLINES_MAX {
+        for (write, &(partition, key)) in
+            latest.iter_mut().zip(&keys).filter(|(write, _)| **write == Latest::Unknown)
+        {
+            *write =
+                Box::pin(latest_in_outline(node, primary, partition, key)).await.unwrap_or(Latest::Unknown);
+        }
+    }
+    latest
+}
+
+/// For a record that is too large to preload. The primary would otherwise read it from this home, with its value.
+async fn latest_in_outline(
+    node: &Coordinator,
+    primary: NodeId,
+    partition: PartitionId,
+    key: &Key,
+) -> Option<Latest> {
+    let may_confirm = |home: &Rc<Replica>| {
+        node.is_complete(home) && !home.suspects(primary, key) && node.store.check().is_ok()
+    };
+    let home = node.home(partition).filter(may_confirm)?;
+    // A scan finds only what has reached the engine.
+    let row = Some(home.row(key)).filter(|row| node.store.batch_of(row) == 0)?;
+    let page = home
+        .scan_for(Detail::Outlines, Scan { prefix: row, after: None, rows_max: 1, bytes_max: 1 })
+        .await
+        .ok()?;
+    let (_, outline) =
+        page.rows.first().filter(|(found, _)| found == key && page.is_intact && may_confirm(&home))?;
+    mark_of(outline).map(|mark| Latest::Write(mark.dot))
 }
 
 /// A primary that may have stale values of a cache must read the key, since only this home's frontier reveals them.
@@ -101,3 +136,6 @@ pub(crate) async fn ask_latest(
     }
     latest
 }
+
+/// The reply would come too late if a home read more outlines for it.
+const OUTLINES_MAX: usize = 64;

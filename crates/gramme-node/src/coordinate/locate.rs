@@ -19,7 +19,7 @@ pub(crate) async fn locate(node: &Coordinator, key: Key, deadline: Mono) -> Loca
     let mut found: Vec<(NodeId, Result<Option<Record>, String>)> =
         homes.iter().map(|&home| (home, Err("it did not answer in time".to_string()))).collect();
     if homes.contains(&node.id()) {
-        local::read_here(node, partition, &key, gather.ask_here(node.id()));
+        local::read_here(node, partition, &key, gather.deadline(), gather.ask_here(node.id()));
     }
     while let Step::Outcome(peer, reply) = gather.next(deadline).await {
         if let Some(entry) = found.iter_mut().find(|entry| entry.0 == peer) {

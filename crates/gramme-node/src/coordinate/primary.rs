@@ -22,7 +22,8 @@ pub(crate) struct PendingWrite {
 
 impl PendingWrite {
     fn spawn(node: &Coordinator, writing: Writing, began: Mono, unconfirmed: Unconfirmed) -> PendingWrite {
-        let (client, put) = Results::default().add();
+        let (client, mut put) = Results::default().add();
+        put.replaced_bytes = writing.replaced_bytes();
         put::spawn(node, writing, began, Some(client));
         PendingWrite { put, unconfirmed }
     }
@@ -30,6 +31,11 @@ impl PendingWrite {
     /// Returns the write's dot and local batch, if this node's copy and that of any other home make a durable quorum.
     pub(crate) fn first_copy(&self) -> Option<(Dot, BatchId)> {
         self.put.first_copy
+    }
+
+    /// The size of the previous record, which every home must read.
+    pub(crate) fn replaced_bytes(&self) -> usize {
+        self.put.replaced_bytes
     }
 
     /// Waits until W nodes have the write.

@@ -19,8 +19,8 @@ use crate::replica::Sent;
 use crate::request::{Get, Health, Restore};
 use crate::saved::{dots_of, partly_reclaimed, with_valid_dots};
 use crate::shard::local;
-use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
+use crate::store::{Holding, StoredRecord};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_core::bucket::Level;
@@ -117,7 +117,7 @@ async fn read_homes(
     let timeout = deadline.since(node.env.now()).min(node.timeouts().request());
     let read = async |home| {
         let reply = match home == node.id() {
-            true => local::read(node, partition, key, None).await.ok()?,
+            true => local::read(node, partition, key, None, Holding::No).await.ok()?,
             false => node.routes.ask(home, partition, PeerRequest::read(key.clone()), timeout).await?,
         };
         let PeerReply::Read { complete: true, record, frontier } = reply else { return None };

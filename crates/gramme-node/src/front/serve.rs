@@ -2,7 +2,7 @@
 //! that it does not delay the others.
 
 use super::properties::{EXPIRES, FOR_CLIENT, FOR_PRIMARY, ONCE, Properties, READS, SHED};
-use crate::coordinate::{confirm_here, create_here, flush_here, latest, put_here, watch_here, within};
+use crate::coordinate::{confirm_here, create_here, flush_here, latest, put_here, watch_here};
 use crate::env::{Fact, Mono};
 use crate::front::Node;
 use crate::heal::regions::{fill, overwritten};
@@ -11,9 +11,10 @@ use crate::heal::{closing, evict, exchange, handoff};
 use crate::peers::{Arrival, refused};
 use crate::probe::Probe;
 use crate::ring::{bucket_gossip, cluster_gossip, lost_votes, notifications, steps, votes};
-use crate::shard::local::{acknowledge_merge, holds, merge_here, read, rows_here, take_over};
+use crate::shard::local::{acknowledge_merge, holds, merge_here, read, rows_here, take_over, unless_late};
 use crate::shard::merge_batch::merge_batch;
 use crate::shard::{Layer, fetch, now_or_later};
+use crate::store::Holding;
 use crate::{strict, transact};
 use gramme_core::limits::SERVED_MAX;
 use gramme_core::locks::Address;
@@ -276,12 +277,7 @@ fn serve_read(
     respond: impl FnOnce(PeerReply) + 'static,
 ) {
     serve_async(node, "read", respond, async move |node| {
-        let reading = read(node, partition, &key, base);
-        // The disk skips a read that is dropped. Without a backlog it goes on, since a large collection may take longer than any one request.
-        match node.store.has_read_backlog() {
-            true => within(node, deadline, reading).await.unwrap_or(Err(Reason::TooLate)),
-            false => reading.await,
-        }
+        unless_late(node, deadline, read(node, partition, &key, base, Holding::No)).await
     })
 }
 

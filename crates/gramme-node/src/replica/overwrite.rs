@@ -138,6 +138,7 @@ impl Replica {
             sent: Sent { after: old.map(|old| old.mark()), ..Sent::without_delta(record) },
             standing: CommitInfo::standing(decided),
             element_bytes: 0,
+            replaced_bytes: current.len(),
             context: Context::blind(),
             siblings: 1,
             has_old_sibling: false,

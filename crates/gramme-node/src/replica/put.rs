@@ -37,6 +37,8 @@ pub(crate) struct StoredWrite {
     pub(crate) standing: LimitCheck,
     /// The approximate size of a large collection's elements.
     pub(crate) element_bytes: usize,
+    /// The size of the previous record, which every home must read.
+    pub(crate) replaced_bytes: usize,
     /// The client's context after the write.
     pub(crate) context: Context,
     /// How many siblings the key has now.
@@ -270,6 +272,7 @@ impl Replica {
             sent,
             standing,
             element_bytes,
+            replaced_bytes: local.encoded.len(),
             context,
             siblings,
             has_old_sibling,
@@ -323,6 +326,7 @@ impl Replica {
             sent,
             standing: LimitCheck::Requested,
             element_bytes: local.element_bytes(),
+            replaced_bytes: local.encoded.len(),
             context,
             siblings,
             has_old_sibling: true,

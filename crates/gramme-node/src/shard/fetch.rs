@@ -31,6 +31,8 @@ pub(crate) async fn receive(
     encoded: &Bytes,
     changes: &[u8],
 ) -> Result<StoredRecord, Reason> {
+    // Records pile up here if the sender does not wait for this node.
+    node.store.check_memory(encoded.len()).map_err(disk)?;
     let incoming = replica::receive(&node.env, encoded)?;
     if incoming.record().summaries().next().is_none() {
         return Ok(incoming);

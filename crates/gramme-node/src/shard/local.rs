@@ -1,12 +1,13 @@
 //! Reads, lists and merges the records that this node itself holds, for its peers and for its own coordinators alike.
 
+use crate::env::Mono;
 use crate::peers::{merge_reply, refused};
 use crate::probe::Probe;
 use crate::replica::{Merged, Replica, Sent};
-use crate::shard::{Shard, fetch, now_or_later};
+use crate::shard::{Shard, fetch, now_or_later, within};
 use crate::store::large::has_summary;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
-use crate::store::{BatchId, Detail, LimitCheck, StoredRecord, disk};
+use crate::store::{BatchId, Detail, Holding, LimitCheck, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::codec::{Mark, Writer, decode_record, encode_record, mark_of};
 use gramme_core::collection::Changes;
@@ -27,14 +28,17 @@ pub(crate) async fn read(
     partition: PartitionId,
     key: &Key,
     base: Option<u64>,
+    holding: Holding,
 ) -> Result<PeerReply, Reason> {
     let (encoded, frontier, complete) = match node.home(partition) {
         Some(replica) => {
             let read_once = async || match node.store.cached_bytes_for_read(partition, key) {
                 Some((encoded, 0)) if encoded.is_empty() => Ok(encoded),
-                _ => {
-                    node.store.durable_bytes(&replica.row(key)).await.map_err(|cause| replica.refusal(cause))
-                }
+                _ => node
+                    .store
+                    .durable_bytes(&replica.row(key), holding)
+                    .await
+                    .map_err(|cause| replica.refusal(cause)),
             };
             let current = || node.vouched_frontier_in(&replica, key.bucket());
             let (encoded, frontier) = at_one_frontier(current, read_once).await?;
@@ -49,6 +53,19 @@ pub(crate) async fn read(
     }
     let record = (!encoded.is_empty()).then_some(encoded);
     Ok(PeerReply::Read { complete, record, frontier })
+}
+
+/// Ends a read at its deadline if others are waiting, since the disk skips a read that is dropped. Without a backlog it goes on, because
+/// a large collection may take longer than any one request.
+pub(crate) async fn unless_late(
+    node: &Shard,
+    deadline: Mono,
+    reading: impl Future<Output = Result<PeerReply, Reason>>,
+) -> Result<PeerReply, Reason> {
+    match node.store.has_read_backlog() {
+        true => within(node, deadline, reading).await.unwrap_or(Err(Reason::TooLate)),
+        false => reading.await,
+    }
 }
 
 /// Reads what a node that is no home keeps of a key: a hint, the data that it still has as a former home, or both.
@@ -102,11 +119,13 @@ pub(crate) fn read_here(
     node: &Shard,
     partition: PartitionId,
     key: &Key,
+    deadline: Mono,
     respond: impl FnOnce(PeerReply) + 'static,
 ) {
     let key = key.clone();
     now_or_later(node, "read here", async move |node| {
-        respond(read(&node, partition, &key, None).await.unwrap_or_else(refused))
+        let reading = read(&node, partition, &key, None, Holding::Begins);
+        respond(unless_late(&node, deadline, reading).await.unwrap_or_else(refused))
     });
 }
 

@@ -26,7 +26,7 @@ impl Store {
     }
 
     /// Reads the records that are not in memory into the cache, so that a pass over their keys need not wait for each. Stops after about
-    /// [`PRELOAD_BYTES_MAX`], and at an error. Large collections stay on disk.
+    /// [`PRELOAD_BYTES_MAX`], at a larger record, and at an error. Large collections stay on disk.
     pub(crate) async fn preload<'k>(self: &Rc<Self>, keys: impl Iterator<Item = (PartitionId, &'k Key)>) {
         if !self.state.borrow().cache.is_enabled() {
             return;
@@ -35,16 +35,19 @@ impl Store {
             |row: &Bytes| self.cached(row).is_none() && self.env.engine().get_cached(row).is_none();
         let mut unread =
             keys.map(|(partition, key)| rows::key_row(partition, KIND_DATA, key)).filter(is_on_disk);
-        let mut bytes_left = PRELOAD_BYTES_MAX;
+        let (mut rows, mut bytes_left) = (Vec::new(), PRELOAD_BYTES_MAX);
         while bytes_left > 0 {
-            let rows: Vec<Bytes> = unread.by_ref().take(PRELOADED_TOGETHER).collect();
-            let Some(bytes) = self.read_into_cache(&rows, bytes_left).await else { return };
+            rows.extend(unread.by_ref().take(PRELOADED_TOGETHER - rows.len()));
+            let bytes_max = bytes_left.min(self.share_of_reads());
+            let Some((count, bytes)) = self.read_into_cache(&rows, bytes_max).await else { return };
+            rows.drain(..count);
+            rows.retain(is_on_disk);
             bytes_left = bytes_left.saturating_sub(bytes);
         }
     }
 
-    /// Returns how many bytes were read, or `None` if there is no row or the read fails.
-    async fn read_into_cache(self: &Rc<Self>, rows: &[Bytes], bytes_max: usize) -> Option<usize> {
+    /// Returns how many rows and bytes were read, or `None` if there were none.
+    async fn read_into_cache(self: &Rc<Self>, rows: &[Bytes], bytes_max: usize) -> Option<(usize, usize)> {
         rows.first()?;
         let watchers: Vec<Watcher> = rows.iter().map(|row| self.watch(row)).collect();
         let _reading = self.reading.clone();
@@ -52,7 +55,7 @@ impl Store {
         let values =
             self.env.engine().get_many(rows, bytes_max).await.ok().filter(|_| self.broken().is_none())?;
         self.disk.borrow_mut().note_read_progress(self.env.now());
-        let bytes = values.iter().flatten().map(Bytes::len).sum();
+        let (count, bytes) = (values.len(), values.iter().flatten().map(Bytes::len).sum());
         for ((row, value), _) in
             rows.iter().zip(values).zip(watchers).filter(|(_, watcher)| !watcher.has_changed())
         {
@@ -66,7 +69,7 @@ impl Store {
                 self.state.borrow_mut().cache.insert(row, Rc::new(stored));
             }
         }
-        Some(bytes)
+        (count > 0).then_some((count, bytes))
     }
 
     /// Whether a task holds the lock of a row.

@@ -105,16 +105,21 @@ impl Store {
     ) -> Result<(), EngineError> {
         // The rows are still in memory while the collection is built from them.
         let bytes = summaries.map(collection_memory).max().unwrap_or(0) / 2 * 3;
-        if !self.env.memory().can_allocate(bytes) {
-            self.state.borrow_mut().large.evict(0, self.env.now());
-        }
-        if self.env.memory().can_allocate(bytes) {
+        if self.make_room(bytes) {
             return Ok(());
         }
         Err(EngineError::OutOfMemory(format!(
             "a node has too little free memory to load this collection, which needs {} MiB: try again, delete other keys first, or give the node more memory",
             bytes.div_ceil(1 << 20)
         )))
+    }
+
+    /// Returns whether the process can allocate this many bytes. Evicts the cached collections if it cannot otherwise.
+    pub(super) fn make_room(&self, bytes: u64) -> bool {
+        if !self.env.memory().can_allocate(bytes) {
+            self.state.borrow_mut().large.evict(0, self.env.now());
+        }
+        self.env.memory().can_allocate(bytes)
     }
 
     /// Marks the disk as full, so that the store refuses appends, and fails every waiting request.

@@ -4,7 +4,7 @@
 //! Invariant: a pinned state is the row's latest, durable or not. So only [`Store::latest`] uses it, and no reader.
 
 use super::cache::ByRow;
-use super::{Store, StoredRecord};
+use super::{Holding, Store, StoredRecord};
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use gramme_storage::EngineError;
@@ -94,10 +94,10 @@ impl Store {
 
 impl RowPin {
     /// Like [`Store::latest`], and keeps the result.
-    pub(crate) async fn load(&self) -> Result<Rc<StoredRecord>, EngineError> {
+    pub(crate) async fn load(&self, holding: Holding) -> Result<Rc<StoredRecord>, EngineError> {
         let RowPin { store, row } = self;
         let version = store.pinned.borrow().version(row);
-        let stored = store.latest(row).await?;
+        let stored = store.latest_for(row, holding).await?;
         store.pinned.borrow_mut().loaded(row, version, &stored);
         Ok(stored)
     }

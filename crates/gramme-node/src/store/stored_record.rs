@@ -1,6 +1,7 @@
 //! The stored form of a record, and the per-row lock.
 
-use super::Store;
+use super::outline::omitted_bytes;
+use super::{SMALL_BYTES_MAX, Store};
 use bytes::Bytes;
 use gramme_core::codec::{RecordPeek, encode_record, reread_record};
 use gramme_core::collection::{Elements, elements_of};
@@ -53,6 +54,17 @@ impl StoredRecord {
             omitted_bytes: omitted_bytes as u32,
             ..StoredRecord::decoded(record, encoded, Vec::new())
         }
+    }
+
+    /// Replaces the record of a large string with its outline, for a caller that must keep the record and needs no value.
+    pub(crate) fn without_large_value(self: Rc<Self>) -> Rc<StoredRecord> {
+        let large = Some(&self).filter(|stored| stored.encoded.len() > SMALL_BYTES_MAX);
+        let Some(omitted_bytes) = large.and_then(|stored| omitted_bytes(stored.record())) else {
+            return self;
+        };
+        // Decoded anew, since its metadata would otherwise keep the old buffer in memory.
+        let encoded = encode_record(&self.record().without_values());
+        Rc::new(StoredRecord::outlined(reread_record(&encoded), encoded, omitted_bytes))
     }
 
     /// Wraps a large collection. `encoded` holds the summary of its elements.

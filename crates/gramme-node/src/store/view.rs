@@ -19,8 +19,8 @@ use crate::probe::Probe;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use gramme_core::PartitionId;
-use gramme_core::limits::{LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, REQUEST_MS};
-use gramme_storage::{Batch, Change, EngineError, Pending, Scan};
+use gramme_core::limits::{BATCH_BYTES_MAX, LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, REQUEST_MS};
+use gramme_storage::{Batch, Change, EngineError, Pending, Scan, Values};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -151,7 +151,7 @@ impl Store {
                 Ok(())
             };
             let result = match select(pin!(preserving), self.env.sleep_until(give_up_at)).await {
-                Either::Left((result, _)) => result.map_err(|_: EngineError| "could not read a row of it"),
+                Either::Left((result, _)) => result,
                 Either::Right(_) => Err("had to drop it for a large write or a slow disk"),
             };
             match result {
@@ -174,12 +174,19 @@ impl Store {
         id: BatchId,
         changes: &[Change],
         spilled: &mut Batch,
-    ) -> Result<(), EngineError> {
+    ) -> Result<(), &'static str> {
         let is_new = |row: &&Bytes| view.covers(row) && !view.preserved.borrow().contains_key(*row);
         let new = Vec::from_iter(changes.iter().map(Change::key).filter(is_new).cloned());
-        let mut rest = &new[..];
+        let (mut rest, mut spilled_bytes) = (&new[..], spilled.size_bytes());
         while !rest.is_empty() && view.loss().is_none() {
-            let values = self.env.engine().get_many(rest, LIST_PAGE_BYTES_MAX).await?;
+            // A batch of a few bytes may replace any amount of old values.
+            if spilled_bytes >= BATCH_BYTES_MAX / 2 {
+                if self.is_full() || self.env.engine().commit(std::mem::take(spilled)).await.is_err() {
+                    return Err(SHORT_OF_SPACE);
+                }
+                spilled_bytes = 0;
+            }
+            let values = self.read_page(rest).await.map_err(|_| "could not read a row of it")?;
             let read;
             (read, rest) = rest.split_at(values.len());
             for (row, value) in read.iter().zip(values) {
@@ -191,6 +198,9 @@ impl Store {
                         Preserved::InMemory(value)
                     }
                     Some(value) => {
+                        // The engine copies the value to pack it and to write it.
+                        self.check_memory(2 * value.len()).map_err(|_| SHORT_OF_MEMORY)?;
+                        spilled_bytes += value.len();
                         let preserving_row = view.preserving_row(row);
                         let engine_bytes = self.env.engine().memory_bytes(
                             1,
@@ -207,6 +217,12 @@ impl Store {
             }
         }
         Ok(())
+    }
+
+    /// Reads the values of the first rows, and at least one.
+    async fn read_page(&self, rows: &[Bytes]) -> Result<Values, EngineError> {
+        let values = self.env.engine().get_many(rows, LIST_PAGE_BYTES_MAX).await?;
+        if values.is_empty() { Ok(vec![self.env.engine().get(&rows[0]).await?]) } else { Ok(values) }
     }
 
     pub(super) async fn finish_spills(&self, spills: Vec<Spill>) {

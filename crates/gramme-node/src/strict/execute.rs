@@ -11,8 +11,10 @@ use gramme_commands::script::KillSwitch;
 use gramme_core::Key;
 use gramme_core::bucket::Mode;
 use gramme_wire::pubsub::Subject;
-use gramme_wire::transact::Grant;
+use gramme_wire::transact::{Grant, Read};
 use gramme_wire::{Failure, Reason};
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Why a round has no result.
@@ -96,7 +98,15 @@ async fn prepare(
 ) -> Result<Conditions, Unfinished> {
     let declared: Vec<&Key> =
         programs.iter().flat_map(|program| program.keys()).map(|(key, _)| key).collect();
-    records.load(&declared).await.map_err(Unfinished::Failed)?;
+    let has_scripts = programs.iter().any(|program| program.may_use_any_key());
+    let read_values = LazyCell::new(|| {
+        let keys = programs.iter().flat_map(|program| program.keys());
+        BTreeSet::from_iter(keys.filter(|(_, read)| *read == Read::Value).map(|(key, _)| key))
+    });
+    records
+        .load_for(&declared, |key| has_scripts || read_values.contains(key))
+        .await
+        .map_err(Unfinished::Failed)?;
     let mut conditions = conditions(node, programs, records.now_ms, is_on_thread);
     conditions.settings.values_mut().for_each(|settings| settings.mode = Mode::Lww);
     Ok(conditions)

@@ -7,7 +7,7 @@
 use super::disk::page_of;
 use super::draft::{Base, Draft};
 use super::feed::RecentRows;
-use super::queue::{Job, Placement};
+use super::queue::{Job, Placement, Task};
 use super::records::{Changes, Records};
 use super::replica::Replica;
 use super::sessions::{Known, Sessions};
@@ -24,8 +24,8 @@ use gramme_core::Key;
 use gramme_core::limits::elements_ms;
 use gramme_core::paxos::majority;
 use gramme_core::quota::Usage;
-use gramme_wire::Failure;
 use gramme_wire::strict::{BucketRow, Membership, ReplicaId, Round, RowValue, Served, Vote};
+use gramme_wire::{Failure, Reason};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,6 +142,14 @@ impl<'l> Leader<'l> {
         };
         let Draft { changes, mut replies } = match drafting.draft(&mut jobs).await {
             Ok(draft) => draft,
+            // The door resends the rest of a pipeline that is too large.
+            Err(Reason::Invalid(_))
+                if let [Job { task: Task::Run(program), .. }] = &mut jobs[..]
+                    && let Some(half) = program.first_half() =>
+            {
+                *program = half;
+                Draft { replies: vec![None], ..Draft::default() }
+            }
             Err(reason) if jobs.len() == 1 => {
                 let refusal = Served::Done(Err(Box::new(Failure::not_applied(reason))));
                 Draft { replies: vec![Some(refusal)], ..Draft::default() }

@@ -9,7 +9,7 @@ use crate::probe::Probe;
 use crate::quotas::check_quota;
 use crate::replica::{events_of, overwrite_alone};
 use crate::store::rows::{self, KIND_DATA};
-use crate::store::{LimitCheck, StoredRecord, disk, shortage_reason};
+use crate::store::{LimitCheck, SMALL_BYTES_MAX, StoredRecord, disk, shortage_reason};
 use crate::strict::Strict;
 use crate::transact::grant_from_record;
 use bytes::Bytes;
@@ -122,6 +122,7 @@ impl Changes {
             let size = Size::from_record(key, record, encoded);
             (sum.keys, sum.bytes) = (sum.keys + size.keys, sum.bytes + size.bytes);
         }
+        self.removed.bytes += u64::from(before.omitted_bytes);
         self.records.push((row.clone(), stored));
     }
 }
@@ -151,6 +152,16 @@ impl<'r> Records<'r> {
 
     /// Reads those of the keys that the round has not read yet. Fails if their values are too large together.
     pub(super) async fn load(&mut self, keys: &[&Key]) -> Result<(), Reason> {
+        self.load_for(keys, |_| true).await
+    }
+
+    /// Like [`Records::load`], but keeps only the outline of a large string, unless the commands need its value.
+    pub(super) async fn load_for(
+        &mut self,
+        keys: &[&Key],
+        needs_value: impl Fn(&Key) -> bool,
+    ) -> Result<(), Reason> {
+        let bytes_max = DRAFT_BYTES_MAX.min(self.node.env.memory().limits.round_bytes());
         let (store, partition) = (&self.node.store, self.bucket.group.partition);
         let new = keys.iter().filter(|&&key| !self.locks.contains_key(key));
         let new: Vec<(&Key, Key)> = new.map(|&key| (key, stored_key(self.node, key))).collect();
@@ -168,22 +179,26 @@ impl<'r> Records<'r> {
                 }),
                 false => Err(Failure::invalid(OTHER_DATABASE)),
             };
-            self.value_bytes += stored.as_ref().map_or(0, |stored| stored.encoded.len());
-            if self.value_bytes > DRAFT_BYTES_MAX {
+            let bytes = stored.as_ref().map_or(0, |stored| stored.encoded.len());
+            let read =
+                if bytes <= SMALL_BYTES_MAX || needs_value(key) { Read::Value } else { Read::Presence };
+            self.insert(key, row, stored, read);
+            if self.value_bytes > bytes_max && self.locks.len() > 1 {
                 return Err(Reason::Invalid(format!(
-                    "the values exceed {DRAFT_BYTES_MAX} bytes in total: use fewer keys at once"
+                    "the values exceed {bytes_max} bytes in total: use fewer keys at once"
                 )));
             }
-            self.insert(key, row, stored);
         }
         Ok(())
     }
 
-    fn insert(&mut self, key: &Key, row: Bytes, stored: Result<Rc<StoredRecord>, Failure>) {
+    fn insert(&mut self, key: &Key, row: Bytes, stored: Result<Rc<StoredRecord>, Failure>, read: Read) {
         let capacity = self.capacity;
         let refusal = shortage_reason(capacity.shortage).map(|reason| Box::new((Refused::Growth, reason)));
         let grant = stored.map_err(Box::new).map(|before| {
-            let grant = Grant { refusal, ..self.grant(key, before.record()) };
+            let grant = Grant { refusal, ..self.grant(key, before.record(), read) };
+            let before = if read == Read::Value { before } else { before.without_large_value() };
+            self.value_bytes += before.encoded.len();
             self.element_bytes += before.element_bytes();
             self.loaded.insert(key.clone(), Loaded { row, before, after: None });
             grant
@@ -211,11 +226,13 @@ impl<'r> Records<'r> {
     /// Returns a key's value if it is in memory.
     pub(super) fn peek(&self, key: &Key) -> Option<Grant> {
         let stored = self.node.store.cached(&data_row(self.node, self.bucket.group, key));
-        stored.filter(|_| key.bucket() == self.bucket.name).map(|stored| self.grant(key, stored.record()))
+        stored
+            .filter(|_| key.bucket() == self.bucket.name)
+            .map(|stored| self.grant(key, stored.record(), Read::Value))
     }
 
-    fn grant(&self, key: &Key, record: &Record) -> Grant {
-        grant_from_record(self.node, key, record, Read::Value, self.now_ms)
+    fn grant(&self, key: &Key, record: &Record, read: Read) -> Grant {
+        grant_from_record(self.node, key, record, read, self.now_ms)
     }
 
     pub(super) fn is_written(&self, key: &Key) -> bool {

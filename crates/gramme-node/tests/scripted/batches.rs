@@ -27,7 +27,7 @@ fn commit_sets(harness: &Harness, names: &[&str]) -> Vec<Sent> {
     exchange(harness, harness.list[3], Transact::Commit(sets(harness, names)))
 }
 
-fn sets(harness: &Harness, names: &[&str]) -> Commit {
+pub(crate) fn sets(harness: &Harness, names: &[&str]) -> Commit {
     let change = |name: &&str| {
         let put = Put { key: redis_key(name), request: RequestId::for_blind_set(1), ..put(name, "v", 0) };
         Arc::new(Change {
@@ -56,7 +56,7 @@ fn of_kind<'s>(sent: &'s [Sent], kind: &str) -> Vec<&'s Sent> {
 }
 
 /// Returns how many changes the primary has reported as stored, if it has replied.
-fn stored_count(sent: &[Sent]) -> Option<usize> {
+pub(crate) fn stored_count(sent: &[Sent]) -> Option<usize> {
     let count = |message| match message {
         Transact::Committed { results, .. } => {
             Some(results.iter().filter(|(_, result)| result.is_ok()).count())

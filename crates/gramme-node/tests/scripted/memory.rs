@@ -1,5 +1,7 @@
 //! Tests what a node accepts and refuses while its memory is full.
 
+mod large_values;
+
 use crate::world::*;
 use bytes::Bytes;
 use gramme_core::bucket::Level;

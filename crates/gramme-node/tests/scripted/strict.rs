@@ -13,7 +13,7 @@ use gramme_wire::strict::{BucketRow, RowValue, Stage};
 use gramme_wire::transact::{Command, Run};
 use gramme_wire::{Failure, Reason};
 
-fn started(memory: MemoryEngine) -> Harness {
+pub(crate) fn started(memory: MemoryEngine) -> Harness {
     let harness = Harness::only_member(memory);
     harness.pass_ms(1_000);
     let response = call(&harness, AdminRequest::MakeStrict("redis-db-1".to_owned()).into());
@@ -22,7 +22,7 @@ fn started(memory: MemoryEngine) -> Harness {
     harness
 }
 
-fn call(harness: &Harness, request: Request) -> Response {
+pub(crate) fn call(harness: &Harness, request: Request) -> Response {
     let pending = harness.request_fresh(request);
     while pending.is_pending() {
         harness.pass_ms(1);
@@ -30,7 +30,7 @@ fn call(harness: &Harness, request: Request) -> Response {
     pending.response()
 }
 
-fn command(database: u8, line: &str) -> Command {
+pub(crate) fn command(database: u8, line: &str) -> Command {
     Command::new(database, line.split(' ').map(|word| Bytes::from(word.to_owned())).collect())
 }
 
@@ -50,13 +50,13 @@ fn execute(harness: &Harness, line: &str) -> Result<Reply, Failure> {
 }
 
 /// The rows of a round reach the disk with the next entry.
-fn execute_and_store(harness: &Harness, line: &str) -> Reply {
+pub(crate) fn execute_and_store(harness: &Harness, line: &str) -> Reply {
     let reply = execute(harness, line).unwrap();
     execute(harness, "DEL nothing").unwrap();
     reply
 }
 
-fn rows(harness: &Harness, kind: u8) -> Vec<(Bytes, Bytes)> {
+pub(crate) fn rows(harness: &Harness, kind: u8) -> Vec<(Bytes, Bytes)> {
     harness.world.disk.rows(&[0x80, 0, kind])
 }
 

@@ -118,6 +118,17 @@ impl Engine for Store {
         }
     }
 
+    fn get_within(
+        &self,
+        key: &[u8],
+        bytes_max: usize,
+    ) -> impl Future<Output = Result<Option<Bytes>, EngineError>> {
+        match self {
+            Store::Disk(engine) => Either::Left(engine.get_within(key, bytes_max)),
+            Store::Memory(engine) => Either::Right(engine.get(key)),
+        }
+    }
+
     async fn get_many(&self, keys: &[Bytes], bytes_max: usize) -> Result<Values, EngineError> {
         match self {
             Store::Disk(engine) => engine.get_many(keys, bytes_max).await,

@@ -9,7 +9,7 @@ use crate::fjall::journal::journals_of;
 use crate::fjall::space::Space;
 use crate::fjall::stored_options::set_l0_threshold;
 use crate::fjall::{FjallOptions, bodies};
-use crate::packed::{Detail, Head, unpack};
+use crate::packed::{Detail, Head, check_len, unpack};
 use crate::read_pool::Tables;
 use ::fjall::compaction::Leveled;
 use ::fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, LsmError, Readable};
@@ -86,8 +86,9 @@ fn open_with_workers(
 }
 
 impl Tables for Rows {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+    fn get_within(&self, key: &[u8], bytes_max: usize) -> Result<Option<Bytes>, EngineError> {
         let Some(stored) = self.keyspace.get(key).map_err(|e| read_error(&e))? else { return Ok(None) };
+        check_len(key, &stored, stored.len(), bytes_max)?;
         if Head::parse(key, &stored).is_none_or(|head| head.len < stored.len()) {
             return unpack(key, stored.into()).map(Some);
         }

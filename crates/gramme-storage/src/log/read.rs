@@ -6,7 +6,7 @@ use super::format::{RECORD_BYTES, Record, row_bytes, value_in};
 use super::index::Place;
 use super::sectors::read_around;
 use crate::engine::{EngineError, LOSS_ROW, Page, Scan, first_key_after};
-use crate::packed::{Detail, HEAD_BYTES_MAX, Head, OUTLINED_FROM, unpack};
+use crate::packed::{Detail, HEAD_BYTES_MAX, Head, OUTLINED_FROM, check_len, unpack};
 use crate::read_pool::Tables;
 use bytes::Bytes;
 use std::ops::Bound;
@@ -29,6 +29,7 @@ impl<D: Disk> Shared<D> {
     pub(super) fn look_up(
         &self,
         key: &[u8],
+        bytes_max: usize,
         cached_only: bool,
     ) -> Option<Result<Option<Bytes>, EngineError>> {
         if let Some(report) = self.losses.get().and_then(|losses| losses.unsaved.as_ref())
@@ -36,17 +37,29 @@ impl<D: Disk> Shared<D> {
         {
             return Some(Ok(Some(report.clone())));
         }
+        let unpack = |value: Bytes| {
+            check_len(key, &value, value.len(), bytes_max).and_then(|()| unpack(key, value)).map(Some)
+        };
         let mut last: Option<(Place, Bytes)> = None;
         for _ in 0..LOOKUPS_MAX {
             let Some(place) = self.index.get(key) else { return Some(Ok(None)) };
             if let Some((_, record)) = last.as_ref().filter(|(before, _)| *before == place) {
                 let value = value_in(record, key).map(|value| record.slice(value));
-                return Some(
-                    value.ok_or_else(|| self.damaged(place)).and_then(|value| unpack(key, value).map(Some)),
-                );
+                return Some(value.ok_or_else(|| self.damaged(place)).and_then(unpack));
+            }
+            let stored_len = row_bytes(place.len as usize).saturating_sub(key.len());
+            if stored_len > bytes_max {
+                if cached_only {
+                    return None;
+                }
+                let start = self.read_start(key, place);
+                if let Some(Err(too_large)) = start.map(|start| check_len(key, &start, stored_len, bytes_max))
+                {
+                    return Some(Err(too_large));
+                }
             }
             match self.read(key, place, cached_only) {
-                Ok(RecordRead::Value(value)) => return Some(unpack(key, value).map(Some)),
+                Ok(RecordRead::Value(value)) => return Some(unpack(value)),
                 Ok(RecordRead::NotCached) => return None,
                 Ok(RecordRead::Mismatch(record)) => last = Some((place, record)),
                 Err(e) => return Some(Err(EngineError::Io(e.to_string()))),
@@ -68,8 +81,14 @@ impl<D: Disk> Shared<D> {
         }
     }
 
-    /// Reads only the start of a long record. Returns `None` if that has no intact outline.
+    /// Returns `None` unless the record is long, and has an intact outline.
     fn read_outline(&self, key: &[u8], place: Place) -> Option<Bytes> {
+        let start = self.read_start(key, place)?;
+        Head::parse(key, &start)?.outline(&start)
+    }
+
+    /// Reads only the start of a long record's value.
+    fn read_start(&self, key: &[u8], place: Place) -> Option<[u8; HEAD_BYTES_MAX]> {
         let before_value = RECORD_BYTES + key.len();
         let segment = self
             .segments
@@ -77,7 +96,7 @@ impl<D: Disk> Shared<D> {
             .filter(|_| place.len as usize > before_value + 2 * HEAD_BYTES_MAX)?;
         let mut start = [0; HEAD_BYTES_MAX];
         segment.file.read_at(&mut start, u64::from(place.at) + before_value as u64).ok()?;
-        Head::parse(key, &start)?.outline(&start)
+        Some(start)
     }
 
     fn damaged(&self, place: Place) -> EngineError {
@@ -107,8 +126,8 @@ impl<D: Disk> Shared<D> {
 }
 
 impl<D: Disk> Tables for Shared<D> {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.look_up(key, false).unwrap_or(Err(EngineError::Closed))
+    fn get_within(&self, key: &[u8], bytes_max: usize) -> Result<Option<Bytes>, EngineError> {
+        self.look_up(key, bytes_max, false).unwrap_or(Err(EngineError::Closed))
     }
 
     /// Takes all locations from the index under one lock, so that a page never shows half a batch.

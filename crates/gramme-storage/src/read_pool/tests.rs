@@ -20,7 +20,7 @@ impl Gated {
 }
 
 impl Tables for Gated {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+    fn get_within(&self, key: &[u8], _: usize) -> Result<Option<Bytes>, EngineError> {
         assert_ne!(key, b"damaged", "the test's damaged row");
         if key == b"blocked" {
             self.wait();
@@ -44,20 +44,20 @@ fn pool(waiting_max: usize, threads_max: usize) -> (Arc<ReadPool>, Arc<Gated>, R
 fn a_full_queue_refuses_a_read_and_a_closed_pool_finishes_the_others() {
     let (pool, tables, begins) = pool(2, 1);
     let gate = tables.gate.write().unwrap();
-    let _running = pool.get(b"blocked").unwrap();
+    let _running = pool.get(b"blocked", 9).unwrap();
     begins.recv().unwrap();
-    let (first, _second) = (pool.get(b"a").unwrap(), pool.get(b"b").unwrap());
-    assert_eq!(pool.get(b"c").unwrap_err(), EngineError::Busy);
+    let (first, _second) = (pool.get(b"a", 9).unwrap(), pool.get(b"b", 9).unwrap());
+    assert_eq!(pool.get(b"c", 9).unwrap_err(), EngineError::Busy);
     drop(gate);
     pool.close();
-    assert_eq!(pool.get(b"d").unwrap_err(), EngineError::Closed);
+    assert_eq!(pool.get(b"d", 9).unwrap_err(), EngineError::Closed);
     assert_eq!(first.blocking_recv().unwrap(), Ok(Some(Bytes::from_static(b"a"))));
 }
 
 #[test]
 fn a_panic_over_one_row_is_that_rows_error_and_no_other() {
     let (pool, ..) = pool(2, 1);
-    let (damaged, intact) = (pool.get(b"damaged").unwrap(), pool.get(b"sound").unwrap());
+    let (damaged, intact) = (pool.get(b"damaged", 9).unwrap(), pool.get(b"sound", 9).unwrap());
     assert!(matches!(damaged.blocking_recv().unwrap(), Err(EngineError::Corrupt(_))));
     assert_eq!(intact.blocking_recv().unwrap(), Ok(Some(Bytes::from_static(b"sound"))));
     pool.close();
@@ -70,7 +70,7 @@ fn slow_reads_run_in_parallel_up_to_the_limit_and_fast_ones_do_not() {
         let (pool, tables, begins) = pool(100, 16);
         let gate = tables.gate.write().unwrap();
         pool.state().slowness = slowness;
-        let reads = Vec::from_iter((0..40).map(|_| pool.get(b"blocked").unwrap()));
+        let reads = Vec::from_iter((0..40).map(|_| pool.get(b"blocked", 9).unwrap()));
         (0..at_once).for_each(|_| begins.recv().unwrap());
         assert!(pool.state().threads.len() == at_once && pool.has_backlog());
         drop(gate);
@@ -86,7 +86,7 @@ fn a_point_read_does_not_wait_for_scans() {
     let scan = Scan { prefix: Bytes::new(), after: None, rows_max: 1, bytes_max: 1 };
     let scans = Vec::from_iter((0..40).map(|_| pool.scan(scan.clone(), Detail::Values).unwrap()));
     begins.recv().unwrap();
-    assert!(pool.get(b"a").unwrap().blocking_recv().unwrap().is_ok());
+    assert!(pool.get(b"a", 9).unwrap().blocking_recv().unwrap().is_ok());
     drop(gate);
     scans.into_iter().for_each(|scan| assert!(scan.blocking_recv().unwrap().is_ok()));
     pool.close();

@@ -26,8 +26,9 @@ pub(in crate::coordinate) fn begin_put(
     let stored = node.env.with_one_clock_reading(|| store(node, partition, put, origin, deadline))?;
     let first_copy =
         (stored.need == 2 && !stored.buffered).then_some((stored.minted.dot, stored.minted.batch));
+    let replaced_bytes = stored.minted.replaced_bytes;
     let mut pending = replicate(node, LocalPut { is_primary, ..stored });
-    pending.first_copy = first_copy;
+    (pending.first_copy, pending.replaced_bytes) = (first_copy, replaced_bytes);
     Some(pending)
 }
 

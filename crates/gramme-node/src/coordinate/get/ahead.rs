@@ -52,7 +52,7 @@ impl Reading {
     pub(super) fn note_member_ahead(&mut self, from: NodeId, outcome: &PeerOutcome) {
         let is_busy = match outcome {
             PeerOutcome::Replied(PeerReply::Refused { failure }) => {
-                matches!(failure.reason, Reason::Overloaded | Reason::TooLate)
+                matches!(failure.reason, Reason::Overloaded | Reason::TooLate | Reason::OutOfMemory(_))
             }
             PeerOutcome::Replied(_) => false,
             PeerOutcome::Lost | PeerOutcome::Unsent => self.node.reaches(from),

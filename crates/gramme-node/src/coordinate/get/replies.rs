@@ -1,8 +1,9 @@
 //! Handles the replies to a read: verifies, merges and counts them.
 
 use super::{Reading, ReplicaReply};
-use crate::peers::PeerOutcome;
+use crate::peers::{PeerOutcome, refused};
 use crate::probe::Probe;
+use crate::store::{SMALL_BYTES_MAX, disk};
 use bytes::Bytes;
 use gramme_core::cache::{self, CacheFrontier, Outline};
 use gramme_core::codec::decode_record;
@@ -12,7 +13,19 @@ use gramme_wire::{Failure, PeerReply, Reason};
 use std::rc::Rc;
 
 impl Reading {
-    pub(super) fn take(&mut self, from: NodeId, reply: PeerOutcome) {
+    pub(super) fn take(&mut self, from: NodeId, mut reply: PeerOutcome) {
+        if from == self.node.id() {
+            std::mem::take(&mut self.postponed).into_iter().for_each(|peer| self.ask(peer));
+        } else if let PeerOutcome::Replied(PeerReply::Read { record: Some(record), .. }) = &reply
+            && record.len() > SMALL_BYTES_MAX
+        {
+            if self.node.store.waits_for_holders() && self.gather.has_asked(self.node.id()) {
+                return self.postponed.push(from);
+            }
+            if let Err(cause) = self.node.store.check_memory(record.len()) {
+                reply = PeerOutcome::Replied(refused(disk(cause)));
+            }
+        }
         self.note_member_ahead(from, &reply);
         match reply {
             PeerOutcome::Replied(PeerReply::Read { complete, record, frontier }) => {

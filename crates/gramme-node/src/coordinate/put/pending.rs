@@ -24,6 +24,8 @@ pub(in crate::coordinate) struct PendingPut {
     client: Client,
     /// The write's dot and local batch, if this node's copy and that of any other home make a durable quorum.
     pub first_copy: Option<(Dot, BatchId)>,
+    /// The size of the record that it has replaced.
+    pub replaced_bytes: usize,
 }
 
 impl Results {
@@ -32,7 +34,7 @@ impl Results {
         self.0.borrow_mut().push(Slot::default());
         (
             Client(self.clone(), position),
-            PendingPut { client: Client(self.clone(), position), first_copy: None },
+            PendingPut { client: Client(self.clone(), position), first_copy: None, replaced_bytes: 0 },
         )
     }
 }

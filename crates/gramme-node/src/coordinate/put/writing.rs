@@ -140,6 +140,10 @@ impl Writing {
         }
     }
 
+    pub(in crate::coordinate) fn replaced_bytes(&self) -> usize {
+        self.minted.replaced_bytes
+    }
+
     pub(super) fn attempt(&self) -> Option<StoredAttempt> {
         self.minted.attempt()
     }

@@ -12,7 +12,7 @@ use crate::heal::Healer;
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
 use crate::shard::state::Remote;
-use crate::store::{disk, rows};
+use crate::store::{Holding, disk, rows};
 use bytes::Bytes;
 use gramme_core::codec::{Writer, decode_record};
 use gramme_core::limits::ROW_COST_BYTES;
@@ -124,7 +124,7 @@ pub(crate) async fn answer(
         || complete_home(node, partition).filter(|home| home.bases_of(&home.seen()).reaches(frontier));
     let (replica, mut lacking) = (has_seen_all().ok_or(Reason::Stale)?, Vec::new());
     for (position, (key, dot)) in siblings.iter().enumerate() {
-        let encoded = node.store.durable_bytes(&replica.row(key)).await.map_err(disk)?;
+        let encoded = node.store.durable_bytes(&replica.row(key), Holding::No).await.map_err(disk)?;
         if encoded.is_empty() || decode_record(&encoded).map_err(|_| Reason::Damaged)?.sibling(*dot).is_none()
         {
             lacking.push(position as u32);

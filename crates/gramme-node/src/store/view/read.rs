@@ -45,7 +45,7 @@ impl Store {
         let (rows_max, bytes_max) = (usize::MAX, LIST_PAGE_BYTES_MAX);
         let limits = Scan { prefix: Bytes::new(), after: None, rows_max, bytes_max };
         while !rows.is_empty() {
-            let values = self.env.engine().get_many(rows, bytes_max).await?;
+            let values = self.read_page(rows).await?;
             let read;
             (read, rows) = rows.split_at(values.len());
             let old_value = |(row, value): (&Bytes, Option<Bytes>)| {

@@ -215,6 +215,12 @@ impl Committer {
                         Err(_) => {}
                     }
                 }
+                // A primary that works in steps gets a whole timeout for each.
+                let now = self.node.env.now();
+                if now.since(self.began) >= PROBE_AFTER {
+                    let unfinished = self.pending.values_mut().filter(|sent| sent.change.primary == from);
+                    unfinished.filter(|sent| sent.attempts == 1).for_each(|sent| sent.at = now);
+                }
             }
             Mail::Message(from, Transact::Granted(_)) => _ = self.stragglers.insert(from),
             Mail::Message(..) => {}

@@ -23,6 +23,7 @@ use super::{coalesce, queue};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::request::Health;
+use crate::store::Hold;
 use crate::transact::Transactor;
 use crate::transact::mailbox::{Mail, Mailbox};
 use crate::transact::send::send;
@@ -83,6 +84,8 @@ struct Attempt {
     /// The latest time at which a primary read a value.
     now_ms: u64,
     value_bytes: usize,
+    /// Counts `value_bytes` among those of the shard's other rounds.
+    hold: Option<Hold>,
     is_wounded: bool,
     /// Whether a primary could not grant a lock at once.
     has_waited: bool,
@@ -98,7 +101,7 @@ enum Abort {
     Retry,
     /// The values are too large to read at once.
     TooLarge,
-    /// A command would fail for a transient reason.
+    /// A command would fail for a transient reason, or other rounds hold too many values.
     Unavailable,
 }
 

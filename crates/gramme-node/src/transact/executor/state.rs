@@ -2,6 +2,7 @@
 
 use super::contention::Contention;
 use crate::env::Mono;
+use crate::store::HeldBytes;
 use gramme_commands::round::Program;
 use gramme_commands::script::ScriptCache;
 use gramme_core::Key;
@@ -10,6 +11,7 @@ use gramme_core::locks::Address;
 use gramme_wire::transact::{DoorCopy, FirstAttempt, Taken};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use tokio::sync::{Semaphore, oneshot};
 
 pub(crate) struct Executor {
@@ -21,6 +23,8 @@ pub(crate) struct Executor {
     pub(in crate::transact) contention: Contention,
     pub(super) scripts: RefCell<ScriptCache>,
     pub(super) threads: Semaphore,
+    /// The strings that have been granted to rounds, unless a round's are small.
+    pub(super) granted_bytes: Arc<HeldBytes>,
     /// Resolves when the last round that publishes messages has done so.
     pub(super) last_publisher: RefCell<Option<oneshot::Receiver<()>>>,
 }
@@ -28,8 +32,17 @@ pub(crate) struct Executor {
 impl Executor {
     pub(crate) fn new() -> Executor {
         let (queues, coalescing, remote_jobs, contention, scripts, last_publisher) = Default::default();
-        let threads = Semaphore::new(SCRIPT_THREADS_MAX);
-        Executor { queues, coalescing, remote_jobs, contention, scripts, threads, last_publisher }
+        let (threads, granted_bytes) = (Semaphore::new(SCRIPT_THREADS_MAX), Arc::default());
+        Executor {
+            queues,
+            coalescing,
+            remote_jobs,
+            contention,
+            scripts,
+            threads,
+            granted_bytes,
+            last_publisher,
+        }
     }
 }
 

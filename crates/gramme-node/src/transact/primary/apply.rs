@@ -1,5 +1,8 @@
 //! Handles `Commit` at the primary: assigns each change a dot, sends it to the other homes, and releases the locks before the sync.
 //!
+//! Every home reads the records that the changes replace. If those are large, the primary works in steps, so that it does not outrun the
+//! other homes, and the executor hears of its progress.
+//!
 //! A change that has lost its lock, or is resent, must pass the [`fence`] first.
 
 use super::change_id;
@@ -10,9 +13,9 @@ use crate::replica::CommitInfo;
 use crate::store::large::Prepared;
 use crate::transact::Transactor;
 use crate::transact::failover::kept;
-use crate::transact::send::{send, send_local, split_by_shard};
+use crate::transact::send::{announce_work, send, send_local, split_by_shard};
 use futures_util::future::{join, join_all};
-use gramme_core::limits::{BULK_FROM, REQUEST_MS, REQUEST_MS_MAX};
+use gramme_core::limits::{BULK_FROM, COMMIT_BYTES_MAX, REQUEST_MS, REQUEST_MS_MAX};
 use gramme_core::locks::Address;
 use gramme_core::{Key, PartitionId};
 use gramme_wire::transact::{Change, Commit, Receipt, Transact};
@@ -36,22 +39,6 @@ pub(in crate::transact) async fn apply(node: &Transactor, from: Address, mut com
         lease.is_doubtful |= commit.again.is_some();
     }
     let bulk_ms = bulk_ms(&changes);
-    let (mut begun, mut to_fence) = (Vec::with_capacity(changes.len()), Vec::new());
-    for change in &changes {
-        match lock_state(node, change, &commit) {
-            (_, true) => {
-                let write =
-                    begin(node, change.partition, &change.put, decided(&commit, change), bulk_ms).await;
-                begun.push((change, write.inspect_err(|_| locks.start_series(change.partition))));
-            }
-            (holds_lock, false) => to_fence.push((change, holds_lock)),
-        }
-    }
-    drop(prepared);
-    let is_fenced_under_lock = to_fence.iter().any(|(_, holds_lock)| *holds_lock);
-    if commit.is_last && !is_fenced_under_lock {
-        locks.release(owner);
-    }
     if commit.batch > 0 {
         let this_node = node.clone();
         node.store.when_durable(commit.batch, move |synced| {
@@ -60,6 +47,35 @@ pub(in crate::transact) async fn apply(node: &Transactor, from: Address, mut com
             });
         });
     }
+    let (mut begun, mut to_fence) = (Vec::with_capacity(changes.len()), Vec::new());
+    let (began, mut step_bytes, mut has_failed, mut pinned) = (node.env.now(), 0, false, None);
+    for change in &changes {
+        // After a failure, each further step could take a whole timeout.
+        if step_bytes >= COMMIT_BYTES_MAX && !has_failed {
+            pinned = pinned.or_else(|| locks.pin(owner));
+            let results = finish_all(std::mem::take(&mut begun)).await;
+            (step_bytes, has_failed) = (0, results.iter().any(|(_, result)| result.is_err()));
+            send(node, from, Transact::Committed { owner, results });
+            // Otherwise the door would take a long commit for a lost one.
+            if node.env.now().since(began) >= node.timeouts().request() {
+                announce_work(node, REQUEST_MS).await;
+            }
+        }
+        match lock_state(node, change, &commit) {
+            (_, true) => {
+                let write =
+                    begin(node, change.partition, &change.put, decided(&commit, change), bulk_ms).await;
+                step_bytes += write.as_ref().map_or(0, PendingWrite::replaced_bytes);
+                begun.push((change, write.inspect_err(|_| locks.start_series(change.partition))));
+            }
+            (holds_lock, false) => to_fence.push((change, holds_lock)),
+        }
+    }
+    drop((prepared, pinned));
+    let is_fenced_under_lock = to_fence.iter().any(|(_, holds_lock)| *holds_lock);
+    if commit.is_last && !is_fenced_under_lock {
+        locks.release(owner);
+    }
     let fenced = to_fence.into_iter().map(async |(change, holds_lock): (&Arc<Change>, bool)| {
         let write = fence(node, change.partition, change, &commit, holds_lock, deadline).await;
         if write.is_err() && holds_lock {
@@ -67,15 +83,7 @@ pub(in crate::transact) async fn apply(node: &Transactor, from: Address, mut com
         }
         finish(change, write).await
     });
-    // These go on in other tasks, so it is enough to wait for one after another.
-    let trusted = async {
-        let mut results = Vec::with_capacity(begun.len());
-        for (change, write) in begun {
-            results.push(finish(change, write).await);
-        }
-        results
-    };
-    let (mut results, fenced) = join(trusted, join_all(fenced)).await;
+    let (mut results, fenced) = join(finish_all(begun), join_all(fenced)).await;
     results.extend(fenced);
     if commit.is_last && is_fenced_under_lock {
         locks.release(owner);
@@ -85,10 +93,18 @@ pub(in crate::transact) async fn apply(node: &Transactor, from: Address, mut com
     }
 }
 
-async fn finish(
-    change: &Change,
-    write: Result<PendingWrite, Failure>,
-) -> (Key, Result<Receipt, Box<Failure>>) {
+type ChangeResult = (Key, Result<Receipt, Box<Failure>>);
+
+/// The writes go on in other tasks, so it is enough to wait for one after another.
+async fn finish_all(begun: Vec<(&Arc<Change>, Result<PendingWrite, Failure>)>) -> Vec<ChangeResult> {
+    let mut results = Vec::with_capacity(begun.len());
+    for (change, write) in begun {
+        results.push(finish(change, write).await);
+    }
+    results
+}
+
+async fn finish(change: &Change, write: Result<PendingWrite, Failure>) -> ChangeResult {
     let result = async { write?.finish().await }.await;
     (change.put.key.clone(), result.map(|done| Receipt::new(change.partition, &done)).map_err(Box::new))
 }

@@ -64,13 +64,13 @@ fn check_primary(node: &Transactor, partition: PartitionId) -> Result<(), Reason
     if node.is_primary(partition) { Ok(()) } else { Err(Reason::Locked) }
 }
 
-/// Returns a key's record with all acknowledged writes, or `None` if it cannot be read. A primary that has just restarted or is being
-/// refilled must ask the other homes: if it waited until it has caught up, its partitions would crowd out all others.
+/// Returns a key's record or its outline, with all acknowledged writes, or `None` if it cannot be read. A primary that has just restarted
+/// or is being refilled must ask the other homes: if it waited until it has caught up, its partitions would crowd out all others.
 async fn load(node: &Transactor, home: &Replica, key: &Key) -> Option<Rc<StoredRecord>> {
     if !node.has_caught_up(home.partition()) {
         read_majority(node, home.partition(), key, node.env.now() + READ_WAIT).await?;
     }
-    node.store.latest(&home.row(key)).await.ok()
+    node.store.latest(&home.row(key)).await.ok().map(StoredRecord::without_large_value)
 }
 
 /// Returns the write that evicts a record, or `None` if the key must stay.

@@ -6,7 +6,7 @@ use super::{read, takeover};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::shard::state::LockLease;
-use crate::store::BatchId;
+use crate::store::{BatchId, Holding, SMALL_BYTES_MAX};
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::TICK;
 use crate::transact::send::{send, send_local, split_by_shard};
@@ -221,7 +221,9 @@ async fn read_values(
         }
         let positions;
         (positions, unread) = unread.split_at(concurrency.min(unread.len()));
-        let (results, largest_bytes) = read::read_slowly(node, lock, keys, positions, quorum_check).await;
+        let holding = if reply.bytes > SMALL_BYTES_MAX { Holding::Continues } else { Holding::Begins };
+        let (results, largest_bytes) =
+            read::read_slowly(node, lock, keys, positions, quorum_check, holding).await;
         if !reply.add(results) {
             return reply.too_large();
         }

@@ -11,7 +11,7 @@ use super::value::{grant_from_string, grant_with_metadata, omit_unread_value, wi
 use crate::coordinate;
 use crate::request::Health;
 use crate::store::rows::{self, KIND_DATA};
-use crate::store::{BatchId, RowPin, StoredRecord};
+use crate::store::{BatchId, Holding, RowPin, StoredRecord};
 use crate::timeouts::REDIAL;
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::TICK;
@@ -194,12 +194,13 @@ pub(super) async fn read_slowly(
     keys: &[(PartitionId, Wanted)],
     positions: &[usize],
     quorum_check: &QuorumCheck,
+    holding: Holding,
 ) -> (Vec<(Key, ReadResult)>, usize) {
     let (now_ms, finish, largest_bytes) = (node.reading_ms(), finisher(node, lock, keys), Cell::new(0));
     let read_key = async |&at: &usize| {
         let (partition, wanted) = &keys[at];
         let pin = node.store.pin(rows::key_row(*partition, KIND_DATA, &wanted.key), None);
-        let result = read_with_quorum(node, lock, at, &keys[at], quorum_check, &pin).await;
+        let result = read_with_quorum(node, lock, at, &keys[at], quorum_check, &pin, holding).await;
         let grant = result.map(|(record, batch)| {
             largest_bytes.set(largest_bytes.get().max(record.content_bytes()));
             keep_snapshot(node, lock, wanted, &record, || (Rc::new(StoredRecord::new(&record)), pin));
@@ -275,12 +276,13 @@ async fn read_with_quorum(
     (partition, wanted): &(PartitionId, Wanted),
     quorum_check: &QuorumCheck,
     pin: &RowPin,
+    holding: Holding,
 ) -> Result<(Record, BatchId), Box<Failure>> {
     let (store, key) = (&node.store, &wanted.key);
     let mut own = None;
     if let Some(home) = node.home(*partition) {
         let row = home.row(key);
-        own = pin.load().await.ok().map(|stored| (stored.record().clone(), store.batch_of(&row)));
+        own = pin.load(holding).await.ok().map(|stored| (stored.record().clone(), store.batch_of(&row)));
         if let Some(own) = own.take_if(|(record, _)| {
             store.check().is_ok() && node.is_complete(&home) && quorum_check.confirms(position, record)
         }) {

@@ -20,19 +20,28 @@ pub(crate) fn grant_from_record(
     now_ms: u64,
 ) -> Grant {
     let mut grant = without_metadata(grant_with_metadata(node, key, record, read, now_ms));
-    omit_unread_value(node, key, &mut grant);
+    omit_value(&mut grant, true);
     grant
 }
 
 /// Empties a string that the commands do not read. If the key must not grow, the executor still needs its length. That includes any
 /// bucket with a quota, since the executor may learn before this node that it is reached.
 pub(super) fn omit_unread_value(node: &Transactor, key: &Key, grant: &mut Grant) {
+    if grant.read != Read::Value && grant.value.is_some() {
+        let needs_length = matches!(grant.refusal.as_deref(), Some((Refused::Growth, _)))
+            || node.env.quotas().totals.contains_key(key.bucket());
+        omit_value(grant, needs_length);
+    }
+}
+
+fn omit_value(grant: &mut Grant, needs_length: bool) {
     let Some(value) = grant.value.as_mut().filter(|_| grant.read != Read::Value) else { return };
     let Content::Value(bytes) = &mut value.content else { return };
     let length = std::mem::take(bytes).len() as u32;
-    if matches!(grant.refusal.as_deref(), Some((Refused::Growth, _)))
-        || node.env.quotas().totals.contains_key(key.bucket())
-    {
+    // These are slices of the record, and would keep all of it in memory.
+    let meta = value.meta.iter_mut().flat_map(|(name, text)| [name, text]);
+    meta.chain([&mut value.content_type]).for_each(|slice| *slice = Bytes::copy_from_slice(slice));
+    if needs_length {
         value.meta.push((Bytes::from_static(OMITTED_LENGTH), Bytes::copy_from_slice(&length.to_le_bytes())));
         value.meta.sort();
     }

@@ -7,6 +7,7 @@ use gramme_storage::{Batch, Engine, EngineError, LOSS_ROW, Page, Scan, Stats};
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context as Cx, Poll, Waker};
 /// A memory engine that is as slow and as broken as the test wants. Like a real engine, it may show a batch before it is durable.
 #[derive(Clone)]
@@ -32,6 +33,18 @@ struct Faults {
     corrupt_key: Cell<Option<&'static str>>,
     read_error: RefCell<Option<EngineError>>,
     waiting: RefCell<Vec<Waker>>,
+    /// While this is `Some`, reads copy large values as a disk does. Each copy has a clone of it.
+    copies: RefCell<Option<Arc<()>>>,
+    copies_max: Cell<usize>,
+    batch_bytes_max: Cell<usize>,
+}
+
+struct CopiedValue(Bytes, #[allow(dead_code, reason = "counts the copy")] Arc<()>);
+
+impl AsRef<[u8]> for CopiedValue {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 impl Faults {
@@ -53,6 +66,12 @@ impl ScriptEngine {
 
     pub fn commits(&self) -> usize {
         self.faults.commits.get()
+    }
+
+    /// Returns the most large values that reads have had in memory at once, and the size of the largest batch, since the last call.
+    pub fn take_peaks(&self) -> (usize, usize) {
+        self.faults.copies.replace(Some(Arc::default()));
+        (self.faults.copies_max.take(), self.faults.batch_bytes_max.take())
     }
 
     pub fn hold_commits(&self, hold: bool) {
@@ -170,12 +189,37 @@ impl Engine for ScriptEngine {
         if self.faults.is_corrupt(key) {
             return Err(EngineError::Corrupt("a bad block".to_string()));
         }
-        self.memory.get(key).await
+        let (value, copies) =
+            (self.memory.get(key).await?, self.faults.copies.borrow().as_ref().map(Arc::downgrade));
+        let Some(copies) = copies.filter(|_| value.as_ref().is_some_and(|value| value.len() > 100_000))
+        else {
+            return Ok(value);
+        };
+        self.faults.copies_max.update(|most| most.max(copies.strong_count()));
+        let copy =
+            value.zip(copies.upgrade()).map(|(value, count)| Bytes::from_owner(CopiedValue(value, count)));
+        // Other reads start before the caller gets this one.
+        let mut has_waited = false;
+        poll_fn(|cx| {
+            cx.waker().wake_by_ref();
+            if std::mem::replace(&mut has_waited, true) { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        Ok(copy)
+    }
+
+    async fn get_within(&self, key: &[u8], bytes_max: usize) -> Result<Option<Bytes>, EngineError> {
+        let len = self.memory.get(key).await?.map_or(0, |value| value.len());
+        if len > bytes_max && self.faults.copies.borrow().is_some() {
+            return Err(EngineError::TooLarge(len));
+        }
+        self.get(key).await
     }
 
     fn commit(&self, batch: Batch) -> impl Future<Output = Result<(), EngineError>> + 'static {
         let faults = self.faults.clone();
         faults.commits.set(faults.commits.get() + 1);
+        faults.batch_bytes_max.update(|most| most.max(batch.size_bytes()));
         let full = faults.full.get();
         let applied = self.memory.commit(if full { Batch::new() } else { batch });
         async move {

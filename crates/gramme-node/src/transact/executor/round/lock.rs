@@ -4,6 +4,7 @@ use super::{Abort, Placement, Round, keys_per_step};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::fetch;
+use crate::store::SMALL_BYTES_MAX;
 use crate::store::rows::{self, KIND_DATA};
 use crate::transact::Transactor;
 use crate::transact::executor::state::Job;
@@ -296,10 +297,19 @@ impl Round {
         }
         let bytes_max = self.jobs.first().map_or(usize::MAX, |job| value_bytes_max(job.program.run()));
         if self.attempt.value_bytes > bytes_max && self.attempt.locks.len() > 1 {
-            Err(Abort::TooLarge)
-        } else {
-            Ok(())
+            return Err(Abort::TooLarge);
         }
+        if self.attempt.value_bytes <= SMALL_BYTES_MAX {
+            return Ok(());
+        }
+        // Values from other nodes have not passed this node's read budget.
+        let (granted, limits) = (&self.node.executor.granted_bytes, self.node.env.memory().limits);
+        self.attempt.hold = None;
+        if from.node != self.node.id() && granted.get() > limits.round_bytes() / self.node.options.shards {
+            return Err(Abort::Unavailable);
+        }
+        self.attempt.hold = Some(granted.add(self.attempt.value_bytes));
+        Ok(())
     }
 
     /// Fills in the elements of a large collection that arrived as a summary: from the cache and the delta, or else from the primary.
