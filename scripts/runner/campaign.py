@@ -55,6 +55,12 @@ QUEUES = [
 ]
 WALKS = ["--steps 160", "--steps 160 --calm", "--counts", "--sets", "--steps 400 --regions", "--steps 300 --caches"]
 REDIS = ["redis-server", "redis-cli"]
+LARGE_VALUES = [
+    "",
+    "--engine fjall --random set del getdel-many http-delete",
+    "--size 16777216 --snapshot set del expire-many http-put",
+    "--strict set del getdel http-delete flushdb",
+]
 
 ALONE = [
     INSTALL,
@@ -70,6 +76,7 @@ CLUSTER = [
     cluster("move-in", 1, ["scripts/move-in.py --seed {first} --keys 20000"], REDIS),
     cluster("move-back", 1, [f"{WITH_REDIS_8} scripts/move-back.py --keys 20000"], [REDIS_8]),
     cluster("hostile", 1, ["scripts/hostile.py"]),
+    cluster("large-values", 6, [f"scripts/large-values.py {options}" for options in LARGE_VALUES]),
     cluster("applications", 1, ["scripts/applications.py"], ["node", "go"]),
     cluster("carts", 1, ["scripts/carts.py"]),
     cluster("counters", 1, ["scripts/counters.py"]),
