@@ -57,7 +57,8 @@ test('a key that is closed takes no connection', async () => {
   const waits = page.waitForRequest((request) => 'prefer' in request.headers());
   await page.evaluate(() => { window.location.hash = '#data/flags/quiet'; });
   const waiting = await waits;
-  const ends = page.waitForEvent('requestfailed');
+  // Chromium also reports the end of a streamed listing as a failure.
+  const ends = page.waitForEvent('requestfailed', (request) => request.url().includes('key='));
   await page.locator('#to-cluster').click();
   assert.equal(await ends, waiting);
 });
