@@ -1,8 +1,8 @@
 //! An export loses nothing by default, leaks nothing, and leaves nothing that looks complete when it fails.
 
 use super::assert_same;
-use crate::local::{Local, gramme, output_text};
-use gramme_testing::http;
+use crate::local::{Local, gramme, output_text, shim};
+use gramme_testing::{TIMEOUT_FACTOR, http};
 use std::fs::{self, File, Permissions};
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
@@ -44,6 +44,20 @@ fn a_default_export_and_a_default_import_give_the_same_keys_types_and_ttls() {
     cluster.ok(0, &["import", "-", "--bucket", "counters"], counters.as_bytes());
     let address = cluster.address(0).parse().unwrap();
     assert_eq!(http(address, "POST", "/v1/kv/counters/hits?add=1", &[], b"").text(), "8");
+}
+
+#[test]
+fn an_import_on_a_machine_with_a_fast_clock_skips_no_live_key() {
+    let cluster = Local::start(1);
+    cluster.redis(0).call("SET session ann EX 3600");
+    let file = earlier_file(&cluster, "all.jsonl");
+    cluster.ok(0, &["export", "default", "--out", &file], b"");
+    let mut import = gramme(&["import", &file, "--bucket", "copy", "--node", &cluster.url(0)]);
+    import
+        .env("LD_PRELOAD", shim(cluster.dir.path(), "fast_clock"))
+        .env("GRAMME_TIMEOUT_FACTOR", TIMEOUT_FACTOR);
+    assert!(import.output().unwrap().status.success());
+    assert_same(&cluster.ok(0, &["export", "copy"], b""), &fs::read_to_string(&file).unwrap());
 }
 
 #[test]
@@ -115,7 +129,7 @@ fn files_with_data_or_secrets_are_private_even_in_place_of_public_ones() {
         command
             .args(["--node", &cluster.url(0)])
             .current_dir(&cluster.dir)
-            .env("GRAMME_TIMEOUT_FACTOR", gramme_testing::TIMEOUT_FACTOR);
+            .env("GRAMME_TIMEOUT_FACTOR", TIMEOUT_FACTOR);
         let output =
             command.stdout(File::create(earlier_file(&cluster, "stdout")).unwrap()).output().unwrap();
         let file = cluster.dir.path().join(file);
