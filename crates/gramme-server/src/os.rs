@@ -4,5 +4,4 @@ pub(crate) mod clock;
 pub(crate) mod files;
 pub(crate) mod panics;
 pub(crate) mod random;
-pub(crate) mod replace;
 pub(crate) mod script_timer;

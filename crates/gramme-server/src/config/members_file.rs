@@ -2,9 +2,9 @@
 //! would otherwise form a new cluster after losing their data. `docs/format/identity.md` describes its bytes.
 
 use crate::config::settings::{EngineKind, Settings};
-use crate::os::replace::replace;
 use gramme_core::NodeId;
 use gramme_core::codec::{BadBytes, Writer, seal, unseal};
+use gramme_files::Secrecy;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -18,7 +18,7 @@ impl MembersFile {
     /// A node with a seed file needs none, since it asks all nodes before it starts. Neither does one that keeps no data anyway.
     pub(crate) fn of(settings: &Settings) -> Option<MembersFile> {
         (settings.seed_file.is_none() && settings.engine != EngineKind::Memory).then(|| MembersFile {
-            path: settings.strict_file.with_extension("members"),
+            path: settings.strict_file.with_extension(format!("members-{}", settings.node_id)),
             node: settings.node_id,
         })
     }
@@ -33,9 +33,7 @@ impl MembersFile {
     }
 
     pub(crate) fn write(&self, members: &BTreeSet<NodeId>) {
-        // The nodes of one machine may share the file.
-        let temporary = self.path.with_extension(format!("members-{}", self.node));
-        if let Err(cause) = replace(&self.path, &temporary, |_| Ok(encode(members))) {
+        if let Err(cause) = gramme_files::replace(&self.path, &encode(members), Secrecy::OwnerOnly) {
             tracing::warn!(
                 "cannot note the members in {}: {cause}. If the first members all lose their data, they will not wait for the later ones: set cluster.strict_file to a path that this node can write, outside storage.data_dir",
                 self.path.display()

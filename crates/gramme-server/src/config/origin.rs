@@ -1,11 +1,11 @@
 //! The file `ORIGIN` in a data directory. It holds its own inode number and creation time, so no copy of it is valid.
 //! `docs/format/identity.md` describes its bytes.
 
-use crate::os::replace::replace;
 use gramme_core::codec::{Writer, seal};
-use std::fs::{self, DirBuilder, Metadata};
+use gramme_files::{Replacement, private_dir};
+use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
@@ -22,7 +22,7 @@ pub(crate) enum Origin {
 
 /// Creates the data directory of a node of a new cluster.
 pub fn create_new(directory: &Path) -> io::Result<()> {
-    DirBuilder::new().mode(0o700).create(directory)?;
+    private_dir().create(directory)?;
     write(directory, true)
 }
 
@@ -42,8 +42,9 @@ pub(crate) fn renew(directory: &Path) -> io::Result<()> {
 }
 
 fn write(directory: &Path, is_new: bool) -> io::Result<()> {
-    let path = directory.join(NAME);
-    replace(&path, &path.with_extension("tmp"), |file| Ok(encode(is_new, identify(&file.metadata()?))))
+    let new = Replacement::begin(&directory.join(NAME))?;
+    let bytes = encode(is_new, identify(&new.file.metadata()?));
+    new.commit_with(&bytes)
 }
 
 /// Returns a file's inode number, and its creation time in nanoseconds if the file system has one.

@@ -19,7 +19,7 @@ pub(super) struct Record {
 impl Record {
     /// Reads the record of an earlier run with these arguments. Returns `None` if the directory is missing or empty.
     pub(super) fn read(out: &Path, arguments: &str) -> Result<Option<Record>, Failure> {
-        if !out.exists() || out.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
+        if !out.exists() || out.read_dir().is_ok() && !gramme_cli::paths::is_occupied(out) {
             return Ok(None);
         }
         let directory = Directory { path: out.to_owned() };
