@@ -155,7 +155,7 @@ fn the_backup_of_a_lost_region_brings_back_what_only_it_had() {
 fn commands_in_needs_the_mode_too_if_no_client_has_selected_the_database() {
     let cluster = Local::start_regions(1);
     wait_for(&["exit status: 0"], || run(cluster.port, "bucket set redis-db-1 mode=lww commands_in=us"));
-    let refusal = run(cluster.port, "bucket set redis-db-2 commands_in=us");
+    let refusal = run(cluster.port, "bucket set default mode=siblings commands_in=us");
     assert!(refusal.contains("set mode=lww too"), "{refusal}");
 }
 
