@@ -6,6 +6,7 @@ use gramme_core::limits::{
     AUDIT_MS, HINTS_MB, HINTS_MB_MAX, MEMBER_TEXT_BYTES_MAX, REGION_AUDIT_MS, SCRIPT_MS, SCRUB_MS,
 };
 use gramme_node::Timeouts;
+use gramme_text::units::Unit;
 use std::path::{Path, PathBuf};
 
 pub struct Key {
@@ -30,6 +31,8 @@ pub enum Kind {
     /// A list of strings, or one comma-separated string.
     List,
     Number,
+    /// A number, or a string with a unit.
+    Quantity,
     /// `true` or `false`.
     Flag,
 }
@@ -41,6 +44,7 @@ impl Kind {
             Kind::Text => "a string",
             Kind::List => "a list of strings",
             Kind::Number => "a whole number",
+            Kind::Quantity => "a whole number, or a string with a unit",
             Kind::Flag => "true or false",
         }
     }
@@ -60,20 +64,32 @@ pub const KEYS: &[Key] = &[
             [("fjall", EngineKind::Fjall), ("log", EngineKind::Log), ("memory", EngineKind::Memory)];
         one_of(&mut d.engine, v, &engines)
     }),
-    key("storage.memory_mb", Kind::Number, |d, v| {
-        number(&mut d.memory_mb, v, EngineKind::Log.memory_mb_min(), MEMORY_MB_MAX)
+    key("storage.memory_mb", Kind::Quantity, |d, v| {
+        quantity(&mut d.memory_mb, v, Unit::Mebibytes, EngineKind::Log.memory_mb_min(), MEMORY_MB_MAX)
     }),
-    key("storage.cache_mb", Kind::Number, |d, v| number(&mut d.cache_mb, v, 1, CACHE_MB_MAX)),
-    key("storage.reserve_mb", Kind::Number, |d, v| number(&mut d.reserve_mb, v, 1, RESERVE_MB_MAX)),
+    key("storage.cache_mb", Kind::Quantity, |d, v| {
+        quantity(&mut d.cache_mb, v, Unit::Mebibytes, 1, CACHE_MB_MAX)
+    }),
+    key("storage.reserve_mb", Kind::Quantity, |d, v| {
+        quantity(&mut d.reserve_mb, v, Unit::Mebibytes, 1, RESERVE_MB_MAX)
+    }),
     key("storage.read_threads", Kind::Number, |d, v| number(&mut d.read_threads, v, 1, 1024)),
-    key("storage.hints_mb", Kind::Number, |d, v| number(&mut d.hints_mb, v, 1, HINTS_MB_MAX)),
-    key("repair.audit_seconds", Kind::Number, |d, v| number(&mut d.audit_seconds, v, 10, AUDIT_SECONDS_MAX)),
-    key("repair.scrub_hours", Kind::Number, |d, v| number(&mut d.scrub_hours, v, 1, SCRUB_HOURS_MAX)),
-    key("repair.region_audit_hours", Kind::Number, |d, v| {
-        number(&mut d.region_audit_hours, v, 1, SCRUB_HOURS_MAX)
+    key("storage.hints_mb", Kind::Quantity, |d, v| {
+        quantity(&mut d.hints_mb, v, Unit::Mebibytes, 1, HINTS_MB_MAX)
+    }),
+    key("repair.audit_seconds", Kind::Quantity, |d, v| {
+        quantity(&mut d.audit_seconds, v, Unit::Seconds, 10, AUDIT_SECONDS_MAX)
+    }),
+    key("repair.scrub_hours", Kind::Quantity, |d, v| {
+        quantity(&mut d.scrub_hours, v, Unit::Hours, 1, SCRUB_HOURS_MAX)
+    }),
+    key("repair.region_audit_hours", Kind::Quantity, |d, v| {
+        quantity(&mut d.region_audit_hours, v, Unit::Hours, 1, SCRUB_HOURS_MAX)
     }),
     key("regions.proxy", Kind::Text, |d, v| put_proxy(&mut d.region_proxy, v)),
-    key("regions.mb_per_s", Kind::Number, |d, v| number(&mut d.region_mb_per_s, v, 0, REGION_MB_PER_S_MAX)),
+    key("regions.mb_per_s", Kind::Quantity, |d, v| {
+        quantity(&mut d.region_mb_per_s, v, Unit::Mebibytes, 0, REGION_MB_PER_S_MAX)
+    }),
     key("regions.compress", Kind::Flag, |d, v| {
         one_of(&mut d.region_compress, v, &[("true", true), ("false", false)])
     }),
@@ -82,8 +98,12 @@ pub const KEYS: &[Key] = &[
     key("listen.peer", Kind::Text, |d, v| put_address(&mut d.peer, v)),
     key("listen.advertise", Kind::Text, |d, v| put_reachable(&mut d.advertise, v)),
     key("server.shards", Kind::Number, |d, v| number(&mut d.shards, v, 0, SHARDS_MAX)),
-    key("server.drain_seconds", Kind::Number, |d, v| number(&mut d.drain_seconds, v, 0, DRAIN_SECONDS_MAX)),
-    key("server.script_ms", Kind::Number, |d, v| number(&mut d.script_ms, v, 10, SCRIPT_MS as u32)),
+    key("server.drain_seconds", Kind::Quantity, |d, v| {
+        quantity(&mut d.drain_seconds, v, Unit::Seconds, 0, DRAIN_SECONDS_MAX)
+    }),
+    key("server.script_ms", Kind::Quantity, |d, v| {
+        quantity(&mut d.script_ms, v, Unit::Milliseconds, 10, SCRIPT_MS as u32)
+    }),
     key("server.redis_role", Kind::Text, |d, v| {
         let roles = [
             ("both", RedisRole::Both),
@@ -476,6 +496,11 @@ fn number(slot: &mut Option<u32>, text: &str, min: u32, max: u32) -> Result<(), 
         }
         _ => Err(format!("is {text}: use an integer from {min} to {max}")),
     }
+}
+
+fn quantity(slot: &mut Option<u32>, text: &str, unit: Unit, min: u32, max: u32) -> Result<(), String> {
+    let value = unit.parse(text).ok_or_else(|| format!("is {text}: use {}", unit.advice()))?;
+    number(slot, &value.to_string(), min, max)
 }
 
 fn one_of<T: Copy>(slot: &mut Option<T>, text: &str, words: &[(&str, T)]) -> Result<(), String> {

@@ -297,6 +297,18 @@ fn clients_must_use_tls_by_default() {
 }
 
 #[test]
+fn durations_and_sizes_may_have_units() {
+    let file = format!("{ID}[storage]\nmemory_mb = \"2GB\"\nhints_mb = 64\n[repair]\nscrub_hours = \"7d\"\n");
+    let settings = load(&file, &[("GRAMME_SERVER__DRAIN_SECONDS", "2m")], &[]).unwrap();
+    assert_eq!(
+        (settings.memory_mb, settings.hints_mb, settings.scrub_hours, settings.drain_seconds),
+        (Some(2048), 64, 168, 120)
+    );
+    let refused = load(ID, &[("GRAMME_REPAIR__SCRUB_HOURS", "90m")], &[]).unwrap_err();
+    assert!(format!("{refused:?}").contains("is 90m: use a whole number of hours"), "{refused:?}");
+}
+
+#[test]
 fn the_docs_page_has_every_key() {
     let page = include_str!("../../../../../docs/settings.md");
     for key in KEYS {
