@@ -8,6 +8,7 @@ at least once. Without a fault, while the ring changes, and in a strict bucket, 
     scripts/queues.py --fault none    all nodes stay up; with `ring` a fourth joins and leaves; with `kill` (the default) a busy one dies
     scripts/queues.py --fault chaos   each node in turn is killed for 5 s, and paused for 3 s
     scripts/queues.py --fault leader  in a strict bucket, whose leader is killed and paused in turn; the clients use a fourth node
+    scripts/queues.py --quota         rq, Sidekiq and BullMQ drain a bucket that is at keys_max or bytes_max, ordinary or strict
     scripts/queues.py --with rq       only this queue; may be given several times
     scripts/queues.py --redis         at one redis-server, which is not killed
     scripts/queues.py --throughput    jobs a second of one BullMQ queue, at the cluster and at a redis-server that syncs every write
@@ -25,8 +26,11 @@ GRAMME names the program to test: target/release/gramme if not set, or target/de
 import argparse
 import collections
 import contextlib
+import itertools
+import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import socket
@@ -35,8 +39,9 @@ import sys
 import tempfile
 import time
 import typing
+import urllib.request
 
-from local import ROOT, Local
+from local import ROOT, Local, Refused
 from local import Redis as Connection
 
 PROGRAMS = ROOT / "scripts/queues"
@@ -111,6 +116,11 @@ PLAIN_BULLMQ = QUEUES["bullmq"]._replace(
     worker=["node", PROGRAMS / "with_bullmq.mjs", "work", "flood"],
     sender=["node", PROGRAMS / "with_bullmq.mjs", "flood"],
 )
+AT_QUOTA = {
+    "rq": QUEUES["rq"],
+    "sidekiq": QUEUES["sidekiq"],
+    "bullmq": QUEUES["bullmq"]._replace(sender=["node", PROGRAMS / "with_bullmq.mjs", "fill"]),
+}
 
 
 class Redis:
@@ -170,8 +180,10 @@ class Processes:
             "PYTHONPATH": str(PROGRAMS),
             "PYTHONPYCACHEPREFIX": str(INSTALLED / "compiled"),
         }
-        self.workers = [self.start(queue.worker, number) for number in range(2)]
-        self.sender = self.start(queue.sender, 2)
+        self.workers, self.sender = [], self.start(queue.sender, 2)
+
+    def start_workers(self):
+        self.workers = [self.start(self.queue.worker, number) for number in range(2)]
 
     def start(self, command, number):
         """Starts a process that prefers the node with this number."""
@@ -239,9 +251,45 @@ def disturb(cluster: Local, step: str) -> None:
         cluster.order(*words)
 
 
-def run(name, queue, cluster, jobs, fault):
+def quota_at(node: str) -> dict:
+    with urllib.request.urlopen(f"{node}/v1/cluster/status", timeout=10) as response:
+        return next(iter(json.load(response).get("quotas", [])), {})
+
+
+def is_refused(cluster: Local) -> bool:
+    """Returns whether the quota refuses a job for a new queue."""
+    try:
+        Connection(cluster.redis[0]).ask("LPUSH", "another queue", "job")
+    except Refused as error:
+        return "quota" in str(error)
+    return False
+
+
+def reach_quota(name: str, cluster: Local, processes: Processes, limit: str) -> bool:
+    """Waits until all jobs are sent, and sets a limit of what they use. Returns whether producers are refused then."""
+    unit = limit.removesuffix("_max")
+    cluster.order("bucket", "set", "default", f"{limit}=1000000000")
+    if processes.sender.wait():
+        return False
+    time.sleep(3)
+    cluster.order("bucket", "set", "default", f"{limit}={quota_at(cluster.nodes[0])[unit]}")
+    time.sleep(3)
+    # A job of Sidekiq is no key.
+    if (name, limit) != ("sidekiq", "keys_max"):
+        log, again, end = processes.place / "2.log", processes.start(processes.queue.sender, 2), time.monotonic() + 60
+        while not (refusal := re.search("OOM|OutOfMemory", log.read_text())) and time.monotonic() < end:
+            time.sleep(0.1)
+        again.kill()
+        again.wait()
+        if not refusal:
+            return False
+    return is_refused(cluster)
+
+
+def run(name, queue, cluster, jobs, fault, limit=None):
     """Runs a queue until all jobs are done, or no more come, and prints what became of them. Returns the jobs a second from the first
-    job to the last, or None if a job was not done as often as it should be."""
+    job to the last, or None if a job was not done as often as it should be. With `limit`, the workers begin once the bucket
+    has reached it, and none may crash."""
     busy = busy_node(name, cluster) if fault == "kill" else None
     to_come = [(percent, step.format(busy=busy)) for percent, step in FAULTS[fault]]
     with tempfile.TemporaryDirectory(prefix="queue-", ignore_cleanup_errors=True) as place:
@@ -250,6 +298,10 @@ def run(name, queue, cluster, jobs, fault):
         counts, restarts, in_vain = {}, 0, 0
         first, done_at_first = begun, 0
         try:
+            is_limited = not limit or reach_quota(name, cluster, processes, limit)
+            if limit:
+                begun = last = time.monotonic()
+            processes.start_workers()
             # A sender that waits for results ends after the last job.
             while len(counts) < jobs or processes.sender.poll() is None:
                 time.sleep(0.05)
@@ -271,6 +323,9 @@ def run(name, queue, cluster, jobs, fault):
         twice, sent = sum(count > 1 for count in counts.values()), {b"%d" % number for number in range(jobs)}
         is_well = counts.keys() == sent and processes.sender.returncode == 0 and (fault not in EXACTLY_ONCE or not twice)
         notes = f"; workers started again: {restarts}" if restarts else ""
+        if limit:
+            is_well = is_well and is_limited and not restarts
+            notes += f"; at {limit}, producers are {'refused' if is_limited else 'not refused'}"
         print(f"{name:<9} {jobs} jobs, {len(counts)} done, {twice} twice, {last - begun:.1f} s{notes}", flush=True)
         if not is_well:
             missing = [number for number in range(jobs) if b"%d" % number not in counts]
@@ -278,6 +333,19 @@ def run(name, queue, cluster, jobs, fault):
             print(f"the first jobs that were not done: {missing[:20]}", *processes.logs(), sep="\n", file=sys.stderr)
             return None
         return (jobs - done_at_first) / (last - first)
+
+
+def drain_at_quotas(names: list[str], jobs: int) -> list[str]:
+    """Returns the cases that have failed."""
+    failed = []
+    for name, limit, kind in itertools.product(names, ["keys_max", "bytes_max"], ["ordinary", "strict"]):
+        with Local() as cluster:
+            if kind == "strict":
+                cluster.make_strict()
+            print(f"{kind:<9}", end="")
+            if not run(name, AT_QUOTA[name], cluster, jobs, "none", limit):
+                failed.append(f"{name} at {limit} ({kind})")
+    return failed
 
 
 def compare_throughput(jobs: int) -> None:
@@ -324,26 +392,29 @@ def main():
     options.add_argument("--fault", choices=FAULTS)
     options.add_argument("--redis", action="store_true")
     options.add_argument("--throughput", action="store_true")
+    options.add_argument("--quota", action="store_true")
     options.add_argument("--with", action="append", choices=QUEUES, dest="names")
     args = options.parse_args()
     if (args.redis or args.throughput) and not shutil.which("redis-server"):
         sys.exit("redis-server is missing: install it, or leave out --redis and --throughput")
+    if args.quota and (args.redis or args.throughput or args.fault or not set(args.names or []) <= AT_QUOTA.keys()):
+        options.error("--quota runs rq, Sidekiq or BullMQ at a cluster without faults: leave out the other options")
     if args.throughput:
         if args.names or args.redis or args.fault not in (None, "none"):
             options.error("--throughput runs BullMQ without faults: leave out --with, --redis and --fault")
         install(["bullmq"])
         compare_throughput(args.jobs or (1000 if args.quick else 30_000))
         return
-    names = args.names or list(QUEUES)
+    names = args.names or list(AT_QUOTA if args.quota else QUEUES)
     if "sidekiq" in names and not shutil.which("sidekiq"):
         print("skipped sidekiq: its command is missing; Debian has it in ruby-sidekiq", file=sys.stderr)
         names = [name for name in names if name != "sidekiq"]
         if not names:
             sys.exit(2)
     install(names)
-    failed = []
     jobs, fault = args.jobs or (60 if args.quick else 300), "none" if args.redis else args.fault or "kill"
-    for name in names:
+    failed = drain_at_quotas(names, jobs) if args.quota else []
+    for name in [] if args.quota else names:
         with Redis(name in WITH_SENTINELS) if args.redis else Local(4 if fault == "leader" else 3) as cluster:
             if fault == "leader":
                 homes = {replica["name"] for replica in cluster.make_strict()["replicas"]}

@@ -1,5 +1,5 @@
 // Runs jobs with BullMQ (`node with_bullmq.mjs work`), or sends them: of all kinds (`send`), or plain ones at full speed (`flood`).
-// `work flood` runs more jobs at a time.
+// `fill` sends jobs of all kinds without waiting for workers. `work flood` runs more jobs at a time.
 // scripts/queues.py sets NODES, DONE, JOBS, EXACTLY_ONCE, REDELIVER_MS and NODE_PATH.
 
 import { appendFileSync } from 'node:fs';
@@ -189,6 +189,10 @@ function work() {
 
 if (process.argv[2] === 'work') {
   work();
+} else if (process.argv[2] === 'fill') {
+  const sender = new Sender(0);
+  for (let first = 0; first < JOBS; first += BATCH) await sender.request(mixedBatch(first));
+  process.exit(0);
 } else {
   await (process.argv[2] === 'flood' ? send(plainBatch, 0) : send(mixedBatch, 0.75 * JOBS));
   process.exit(0);

@@ -52,6 +52,7 @@ WITHOUT_RUBY = "--with rq --with celery --with bee-queue --with dramatiq --with 
 QUEUES = [
     *(f"scripts/queues.py {WITHOUT_RUBY} --fault {fault}" for fault in ("kill", "ring")),
     *(f"scripts/queues.py --with bullmq --jobs 3000 --fault {fault}" for fault in ("none", "chaos", "leader")),
+    "scripts/queues.py --quota --quick --with rq --with bullmq",
 ]
 WALKS = ["--steps 160", "--steps 160 --calm", "--counts", "--sets", "--steps 400 --regions", "--steps 300 --caches"]
 REDIS = ["redis-server", "redis-cli"]
@@ -87,7 +88,7 @@ CLUSTER = [
     cluster("backups", 2, ["scripts/backups.py"], ["weed", "openssl"]),
     cluster("dashboard", 3, ["scripts/ui.py"], ["npm", *REDIS]),
     cluster("libraries", 4, [f"scripts/works-with/run {libraries()}"], ["npm", *REDIS]),
-    cluster("queues", 5, QUEUES, ["npm"]),
+    cluster("queues", 7, QUEUES, ["npm"]),
 ]
 
 COMPUTE = [

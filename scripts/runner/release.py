@@ -42,6 +42,7 @@ IGNORED_TESTS = [f"{TEST} --test rot -- --ignored", f"{TEST} --test all -- --ign
 QUEUES = [
     *(f"scripts/queues.py --with bullmq --jobs 100000 --fault {fault}" for fault in ("none", "ring", "chaos", "leader")),
     *(f"scripts/queues.py --jobs 1000 --fault {fault}" for fault in ("kill", "ring")),
+    "scripts/queues.py --quota --jobs 1000",
 ]
 HUGE = [f"{SIM} scenario huge --first {{first}} --seeds 2", f"{SIM} scale --first {{first}}"]
 

@@ -8,6 +8,7 @@ mod keys;
 mod limits;
 mod program;
 mod put_back;
+mod quota;
 mod siblings;
 mod strings;
 mod values;
@@ -31,6 +32,7 @@ use gramme_wire::transact::{End, Grant, Ran, Taken};
 use gramme_wire::{Failure, Reason};
 use limits::{Effect, Transition};
 use program::Step;
+use quota::Tally;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -174,7 +176,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         let (mut failure, messages) = (None, self.draft.message_count());
         let (units, length) = if run.is_multi { (1, count) } else { (count, 1) };
         for position in 0..units {
-            match self.run_atomically(program, position..position + length, &mut ran.replies).await {
+            match self.run_atomically(program, position..position + length, &mut ran).await {
                 Ok(has_written) => writers.extend(has_written.then_some(position)),
                 Err(Stop::Failed(error)) if run.is_multi => failure = Some(error),
                 Err(Stop::Failed(error)) => ran.replies.push(Reply::Failed(error)),
@@ -206,7 +208,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         &mut self,
         program: &Program,
         positions: Range<usize>,
-        replies: &mut Vec<Reply>,
+        Ran { replies, has_taken, .. }: &mut Ran,
     ) -> Result<bool, Stop> {
         if self.output_bytes > ROUND_OUTPUT_BYTES {
             return Err(Stop::Deferred);
@@ -234,7 +236,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         // Scripts and flushes change keys that no door has counted.
         let count = check_key_count(self.draft.changed_count(), run.buffer_bytes_max as usize);
         let result = result.and(count.map_err(Stop::Failed));
-        if let Err(stop) = result.and_then(|()| self.check_changes(program)) {
+        if let Err(stop) = result.and_then(|()| self.check_changes(program, has_taken)) {
             self.draft.undo();
             replies.truncate(replied);
             return Err(stop);
@@ -303,8 +305,8 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
     }
 
     /// Refuses all changes since the checkpoint if a primary would refuse any of them. Otherwise the commit would store only the rest, and
-    /// break atomicity.
-    fn check_changes(&self, program: &Program) -> Result<(), Stop> {
+    /// break atomicity. Keeps [`Ran::has_taken`] up to date.
+    fn check_changes(&self, program: &Program, has_taken: &mut bool) -> Result<(), Stop> {
         let refuse = |reason| Stop::Failed(Box::new(Failure::not_applied(reason)));
         let transition = |key, change| {
             if self.conditions.keeps_siblings(key) && siblings::adds_sibling(change) {
@@ -319,7 +321,8 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
                 _ => Effect::Grows,
             }
         });
-        let mut checked_bucket = None;
+        // A quota concerns the sum of a bucket's changes, so that data can still move between its keys.
+        let mut tallies: BTreeMap<&str, Tally> = BTreeMap::new();
         let puts_back = is_put_back(program.run());
         for (key, change) in self.draft.changed_since_checkpoint() {
             let settings = self.conditions.settings_for(key);
@@ -340,19 +343,16 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
             if let Some(locked) = locked.filter(|locked| locked.may_refuse(change)) {
                 let effect = if puts_back { Effect::PutsBack } else { *effect };
                 locked.admit(&transition(key, change), effect).map_err(refuse)?;
-                // A quota concerns the sum of a bucket's changes, so that data can still move between its keys.
-                let (reached, bucket) = (locked.limits.reached, key.bucket());
-                if reached.is_set() && !puts_back && checked_bucket.replace(bucket) != Some(bucket) {
-                    let growth =
-                        self.draft.changed_since_checkpoint().filter(|(key, _)| key.bucket() == bucket).map(
-                            |(key, change)| {
-                                transition(key, change).quota_growth(self.value_at_checkpoint(key))
-                            },
-                        );
-                    reached.check(bucket, growth.sum()).map_err(Reason::Quota).map_err(refuse)?;
-                }
+            }
+            if settings.quota().is_set() && !puts_back {
+                let (current, limits) = (self.value_at_checkpoint(key), locked.map(|locked| &locked.limits));
+                let tally = tallies.entry(key.bucket()).or_default();
+                tally.add(&transition(key, change), current, limits, self.conditions.now_ms);
             }
         }
+        let follows_take = *has_taken || program.run().follows_take;
+        tallies.iter().try_for_each(|(bucket, tally)| tally.check(bucket, follows_take)).map_err(refuse)?;
+        *has_taken |= tallies.values().any(|tally| tally.takes);
         Ok(())
     }
 

@@ -1,11 +1,11 @@
 //! The limits on a bucket's total size, and which writes they refuse (`docs/quotas.md`).
 
+use crate::collection::{EditOp, Edits, Elements};
 use crate::id::Key;
 use crate::record::Record;
 use crate::size::Size;
 use alloc::format;
 use alloc::string::String;
-use core::iter::Sum;
 
 /// The most keys and bytes that a bucket may have. 0 stands for no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,14 +107,27 @@ impl Growth {
     }
 }
 
-impl Sum for Growth {
-    fn sum<I: Iterator<Item = Growth>>(all: I) -> Growth {
-        all.fold(Growth::default(), |sum, one| Growth {
-            keys: sum.keys + one.keys,
-            bytes: sum.bytes + one.bytes,
+/// Whether edits only give existing elements a new number or TTL, or a value that is no longer. No quota refuses that: however often it is
+/// repeated, an element grows only by some digits and metadata.
+pub fn only_updates(before: &Elements, edits: &Edits) -> bool {
+    let is_editable = before.kind() == edits.kind && !edits.clears && !before.is_summary();
+    is_editable
+        && edits.list.iter().all(|edit| match &edit.to {
+            EditOp::Remove | EditOp::Expire(_) => true,
+            EditOp::Sum(_) => before.contains(&edit.name),
+            EditOp::Value(new) => {
+                before.get(&edit.name).is_some_and(|old| new.len() <= old.len() || is_number(new))
+            }
         })
-    }
 }
+
+/// Whether a value may be the result of an increment.
+pub fn is_number(value: &[u8]) -> bool {
+    value.len() <= NUMBER_BYTES_MAX
+        && core::str::from_utf8(value).is_ok_and(|text| text.parse::<f64>().is_ok())
+}
+
+const NUMBER_BYTES_MAX: usize = 32;
 
 #[cfg(test)]
 mod tests {

@@ -7,10 +7,11 @@
 
 use crate::env::Mono;
 use gramme_core::bucket::BucketSettings;
-use gramme_core::quota::{Growth, Quota, Usage};
+use gramme_core::collection::elements_of;
+use gramme_core::quota::{Growth, Quota, Usage, only_updates};
 use gramme_core::{NodeId, PartitionId, Record};
 use gramme_wire::transact::BucketUsage;
-use gramme_wire::{Put, Reason};
+use gramme_wire::{Op, Put, Reason};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,12 @@ pub type Totals = BTreeMap<String, Total>;
 impl Total {
     /// Returns the limits at which the bucket refuses growth. A cache reaches them only with keys that it cannot evict.
     fn reached(&self, quota: Quota) -> Quota {
-        quota.reached_by(self.used.minus(self.evictable))
+        quota.reached_by(self.lasting())
+    }
+
+    /// Returns the usage that eviction cannot free.
+    fn lasting(&self) -> Usage {
+        self.used.minus(self.evictable)
     }
 
     /// Returns how much a shard must evict that has `own` of the evictable keys.
@@ -49,10 +55,43 @@ pub struct QuotaStatus {
     pub reached: Quota,
 }
 
+/// A bucket that has used half of its quota at some time since that was set. Its expired values are replaced at once.
+struct Tight {
+    quota: Quota,
+    keys: Reserve,
+    bytes: Reserve,
+}
+
+/// What consumers may add to a bucket that has reached a limit: as much as the limit, and a constant for the sake of small ones. It counts
+/// from the usage at that time, because a limit may be set far below the usage, or be overrun by a burst.
+#[derive(Default)]
+struct Reserve {
+    /// When the limit was reached, and the usage once the writes of that time had been counted.
+    start: Option<(Mono, u64)>,
+}
+
+impl Reserve {
+    fn follow(&mut self, max: u64, used: u64, pace: Pace, now: Mono) {
+        self.start = (max > 0 && used >= max).then(|| match self.start {
+            None => (now, used),
+            Some((at, base)) if now.since(at) < 2 * pace.delay() => (at, base.max(used)),
+            Some(settled) => settled,
+        });
+    }
+
+    /// Returns the usage that counts against the limit for consumers.
+    fn spent(&self, used: u64, extra: u64) -> u64 {
+        self.start.map_or(0, |(_, base)| used.saturating_sub(base).saturating_sub(extra))
+    }
+}
+
+const RESERVE_EXTRA: Usage = Usage { keys: 1000, bytes: 1 << 20 };
+
 /// What a shard knows of the usage of the buckets with quotas. It is empty while there are none.
 #[derive(Default)]
 pub(crate) struct Quotas {
     pub(crate) totals: Arc<Totals>,
+    tight: BTreeMap<String, Tight>,
     /// The partitions that this shard counts, and what it has last measured in them.
     pub(crate) counted: Vec<PartitionId>,
     pub(crate) measured: Vec<BucketUsage>,
@@ -71,6 +110,39 @@ impl Quotas {
     #[inline]
     pub(crate) fn reached(&self, bucket: &str, quota: impl FnOnce() -> Quota) -> Quota {
         self.totals.get(bucket).map_or(Quota::NONE, |total| total.reached(quota()))
+    }
+
+    /// Returns the limits whose reserve a bucket has used up. A strict bucket's leader knows its `exact` usage.
+    pub(crate) fn exhausted(&self, bucket: &str, exact: Option<Usage>) -> Quota {
+        let used = || exact.or_else(|| self.totals.get(bucket).map(Total::lasting));
+        let exhausted = self.tight.get(bucket).and_then(|Tight { quota, keys, bytes }| {
+            let used = used()?;
+            let (keys, bytes) =
+                (keys.spent(used.keys, RESERVE_EXTRA.keys), bytes.spent(used.bytes, RESERVE_EXTRA.bytes));
+            Some(quota.reached_by(Usage { keys, bytes }))
+        });
+        exhausted.unwrap_or(Quota::NONE)
+    }
+
+    /// Returns the buckets whose expired values must be replaced at once, in order.
+    pub(crate) fn tight_buckets(&self) -> impl Iterator<Item = &String> {
+        self.tight.keys()
+    }
+
+    /// Notes which buckets are tight, and where their reserves begin.
+    pub(crate) fn follow_totals(&mut self, quota_of: impl Fn(&str) -> Quota, pace: Pace, now: Mono) {
+        self.tight.retain(|bucket, tight| tight.quota == quota_of(bucket));
+        for (bucket, total) in self.totals.iter() {
+            let (quota, used) = (quota_of(bucket), total.lasting());
+            if !self.tight.contains_key(bucket) && quota.reached_by(total.used.plus(total.used)).is_set() {
+                let (keys, bytes) = Default::default();
+                self.tight.insert(bucket.clone(), Tight { quota, keys, bytes });
+            }
+            if let Some(tight) = self.tight.get_mut(bucket) {
+                tight.keys.follow(quota.keys_max, used.keys, pace, now);
+                tight.bytes.follow(quota.bytes_max, used.bytes, pace, now);
+            }
+        }
     }
 
     pub(crate) fn statuses(&self, settings: impl Fn(&str) -> BucketSettings) -> Vec<QuotaStatus> {
@@ -135,7 +207,18 @@ pub(crate) fn check_quota(reached: Quota, put: &Put, before: &Record, after: &Re
     if !reached.is_set() || !put.op.may_grow() || put.ignores_quota {
         return Ok(());
     }
-    reached.check(put.key.bucket(), Growth::between(&put.key, before, after)).map_err(Reason::Quota)
+    let mut growth = Growth::between(&put.key, before, after);
+    let is_update = match &put.op {
+        Op::Add { .. } => growth.keys == 0,
+        Op::Edit { edits, .. } => {
+            before.siblings().iter().filter_map(elements_of).any(|old| only_updates(old, edits))
+        }
+        _ => false,
+    };
+    if is_update {
+        growth.bytes = 0;
+    }
+    reached.check(put.key.bucket(), growth).map_err(Reason::Quota)
 }
 
 fn sum_by_bucket<'u>(parts: impl Iterator<Item = &'u BucketUsage>) -> BTreeMap<String, BucketUsage> {

@@ -130,7 +130,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 183] = [
+pub const ALL: [Scenario; 184] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -547,6 +547,7 @@ pub const ALL: [Scenario; 183] = [
     cache::ABSENT,
     cache::QUOTA_HEALTHY,
     cache::QUOTA_FAULTS,
+    cache::QUOTA_BACKLOG,
     journals::POWER,
     journals::MISSED,
     flush::FAULTS,

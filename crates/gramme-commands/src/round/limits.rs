@@ -7,7 +7,7 @@ use gramme_core::Sibling;
 use gramme_core::collection::groups::Group;
 use gramme_core::collection::{Elements, Kind, elements_of, entries};
 use gramme_core::limits::{COLLECTION_ROW_BYTES_MAX, ELEMENT_MEMORY_BYTES};
-use gramme_core::quota::{Growth, Quota};
+use gramme_core::quota::Quota;
 use gramme_core::record::Content;
 use gramme_wire::Reason;
 use gramme_wire::transact::{Refused, Shortage};
@@ -23,6 +23,8 @@ pub struct StoreLimits {
     pub is_at_fallback: bool,
     /// The limits of its quota that the key's bucket has reached.
     pub reached: Quota,
+    /// Those of them whose reserve for consumers is used up too.
+    pub exhausted: Quota,
 }
 
 impl StoreLimits {
@@ -31,6 +33,7 @@ impl StoreLimits {
         shortage: Some(Shortage::None),
         is_at_fallback: false,
         reached: Quota::NONE,
+        exhausted: Quota::NONE,
     };
 
     /// Returns how many more pending entries fit into a stream, if their group's and consumer's names take `name_bytes`.
@@ -78,20 +81,12 @@ impl Transition<'_> {
         bytes(&self.change.sibling) - self.before.map_or(0, bytes)
     }
 
-    /// Returns what counts against a quota. `current` is the key's value, which `before` omits if the change adds a sibling. Consuming a
-    /// stream is free, so that it can be drained.
-    pub(super) fn quota_growth(&self, current: Option<&Sibling>) -> Growth {
-        let keys = |sibling: &Sibling| i64::from(sibling.content != Content::Tombstone);
-        let bytes = if self.only_consumes() { self.growth().min(0) } else { self.growth() };
-        Growth { keys: keys(&self.change.sibling) - current.map_or(0, keys), bytes }
-    }
-
     fn edits(&self, kind: Kind) -> bool {
         self.change.edits.as_ref().is_some_and(|(edits, _)| edits.kind == kind && !edits.clears)
     }
 
     /// Whether the commands add no entry to an existing stream, as when a group delivers, claims or acknowledges entries.
-    fn only_consumes(&self) -> bool {
+    pub(super) fn only_consumes(&self) -> bool {
         let streams = self.before.and_then(elements_of).zip(elements_of(&self.change.sibling));
         streams.filter(|_| self.edits(Kind::Stream)).is_some_and(|(before, after)| {
             before.kind() == Kind::Stream

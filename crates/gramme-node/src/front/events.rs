@@ -143,9 +143,10 @@ impl Node {
             transact::report_slow_disk(&self);
             transact::give_up_on_down_peers(&self);
             self.keep_time();
+            // In this order, a cache that exceeds its quota looks for expired keys before it evicts.
+            self.measure_quotas();
             transact::watch_expiry(&self);
             transact::report_capacity(&self);
-            self.measure_quotas();
             evict::start_if_needed(&self);
             regions::start_if_needed(&self);
             install::report(&self);

@@ -34,6 +34,8 @@ impl Node {
         if self.options.shard == 0 {
             self.share_usage();
         }
+        let pace = Pace::for_members(self.live().members().len());
+        self.env.quotas().follow_totals(|bucket| self.settings(bucket).quota(), pace, self.env.now());
     }
 
     /// Returns `None` if other shards or nodes count all of the bucket.

@@ -1,5 +1,5 @@
-//! Timers for the keys of a partition that expire soon, for the notifications `expired` and `hexpired`, and for client-side caches. They
-//! exist only while one of these needs them.
+//! Timers for the keys of a partition that expire soon, for the notifications `expired` and `hexpired`, for client-side caches, and for
+//! quotas. They exist only while one of these needs them.
 //!
 //! The [reclaim queue](super::due) on disk has an entry for each expiring value, and the primary reads it a few seconds ahead. But when a
 //! TTL is extended, the entry does not move until [`crate::heal::reclaim`] reaches it, up to a minute later. So a key whose entry is too
@@ -9,7 +9,7 @@ use crate::replica::Replica;
 use crate::store::{DueEntry, rows};
 use bytes::Bytes;
 use gramme_core::collection::field_ttls;
-use gramme_core::limits::RECLAIM_AGAIN_MS;
+use gramme_core::limits::{EXPIRY_AFTER_MS, RECLAIM_AGAIN_MS};
 use gramme_core::notifications::database_of;
 use gramme_core::{Key, NodeId, Record};
 use gramme_storage::EngineError;
@@ -20,15 +20,27 @@ pub(super) struct Timers {
     by_key: BTreeMap<Key, u64>,
     by_time: BTreeSet<(u64, Key)>,
     capacity: usize,
+    /// Which keys get timers: those of all Redis databases, and those of these buckets, which are close to their quotas.
+    has_databases: bool,
+    buckets: Vec<String>,
+    /// Whether the keys of `buckets` that have expired long ago have yet to be looked for.
+    is_new: bool,
     /// The queue has been read up to this expiry time; 0 if it must be reread.
     read_until_ms: u64,
     /// The earliest timer that was dropped for lack of capacity.
     dropped_ms: Option<u64>,
+    /// The last such time for which the queue is reread.
+    reread_from_ms: Option<u64>,
     /// The keys whose expired value a merge has replaced before their timer fired, each with the author of that write.
     replaced: Vec<(Key, NodeId)>,
 }
 
 impl Timers {
+    fn covers(&self, key: &Key) -> bool {
+        self.has_databases && database_of(key).is_some()
+            || self.buckets.iter().any(|name| name == key.bucket())
+    }
+
     /// Sets a timer for the key, unless it has an earlier one. If that exceeds the capacity, drops the timer that would fire last.
     fn set(&mut self, key: Key, at_ms: u64) {
         match self.by_key.get(&key) {
@@ -56,8 +68,8 @@ impl Timers {
     /// Returns the range of expiry times to read from the queue now, and marks it as read.
     fn next_to_read(&mut self, now_ms: u64) -> Option<(u64, u64)> {
         let has_capacity = self.by_time.len() <= self.capacity / 2;
-        if self.dropped_ms.take_if(|at_ms| has_capacity && *at_ms <= now_ms + AHEAD_MS).is_some() {
-            self.read_until_ms = 0;
+        if let Some(at_ms) = self.dropped_ms.take_if(|at_ms| has_capacity && *at_ms <= now_ms + AHEAD_MS) {
+            (self.read_until_ms, self.reread_from_ms) = (0, Some(at_ms));
         }
         let until_ms = now_ms + AHEAD_MS;
         (self.read_until_ms < until_ms - AHEAD_MS / 2)
@@ -66,19 +78,34 @@ impl Timers {
 }
 
 impl Replica {
-    /// Enables up to `capacity` timers, or disables them with `None`.
-    pub(crate) fn keep_timers(&self, capacity: Option<usize>) {
+    /// Keeps up to `capacity` timers, for the keys of the Redis databases if `has_databases`, and for those of `buckets`.
+    pub(crate) fn keep_timers(&self, capacity: usize, has_databases: bool, buckets: &[String]) {
         let mut timers = self.timers.borrow_mut();
-        if timers.is_some() != capacity.is_some() {
-            *timers = capacity.map(|capacity| Box::new(Timers { capacity, ..Timers::default() }));
+        if !has_databases && buckets.is_empty() {
+            return *timers = None;
         }
+        let timers = timers.get_or_insert_with(|| Box::new(Timers { capacity, ..Timers::default() }));
+        if timers.has_databases != has_databases || timers.buckets != buckets {
+            timers.is_new |= buckets.iter().any(|bucket| !timers.buckets.contains(bucket));
+            (timers.has_databases, timers.buckets, timers.read_until_ms) =
+                (has_databases, buckets.to_vec(), 0);
+        }
+    }
+
+    /// Whether values that expired a while ago may still count against a quota.
+    pub(crate) fn is_behind_on_expiry(&self) -> bool {
+        let is_late = |(at_ms, _): &(u64, Key)| *at_ms < self.env.past_ms(LATE_MS);
+        self.timers
+            .borrow()
+            .as_ref()
+            .is_some_and(|timers| timers.is_new || timers.by_time.first().is_some_and(is_late))
     }
 
     /// Sets a timer, unless the reclaim queue will supply it in time.
     pub(crate) fn set_timer(&self, key: &Key, at_ms: u64) {
         if let Some(timers) = &mut *self.timers.borrow_mut()
             && at_ms <= self.env.time_ms() + self.entry_lag_ms()
-            && database_of(key).is_some()
+            && timers.covers(key)
         {
             timers.set(key.clone(), at_ms);
         }
@@ -129,17 +156,27 @@ impl Replica {
     /// Loads the timers for the next few seconds from the reclaim queue, unless they are already set.
     pub(crate) async fn load_timers(&self) {
         let now_ms = self.env.time_ms();
-        let next = self.timers.borrow_mut().as_mut().and_then(|timers| timers.next_to_read(now_ms));
-        let Some((from_ms, until_ms)) = next else { return };
+        let next = self.timers.borrow_mut().as_mut().and_then(|timers| {
+            Some((timers.next_to_read(now_ms)?, timers.is_new, timers.reread_from_ms.take()))
+        });
+        let Some(((from_ms, until_ms), is_new, dropped_ms)) = next else { return };
+        let oldest_ms = dropped_ms.unwrap_or(now_ms).min(now_ms);
         let from_s = match from_ms {
-            0 => Some((now_ms.saturating_sub(self.entry_lag_ms()) / 1000) as u32),
+            _ if is_new => Some(0),
+            0 => Some((oldest_ms.saturating_sub(self.entry_lag_ms()) / 1000) as u32),
             _ => self.due.due_s_for_expiry(from_ms),
         };
-        let Some((from_s, until_s)) = from_s.zip(self.due.due_s_for_expiry(until_ms)) else { return };
-        if self.read_entries(from_s, until_s).await.is_err()
-            && let Some(timers) = &mut *self.timers.borrow_mut()
-        {
-            timers.read_until_ms = from_ms;
+        let postponed_ms = if is_new { POSTPONED_MS_MAX } else { 0 };
+        let Some((from_s, until_s)) = from_s.zip(self.due.due_s_for_expiry(until_ms + postponed_ms)) else {
+            return;
+        };
+        let result = self.read_entries(from_s, until_s).await;
+        // If the buckets have changed meanwhile, everything is read again.
+        if let Some(timers) = self.timers.borrow_mut().as_mut().filter(|timers| timers.read_until_ms > 0) {
+            timers.is_new = false;
+            if result.is_err() {
+                timers.read_until_ms = from_ms;
+            }
         }
     }
 
@@ -150,9 +187,8 @@ impl Replica {
         while let Some(page) = entries.next_page().await? {
             for DueEntry { key, .. } in page {
                 // A damaged row gets its timer when it is repaired.
-                if database_of(&key).is_some()
-                    && let Ok(stored) = self.store.latest(&self.row(&key)).await
-                {
+                let is_covered = self.timers.borrow().as_ref().is_some_and(|timers| timers.covers(&key));
+                if is_covered && let Ok(stored) = self.store.latest(&self.row(&key)).await {
                     let times = stored
                         .record()
                         .expires_ms()
@@ -174,6 +210,10 @@ impl Replica {
 
 /// How far ahead the reclaim queue is read.
 const AHEAD_MS: u64 = 4000;
+/// By how much [`crate::heal::reclaim`] may have postponed the entry of an expired value.
+const POSTPONED_MS_MAX: u64 = 8 * EXPIRY_AFTER_MS;
+/// Timers are checked ten times a second, so one that is this late is part of a backlog.
+const LATE_MS: u64 = 300;
 
 #[cfg(test)]
 mod tests {

@@ -40,8 +40,9 @@ pub(super) struct Records<'r> {
     pub(super) locks: Locks,
     /// As of the round's beginning, when the leader has decided against a handover.
     capacity: Capacity,
-    /// The limits of its quota that the bucket had reached before the round.
+    /// The limits of its quota that the bucket had reached before the round, and those whose reserve it had used up.
     reached: Quota,
+    exhausted: Quota,
     loaded: BTreeMap<Key, Loaded>,
     /// The rows of the records that could not be read.
     pub(super) damaged: Vec<Bytes>,
@@ -132,7 +133,7 @@ impl<'r> Records<'r> {
         let (locks, loaded, damaged, value_bytes, element_bytes) = Default::default();
         let settings = node.settings(&bucket.name);
         let retention_ms = u64::from(settings.feed_s) * 1000;
-        let time = RoundTime::read(node);
+        let (time, used) = (RoundTime::read(node), Usage { keys: state.keys, bytes: state.bytes });
         Records {
             retention_ms,
             releases_tombstones: retention_ms > 0 && node.store.is_short_of_room(),
@@ -142,7 +143,8 @@ impl<'r> Records<'r> {
             time,
             locks,
             capacity: node.store.capacity(),
-            reached: settings.quota().reached_by(Usage { keys: state.keys, bytes: state.bytes }),
+            reached: settings.quota().reached_by(used),
+            exhausted: node.env.quotas().exhausted(&bucket.name, Some(used)),
             loaded,
             damaged,
             value_bytes,
@@ -208,6 +210,7 @@ impl<'r> Records<'r> {
             shortage: Some(capacity.shortage),
             is_at_fallback: false,
             reached: self.reached,
+            exhausted: self.exhausted,
         };
         let (partition, primary) = (self.bucket.group.partition, self.node.address());
         self.locks.insert(key.clone(), Locked { partition, primary, grant, limits });

@@ -200,8 +200,7 @@ mod tests {
 
     /// Returns the sessions after a blocking pop whose delivery nobody confirms.
     fn with_undelivered_pop() -> Sessions {
-        let (replies, steps, receipts, unconfirmed) = Default::default();
-        let ran = Ran { replies, end: End::Complete, steps, receipts, unconfirmed, is_shared: false };
+        let ran = Ran::new(Vec::new(), End::Complete);
         let key = Key::new("default", b"jobs").expect("the key is valid");
         let elements = vec![("1".into(), "job".into())];
         let popped = Ok(Output::Ran(ran, Some(Taken { key, kind: Kind::List, elements })));

@@ -18,6 +18,8 @@ pub(crate) struct Receipts {
     has_written: bool,
     /// For CLIENT TRACKING with NOLOOP, the latest writes that include no other client's.
     pub(crate) own: Option<VecDeque<Dot>>,
+    /// For quotas, how many more commands [follow a take](gramme_wire::transact::Run::follows_take).
+    pub(crate) after_take: usize,
 }
 
 impl Receipts {

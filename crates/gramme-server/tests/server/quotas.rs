@@ -103,6 +103,21 @@ fn a_strict_bucket_refuses_exactly_the_first_key_beyond_its_quota() {
     transcript(&mut bob, &[("APPEND k0 s", ":6"), ("DEL k1", ":1"), ("SET new v", "+OK")]);
 }
 
+/// Sidekiq schedules and retries jobs this way, and loses one whose push is refused.
+#[test]
+fn only_the_connection_that_has_just_taken_an_element_may_push_it_elsewhere() {
+    let cluster = Cluster::start(&THREE);
+    let [mut worker, mut producer] = [1, 2].map(|node| Redis::connect(cluster.resp(node)));
+    transcript(&mut worker, &[("ZADD schedule 1 a 2 b", ":2")]);
+    set_bucket(&cluster, "default", json!({"keys_max": 1}));
+    wait_for_quota(&cluster, &[0, 1, 2], |quota| quota["refuses_keys"] == true);
+    wait_for_refusal(&mut producer, "keys_max");
+    transcript(&mut worker, &[("ZREM schedule a", ":1"), ("LPUSH jobs a", ":1")]);
+    assert!(producer.call("LPUSH other c").starts_with("-OOM"));
+    (0..15).for_each(|_| transcript(&mut worker, &[("LSET jobs 0 a", "+OK")]));
+    assert!(worker.call("LPUSH other c").starts_with("-OOM"));
+}
+
 #[test]
 fn a_quota_does_not_keep_a_database_from_being_selected() {
     let cluster = Cluster::start(&THREE);

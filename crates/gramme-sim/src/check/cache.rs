@@ -1,6 +1,7 @@
 //! Checks the clients of caches. While nodes can reach each other, a key holds its last write or is gone, an evicted key stays gone until
 //! it is written again, and no request fails. In every run, the homes end up with no older value than the last acknowledged one, and with
 //! every key that must not be evicted. A quota refuses only new keys of a bucket that is no cache, and each bucket ends close to its quota.
+//! So expired keys must not hold one. Nor may it keep a worker from draining a queue.
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::check::exemption::Exemption;
@@ -26,7 +27,10 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         Some(Violation::for_key(RULE, key, format!("{key:?} ({kind:?}) {wrong}: {accesses:?}")))
     };
     let sizes = CACHE_BUCKETS.into_iter().filter_map(|bucket| wrong_size(evidence, history.quota?, bucket));
-    history.keys.iter().filter_map(judge).chain(sizes).collect()
+    let trapped = history
+        .is_queue_trapped
+        .then(|| Violation::new("quota", "a queue at its quota cannot be drained".to_owned()));
+    history.keys.iter().filter_map(judge).chain(sizes).chain(trapped).collect()
 }
 
 /// Leaves out the writes that a quota has refused before the key was first written.

@@ -101,10 +101,28 @@ pub(super) const QUOTA_FAULTS: Scenario = Scenario {
     )
 };
 
+pub(super) const QUOTA_BACKLOG: Scenario = Scenario {
+    set: |options, rng| {
+        (QUOTA_FAULTS.set)(options, rng);
+        let quota =
+            options.cache.as_mut().and_then(|cache| cache.quota.as_mut()).expect("the scenario has quotas");
+        (quota.first_refuses, quota.has_backlog) = (true, true);
+    },
+    must_cover: &["quota_refused", "expired"],
+    ..scenario("quota-backlog", "expired keys and a job queue fill a quota while a node is down", |s| {
+        let host = s.host();
+        s.down(BEGIN_MS - 500..s.length_ms, host);
+    })
+};
+
 /// Limits the buckets by quotas instead of by the size of the hosts.
 fn add_quotas(options: &mut RunOptions, rng: &mut Rng) {
     let cache = options.cache.as_mut().expect("the scenario has caches");
-    cache.quota = Some(QuotaOptions { keys_max: rng.between(30, 60), first_refuses: rng.chance(500) });
+    cache.quota = Some(QuotaOptions {
+        keys_max: rng.between(30, 60),
+        first_refuses: rng.chance(500),
+        has_backlog: false,
+    });
     cache.think_us = 20_000;
     cache.room.fill(10_000);
 }

@@ -53,6 +53,9 @@ pub struct QuotaOptions {
     pub keys_max: u64,
     /// Whether the first bucket is no cache, and so refuses new keys.
     pub first_refuses: bool,
+    /// Whether the first bucket begins full of short-lived keys, and with a queue that a worker drains in the end.
+    #[serde(default)]
+    pub has_backlog: bool,
 }
 
 impl QuotaOptions {
@@ -102,6 +105,8 @@ pub struct CacheHistory {
     pub has_majority: bool,
     pub quota: Option<QuotaOptions>,
     pub keys: BTreeMap<Key, (Kind, Vec<Access>)>,
+    /// Whether a quota has refused a request of the queue's worker.
+    pub is_queue_trapped: bool,
 }
 
 impl CacheOptions {
@@ -157,6 +162,11 @@ impl CacheClient {
             self.configure().await;
         }
         Sleep::until(world.clone(), BEGIN_MS * 1_000_000).await;
+        let backlog = self.options.quota.filter(|quota| quota.has_backlog && self.number == 0);
+        if let Some(quota) = backlog {
+            let passing = (0..quota.keys_max).map(|number| format!("SET passing/{number} v PX 500"));
+            self.transact(passing.chain(["RPUSH waiting a b c".to_owned()])).await;
+        }
         for _ in 0..self.options.requests {
             Sleep::span(world.clone(), self.rng.spread(self.options.think_us) * 1000).await;
             if self.options.roams && self.rng.chance(20) {
@@ -175,6 +185,26 @@ impl CacheClient {
                 continue;
             }
             self.history.borrow_mut().keys.entry(key).or_insert((kind, Vec::new())).1.push(access);
+        }
+        for line in ["LMOVE waiting active LEFT LEFT", "LPOP active"].repeat(backlog.map_or(0, |_| 3)) {
+            let failure = self.transact([line.to_owned()].into_iter()).await;
+            self.history.borrow_mut().is_queue_trapped |=
+                matches!(failure, Some(Access::Failed(_, Reason::Quota(_))));
+        }
+    }
+
+    /// Sends a MULTI for the first bucket until a node is reached. Returns its failure.
+    async fn transact(&mut self, lines: impl Iterator<Item = String>) -> Option<Access> {
+        let command =
+            |line: String| Command::new(1, line.split(' ').map(|word| word.to_owned().into()).collect());
+        let run = Run::multi(lines.map(command).collect(), Vec::new());
+        loop {
+            match self.call(Request::Run(Box::new(run.clone()))).await {
+                Err(Access::Failed(Outcome::NotApplied, Reason::Unavailable)) => {
+                    Sleep::span(self.cluster.world().clone(), 10_000_000).await;
+                }
+                result => return result.err(),
+            }
         }
     }
 

@@ -21,7 +21,7 @@ structs! {
     Address { node, shard }
     Owner { age, executor, round, attempt }
     Term { number, node, layout }
-    Run { commands, is_multi, watched, r, w, seed, buffer_bytes_max, replied_bytes, is_blocking, explain }
+    Run { commands, is_multi, watched, r, w, seed, buffer_bytes_max, replied_bytes, is_blocking, explain, follows_take }
     Capacity { collection_bytes_max, shortage, caches }
     Usage { keys, bytes }
     BucketUsage { bucket, partitions, used, evictable }
@@ -110,6 +110,9 @@ impl Field for Ran {
         if self.is_shared {
             w.u8(SHARED);
         }
+        if self.has_taken {
+            w.u8(TAKEN);
+        }
         self.end.write(w);
         self.steps.write(w);
         self.receipts.write(w);
@@ -118,14 +121,16 @@ impl Field for Ran {
     fn read(r: &mut Source<'_>) -> Result<Ran, WireError> {
         let replies = Field::read(r)?;
         let unconfirmed = if r.r.skip_if(UNCONFIRMED) { Field::read(r)? } else { Vec::new() };
-        let is_shared = r.r.skip_if(SHARED);
+        let (is_shared, has_taken) = (r.r.skip_if(SHARED), r.r.skip_if(TAKEN));
         let (end, steps, receipts) = Field::read(r)?;
-        Ok(Ran { replies, end, steps, receipts, unconfirmed, is_shared })
+        Ok(Ran { replies, end, steps, receipts, unconfirmed, is_shared, has_taken })
     }
 }
 
 /// The byte that stands for [`Ran::is_shared`].
 const SHARED: u8 = 129;
+/// The same for [`Ran::has_taken`].
+const TAKEN: u8 = 130;
 
 impl Field for ChangeId {
     fn write(&self, w: &mut FrameWriter<'_>) {

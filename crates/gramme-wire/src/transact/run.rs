@@ -29,6 +29,8 @@ pub struct Run {
     pub is_blocking: bool,
     /// Whether the client wants a trace of the steps.
     pub explain: bool,
+    /// Whether one of the client's last few runs [has taken](Ran::has_taken) an element, which it may now push elsewhere despite a quota.
+    pub follows_take: bool,
 }
 
 /// A command whose permissions the door has checked.
@@ -70,6 +72,8 @@ pub struct Ran {
     pub unconfirmed: Vec<(Key, Dot)>,
     /// Whether the writes may include those of other runs.
     pub is_shared: bool,
+    /// Whether the commands have taken an element out of a collection, in a bucket with a quota.
+    pub has_taken: bool,
 }
 
 /// Why the run stopped. If some commands did not run, the door may send those again.
@@ -121,6 +125,7 @@ impl Run {
             replied_bytes: 0,
             is_blocking: false,
             explain: false,
+            follows_take: false,
         }
     }
 
@@ -166,6 +171,7 @@ impl Ran {
             receipts: Vec::new(),
             unconfirmed: Vec::new(),
             is_shared: false,
+            has_taken: false,
         }
     }
 

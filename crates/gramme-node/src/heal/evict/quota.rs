@@ -10,7 +10,7 @@ use crate::quotas::Pace;
 use crate::shard::Layer;
 use futures_util::future::join_all;
 use gramme_core::limits::EVICTED_TOGETHER_MAX;
-use gramme_core::quota::Usage;
+use gramme_core::quota::{Quota, Usage};
 use gramme_core::{Key, PartitionId};
 use std::collections::BTreeMap;
 
@@ -19,9 +19,13 @@ pub(super) fn start_if_needed(node: &Healer) {
     if !state.is_enabled() || state.is_meeting_quotas.get() {
         return;
     }
-    let shares = excess_shares(node);
+    let mut shares = excess_shares(node, 1);
     if shares.is_empty() {
         return;
+    }
+    // Expired keys go first, but a lasting backlog of them must not let a cache grow without bound.
+    if node.homes.borrow().values().any(|home| home.is_behind_on_expiry()) {
+        shares = excess_shares(node, 2);
     }
     state.is_meeting_quotas.set(true);
     node.spawn("meet quotas", async move |node| {
@@ -32,12 +36,16 @@ pub(super) fn start_if_needed(node: &Healer) {
     });
 }
 
-/// Returns how much this shard must evict from each cache. It keeps its partitions' part of the quota whatever the totals say: a late
-/// report of a peer could otherwise make it empty the cache.
-fn excess_shares(node: &Healer) -> Vec<(String, Usage)> {
+/// Returns how much this shard must evict from each cache, to bring it down to a `multiple` of its quota. It keeps its partitions' part of
+/// that whatever the totals say: a late report of a peer could otherwise make it empty the cache.
+fn excess_shares(node: &Healer, multiple: u64) -> Vec<(String, Usage)> {
     let (quotas, partitions) = (node.env.quotas(), node.live().partitions() as u128);
     let shares = quotas.measured.iter().filter_map(|own| {
-        let quota = node.settings(&own.bucket).quota();
+        let Quota { keys_max, bytes_max } = node.settings(&own.bucket).quota();
+        let quota = Quota {
+            keys_max: keys_max.saturating_mul(multiple),
+            bytes_max: bytes_max.saturating_mul(multiple),
+        };
         let share = quotas.totals.get(&own.bucket)?.excess_share(quota, own.evictable);
         let part = |max: u64| (u128::from(max) * u128::from(own.partitions) / partitions) as u64;
         let surplus = own.used.minus(Usage { keys: part(quota.keys_max), bytes: part(quota.bytes_max) });

@@ -6,6 +6,9 @@
 //! Each region sends the event to its own subscribers, even if the tombstone of another has arrived first. With `commands_in`, only the
 //! region that it names does.
 //!
+//! The expired values of a bucket that is close to its quota are replaced in the same way, so that they stop counting. Unlike reclaiming
+//! them, that needs only a quorum.
+//!
 //! The same timers remove expired fields for the `hexpired` event. While clients cache keys, every home keeps them, and reports each expiry.
 
 use super::takeover;
@@ -30,7 +33,7 @@ use std::time::Duration;
 
 #[derive(Default)]
 pub(super) struct Expiring {
-    /// Whether the event was enabled at the last check.
+    /// Whether anything needed timers at the last check.
     is_wanted: Cell<bool>,
     /// Whether a task reads timers from the disk.
     is_loading: Cell<bool>,
@@ -43,12 +46,18 @@ pub(crate) fn watch_expiry(node: &Transactor) {
     let state = &node.primary.expiring;
     let (flags, is_tracked) = (node.env.notifications().flags, node.env.is_tracked());
     let is_wanted = flags.wants(Event::Expired) || flags.wants(Event::Hexpired) || is_tracked;
-    if !state.is_wanted.replace(is_wanted) && !is_wanted {
+    let tight =
+        Vec::from_iter(node.env.quotas().tight_buckets().filter(|name| !node.is_strict(name)).cloned());
+    let has_timers = is_wanted || !tight.is_empty();
+    if !state.is_wanted.replace(has_timers) && !has_timers {
         return;
     }
     let capacity = EXPIRY_TIMERS_MAX / node.layout().partitions();
     for (partition, home) in node.homes() {
-        home.keep_timers((is_tracked || is_wanted && is_first(node, partition)).then_some(capacity));
+        match is_first(node, partition) {
+            true => home.keep_timers(capacity, is_wanted, &tight),
+            false => home.keep_timers(capacity, is_tracked, &[]),
+        }
         publish_replaced(node, &home);
     }
     if !state.is_loading.replace(true) {
@@ -131,10 +140,13 @@ async fn expire(node: &Transactor, home: &Replica, key: &Key, now_ms: u64) -> Op
     if !past.is_empty() {
         env.report_change(&row, None);
     }
-    let owes_event = env.notifications().owes_expired(record, settings.mode, now_ms)
-        && node.commands_region(key.bucket()).is_none()
-        && is_first(node, partition);
-    if !owes_event {
+    let is_tight =
+        env.quotas().tight_buckets().any(|name| name == key.bucket()) && !node.is_strict(key.bucket());
+    let must_replace = |record: &Record| {
+        env.notifications().owes_expired(record, settings.mode, now_ms)
+            || is_tight && record.expired(now_ms).is_some()
+    };
+    if !must_replace(record) || node.commands_region(key.bucket()).is_some() || !is_first(node, partition) {
         future.into_iter().min().into_iter().for_each(|at_ms| home.set_timer(key, at_ms));
         if field_ms.is_some_and(|at_ms| at_ms <= now_ms)
             && record.expires_ms().is_none_or(|at_ms| at_ms > now_ms)
@@ -153,7 +165,7 @@ async fn expire(node: &Transactor, home: &Replica, key: &Key, now_ms: u64) -> Op
     let deadline = env.now() + node.timeouts().request();
     let record = read_majority(node, partition, key, deadline).await?;
     // If another home had a longer TTL, the merge has set the next timer.
-    if env.notifications().owes_expired(&record, settings.mode, now_ms) {
+    if must_replace(&record) {
         let burial = coordinate::tombstone_expired_as_primary(node, key, now_ms, deadline).await.ok()?;
         drop(lock);
         if let Some(burial) = burial {

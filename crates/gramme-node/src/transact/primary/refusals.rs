@@ -136,11 +136,13 @@ pub(in crate::transact) fn store_limits(
     let homes = live.reads().homes(partition).iter().filter_map(|&home| capacity(home));
     let of_primary = capacity(primary);
     let primary_cap = of_primary.unwrap_or(own).collection_bytes_max;
+    let quotas = node.env.quotas();
     StoreLimits {
         collection_bytes_max: homes.fold(primary_cap, |cap, home| cap.min(home.collection_bytes_max)),
         shortage: of_primary.map(|capacity| if_confirmed(capacity.shortage.max(of_quorum), refusal)),
         is_at_fallback: !live.is_home(partition, primary),
-        reached: node.env.quotas().reached(key.bucket(), || node.settings(key.bucket()).quota()),
+        reached: quotas.reached(key.bucket(), || node.settings(key.bucket()).quota()),
+        exhausted: quotas.exhausted(key.bucket(), None),
     }
 }
 

@@ -36,7 +36,8 @@ pub(crate) fn command(entry: &Entry, args: &[Bytes], text: Option<Text>, scope: 
 /// Builds a run from consecutive commands of a pipeline, with their connection's options.
 pub(crate) fn pipeline(shard: &RespShard, scope: Scope, commands: Vec<Command>) -> Run {
     let buffer_bytes_max = shard.service.memory.budget.buffer_bytes(usize::MAX) as u64;
-    Run { r: scope.r, w: scope.w, buffer_bytes_max, ..Run::pipeline(commands) }
+    let follows_take = shard.receipts.borrow().after_take > 0;
+    Run { r: scope.r, w: scope.w, buffer_bytes_max, follows_take, ..Run::pipeline(commands) }
 }
 
 /// Executes a run. For a pipeline, only the first few commands may have run; the caller then submits the rest.
@@ -117,8 +118,13 @@ async fn submit(shard: &RespShard, run: Run) -> Result<Ran, Box<Failure>> {
     confirm(shard, shard.node.submit(run, client_state::current()).await?).await
 }
 
-/// Records a run's writes for WAIT, and waits for the regions that must have them.
+/// For how many commands a client that has taken an element counts as a consumer (`docs/quotas.md#consumers`).
+const COMMANDS_AFTER_TAKE: usize = 16;
+
+/// Records a run's writes for WAIT and for quotas, and waits for the regions that must have them.
 async fn confirm(shard: &RespShard, mut ran: Ran) -> Result<Ran, Box<Failure>> {
+    let left = shard.receipts.borrow().after_take.saturating_sub(ran.replies.len());
+    shard.receipts.borrow_mut().after_take = if ran.has_taken { COMMANDS_AFTER_TAKE } else { left };
     match ran.is_shared {
         true => shard.note_receipts(ran.receipts.drain(..)),
         false => ran.receipts.drain(..).for_each(|receipt| shard.receipts.borrow_mut().add_own(receipt)),
