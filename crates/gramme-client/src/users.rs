@@ -53,7 +53,7 @@ impl Client {
     }
 }
 
-/// Sets a long timeout, so that the client does not hedge. If two nodes changed a user concurrently, only one change would survive.
+/// Sets a long timeout, so that the client does not hedge. Otherwise two nodes could make the same change, and each add a token.
 fn with_long_timeout(mut request: NodeRequest) -> NodeRequest {
     request.timeout = Some(CHANGE_TIMEOUT);
     request

@@ -2,7 +2,7 @@
 
 mod facts;
 
-pub use facts::{BucketFact, Buckets, read_bucket_fact, write_bucket_fact};
+pub use facts::{BucketFact, Buckets, SETTINGS, read_bucket_fact, write_bucket_fact};
 
 use crate::codec::BadBytes;
 use crate::id::RegionId;
@@ -31,8 +31,8 @@ pub const BUCKETS_OF_DATABASES: [&str; DATABASES] = [
     "redis-db-14",
     "redis-db-15",
 ];
-/// How many nodes must reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How many nodes must reply. Its order only breaks ties in merges.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     One,
     /// More than half of N.
@@ -133,7 +133,7 @@ impl fmt::Display for LevelTooHigh {
 impl core::error::Error for LevelTooHigh {}
 
 /// Which siblings a reader sees.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
     /// A reader sees all siblings, and the application reconciles them.
     Siblings,
@@ -157,7 +157,7 @@ impl Mode {
 }
 
 /// Which keys of a bucket a node may evict when its memory or disk runs short (`docs/caches.md`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Evict {
     #[default]
     None,

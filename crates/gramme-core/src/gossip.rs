@@ -292,10 +292,14 @@ impl Gossip {
         Difference { send: self.within_bytes(send.into_iter()), want }
     }
 
-    /// Whether this node has some version of each entry in another node's listing.
+    /// Whether this node has some version of each entry in another node's listing, and no older version of a user.
     pub fn has_all_names(&self, theirs: &[Line]) -> bool {
-        let names: BTreeSet<u64> = self.entries.values().map(|hashed| hashed.name_hash).collect();
-        theirs.iter().all(|line| names.contains(&line.name))
+        let latest =
+            |name: &Name, entry: &Entry| if matches!(name, Name::User(_)) { entry.stamp.0 } else { u64::MAX };
+        let known = BTreeMap::from_iter(
+            self.entries.iter().map(|(name, mine)| (mine.name_hash, latest(name, &mine.entry))),
+        );
+        theirs.iter().all(|line| known.get(&line.name) >= Some(&line.stamp.0))
     }
 
     /// Returns the entries whose names have these hashes, as many as fit into one message.

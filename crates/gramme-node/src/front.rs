@@ -131,6 +131,13 @@ impl Node {
         }
     }
 
+    /// Resolves once this shard has the layouts and users of a peer, or has given up waiting for one. Until then it might admit a user who
+    /// was removed while the node was down.
+    pub fn caught_up(&self) -> Pending<()> {
+        let node = self.clone();
+        Box::pin(async move { startup::wait(&node).await })
+    }
+
     /// Serves one call and resolves to its response. A write continues even if the caller drops the future, because a node never abandons a
     /// put that it has appended.
     pub fn call(&self, call: Call) -> Pending<Response> {

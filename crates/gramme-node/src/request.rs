@@ -196,7 +196,7 @@ pub enum Response {
     Buckets(Vec<(String, BucketSettings)>),
     /// For `ConfiguredBuckets`.
     ConfiguredBuckets(Vec<String>),
-    /// For `Bucket` and `SetBucket`: the current settings.
+    /// For `Bucket`, `SetBucket` and `ChangeBucket`: the current settings.
     Bucket(BucketSettings),
     /// For `Recover`: the node whose replica has founded the bucket anew.
     Recovered(NodeId),
@@ -226,7 +226,7 @@ pub enum Response {
     Committed(Committed),
     /// For `Transfers` and `PauseTransfers`.
     Transfers(Box<TransfersStatus>),
-    /// For `SetUser`, `SetNotifications`, `MakeStrict` and `MakeOrdinary`: the change is durable here, and is spreading to all nodes.
+    /// For `CatchUp`, `SetUser`, `SetNotifications`, `MakeStrict` and `MakeOrdinary`: a majority of the members has it on disk.
     Published,
     /// For an admin operation that was not carried out, or only in part. The message says why, and what has changed, if anything.
     Declined(String),

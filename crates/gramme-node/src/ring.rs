@@ -19,6 +19,7 @@
 //! status          reports the state of the ring
 //! cluster_gossip  spreads layouts, users, and what each node publishes about itself
 //! bucket_gossip   spreads bucket settings
+//! share           has a majority of the members store an administrator's change
 //! users           changes the users of the cluster
 //! notifications   changes the keyspace notification setting
 //! ```
@@ -39,6 +40,7 @@ pub(crate) mod leave;
 pub(crate) mod lost_votes;
 pub(crate) mod notifications;
 mod region_changes;
+pub(crate) mod share;
 pub(crate) mod stage;
 pub(crate) mod startup;
 pub(crate) mod status;
@@ -52,11 +54,12 @@ pub(crate) mod votes;
 use crate::heal::Healer;
 use crate::live::LiveLayouts;
 use crate::shard::layer;
+use crate::store::BatchId;
 use change::RingChange;
 use gramme_core::paxos::Acceptor;
 use install::switch::LayoutSwitch;
 use startup::Startup;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 layer! {
@@ -66,6 +69,8 @@ layer! {
         ring_change: RingChange,
         /// The layouts that shard 0 last sent to the shards.
         installed: RefCell<LiveLayouts>,
+        /// The last batch with bucket settings. `None` while the store has refused some.
+        buckets_batch: Cell<Option<BatchId>>,
         pub(crate) startup: Startup,
         pub(crate) layout_switch: LayoutSwitch,
     });
@@ -76,6 +81,14 @@ impl Membership {
         let ring_change = RingChange::new(acceptor);
         let installed = RefCell::new(LiveLayouts::clone(&below.live.borrow()));
         let (startup, layout_switch) = Default::default();
-        Membership(Rc::new(MembershipState { below, ring_change, installed, startup, layout_switch }))
+        let buckets_batch = Cell::new(Some(0));
+        Membership(Rc::new(MembershipState {
+            below,
+            ring_change,
+            installed,
+            buckets_batch,
+            startup,
+            layout_switch,
+        }))
     }
 }

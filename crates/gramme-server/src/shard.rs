@@ -183,6 +183,7 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
 fn readiness(node: Node) -> Readiness {
     let (ready, readiness) = oneshot::channel();
     spawn_local(async move {
+        node.caught_up().await;
         while !node.is_ready_for_clients() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }

@@ -22,9 +22,9 @@ pub mod transact;
 pub use frame::{Frame, FrameReader, Kind, WireError};
 pub use message::{
     Acks, Body, Compared, Deltas, Difference, Digest, Done, Entry, Expect, Failure, Generation, Greeting,
-    Message, NamedBucket, Op, Overwritten, PartitionReport, PeerReply, PeerRequest, PullPage, PullSource,
-    Pulled, Purge, Put, Reason, Reconcile, RegionCall, RegionReply, RegionRequest, Relay, Relayed,
-    Remembered, Replicated, SurveyReport, TimeReport, TreeRoot,
+    Message, Op, Overwritten, PartitionReport, PeerReply, PeerRequest, PullPage, PullSource, Pulled, Purge,
+    Put, Reason, Reconcile, RegionCall, RegionReply, RegionRequest, Relay, Relayed, Remembered, Replicated,
+    SurveyReport, TimeReport, Topic, TreeRoot, Versions,
 };
 pub use outgoing::Outgoing;
 pub use refusal::Refusal;

@@ -15,10 +15,9 @@ mod request;
 
 pub use client::{Acks, Done, Expect, Failure, Put, Reason};
 pub use op::Op;
-pub use reconcile::Reconcile;
+pub use reconcile::{Reconcile, Topic, Versions};
 pub use region::{
-    Deltas, Greeting, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest,
-    SurveyReport,
+    Deltas, Greeting, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest, SurveyReport,
 };
 pub use relay::{Relay, Relayed};
 pub use replica::{

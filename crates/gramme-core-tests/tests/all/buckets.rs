@@ -2,7 +2,7 @@
 
 use crate::common::cases;
 use gramme_core::bucket::{
-    BucketFact, BucketSettings, Buckets, Evict, Level, Mode, read_bucket_fact, write_bucket_fact,
+    BucketFact, BucketSettings, Buckets, Evict, Level, Mode, SETTINGS, read_bucket_fact, write_bucket_fact,
 };
 use gramme_core::codec::{BadBytes, Reader, Writer};
 use gramme_core::limits::{SIBLINGS_MAX, VALUE_BYTES_MAX};
@@ -20,7 +20,7 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
     let mode = prop_oneof![Just(Mode::Siblings), Just(Mode::Lww)];
     // Few stamps and authors, so that ties happen.
     (
-        ("[ab]", 0..3u64, 1..3u64),
+        ("[ab]", 0..3u64, 1..3u64, proptest::sample::subsequence(SETTINGS.to_vec(), 0..=SETTINGS.len())),
         (level.clone(), level, mode),
         (any::<u64>(), (any::<bool>(), any::<bool>(), 0..Evict::ALL.len()), 1..9u64, 1..9u64),
         (
@@ -32,7 +32,7 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
     )
         .prop_map(
             |(
-                (name, stamp, author),
+                (name, stamp, author, names),
                 (r, w, mode),
                 (ttl_ms, flags, value_bytes_max, siblings_max),
                 (regions, commands_in, feed_s, (bytes_max, keys_max, shares)),
@@ -55,7 +55,9 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
                     keys_max,
                     shares,
                 };
-                (name, BucketFact { settings, stamp: Stamp(stamp), author: NodeId(author) })
+                let before =
+                    BucketFact::new(BucketSettings::default_for(&name), Stamp(stamp), NodeId(author));
+                (name, before.changed(&settings, &names, Stamp(stamp + 1), NodeId(author)))
             },
         )
 }
@@ -106,20 +108,36 @@ proptest! {
 }
 
 fn fact(settings: BucketSettings, ms: u64, author: u64) -> BucketFact {
-    BucketFact { settings, stamp: Stamp::from_ms(ms), author: NodeId(author) }
+    BucketFact::new(settings, Stamp::from_ms(ms), NodeId(author))
+}
+
+/// Returns the settings after concurrent changes of an unconfigured bucket in mode `lww`, each later than the one before.
+fn merged(changes: &[(&str, &BucketSettings)]) -> Buckets {
+    let before = fact(BucketSettings::default_for("default"), 0, 1);
+    let changed = changes.iter().zip(1..).map(|(&(name, wanted), ms)| {
+        ("b".to_owned(), before.changed(wanted, &[name], Stamp::from_ms(ms), NodeId(1)))
+    });
+    buckets(&Vec::from_iter(changed))
 }
 
 #[test]
-fn the_later_fact_wins_and_of_two_at_once_the_greater_author() {
-    let lenient = BucketSettings::default_for("b");
-    let strict = BucketSettings { require_context: true, ..lenient.clone() };
-    let mut buckets = Buckets::new();
-    assert!(buckets.merge_one("b", fact(lenient.clone(), 5, 1)));
-    assert!(!buckets.merge_one("b", fact(strict.clone(), 4, 9)), "earlier");
-    assert!(buckets.merge_one("b", fact(strict.clone(), 5, 2)));
-    assert!(!buckets.merge_one("b", fact(lenient, 5, 1)));
-    assert_eq!(buckets.settings("b"), strict);
-    assert_eq!(buckets.facts().count(), 1);
+fn concurrent_changes_of_different_settings_all_hold_and_of_the_same_the_later() {
+    let default = BucketSettings::default_for("default");
+    let wanted = BucketSettings { ttl_ms: 5, keys_max: 7, buffered: true, ..default.clone() };
+    let buckets =
+        merged(&[("ttl", &wanted), ("buffered", &wanted), ("keys_max", &wanted), ("buffered", &default)]);
+    assert_eq!(buckets.settings("b"), BucketSettings { buffered: false, ..wanted });
+}
+
+#[test]
+fn siblings_overrule_a_concurrent_commands_in_for_good() {
+    let (lww, siblings) = (BucketSettings::default_for("default"), BucketSettings::default_for("b"));
+    let in_region = BucketSettings { commands_in: Some(gramme_core::RegionId(1)), ..lww.clone() };
+    let mut buckets = merged(&[("mode", &siblings), ("commands_in", &in_region)]);
+    assert_eq!(buckets.settings("b"), siblings);
+    let back = buckets.get("b").expect("a fact").changed(&lww, &["mode"], Stamp::from_ms(9), NodeId(1));
+    buckets.merge_one("b", back);
+    assert_eq!(buckets.settings("b"), lww);
 }
 
 #[test]

@@ -288,6 +288,7 @@ fn entries() -> Vec<(Name, Entry)> {
         fact.entry(NodeId(3), Stamp(9), 4),
         User::entry("ada", Some(&user), Stamp(9), NodeId(3)),
         (Name::User("bob".into()), crate::users::edited().1),
+        (Name::User("bob".into()), Entry { stamp: Stamp(3), tie: 2, bytes: golden("user_edit.bin").into() }),
         Progress::at(decree).entry(NodeId(3), Stamp(9), 4),
         Link { decree, layout, cause: Cause::Forced { by: NodeId(1) } }.entry(),
     ]
@@ -320,7 +321,9 @@ fn damaged_gossip() {
 fn damaged_buckets_trees_and_backups() {
     let read = |input: &[u8]| read_bucket_fact(&mut Reader::new(input));
     let write = |(name, fact): &(String, _)| written(|w| write_bucket_fact(w, name, fact));
-    damage(&unsealed(&[golden("bucket_v1.bin")]), read, write, |(_, fact)| _ = fact.settings.check(3));
+    damage(&unsealed(&["bucket_v1.bin", "bucket_v1_stamps.bin"].map(golden)), read, write, |(_, fact)| {
+        _ = fact.settings.check(3)
+    });
 
     let mut tree = Tree::new(2);
     let empty = written(|w| write_tree(w, &tree));

@@ -164,7 +164,7 @@ fn bucket_fact() -> (&'static str, BucketFact) {
         shares: 1,
     };
     let stamp = Stamp(Stamp::from_ms(1_760_000_000_000).0 + 3);
-    ("carts.v2", BucketFact { settings, stamp, author: NodeId(0x9999_9999_9999_9999) })
+    ("carts.v2", BucketFact::new(settings, stamp, NodeId(0x9999_9999_9999_9999)))
 }
 
 fn bucket_bytes() -> Vec<u8> {
@@ -474,11 +474,25 @@ fn the_context_of_format_1_opens_and_is_written_alike() {
 }
 
 #[test]
-fn the_entry_of_an_edited_user_opens_and_is_written_alike() {
+fn the_entry_of_an_edited_user_opens_in_both_forms_and_is_written_alike() {
     let (user, entry) = crate::users::edited();
-    let bytes = golden("user_edit.bin", &entry.bytes);
-    assert_eq!(entry.bytes, bytes);
-    assert_eq!(gramme_core::gossip::user::User::read(&entry), Ok(Some(user)));
+    assert_eq!(entry.bytes, golden("user_changes.bin", &entry.bytes));
+    let older = gramme_core::gossip::Entry { bytes: golden("user_edit.bin", &[]).into(), ..entry };
+    for entry in [&entry, &older] {
+        assert_eq!(gramme_core::gossip::user::User::read(entry), Ok(Some(user.clone())));
+    }
+}
+
+#[test]
+fn the_fact_of_a_bucket_with_a_stamp_for_each_setting_opens_and_is_written_alike() {
+    let (name, fact) = bucket_fact();
+    let fact =
+        fact.changed(&BucketSettings::default_for(name), &["ttl"], Stamp(fact.stamp().0 + 1), NodeId(1));
+    let mut w = Writer::new();
+    write_bucket_fact(&mut w, name, &fact);
+    let bytes = golden("bucket_v1_stamps.bin", w.as_slice());
+    assert_eq!(read_bucket_fact(&mut Reader::new(&bytes)), Ok((name.to_string(), fact)));
+    assert_eq!(w.into_vec(), bytes);
 }
 
 #[test]

@@ -1,6 +1,6 @@
-//! Every node keeps a map from bucket name to a *fact*: (settings, stamp, author). Of two facts, the one with the larger (stamp, author)
-//! wins, so nodes can exchange them in any order. A node that lost its disk may give two facts the same stamp. The larger encoded settings
-//! then win, so that all nodes choose the same fact. Byte table: `docs/format/bucket.md`.
+//! Merges the settings of buckets one by one. Every node keeps a map from bucket name to a *fact*: the settings, each with the stamp of its
+//! last change. Of two versions of a setting the later wins, or else the greater, so nodes can exchange facts in any order. Byte table:
+//! `docs/format/bucket.md`.
 
 use super::{BucketSettings, Evict, Level, Mode};
 use crate::codec::{BadBytes, Reader, Writer};
@@ -9,16 +9,91 @@ use crate::id::{NodeId, RegionId};
 use crate::limits::BUCKETS_MAX;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
-use alloc::vec::Vec;
+use core::array;
 
-/// A bucket's settings, with the stamp and the author that decide which of two versions wins.
+/// Defines [`SETTINGS`], and the functions that treat all settings alike.
+macro_rules! settings {
+    ($($index:literal $name:literal $field:ident,)*) => {
+        /// The names of the settings in the API.
+        pub const SETTINGS: [&str; 15] = [$($name),*];
+
+        impl BucketSettings {
+            fn compare(&self, other: &BucketSettings) -> [core::cmp::Ordering; SETTINGS.len()] {
+                [$(self.$field.cmp(&other.$field)),*]
+            }
+
+            /// Returns these settings, with those of `other` whose index is taken.
+            fn with(&self, other: &BucketSettings, is_taken: impl Fn(usize) -> bool) -> BucketSettings {
+                BucketSettings { $($field: if is_taken($index) { other.$field } else { self.$field }),* }
+            }
+        }
+    };
+}
+
+// This is also the order in which their stamps are stored.
+settings! {
+    0 "r" r, 1 "w" w, 2 "mode" mode, 3 "ttl" ttl_ms, 4 "require_context" require_context, 5 "buffered" buffered, 6 "evict" evict,
+    7 "value_bytes_max" value_bytes_max, 8 "siblings_max" siblings_max, 9 "regions" regions, 10 "commands_in" commands_in,
+    11 "feed" feed_s, 12 "bytes_max" bytes_max, 13 "keys_max" keys_max, 14 "shares" shares,
+}
+
+/// A bucket's settings, with the stamps that decide which of two versions of each wins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketFact {
+    /// After a merge these may contradict each other; see [`BucketFact::effective`].
     pub settings: BucketSettings,
-    /// The hybrid time at which the author received the settings.
-    pub stamp: Stamp,
-    /// The node that received the settings from an administrator.
-    pub author: NodeId,
+    /// When each of the [`SETTINGS`] was last set; 0 if no administrator has set it.
+    stamps: [Stamp; SETTINGS.len()],
+    /// The node that has made the latest change.
+    author: NodeId,
+}
+
+impl BucketFact {
+    /// Returns a fact that sets all settings.
+    pub fn new(settings: BucketSettings, stamp: Stamp, author: NodeId) -> BucketFact {
+        BucketFact { settings, stamps: [stamp; SETTINGS.len()], author }
+    }
+
+    /// Returns the stamp of the latest change.
+    pub fn stamp(&self) -> Stamp {
+        self.stamps.into_iter().max().unwrap_or_default()
+    }
+
+    /// Returns the settings that apply. If one change has set `commands_in` and a concurrent one `mode=siblings`, the mode wins, since it
+    /// hides no value.
+    pub fn effective(&self) -> BucketSettings {
+        let commands_in = self.settings.commands_in.filter(|_| self.settings.mode == Mode::Lww);
+        BucketSettings { commands_in, ..self.settings }
+    }
+
+    /// Returns the fact after the settings in `names` were set as in `wanted`. `stamp` must be later than [`BucketFact::stamp`].
+    pub fn changed(
+        &self,
+        wanted: &BucketSettings,
+        names: &[&str],
+        stamp: Stamp,
+        author: NodeId,
+    ) -> BucketFact {
+        let is_named = |index: usize| names.contains(&SETTINGS[index]);
+        // A setting that a merge has overruled must not come into force with this change.
+        let settings = self.effective().with(wanted, is_named);
+        let order = settings.compare(&self.settings);
+        let stamps =
+            array::from_fn(
+                |index| if is_named(index) || order[index].is_ne() { stamp } else { self.stamps[index] },
+            );
+        BucketFact { settings, stamps, author }
+    }
+
+    fn join(&self, other: &BucketFact) -> BucketFact {
+        let order = other.settings.compare(&self.settings);
+        let wins = |index: usize| other.stamps[index].cmp(&self.stamps[index]).then(order[index]).is_gt();
+        BucketFact {
+            settings: self.settings.with(&other.settings, wins),
+            stamps: array::from_fn(|index| self.stamps[index].max(other.stamps[index])),
+            author: (self.stamp(), self.author).max((other.stamp(), other.author)).1,
+        }
+    }
 }
 
 /// The settings of all buckets that have their own. Merging two maps is commutative, associative and idempotent.
@@ -34,27 +109,29 @@ impl Buckets {
     }
 
     pub fn settings(&self, bucket: &str) -> BucketSettings {
-        self.facts
-            .get(bucket)
-            .map_or_else(|| BucketSettings::default_for(bucket), |fact| fact.settings.clone())
+        self.get(bucket).map_or_else(|| BucketSettings::default_for(bucket), BucketFact::effective)
+    }
+
+    pub fn get(&self, bucket: &str) -> Option<&BucketFact> {
+        self.facts.get(bucket)
     }
 
     pub fn is_configured(&self, bucket: &str) -> bool {
         self.facts.contains_key(bucket)
     }
 
-    /// Stores a fact if it wins over the current one, and returns whether it did.
-    pub fn merge_one(&mut self, bucket: &str, fact: BucketFact) -> bool {
-        match self.facts.get(bucket) {
-            Some(mine) if rank(mine) >= rank(&fact) => false,
-            _ => {
-                self.facts.insert(bucket.to_string(), fact);
-                true
-            }
-        }
+    /// Whether merging a fact would change nothing.
+    pub fn includes(&self, bucket: &str, fact: &BucketFact) -> bool {
+        self.get(bucket).is_some_and(|mine| mine.join(fact) == *mine)
     }
 
-    /// Merges all facts of `other`, and returns whether any of them won.
+    /// Merges a fact, and returns whether that has changed anything.
+    pub fn merge_one(&mut self, bucket: &str, fact: BucketFact) -> bool {
+        let joined = self.get(bucket).map(|mine| mine.join(&fact)).unwrap_or(fact);
+        self.facts.insert(bucket.to_string(), joined.clone()) != Some(joined)
+    }
+
+    /// Merges all facts of `other`, and returns whether that has changed anything.
     pub fn merge(&mut self, other: &Buckets) -> bool {
         other
             .facts
@@ -84,12 +161,9 @@ impl Buckets {
 
 pub fn write_bucket_fact(w: &mut Writer, name: &str, fact: &BucketFact) {
     w.slice(name.as_bytes());
-    w.u64(fact.stamp.0);
+    w.u64(fact.stamp().0);
     w.u64(fact.author.0);
-    write_settings(w, &fact.settings);
-}
-
-fn write_settings(w: &mut Writer, settings: &BucketSettings) {
+    let (settings, has_stamps) = (&fact.settings, fact.stamps != [fact.stamp(); SETTINGS.len()]);
     w.u8(settings.r.to_byte());
     w.u8(settings.w.to_byte());
     w.u8(u8::from(settings.mode == Mode::Lww));
@@ -98,6 +172,7 @@ fn write_settings(w: &mut Writer, settings: &BucketSettings) {
         u8::from(settings.require_context) | u8::from(settings.buffered) << 1 | (settings.evict as u8) << 2;
     let flags = if settings.feed_s > 0 { flags | HAS_FEED } else { flags };
     let flags = if settings.uses_quotas() { flags | USES_QUOTAS } else { flags };
+    let flags = if has_stamps { flags | HAS_STAMPS } else { flags };
     w.u8(if settings.uses_regions() { flags | USES_REGIONS } else { flags });
     w.varint(settings.value_bytes_max);
     w.varint(settings.siblings_max);
@@ -113,12 +188,9 @@ fn write_settings(w: &mut Writer, settings: &BucketSettings) {
         w.varint(settings.keys_max);
         w.varint(settings.shares.into());
     }
-}
-
-fn rank(fact: &BucketFact) -> (Stamp, NodeId, Vec<u8>) {
-    let mut w = Writer::new();
-    write_settings(&mut w, &fact.settings);
-    (fact.stamp, fact.author, w.into_vec())
+    if has_stamps {
+        fact.stamps.iter().for_each(|stamp| w.varint(stamp.0));
+    }
 }
 
 /// Reads [`write_bucket_fact`] back.
@@ -138,7 +210,7 @@ pub fn read_bucket_fact(r: &mut Reader<'_>) -> Result<(String, BucketFact), BadB
         require_context: flags & 1 != 0,
         buffered: flags & 2 != 0,
         evict: *Evict::ALL
-            .get(usize::from((flags & !USES_REGIONS & !HAS_FEED & !USES_QUOTAS) >> 2))
+            .get(usize::from((flags & !USES_REGIONS & !HAS_FEED & !USES_QUOTAS & !HAS_STAMPS) >> 2))
             .ok_or(BadBytes::Malformed)?,
         value_bytes_max: r.varint()?,
         siblings_max: r.varint()?,
@@ -164,7 +236,13 @@ pub fn read_bucket_fact(r: &mut Reader<'_>) -> Result<(String, BucketFact), BadB
         settings.uses_quotas().then_some(()).ok_or(BadBytes::Malformed)?;
     }
     crate::id::check_bucket(&name).map_err(|_| BadBytes::Malformed)?;
-    Ok((name, BucketFact { settings, stamp, author }))
+    let mut fact = BucketFact::new(settings, stamp, author);
+    if flags & HAS_STAMPS != 0 {
+        for stamp in &mut fact.stamps {
+            *stamp = Stamp(r.varint()?);
+        }
+    }
+    if fact.stamp() == stamp { Ok((name, fact)) } else { Err(BadBytes::Malformed) }
 }
 
 /// The flag that says that the settings for regions follow.
@@ -173,3 +251,5 @@ const USES_REGIONS: u8 = 16;
 const HAS_FEED: u8 = 32;
 /// The flag that says that the quota and the shares follow.
 const USES_QUOTAS: u8 = 64;
+/// The flag that says that a stamp for each setting follows. Without it, all have the same.
+const HAS_STAMPS: u8 = 128;

@@ -161,7 +161,7 @@ impl User {
     /// Returns a gossip entry that changes the user of the entry `before` into this one, or `None` if that entry has no user. The change
     /// loses to a concurrent removal ([`join`]). `stamp` must be later than that of `before`.
     pub fn edit_entry(&self, before: &Entry, stamp: Stamp, author: NodeId) -> Option<Entry> {
-        Some(Edited::from_entry(before)?.edit(self, stamp).entry(stamp, author.0))
+        Some(Edited::from_entry(before)?.edit(self, stamp, author.0).entry(stamp, author.0))
     }
 
     /// Reads an entry that [`User::entry`] or [`User::edit_entry`] made; `None` if the user was removed.

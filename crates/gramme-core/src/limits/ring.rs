@@ -37,10 +37,12 @@ pub const USER_TOKENS_MAX: usize = 8;
 pub const USER_GRANTS_MAX: usize = 64;
 /// Bytes of a user's tokens and grants.
 pub const USER_BYTES_MAX: usize = 8 << 10;
-/// The removed tokens that a user's entry remembers, so that a concurrent edit does not bring them back.
-pub const USER_REMOVED_TOKENS_MAX: usize = 32;
-/// Bytes of a user's gossip entry, which may combine the grants of one edit with the tokens of another, and has stamps and removed tokens.
-pub const USER_ENTRY_BYTES_MAX: usize = USER_BYTES_MAX + (1 << 10);
+/// The removed tokens and permissions that a user's entry remembers, so that they beat concurrent additions.
+pub const USER_REMOVALS_MAX: usize = 32;
+/// The nodes whose last edits a user's entry tells apart. A concurrent addition is lost if more nodes have edited the user since.
+pub const USER_AUTHORS_MAX: usize = 64;
+/// Bytes of a user's gossip entry, which also has stamps, authors and removals.
+pub const USER_ENTRY_BYTES_MAX: usize = 2 * USER_BYTES_MAX;
 /// Bytes of gossip entries that have arrived and wait until earlier ones are durable. A node drops entries beyond this
 /// limit, and gets them again in a later exchange.
 pub const GOSSIP_WAITING_BYTES_MAX: usize = 4 * LAYOUT_BYTES_MAX;

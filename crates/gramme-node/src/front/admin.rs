@@ -6,7 +6,8 @@ use crate::heal::exchange;
 use crate::heal::trees::repair;
 use crate::request::{AdminRequest, Response};
 use crate::ring::{
-    self, bucket_gossip, commit, notifications, stage, strict_buckets, strict_regions, transfers, users,
+    self, bucket_gossip, commit, notifications, share, stage, strict_buckets, strict_regions, transfers,
+    users,
 };
 use crate::shard::Layer;
 use crate::strict;
@@ -19,14 +20,24 @@ impl Node {
         deadline: Mono,
     ) -> Result<Response, Failure> {
         Ok(match request {
+            AdminRequest::CatchUp(topic) => {
+                Box::pin(share::catch_up(self, topic)).await.map_err(Failure::not_applied)?;
+                Response::Published
+            }
             AdminRequest::SetNotifications(flags) => {
-                self.publish("notifications", async move |node| notifications::set(node, flags).await).await?
+                self.task("notifications", async move |node| notifications::set(node, flags).await).await?;
+                Response::Published
             }
             AdminRequest::Buckets => Response::Buckets(self.all_settings()),
             AdminRequest::ConfiguredBuckets => Response::ConfiguredBuckets(bucket_gossip::configured(self)),
             AdminRequest::ClosedGroups => Response::ClosedGroups(strict::closed_groups(self)),
             AdminRequest::SetBucket(name, settings) => {
                 let set = async move |node: &Node| bucket_gossip::set_bucket(node, &name, settings).await;
+                Response::Bucket(self.task("settings", set).await?)
+            }
+            AdminRequest::ChangeBucket(name, settings, names) => {
+                let set =
+                    async move |node: &Node| bucket_gossip::change(node, &name, &settings, &names).await;
                 Response::Bucket(self.task("settings", set).await?)
             }
             AdminRequest::SetBucketDefault(name, settings) => {
@@ -92,7 +103,7 @@ impl Node {
                 self.change("abort", abort).await?
             }
             AdminRequest::SetUser { name, before, after } => {
-                self.publish("user", async move |node| {
+                self.task("user", async move |node| {
                     users::set(node, &name, before.as_deref(), after.as_deref()).await
                 })
                 .await?

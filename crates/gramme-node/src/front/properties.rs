@@ -92,6 +92,7 @@ impl<'r> Properties<'r> {
             Request::RandomKey(_, bucket) => (0, Scope::Bucket(bucket)),
             Request::Admin(
                 AdminRequest::SetBucket(..)
+                | AdminRequest::ChangeBucket(..)
                 | AdminRequest::SetBucketDefault(..)
                 | AdminRequest::SetNotifications(_),
             ) => (DATA, Scope::Nothing),
@@ -164,7 +165,7 @@ impl<'r> Properties<'r> {
             PeerRequest::Fetch { .. }
             | PeerRequest::Watch { .. }
             | PeerRequest::Confirm { .. }
-            | PeerRequest::Notify { .. }
+            | PeerRequest::Share { .. }
             | PeerRequest::LastUsed { .. }
             | PeerRequest::Seen
             | PeerRequest::Ping

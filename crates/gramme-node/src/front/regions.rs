@@ -8,7 +8,7 @@ use crate::heal::regions::{audit, compare, fill, push, requests, verify};
 use crate::heal::{Healer, closing, evict, exchange};
 use crate::peers::refused;
 use crate::request::Get;
-use crate::ring::{Membership, greetings};
+use crate::ring::{Membership, greetings, share};
 use crate::shard::state::Remote;
 use crate::shard::{Layer, fetch, now_or_later};
 use crate::transact::door::regions as commands;
@@ -78,7 +78,7 @@ async fn serve(
     deadline: Mono,
 ) -> Result<PeerReply, Reason> {
     let RegionCall { from, to, reply_to, request } = call;
-    let is_for_node = matches!(request, RegionRequest::Greet { .. } | RegionRequest::Settings { .. });
+    let is_for_node = matches!(request, RegionRequest::Greet { .. } | RegionRequest::Settings(_));
     let is_in_range = usize::from(partition.0) < node.live().partitions();
     // A node that is stopping waits for such confirmations.
     let is_closed = node.is_leaving() && !matches!(request, RegionRequest::Received { .. });
@@ -91,11 +91,11 @@ async fn serve(
         }
         _ if !node.is_linked(from) => Err(Reason::StaleLayout),
         _ if node.waiting_peer_requests() >= SERVED_MAX => Err(Reason::Overloaded),
-        RegionRequest::Settings { buckets, users } if node.options.shard == 0 => {
-            Ok(greetings::merge_settings(node, buckets, users))
+        RegionRequest::Settings(versions) if node.options.shard == 0 => {
+            share::serve_region(node, versions).await
         }
         RegionRequest::Greet { .. }
-        | RegionRequest::Settings { .. }
+        | RegionRequest::Settings(_)
         | RegionRequest::IsFilled
         | RegionRequest::Overwritten(_) => Err(Reason::WrongNode),
         RegionRequest::Compare { digests } => compare::answer(node, digests).await,

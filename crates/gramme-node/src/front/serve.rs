@@ -10,7 +10,7 @@ use crate::heal::trees::roots;
 use crate::heal::{closing, evict, exchange, handoff};
 use crate::peers::{Arrival, refused};
 use crate::probe::Probe;
-use crate::ring::{bucket_gossip, cluster_gossip, lost_votes, notifications, steps, votes};
+use crate::ring::{bucket_gossip, cluster_gossip, lost_votes, share, steps, votes};
 use crate::shard::local::{acknowledge_merge, holds, merge_here, read, rows_here, take_over, unless_late};
 use crate::shard::merge_batch::merge_batch;
 use crate::shard::{Layer, fetch, now_or_later};
@@ -97,9 +97,9 @@ pub(crate) fn serve(
                 Ok(confirm_here(node, partition, incarnation, first..=last).await)
             })
         }
-        PeerRequest::Notify { entry } => serve_async(node, "notifications", respond, async move |node| {
-            Ok(notifications::adopt(node, entry).await)
-        }),
+        PeerRequest::Share { wanted, versions } => {
+            serve_async(node, "share", respond, async move |node| share::serve(node, wanted, *versions).await)
+        }
         PeerRequest::LastUsed { keys } => {
             respond(PeerReply::LastUsed { times_ms: evict::last_used(node, partition, &keys) })
         }

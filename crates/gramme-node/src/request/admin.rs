@@ -5,10 +5,14 @@ use gramme_core::LayoutHash;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::gossip::user::User;
 use gramme_core::notifications::Flags;
+use gramme_wire::Topic;
 
 /// Those marked "shard 0 only" must be sent to that shard.
 #[derive(Clone, Debug)]
 pub enum AdminRequest {
+    /// Learn what a majority of the members knows about a topic. A change of it must begin with this, and succeeds once a majority has
+    /// stored it; shard 0 only.
+    CatchUp(Topic),
     /// Set which keyspace notifications the cluster sends; shard 0 only.
     SetNotifications(Flags),
     /// List the Raft groups of the strict buckets that were emptied and converted back; shard 0 only.
@@ -17,9 +21,12 @@ pub enum AdminRequest {
     Buckets,
     /// List the buckets whose settings an administrator has made; shard 0 only.
     ConfiguredBuckets,
-    /// Set a bucket's settings; shard 0 only.
+    /// Set all settings of a bucket; shard 0 only.
     SetBucket(String, BucketSettings),
-    /// Like `SetBucket`, but any settings that an administrator makes win over these, even earlier ones that have not arrived yet.
+    /// Like `SetBucket`, for the [settings](gramme_core::bucket::SETTINGS) with these names alone.
+    ChangeBucket(String, BucketSettings, Vec<&'static str>),
+    /// Like `SetBucket`, but needs no majority. Any settings that an administrator makes win over these, even earlier ones that have not
+    /// arrived yet.
     SetBucketDefault(String, BucketSettings),
     /// Begin to convert a bucket to a strict one; shard 0 only.
     MakeStrict(String),

@@ -1,14 +1,14 @@
 //! Gossip for bucket settings. Every second a node sends a digest to one random peer, and the two exchange their full maps if they differ.
-//! A change is pushed to all peers immediately. Maps merge in any order. Shard 0 does this for its process, and notifies the other shards.
+//! A change goes to all peers immediately. Maps merge in any order. Shard 0 does this for its process, and notifies the other shards.
 
 use crate::env::Fact;
-use crate::ring::Membership;
+use crate::ring::{Membership, share};
 use crate::shard::state::bucket_row;
 use crate::store::disk;
-use gramme_core::bucket::{BucketFact, BucketSettings};
+use gramme_core::bucket::{BucketFact, BucketSettings, SETTINGS};
 use gramme_core::limits::{BUCKETS_MAX, GOSSIP_MS, N_MAX};
 use gramme_core::{NodeId, Stamp};
-use gramme_wire::{Failure, Message, PeerRequest};
+use gramme_wire::{Failure, Message, PeerRequest, Reason, Topic};
 use std::time::Duration;
 
 /// Sends a peer the digest of this node's bucket settings.
@@ -34,49 +34,78 @@ pub(crate) fn receive(node: &Membership, from: NodeId, facts: Vec<(String, Bucke
 
 /// Merges and stores settings from another node, and gives them to all shards.
 pub(crate) fn merge(node: &Membership, facts: Vec<(String, BucketFact)>) {
-    let changed: Vec<(String, BucketFact)> = {
-        let mut buckets = node.buckets.borrow_mut();
-        let try_merge = |(name, fact): &(String, BucketFact)| {
-            // The settings may have been made under another N.
-            fact.settings.check(N_MAX).is_ok()
-                && buckets.has_capacity_for(name)
-                && buckets.merge_one(name, fact.clone())
-        };
-        facts.into_iter().filter(try_merge).collect()
-    };
-    for (_, fact) in &changed {
-        // The settings are accepted even if their timestamp is too far ahead for this node's hybrid clock to follow.
-        node.hlc.borrow_mut().observe(fact.stamp, node.env.time_ms());
+    let mut rows = Vec::new();
+    for (name, fact) in facts {
+        let (mut buckets, stamp) = (node.buckets.borrow_mut(), fact.stamp());
+        // The settings may have been made under another N.
+        if fact.effective().check(N_MAX).is_ok()
+            && buckets.has_capacity_for(&name)
+            && buckets.merge_one(&name, fact)
+        {
+            rows.extend(buckets.get(&name).map(|merged| bucket_row(&name, merged)));
+            // The settings are accepted even if their timestamp is too far ahead for this node's hybrid clock to follow.
+            node.hlc.borrow_mut().observe(stamp, node.env.time_ms());
+        }
     }
-    if !changed.is_empty() {
-        // The error is ignored: if the store refuses this write, it will refuse the next one too. The new settings then apply only until
-        // the process ends.
-        let _ = node.store.append_raw(changed.iter().map(|(name, fact)| bucket_row(name, fact)));
+    if !rows.is_empty() {
+        // Settings that the store refuses apply all the same, but this node does not confirm them.
+        let batch = node.store.append_raw(rows).ok();
+        node.buckets_batch.set(node.buckets_batch.get().and(batch));
         node.env.notify_shards(Fact::Buckets(node.buckets.borrow().clone()));
     }
 }
 
-/// Sets a bucket's settings durably, and sends them to all shards and peers.
+/// Resolves once the settings of all buckets are on disk.
+pub(super) async fn make_durable(node: &Membership) -> Result<(), Reason> {
+    let batch = match node.buckets_batch.get() {
+        Some(batch) => batch,
+        None => {
+            let rows =
+                Vec::from_iter(node.buckets.borrow().facts().map(|(name, fact)| bucket_row(name, fact)));
+            node.store.append_raw(rows).map_err(disk)?
+        }
+    };
+    node.buckets_batch.set(Some(batch));
+    node.store.wait(batch).await.map_err(disk)
+}
+
+/// Sets the settings in `names` as they are in `wanted`, at a majority of the members.
+pub(crate) async fn change(
+    node: &Membership,
+    name: &str,
+    wanted: &BucketSettings,
+    names: &[&str],
+) -> Result<BucketSettings, Failure> {
+    let unset = || BucketFact::new(BucketSettings::default_for(name), Stamp::default(), node.id());
+    let before = node.buckets.borrow().get(name).cloned().unwrap_or_else(unset);
+    // The node that last set this bucket may have had a clock far ahead. Without a later stamp, its settings would win forever.
+    let fact = before.changed(wanted, names, node.stamp_after(before.stamp()), node.id());
+    store(node, name, wanted, fact).await?;
+    share::spread(node, Topic::Bucket(name.to_owned())).await?;
+    Ok(node.settings(name))
+}
+
+/// Like [`change`], for all settings.
 pub(crate) async fn set_bucket(
     node: &Membership,
     name: &str,
     settings: BucketSettings,
 ) -> Result<BucketSettings, Failure> {
-    // The node that last set this bucket may have had a clock far ahead. Without a later stamp, its settings would win forever.
-    let before = node.buckets.borrow().facts().find(|fact| fact.0 == name).map(|fact| fact.1.stamp);
-    store_and_send(node, name, settings, node.stamp_after(before.unwrap_or_default())).await
+    change(node, name, &settings, &SETTINGS).await
 }
 
-/// Like [`set_bucket`], unless the bucket has settings. The stamp is the earliest possible, so these lose every merge.
+/// Gives a bucket settings, unless it has some. Their stamp is the earliest possible, so they lose to those of any administrator, and need
+/// no majority.
 pub(crate) async fn set_default(
     node: &Membership,
     name: &str,
     settings: BucketSettings,
 ) -> Result<BucketSettings, Failure> {
-    if node.buckets.borrow().is_configured(name) {
-        return Ok(node.settings(name));
+    if !node.buckets.borrow().is_configured(name) {
+        store(node, name, &settings, BucketFact::new(settings.clone(), Stamp::default(), node.id())).await?;
+        node.peers().for_each(|peer| send_all(node, peer, false));
     }
-    store_and_send(node, name, settings, Stamp::default()).await
+    Ok(node.settings(name))
 }
 
 /// Returns the buckets whose settings do not come from [`set_default`].
@@ -84,19 +113,20 @@ pub(crate) fn configured(node: &Membership) -> Vec<String> {
     let buckets = node.buckets.borrow();
     buckets
         .facts()
-        .filter(|(_, fact)| fact.stamp != Stamp::default())
+        .filter(|(_, fact)| fact.stamp() != Stamp::default())
         .map(|(name, _)| name.to_owned())
         .collect()
 }
 
-async fn store_and_send(
+/// Checks the settings that were requested and the fact that follows from them, and stores that durably.
+async fn store(
     node: &Membership,
     name: &str,
-    settings: BucketSettings,
-    stamp: Stamp,
-) -> Result<BucketSettings, Failure> {
+    settings: &BucketSettings,
+    fact: BucketFact,
+) -> Result<(), Failure> {
     gramme_core::id::check_bucket(name).map_err(Failure::invalid)?;
-    settings.check(node.layout().n()).map_err(Failure::invalid)?;
+    settings.check(node.layout().n()).and(fact.settings.check(N_MAX)).map_err(Failure::invalid)?;
     if let Some(region) =
         node.strict_buckets().get(name).map(|bucket| bucket.region().unwrap_or(node.region_id()))
     {
@@ -112,18 +142,15 @@ async fn store_and_send(
             "{BUCKETS_MAX} buckets already have settings, which is the maximum"
         )));
     }
-    let fact = BucketFact { settings, stamp, author: node.id() };
     let appended = node.store.append_raw([bucket_row(name, &fact)]);
     let batch = appended.map_err(|cause| Failure::not_applied(disk(cause)))?;
     // Merge in memory before waiting for the sync, so that merges happen in the same order as appends. Settings that a peer sends during
     // the sync are then compared with these.
     node.buckets.borrow_mut().merge_one(name, fact);
+    node.buckets_batch.set(node.buckets_batch.get().and(Some(batch)));
     node.store.wait(batch).await.map_err(|cause| Failure::maybe_applied(disk(cause)))?;
     node.env.notify_shards(Fact::Buckets(node.buckets.borrow().clone()));
-    for peer in node.peers().collect::<Vec<_>>() {
-        send_all(node, peer, false);
-    }
-    Ok(node.settings(name))
+    Ok(())
 }
 
 fn send_all(node: &Membership, peer: NodeId, reply: bool) {

@@ -267,7 +267,7 @@ pub(crate) fn reconcile(node: &Membership, from: NodeId, step: Reconcile) {
 }
 
 /// Validates an entry from a peer, and queues it to be stored.
-pub(super) fn receive_entry(node: &Membership, name: Name, entry: Entry) {
+fn receive_entry(node: &Membership, name: Name, entry: Entry) {
     let gossip = &node.cluster;
     if !gossip.known().is_newer(&name, &entry) {
         return;

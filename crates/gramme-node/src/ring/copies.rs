@@ -75,7 +75,7 @@ mod tests {
         {
             let [r, w] = [r, w].map(|text| Level::parse(text).expect("a level"));
             let settings = BucketSettings { r, w, ..BucketSettings::default_for(name) };
-            buckets.merge_one(name, BucketFact { settings, stamp: Stamp(1), author: NodeId(1) });
+            buckets.merge_one(name, BucketFact::new(settings, Stamp(1), NodeId(1)));
         }
         let name = |warning: String| warning.split(' ').nth(1).expect("a name").to_string();
         bucket_warnings(&buckets, present, next).into_iter().map(name).collect()

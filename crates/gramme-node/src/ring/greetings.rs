@@ -7,7 +7,7 @@
 use crate::env::{Fact, Mono};
 use crate::heal::regions::reply;
 use crate::request::{Contact, Contacts, Health};
-use crate::ring::{Membership, bucket_gossip, cluster_gossip, stage, strict_regions};
+use crate::ring::{Membership, stage, strict_regions};
 use crate::shard::Layer;
 use crate::shard::state::Remote;
 use crate::timeouts::Timeouts;
@@ -17,7 +17,7 @@ use gramme_core::gossip::{Entry, Name, NodeFact};
 use gramme_core::layout::Member;
 use gramme_core::limits::GREET_MS;
 use gramme_core::region::{Description, LinkState, Region, Regions};
-use gramme_wire::{Greeting, Message, NamedBucket, PeerReply, Reason, RegionReply, RegionRequest};
+use gramme_wire::{Greeting, Message, PeerReply, Reason, RegionReply, RegionRequest, Versions};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -251,29 +251,11 @@ fn settings_digest(node: &Membership) -> u64 {
 
 fn settings(node: &Membership) -> RegionRequest {
     let (buckets, known) = (node.buckets.borrow(), node.cluster.known());
-    let bucket = |(name, fact): (&str, &_)| NamedBucket { name: name.to_string(), fact: Clone::clone(fact) };
-    let user = |(name, entry): (&Name, &Entry)| match name {
-        Name::User(user) => Some((user.clone(), entry.clone())),
-        _ => None,
-    };
-    RegionRequest::Settings {
-        buckets: buckets.facts().map(bucket).collect(),
-        users: known.entries().filter_map(user).collect(),
-    }
-}
-
-/// Merges another region's bucket settings and users. The rules are the same as within a cluster.
-pub(crate) fn merge_settings(
-    node: &Membership,
-    buckets: Vec<NamedBucket>,
-    users: Vec<(Bytes, Entry)>,
-) -> PeerReply {
-    bucket_gossip::merge(node, buckets.into_iter().map(|bucket| (bucket.name, bucket.fact)).collect());
-    for (name, entry) in users {
-        let entry = Entry { bytes: Bytes::copy_from_slice(&entry.bytes), ..entry };
-        cluster_gossip::receive_entry(node, Name::User(Bytes::copy_from_slice(&name)), entry);
-    }
-    PeerReply::Merge
+    let users = known.entries().filter(|(name, _)| matches!(name, Name::User(_)));
+    RegionRequest::Settings(Versions {
+        buckets: buckets.facts().map(|(name, fact)| (name.to_owned(), fact.clone())).collect(),
+        entries: users.map(|(name, entry)| (name.clone(), entry.clone())).collect(),
+    })
 }
 
 /// The shortest time between two messages with settings to one region.

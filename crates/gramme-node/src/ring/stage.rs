@@ -2,11 +2,12 @@
 //! gossiped. If a change is declined, for example because it names an unknown node, nothing is staged and the error says why.
 
 use crate::request::{ChangeRequest, Health, Planned};
-use crate::ring::{Membership, cluster_gossip, commit, copies, region_changes};
+use crate::ring::{Membership, cluster_gossip, commit, copies, region_changes, share};
 use gramme_core::gossip::{Entry, Name, NodeFact};
 use gramme_core::layout::plan::{self, BadPlan, min_zones};
 use gramme_core::layout::staged::{CLUSTER, Change, Staged};
 use gramme_core::{Layout, Member, NodeId, Stamp};
+use gramme_wire::Versions;
 use std::sync::Arc;
 
 /// Stages a change. Declaring an already removed node lost is committed immediately instead, since no data moves.
@@ -98,13 +99,19 @@ pub(crate) fn may_change(node: &Membership) -> Result<(), String> {
     Ok(())
 }
 
-/// Durably stores and gossips the staged changes that have this stamp.
+/// Durably stores the staged changes that have this stamp, and shares them with the members that can be reached.
 async fn publish(node: &Membership, all: &Staged, stamp: Stamp) -> Result<(), String> {
     let fresh = all.singles().filter(|(_, single)| single.single() == Some((stamp, node.id())));
     let entry = |single: Staged| Entry { stamp, tie: node.id().0, bytes: single.encode().into() };
     let entries: Vec<(Name, Entry)> =
         fresh.map(|(key, single)| (Name::Staged(key.into()), entry(single))).collect();
-    cluster_gossip::publish(node, entries).await
+    cluster_gossip::publish(node, entries.clone()).await?;
+    // Staging must work without a majority, which is how a forced commit begins. A commit names its plan by hash, so it does not depend on
+    // which changes a node has heard of.
+    if share::is_majority(node, |member| node.reaches(member)) {
+        _ = share::to_members(node, Versions { entries, ..Versions::default() }).await;
+    }
+    Ok(())
 }
 
 /// If the request declares a removed node lost, and other nodes still wait for its handover, returns that node's id.

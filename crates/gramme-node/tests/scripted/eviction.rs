@@ -16,7 +16,7 @@ use gramme_wire::{Body, PeerReply, PeerRequest, Put};
 /// Gives the bucket a policy, as gossip does. The node has not acted on it yet.
 fn receive_policy(harness: &Harness, evict: Evict) {
     let settings = BucketSettings { evict, mode: Mode::Lww, ..BucketSettings::default_for("b") };
-    let fact = BucketFact { settings, stamp: Stamp::from_ms(wall_ms(harness)), author: harness.list[3] };
+    let fact = BucketFact::new(settings, Stamp::from_ms(wall_ms(harness)), harness.list[3]);
     harness.receive(
         harness.list[3],
         0,

@@ -148,7 +148,7 @@ fn settings_that_were_acknowledged_are_in_force_however_far_ahead_the_old_ones_w
     let with_ttl = |ttl_ms| BucketSettings { ttl_ms, ..BucketSettings::default_for("b") };
     // Stamped by a node whose clock is a year ahead.
     let stamp = Stamp::from_ms(1_000_000 + 365 * 24 * 3_600_000);
-    let fact = BucketFact { settings: with_ttl(1), stamp, author: harness.list[1] };
+    let fact = BucketFact::new(with_ttl(1), stamp, harness.list[1]);
     let facts = vec![("b".to_string(), fact)];
     let message = Message {
         correlation: 0,

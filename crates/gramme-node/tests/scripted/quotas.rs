@@ -331,7 +331,7 @@ fn a_volatile_cache_refuses_growth_once_keys_without_a_ttl_fill_its_quota() {
 fn a_home_refuses_clients_on_the_report_of_a_peer_but_never_replication() {
     let harness = Harness::at_second_home();
     let settings = BucketSettings { mode: Mode::Lww, keys_max: 5, ..BucketSettings::default_for("b") };
-    let fact = BucketFact { settings, stamp: Stamp::from_ms(wall_ms(&harness)), author: harness.list[0] };
+    let fact = BucketFact::new(settings, Stamp::from_ms(wall_ms(&harness)), harness.list[0]);
     let gossip = PeerRequest::Buckets { facts: vec![("b".into(), fact)], reply: false };
     harness.receive(harness.list[0], 0, 500_000, gossip);
     let used = Usage { keys: 5, bytes: 50 };

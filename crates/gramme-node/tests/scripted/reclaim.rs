@@ -89,7 +89,7 @@ fn a_delete_that_everyone_has_seen_goes_and_a_late_message_brings_nothing_back()
 fn home_with_feed(used_percent: u64) -> Harness {
     let harness = Harness::at_home();
     let settings = BucketSettings { feed_s: 50, ..BucketSettings::default_for("b") };
-    let fact = BucketFact { settings, stamp: Stamp::from_ms(wall_ms(&harness)), author: harness.list[3] };
+    let fact = BucketFact::new(settings, Stamp::from_ms(wall_ms(&harness)), harness.list[3]);
     harness.receive(
         harness.list[3],
         0,

@@ -1,13 +1,16 @@
 //! Adds, changes and removes users, for both doors. A node applies one change at a time, so that concurrent changes to a user cannot
 //! overwrite each other.
 
-use crate::service::{Service, failure_of};
+use crate::service::{Service, failure_of, majority, multi_write_failure};
 use crate::users::restrictions::{evaded, is_unrestricted_admin};
 use crate::users::{DEFAULT, Principal};
 use gramme_core::gossip::user::User;
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::request::{AdminRequest, Response};
-use gramme_wire::Failure;
+use gramme_wire::{Failure, Topic};
+
+/// How often a change is derived from a user whom other nodes keep changing.
+const ATTEMPTS_MAX: usize = 8;
 
 /// Why a user was not changed.
 pub(crate) enum UserChangeError {
@@ -21,13 +24,25 @@ pub(crate) enum UserChangeError {
     Failed(Box<Failure>),
 }
 
-/// Changes a user. `change` receives the current user and returns the new one, plus a result for the caller. In both its argument and its
-/// result, `None` means that the user does not exist.
+impl UserChangeError {
+    /// Adjusts the error of one change in a request that may have made others.
+    pub(crate) fn after_others(self, has_changed: bool) -> UserChangeError {
+        match self {
+            UserChangeError::Failed(failure) => {
+                UserChangeError::Failed(multi_write_failure(failure, has_changed))
+            }
+            other => other,
+        }
+    }
+}
+
+/// Changes a user at a majority. `change` receives the current user and returns the new one, plus a result for the caller. In both
+/// its argument and its result, `None` means that the user does not exist.
 pub(crate) async fn change<T>(
     service: &Service,
     who: &Principal,
     name: &str,
-    change: impl FnOnce(Option<User>) -> Result<(Option<User>, T), UserChangeError>,
+    change: impl Fn(Option<User>) -> Result<(Option<User>, T), UserChangeError>,
 ) -> Result<T, UserChangeError> {
     if name == DEFAULT {
         return Err(UserChangeError::Declined(
@@ -35,24 +50,31 @@ pub(crate) async fn change<T>(
                 .to_owned(),
         ));
     }
+    let catch_up = || majority::catch_up(service, Topic::User(name.to_owned()));
+    let current = || service.cluster.users.get(name).map(|known| User::clone(&known.user));
+    catch_up().await.map_err(UserChangeError::Failed)?;
     let _guard = service.user_changes.lock().await;
-    let before = service.cluster.users.get(name).map(|known| User::clone(&known.user));
-    let (after, result) = change(before.clone())?;
-    if after == before {
-        return Ok(result);
-    }
-    check_restrictions(service, who, before.as_ref(), after.as_ref())?;
-    check_administrator(service, name, after.as_ref()).map_err(UserChangeError::Declined)?;
-    let request = AdminRequest::SetUser {
-        name: name.to_owned(),
-        before: before.map(Box::new),
-        after: after.map(Box::new),
-    }
-    .into();
-    match service.call(REQUEST_MS, request).await {
-        Response::Published => Ok(result),
-        Response::Declined(reason) => Err(UserChangeError::Declined(reason)),
-        other => Err(UserChangeError::Failed(failure_of(other))),
+    let mut attempts = 1..ATTEMPTS_MAX;
+    loop {
+        let before = current();
+        let (after, result) = change(before.clone())?;
+        if after == before {
+            // The user may be like this only since a change that has not reached a majority.
+            return catch_up().await.map(|()| result).map_err(UserChangeError::Failed);
+        }
+        check_restrictions(service, who, before.as_ref(), after.as_ref())?;
+        check_administrator(service, name, after.as_ref()).map_err(UserChangeError::Declined)?;
+        let request = AdminRequest::SetUser {
+            name: name.to_owned(),
+            before: before.clone().map(Box::new),
+            after: after.map(Box::new),
+        };
+        match service.call(REQUEST_MS, request.into()).await {
+            Response::Published => return Ok(result),
+            Response::Declined(_) if current() != before && attempts.next().is_some() => {}
+            Response::Declined(reason) => return Err(UserChangeError::Declined(reason)),
+            other => return Err(UserChangeError::Failed(failure_of(other))),
+        }
     }
 }
 

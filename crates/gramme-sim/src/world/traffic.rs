@@ -55,10 +55,11 @@ impl Traffic {
                 Request::Reconcile(_)
                 | Request::BucketsDigest { .. }
                 | Request::Buckets { .. }
+                | Request::Share { .. }
                 | Request::Paxos(_)
                 | Request::Acceptor,
             )
-            | Body::Reply(Reply::Paxos(_) | Reply::Acceptor(_)) => &mut self.gossip_bytes,
+            | Body::Reply(Reply::Paxos(_) | Reply::Acceptor(_) | Reply::Shared(_)) => &mut self.gossip_bytes,
             _ => &mut self.repair_bytes,
         };
         *total += bytes as u64;

@@ -248,6 +248,9 @@ impl fmt::Display for Failure {
             Reason::Unproven(_) => {
                 write!(f, "{} ({} of {} replies count)", self.reason, self.acks.total(), self.needed)
             }
+            Reason::NoMajority if self.outcome != Outcome::NotApplied => {
+                write!(f, "the change may take effect, but {}", self.reason)
+            }
             _ => write!(f, "{}", self.reason),
         }
     }
@@ -317,6 +320,10 @@ pub enum Reason {
     Region(String),
     /// A strict bucket cannot serve the request now; the text says why.
     Strict(String),
+    /// Too few members have confirmed an administrator's request.
+    NoMajority,
+    /// An administrator has lost access since this node admitted the request.
+    AdminsChanged,
 }
 
 impl Reason {
@@ -337,6 +344,8 @@ impl Reason {
             | Reason::Locked
             | Reason::Region(_)
             | Reason::Strict(_)
+            | Reason::NoMajority
+            | Reason::AdminsChanged
             | Reason::Unproven(_) => true,
             Reason::TooManySiblings(_)
             | Reason::SiblingsTooLarge(_)
@@ -358,6 +367,8 @@ impl Reason {
             Reason::Unavailable
             | Reason::Unproven(_)
             | Reason::Locked
+            | Reason::NoMajority
+            | Reason::AdminsChanged
             | Reason::Region(_)
             | Reason::Strict(_) => "unavailable",
             Reason::Stale => "stale",
@@ -391,6 +402,11 @@ impl fmt::Display for Reason {
                 f,
                 "too few replies count: {nodes} came from nodes that are new or have lost data, whose \"not found\" does not count until they are refilled: try again, and see `gramme status` for what they are waiting for"
             ),
+            Reason::NoMajority => write!(
+                f,
+                "users and settings need a majority of the members, and too few have confirmed in time: see `gramme status`, and try again"
+            ),
+            Reason::AdminsChanged => write!(f, "the administrators have just changed: try again"),
             Reason::Locked => write!(f, "the key stayed locked by other commands: try again"),
             Reason::Stale => {
                 write!(f, "no responding replica has seen what this session has seen: try again")

@@ -1,7 +1,8 @@
 //! Gossip messages, with which two nodes reconcile their cluster state. The exchange starts with a short digest, and continues with longer
 //! messages only as long as the two sides differ ([`gramme_core::gossip`]).
 
-use gramme_core::gossip::{Difference, Line, Sums};
+use gramme_core::bucket::BucketFact;
+use gramme_core::gossip::{Difference, Entry, Line, Name, Sums};
 
 /// One message of a gossip exchange. `Entries` is also used on its own, to spread updates.
 #[derive(Clone, Debug, PartialEq)]
@@ -28,4 +29,21 @@ pub enum Reconcile {
     /// `Entries` that wants something. A node that learns something new also uses it to push the update to a few nodes immediately, without
     /// requesting anything.
     Entries(Difference),
+}
+
+/// Something that an administrator can change.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Topic {
+    /// The settings of a bucket.
+    Bucket(String),
+    User(String),
+    /// The setting for keyspace notifications.
+    Notifications,
+}
+
+/// A node's versions of some bucket settings and gossip entries.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Versions {
+    pub buckets: Vec<(String, BucketFact)>,
+    pub entries: Vec<(Name, Entry)>,
 }

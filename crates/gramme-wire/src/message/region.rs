@@ -6,10 +6,8 @@ use crate::pubsub::Subject;
 use crate::strict::StrictCall;
 use crate::transact::{Ran, Run, Taken};
 use bytes::Bytes;
-use gramme_core::bucket::BucketFact;
 use gramme_core::closed::Closed;
 use gramme_core::collection::fetch::Wanted;
-use gramme_core::gossip::Entry;
 use gramme_core::limits::BULK_BYTES_MIN;
 use gramme_core::merkle::Item;
 use gramme_core::region::rules::Report;
@@ -37,11 +35,9 @@ pub enum RegionRequest {
         /// The description of the sender's region, if the receiver lacks it.
         description: Option<Bytes>,
     },
-    /// Shard 0 sends all bucket settings and users, if a greeting has shown that the receiver's differ. The reply is `Merge`.
-    Settings {
-        buckets: Vec<NamedBucket>,
-        users: Vec<(Bytes, Entry)>,
-    },
+    /// Shard 0 sends what an administrator has just changed, or all bucket settings and users if a greeting has shown that the receiver's
+    /// differ. The reply is `Merge`, once a majority of the receiver's region has what was new to it.
+    Settings(super::Versions),
     /// Every few seconds, a home asks a home of the same partitions what that region has seen. Each partition comes with the digest of the
     /// last [`PartitionReport`] about it.
     Compare {
@@ -196,13 +192,6 @@ pub enum RegionReply {
         taken: Option<Taken>,
         ran: Ran,
     },
-}
-
-/// The settings of one bucket.
-#[derive(Clone, Debug, PartialEq)]
-pub struct NamedBucket {
-    pub name: String,
-    pub fact: BucketFact,
 }
 
 /// The reply to a greeting.

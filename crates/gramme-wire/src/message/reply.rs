@@ -1,6 +1,6 @@
 //! All replies between nodes.
 
-use super::{Compared, Done, Entry, Failure, Generation, PullPage, TimeReport};
+use super::{Compared, Done, Entry, Failure, Generation, PullPage, TimeReport, Versions};
 use crate::transact::Latest;
 use bytes::Bytes;
 use gramme_core::cache::CacheFrontiers;
@@ -49,7 +49,9 @@ pub enum PeerReply {
     Checked {
         latest: Vec<Latest>,
     },
-    /// Reply to `Confirm` and `Notify`.
+    /// Reply to `Share`, once its versions are on disk.
+    Shared(Box<Versions>),
+    /// Reply to `Confirm`.
     Confirmed {
         is_durable: bool,
     },

@@ -1,7 +1,7 @@
 //! All requests between nodes: which node sends each one, when and why. Read this file for an introduction to the
 //! protocol.
 
-use super::{Digest, Generation, PullSource, Put, Reconcile, Replicated, TreeRoot};
+use super::{Digest, Generation, PullSource, Put, Reconcile, Replicated, Topic, TreeRoot, Versions};
 use crate::transact::Transact;
 use bytes::Bytes;
 use gramme_core::bucket::BucketFact;
@@ -85,8 +85,9 @@ pub enum PeerRequest {
     Set { put: Box<Put> },
     /// A node whose client has sent WAIT asks a home whether it has these writes of an incarnation on disk.
     Confirm { incarnation: Incarnation, first: u64, last: u64 },
-    /// A node whose client has changed the keyspace notification setting pushes its gossip entry to a peer, shard 0 to shard 0.
-    Notify { entry: gramme_core::gossip::Entry },
+    /// Shard 0 has a member store these versions, before and after an administrator's change. If any topics are `wanted`, the reply has
+    /// the member's versions of those and of all administrators.
+    Share { wanted: Vec<Topic>, versions: Box<Versions> },
     /// A home that is short of memory or disk space asks another home when it last saw these keys used, before it has them evicted.
     LastUsed { keys: Vec<Key> },
     /// A home that is short of memory or disk space asks the partition's primary to evict these keys. The primary skips those that are

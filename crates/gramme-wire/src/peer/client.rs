@@ -118,6 +118,8 @@ fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
         Reason::Strict(cause) => tagged(22, cause.as_bytes()),
         Reason::Quota(cause) => tagged(23, cause.as_bytes()),
         Reason::SiblingsTooLarge(count) => tagged(24, &count.to_le_bytes()),
+        Reason::NoMajority => tagged(25, &[]),
+        Reason::AdminsChanged => tagged(26, &[]),
     }
 }
 
@@ -153,6 +155,8 @@ fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
         22 => Reason::Strict(text(&mut detail)?),
         23 => Reason::Quota(text(&mut detail)?),
         24 => Reason::SiblingsTooLarge(detail.u32()?),
+        25 => Reason::NoMajority,
+        26 => Reason::AdminsChanged,
         _ => Reason::Unavailable,
     })
 }

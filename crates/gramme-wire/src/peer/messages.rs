@@ -5,7 +5,7 @@ use super::source::Source;
 use crate::frame::WireError;
 use crate::message::{
     Compared, Difference, Digest, Entry, Generation, PeerReply, PeerRequest, PullPage, PullSource, Pulled,
-    Purge, Reconcile, Remembered, Replicated, TimeReport, TreeRoot,
+    Purge, Reconcile, Remembered, Replicated, TimeReport, Topic, TreeRoot, Versions,
 };
 use crate::outgoing::FrameWriter;
 use gramme_core::PartitionId;
@@ -48,7 +48,7 @@ enums! {
         62 => ReadPrimary { key, have, base },
         63 => Set { put },
         70 => Confirm { incarnation, first, last },
-        72 => Notify { entry },
+        72 => Share { wanted, versions },
         73 => MergeBatch { layout_version, records },
         75 => LastUsed { keys },
         77 => Evict { keys, cutoff_ms },
@@ -98,6 +98,7 @@ enums! {
         93 => Feed(reply),
         95 => Acceptor(acceptor),
         97 => Snapshot(reply),
+        98 => Shared(versions),
     }
     Reconcile {
         1 => Digest { digest },
@@ -105,6 +106,7 @@ enums! {
         3 => Listing { parts, lines as Max<GOSSIP_ENTRIES_MAX> },
         4 => Entries(entries),
     }
+    Topic { 0 => Bucket(name), 1 => User(name), 2 => Notifications, }
     PullSource { 0 => Home, 1 => Hints, 2 => FormerHome, }
 }
 
@@ -129,6 +131,7 @@ structs! {
     }
     Purge { frontiers, kept }
     Outline { dots, created_ms }
+    Versions { buckets as Max<BUCKETS_MAX>, entries as Max<GOSSIP_ENTRIES_MAX> }
     Line { name, stamp, check }
     Entries { want as Max<GOSSIP_ENTRIES_MAX>, send as Max<GOSSIP_ENTRIES_MAX> }
 }

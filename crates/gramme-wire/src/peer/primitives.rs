@@ -75,7 +75,6 @@ fields! { value, w, r;
 
 structs! {
     Dot { incarnation, n }
-    Entry { stamp, tie, bytes }
 }
 
 enums! {

@@ -4,11 +4,10 @@ use super::field::{Field, enums, structs};
 use super::source::Source;
 use crate::frame::WireError;
 use crate::message::{
-    Greeting, NamedBucket, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest, SurveyReport,
+    Greeting, Overwritten, PartitionReport, RegionCall, RegionReply, RegionRequest, SurveyReport,
 };
 use crate::outgoing::FrameWriter;
 use crate::pubsub::Subject;
-use gramme_core::bucket::{read_bucket_fact, write_bucket_fact};
 use gramme_core::region::rules::Report;
 
 structs! {
@@ -23,7 +22,7 @@ structs! {
 enums! {
     RegionRequest {
         1 => Greet { known, description },
-        2 => Settings { buckets, users },
+        2 => Settings(versions),
         3 => Compare { digests },
         4 => Push { records, sender_frontier, overwritten, deltas },
         5 => Pull { seen },
@@ -51,16 +50,5 @@ enums! {
         10 => Ends { ends },
         11 => Surveyed { reports },
         13 => Ran { taken, ran },
-    }
-}
-
-impl Field for NamedBucket {
-    fn write(&self, w: &mut FrameWriter<'_>) {
-        w.core(|w| write_bucket_fact(w, &self.name, &self.fact));
-    }
-
-    fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
-        let (name, fact) = read_bucket_fact(&mut r.r)?;
-        Ok(NamedBucket { name, fact })
     }
 }

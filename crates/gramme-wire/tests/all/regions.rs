@@ -1,12 +1,11 @@
 //! Tests the encoding of the messages between regions.
 
 use crate::common::assert_golden;
-use bytes::Bytes;
 use gramme_core::bucket::{BucketFact, BucketSettings};
 use gramme_core::closed::Closed;
 use gramme_core::collection::Kind;
 use gramme_core::collection::fetch::Wanted;
-use gramme_core::gossip::Entry;
+use gramme_core::gossip::{Entry, Name};
 use gramme_core::region::rules::Report;
 use gramme_core::seen::SeenRow;
 use gramme_core::{Clock, Dot, Frontier, Incarnation, Key, NodeId, PartitionId, RegionId, Seen, Stamp};
@@ -14,8 +13,8 @@ use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, End, Ran, Run, Taken};
 use gramme_wire::{
-    Body, Failure, Generation, Greeting, Message, NamedBucket, PartitionReport, PeerReply, PeerRequest,
-    Pulled, Reason, RegionCall, RegionReply, RegionRequest, SurveyReport,
+    Body, Failure, Generation, Greeting, Message, PartitionReport, PeerReply, PeerRequest, Pulled, Reason,
+    RegionCall, RegionReply, RegionRequest, SurveyReport,
 };
 
 const DOT: Dot = Dot { incarnation: Incarnation(0xa1), n: 300 };
@@ -31,10 +30,9 @@ fn every_message_between_regions_keeps_its_bytes_and_is_refused_if_truncated() {
 }
 
 fn requests() -> Vec<(&'static str, Body)> {
-    let fact =
-        BucketFact { settings: BucketSettings::default_for("carts"), stamp: Stamp(5), author: NodeId(2) };
-    let buckets = vec![NamedBucket { name: "carts".to_owned(), fact }];
-    let users = vec![(Bytes::from("ann"), Entry { stamp: Stamp(6), tie: 2, bytes: "user".into() })];
+    let fact = BucketFact::new(BucketSettings::default_for("carts"), Stamp(5), NodeId(2));
+    let buckets = vec![("carts".to_owned(), fact)];
+    let entries = vec![(Name::User("ann".into()), Entry { stamp: Stamp(6), tie: 2, bytes: "user".into() })];
     let (regions, mut min) = (vec![RegionId(1), RegionId(2)], Clock::default());
     min.add_dot(DOT);
     let run = Box::new(Run { ..Run::pipeline(vec![Command::new(1, vec!["LPOP".into(), "jobs".into()])]) });
@@ -46,7 +44,7 @@ fn requests() -> Vec<(&'static str, Body)> {
     let overwritten = gramme_wire::Overwritten { key: key(), clock, writes };
     let requests = [
         ("greet", RegionRequest::Greet { known: 77, description: Some("description".into()) }),
-        ("settings", RegionRequest::Settings { buckets, users }),
+        ("settings", RegionRequest::Settings(gramme_wire::Versions { buckets, entries })),
         ("compare", RegionRequest::Compare { digests: vec![(PARTITION, 0), (PartitionId(11), 500)] }),
         (
             "push",

@@ -1,17 +1,25 @@
-//! Merges concurrent changes of a user, so that the removal of the user or of a token beats any edit that did not know of it.
+//! Merges concurrent changes of a user, so that none undoes another, and the stricter one wins where they conflict.
 //!
 //! An entry that creates or removes a user is an *origin*, and replaces all that came before it. An edit names the origin that it descends
 //! from. Entries with different origins are ordered by those origins and not by their own stamps, so a removal beats every edit of the
-//! user that it has removed. Edits with the same origin are merged part by part.
+//! user that it has removed.
+//!
+//! Edits with the same origin merge as an observed-remove set of tokens, permissions and restrictions. A change of an item replaces the
+//! changes of it that its author knew, and a version vector tells those from the ones that have yet to arrive. So nothing that was removed
+//! can return, without a tombstone. The tombstones of tokens and permissions only serve to beat concurrent additions.
 
-use super::{Grant, TokenHash, User, read_flag, read_grants, read_tokens, write_grants, write_tokens};
-use crate::codec::{BadBytes, Reader, Writer};
+mod codec;
+
+use super::{Grant, TokenHash, User, write_grant};
+use crate::codec::Writer;
 use crate::gossip::Entry;
 use crate::hlc::Stamp;
-use crate::limits::{USER_BYTES_MAX, USER_REMOVED_TOKENS_MAX};
+use crate::limits::{USER_AUTHORS_MAX, USER_BYTES_MAX, USER_GRANTS_MAX, USER_REMOVALS_MAX, USER_TOKENS_MAX};
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 
-/// Merges two entries of one user. Commutative, associative and idempotent, whatever the entries contain.
+/// Merges two entries of one user. Commutative and idempotent, and associative unless the result exceeds a limit. Nodes converge even then,
+/// because what a merge drops counts as replaced.
 pub fn join(one: &Entry, other: &Entry) -> Entry {
     let rank = |entry: &Entry, edited: &Option<Edited>| match edited {
         Some(edited) => (edited.origin, true),
@@ -20,143 +28,166 @@ pub fn join(one: &Entry, other: &Entry) -> Entry {
     let edits = (Edited::read(one).ok(), Edited::read(other).ok());
     let ranks = (rank(one, &edits.0), rank(other, &edits.1));
     match edits {
-        (Some(mine), Some(theirs)) if ranks.0 == ranks.1 => {
+        (Some(mine), Some(theirs)) if ranks.0 == ranks.1 && one != other => {
             let (stamp, tie) = (one.stamp, one.tie).max((other.stamp, other.tie));
-            mine.join(theirs).entry(stamp, tie)
+            mine.join(&theirs).entry(stamp, tie)
         }
         _ => (ranks.0, one).max((ranks.1, other)).1.clone(),
     }
 }
 
-/// A user who has been edited. Each part has the stamp of its last change, and of two versions of a part the later wins.
-#[derive(Clone)]
+/// A user who has been edited.
+#[derive(Clone, Default)]
 pub(super) struct Edited {
     /// The stamp and the tiebreaker of the entry that created the user.
     origin: (Stamp, u64),
-    is_off: (Stamp, bool),
-    /// After a merge, these may include tokens that `removals` overrules.
-    tokens: (Stamp, BTreeSet<TokenHash>),
-    grants: (Stamp, BTreeSet<Grant>),
-    /// The latest tokens that were removed, by [`prefix_of`]. The flag is `false` if the token has since been added again.
-    removals: BTreeMap<u64, (Stamp, bool)>,
+    /// The version vector: the stamp of the last edit of each author.
+    seen: BTreeMap<u64, Stamp>,
+    /// The edits of all authors up to this stamp count as seen. It rises when an author is dropped from `seen`.
+    floor: Stamp,
+    /// The changes that no other has replaced.
+    changes: BTreeSet<Change>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Change {
+    item: Item,
+    stamp: Stamp,
+    author: u64,
+    /// Whether this is a tombstone. Its item is then a [key](Item::key).
+    is_removal: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Item {
+    Off,
+    Token(TokenHash),
+    Grant(Grant),
+}
+
+impl Item {
+    fn all_of(user: &User) -> BTreeSet<Item> {
+        let (tokens, grants) = (user.tokens.iter().copied(), user.grants.iter().cloned());
+        tokens
+            .map(Item::Token)
+            .chain(grants.map(Item::Grant))
+            .chain(user.is_off.then_some(Item::Off))
+            .collect()
+    }
+
+    /// Returns what a tombstone keeps of the item. Of a token, that is the first eight bytes of its hash.
+    fn key(&self) -> Item {
+        match self {
+            Item::Token(hash) => Item::Token(core::array::from_fn(|at| if at < 8 { hash[at] } else { 0 })),
+            other => other.clone(),
+        }
+    }
+
+    /// Whether the user may do less with this item than without. Such an item gets no tombstone, so its addition wins.
+    fn is_restriction(&self) -> bool {
+        match self {
+            Item::Off => true,
+            Item::Token(_) => false,
+            Item::Grant(grant) => grant.right.is_restriction(),
+        }
+    }
 }
 
 impl Edited {
-    /// Reads an entry of either kind. Returns `None` if it has no user.
-    pub(super) fn from_entry(entry: &Entry) -> Option<Edited> {
-        Edited::read(entry).ok().or_else(|| {
-            let (User { is_off, tokens, grants }, stamp) = (User::read(entry).ok()??, entry.stamp);
-            Some(Edited {
-                origin: (stamp, entry.tie),
-                is_off: (stamp, is_off),
-                tokens: (stamp, tokens),
-                grants: (stamp, grants),
-                removals: BTreeMap::new(),
-            })
-        })
-    }
-
     pub(super) fn user(&self) -> User {
-        let is_valid = |token: &&TokenHash| {
-            self.removals.get(&prefix_of(token)).is_none_or(|(_, is_removed)| !is_removed)
-        };
-        let tokens = self.tokens.1.iter().filter(is_valid).copied().collect();
-        User { is_off: self.is_off.1, tokens, grants: self.grants.1.clone() }
+        let mut user = User::default();
+        for change in self.by_item().into_iter().filter(|changes| !is_removed(changes)).flatten() {
+            match &change.item {
+                Item::Off => user.is_off = true,
+                Item::Token(hash) => _ = user.tokens.insert(*hash),
+                Item::Grant(grant) => _ = user.grants.insert(grant.clone()),
+            }
+        }
+        user
     }
 
-    /// Stamps the parts in which `after` differs.
-    pub(super) fn edit(mut self, after: &User, stamp: Stamp) -> Edited {
-        let before = self.user();
-        if before.is_off != after.is_off {
-            self.is_off = (stamp, after.is_off);
-        }
-        if before.grants != after.grants {
-            self.grants = (stamp, after.grants.clone());
-        }
-        if before.tokens != after.tokens {
-            self.tokens = (stamp, after.tokens.clone());
-        }
-        for added in after.tokens.difference(&before.tokens) {
-            self.removals.entry(prefix_of(added)).and_modify(|removal| *removal = (stamp, false));
-        }
-        self.removals
-            .extend(before.tokens.difference(&after.tokens).map(|token| (prefix_of(token), (stamp, true))));
-        self.with_latest_removals()
+    /// Replaces the changes of the items in which `after` differs.
+    pub(super) fn edit(mut self, after: &User, stamp: Stamp, author: u64) -> Edited {
+        let (before, after) = (Item::all_of(&self.user()), Item::all_of(after));
+        let mut changed: BTreeSet<Item> = before.symmetric_difference(&after).map(Item::key).collect();
+        self.changes.retain(|change| !changed.contains(&change.item.key()));
+        let added = Vec::from_iter(after.into_iter().filter(|item| changed.contains(&item.key())));
+        changed.retain(|key| !key.is_restriction() && added.iter().all(|item| item.key() != *key));
+        let change = |is_removal| move |item| Change { item, stamp, author, is_removal };
+        self.changes
+            .extend(added.into_iter().map(change(false)).chain(changed.into_iter().map(change(true))));
+        self.seen.insert(author, stamp);
+        self.within_limits()
     }
 
-    fn join(self, other: Edited) -> Edited {
-        let mut removals = self.removals;
-        for (prefix, theirs) in other.removals {
-            removals.entry(prefix).and_modify(|mine| *mine = theirs.max(*mine)).or_insert(theirs);
+    fn join(mut self, other: &Edited) -> Edited {
+        let news = Vec::from_iter(other.changes.iter().filter(|change| !self.has_seen(change)).cloned());
+        self.changes.retain(|change| other.changes.contains(change) || !other.has_seen(change));
+        self.changes.extend(news);
+        for (&author, &stamp) in &other.seen {
+            self.seen.entry(author).and_modify(|mine| *mine = stamp.max(*mine)).or_insert(stamp);
         }
-        let joined = Edited {
-            origin: self.origin,
-            is_off: self.is_off.max(other.is_off),
-            tokens: self.tokens.max(other.tokens),
-            grants: self.grants.max(other.grants),
-            removals,
-        };
-        joined.with_latest_removals()
+        self.floor = self.floor.max(other.floor);
+        self.within_limits()
     }
 
-    fn with_latest_removals(mut self) -> Edited {
-        while self.removals.len() > USER_REMOVED_TOKENS_MAX
-            && let Some((_, oldest)) = self.removals.iter().map(|(prefix, removal)| (*removal, *prefix)).min()
-        {
-            self.removals.remove(&oldest);
-        }
-        self
+    fn has_seen(&self, change: &Change) -> bool {
+        change.stamp <= self.seen.get(&change.author).copied().unwrap_or(self.floor)
     }
 
-    pub(super) fn entry(&self, stamp: Stamp, tie: u64) -> Entry {
-        let mut w = Writer::new();
-        w.u8(EDITED);
-        w.u64(self.origin.0.0);
-        w.u64(self.origin.1);
-        w.u64(self.is_off.0.0);
-        w.u8(self.is_off.1.into());
-        w.u64(self.tokens.0.0);
-        write_tokens(&mut w, &self.tokens.1);
-        w.u64(self.grants.0.0);
-        write_grants(&mut w, &self.grants.1);
-        w.varint(self.removals.len() as u64);
-        for (prefix, (stamp, is_removed)) in &self.removals {
-            w.u64(*prefix);
-            w.u64(stamp.0);
-            w.u8((*is_removed).into());
-        }
-        Entry { stamp, tie, bytes: w.into_bytes() }
+    fn by_item(&self) -> Vec<Vec<&Change>> {
+        let mut items: BTreeMap<Item, Vec<&Change>> = BTreeMap::new();
+        self.changes.iter().for_each(|change| items.entry(change.item.key()).or_default().push(change));
+        items.into_values().collect()
     }
 
-    /// Reads the entry of an edit. Refuses stamps that are later than the entry's own, since only that one is checked against the time.
-    /// Also refuses what [`Edited::entry`] would write differently, and grants so long that a merge could exceed the limit of an entry.
-    pub(super) fn read(entry: &Entry) -> Result<Edited, BadBytes> {
-        let mut r = Reader::new(&entry.bytes);
-        if r.u8()? != EDITED {
-            return Err(BadBytes::Malformed);
-        }
-        let stamp = |r: &mut Reader<'_>| {
-            Some(Stamp(r.u64()?)).filter(|stamp| *stamp <= entry.stamp).ok_or(BadBytes::Malformed)
-        };
-        let origin = (stamp(&mut r)?, r.u64()?);
-        let is_off = (stamp(&mut r)?, read_flag(&mut r)?);
-        let tokens = (stamp(&mut r)?, read_tokens(&mut r)?);
-        let (granted_at, grants_from) = (stamp(&mut r)?, r.position());
-        let grants = (granted_at, read_grants(&mut r)?);
-        let grants_bytes = r.position() - grants_from;
-        let count = r.count(USER_REMOVED_TOKENS_MAX)?;
-        let removal = |_| Ok((r.u64()?, (stamp(&mut r)?, read_flag(&mut r)?)));
-        let removals = (0..count).map(removal).collect::<Result<_, BadBytes>>()?;
-        let edited = Edited { origin, is_off, tokens, grants, removals };
-        let is_valid = grants_bytes <= USER_BYTES_MAX && edited.entry(entry.stamp, entry.tie) == *entry;
-        if is_valid { Ok(edited) } else { Err(BadBytes::Malformed) }
+    /// Drops the oldest authors and tombstones. If concurrent edits together have added too much, also drops the newest tokens and
+    /// permissions.
+    fn within_limits(mut self) -> Edited {
+        let mut stamps = Vec::from_iter(self.seen.values().copied());
+        stamps.sort_unstable();
+        let floor = self.floor.max(stamps.into_iter().rev().nth(USER_AUTHORS_MAX).unwrap_or_default());
+        self.seen.retain(|_, stamp| *stamp > floor);
+
+        let mut items = self.by_item();
+        items.sort_by_key(|changes| {
+            let stamps = changes.iter().map(|change| change.stamp.0);
+            match is_removed(changes) {
+                false => (u8::from(!changes[0].item.is_restriction()), stamps.min()),
+                true => (2, stamps.map(|stamp| !stamp).min()),
+            }
+        });
+        let mut room =
+            [USER_REMOVALS_MAX, USER_TOKENS_MAX, USER_GRANTS_MAX, USER_BYTES_MAX, codec::CHANGES_BYTES_MAX];
+        items.retain(|changes| {
+            let needed = needs(changes);
+            let fits = needed.iter().zip(&room).all(|(needed, room)| needed <= room);
+            if fits {
+                room = core::array::from_fn(|at| room[at] - needed[at]);
+            }
+            fits
+        });
+        let changes = items.into_iter().flatten().cloned().collect();
+        Edited { floor, changes, ..self }
     }
 }
 
-/// Returns the first eight bytes of a token's hash.
-fn prefix_of(token: &TokenHash) -> u64 {
-    u64::from_le_bytes(core::array::from_fn(|at| token[at]))
+fn is_removed(changes: &[&Change]) -> bool {
+    changes.iter().any(|change| change.is_removal)
 }
 
-/// The first byte of an edit. An origin is empty, or begins with 0 or 1.
-const EDITED: u8 = 2;
+/// Returns what the changes of one item take: tombstones, tokens, grants, bytes of grants, and bytes of the entry.
+fn needs(changes: &[&Change]) -> [usize; 5] {
+    let mut w = Writer::new();
+    changes.iter().for_each(|change| change.write(&mut w));
+    let bytes = w.len();
+    match &changes[0].item {
+        _ if is_removed(changes) => [1, 0, 0, 0, bytes],
+        Item::Off => [0, 0, 0, 0, bytes],
+        Item::Token(_) => [0, changes.chunk_by(|one, next| one.item == next.item).count(), 0, 0, bytes],
+        Item::Grant(grant) => {
+            write_grant(&mut w, grant);
+            [0, 0, 1, w.len() - bytes, bytes]
+        }
+    }
+}

@@ -47,7 +47,7 @@ pub fn kind_of(body: &Body) -> &'static str {
         Body::Request(PeerRequest::Create { .. }) => "create",
         Body::Reply(PeerReply::Created { .. }) => "created reply",
         Body::Request(PeerRequest::Confirm { .. }) => "confirm",
-        Body::Request(PeerRequest::Notify { .. }) => "notify",
+        Body::Request(PeerRequest::Share { .. }) | Body::Reply(PeerReply::Shared(_)) => "share",
         Body::Reply(PeerReply::Confirmed { .. }) => "confirm reply",
         Body::Request(PeerRequest::ReadPrimary { .. }) => "read primary",
         Body::Request(PeerRequest::Set { .. }) => "set",

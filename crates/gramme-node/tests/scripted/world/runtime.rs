@@ -61,6 +61,13 @@ impl Runtime for ScriptEnv {
             };
             self.0.post(Event::Message { from: to, connection: 1, message: pong });
         }
+        // A peer stores whatever is shared with it, and knows nothing else. The test replies for one that is frozen.
+        if matches!(body, Body::Request(PeerRequest::Share { .. })) && !self.0.frozen.borrow().contains(&to) {
+            let (body, sent_ns) = (PeerReply::Shared(Box::default()).into(), self.0.peers_now());
+            let message = Message { body, sent_ns, ..message.clone() };
+            self.0.post(Event::Message { from: to, connection: 1, message });
+            return true;
+        }
         // No relay reaches a peer that the node has lost.
         if let Body::Request(PeerRequest::Relay(relay)) = &body
             && matches!(relay.content, Relayed::Probe { .. })

@@ -241,7 +241,11 @@ async fn run_audited(
         logged_body.clear();
     }
     let action = format!("{method} {target}{logged_body}");
-    let outcome = if status.is_success() { "done".to_owned() } else { format!("refused, status {status}") };
+    let outcome = match status {
+        _ if status.is_success() => "done".to_owned(),
+        _ if status.is_server_error() => format!("failed, perhaps in part, status {status}"),
+        _ => format!("refused, status {status}"),
+    };
     audit::log(who.as_ref().map_or("nobody", Principal::name), Caller, &action, outcome);
     response
 }

@@ -181,6 +181,8 @@ impl From<Failure> for Problem {
             Reason::Locked
             | Reason::Region(_)
             | Reason::Strict(_)
+            | Reason::NoMajority
+            | Reason::AdminsChanged
             | Reason::Unavailable
             | Reason::Stale
             | Reason::Overloaded

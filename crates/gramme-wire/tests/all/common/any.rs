@@ -351,6 +351,7 @@ fn failure() -> impl Strategy<Value = Failure> {
         Just(Reason::WrongType),
         Just(Reason::WrongNode),
         Just(Reason::HintsFull),
+        Just(Reason::NoMajority),
         Just(Reason::Void),
         Just(Reason::StaleLayout),
         Just(Reason::Damaged),
@@ -365,18 +366,10 @@ fn failure() -> impl Strategy<Value = Failure> {
 fn fact() -> impl Strategy<Value = BucketFact> {
     let mode = prop_oneof![Just(Mode::Siblings), Just(Mode::Lww)];
     (level(), level(), mode, any::<u64>(), any::<bool>(), any::<u64>(), node()).prop_map(
-        |(r, w, mode, ttl_ms, require_context, stamp, author)| BucketFact {
-            settings: BucketSettings {
-                r,
-                w,
-                mode,
-                ttl_ms,
-                require_context,
-                buffered: require_context,
-                ..BucketSettings::default_for("x")
-            },
-            stamp: Stamp(stamp),
-            author,
+        |(r, w, mode, ttl_ms, require_context, stamp, author)| {
+            let (default, buffered) = (BucketSettings::default_for("x"), require_context);
+            let settings = BucketSettings { r, w, mode, ttl_ms, require_context, buffered, ..default };
+            BucketFact::new(settings, Stamp(stamp), author)
         },
     )
 }

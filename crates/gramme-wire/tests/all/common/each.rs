@@ -97,10 +97,12 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             explain: vec!["1000 ms gave up".to_owned()],
         })
     };
-    let fact = |mode| BucketFact {
-        settings: BucketSettings { mode, ttl_ms: 5000, ..BucketSettings::default_for("x") },
-        stamp: Stamp(1 << 40),
-        author: NodeId(9),
+    let fact = |mode| {
+        BucketFact::new(
+            BucketSettings { mode, ttl_ms: 5000, ..BucketSettings::default_for("x") },
+            Stamp(1 << 40),
+            NodeId(9),
+        )
     };
     let frontier = Frontier::from_bases([(Incarnation(0xa1), 7), (Incarnation(0xb2), 300)]);
     let seen = seen_of([(0xa1, (0, 7)), (0xa1, (9, 300)), (0xb2, (3, 4))]);

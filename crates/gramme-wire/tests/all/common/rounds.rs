@@ -10,7 +10,7 @@ use gramme_core::Frontier;
 use gramme_core::bucket::Level;
 use gramme_core::codec::Mark;
 use gramme_core::collection::{Edit, EditOp, Edits, Kind};
-use gramme_core::gossip::Entry;
+use gramme_core::gossip::{Entry, Name};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::notifications::Event;
 use gramme_core::record::checksum;
@@ -18,13 +18,13 @@ use gramme_core::terms::Term;
 use gramme_core::{
     Clock, Content, Context, Dot, Incarnation, Interval, Key, NodeId, PartitionId, RequestId, Sibling, Stamp,
 };
-use gramme_wire::Replicated;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{
     Change, Claim, Command, Commit, DoorCopy, End, FirstAttempt, Grant, Granted, Latest, Lock, Ran, Read,
     Receipt, Recover, Refused, Run, Taken, TakeoverPolicy, Transact, Wanted, Watched,
 };
 use gramme_wire::{Body, Failure, Message, Op, PeerReply, PeerRequest, Put, Reason};
+use gramme_wire::{Replicated, Topic, Versions};
 use std::sync::Arc;
 
 const STAMP: Stamp = Stamp(0x0123_4567_89ab_cdef);
@@ -54,15 +54,16 @@ pub(crate) fn one_of_each_for_rounds() -> Vec<(String, Message)> {
         after,
     };
     let records = vec![replicated("a", have), replicated("b", None)];
-    let others: [(_, Body); 16] = [
+    let topics = vec![Topic::Bucket("b".into()), Topic::User("ada".into()), Topic::Notifications];
+    let entries = vec![(Name::Notifications, Entry { stamp: STAMP, tie: 2, bytes: "12345678".into() })];
+    let versions = Box::new(Versions { entries, ..Versions::default() });
+    let others: [(_, Body); 17] = [
         ("merge_batch", PeerRequest::MergeBatch { layout_version: 3, records }.into()),
         ("stored", PeerReply::Stored { dot: DOT }.into()),
         ("confirm", PeerRequest::Confirm { incarnation: DOT.incarnation, first: 7, last: 300 }.into()),
         ("confirmed", PeerReply::Confirmed { is_durable: true }.into()),
-        (
-            "notify",
-            PeerRequest::Notify { entry: Entry { stamp: STAMP, tie: 2, bytes: "12345678".into() } }.into(),
-        ),
+        ("share", PeerRequest::Share { wanted: topics, versions: versions.clone() }.into()),
+        ("shared", PeerReply::Shared(versions).into()),
         ("set_with_events", PeerRequest::Set { put: Box::new(with_events) }.into()),
         ("check", PeerRequest::Check { keys: vec![key("a"), key("b")] }.into()),
         ("checked", PeerReply::Checked { latest }.into()),

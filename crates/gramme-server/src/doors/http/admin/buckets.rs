@@ -7,18 +7,19 @@ pub(crate) mod strict;
 use crate::doors::http::problem::{Problem, level, level_problem, unknown};
 use crate::doors::http::{failed, input};
 use crate::keys::{Cursor, buckets};
-use crate::service::Service;
+use crate::service::{Service, majority};
 use axum::Json;
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use gramme_api::settings::{Bucket, BucketNames, Buckets, Quorum, RemovedKeys};
-use gramme_core::bucket::{BucketSettings, Evict, Level, Mode, SHARES_MAX};
+use gramme_core::bucket::{BucketSettings, Evict, Level, Mode, SETTINGS, SHARES_MAX};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Layout, RegionId};
 use gramme_node::request;
 use gramme_node::request::AdminRequest;
 use gramme_text::units::Unit;
+use gramme_wire::Topic;
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
@@ -82,6 +83,7 @@ pub(crate) async fn remove(
     let from = Cursor::parse(&from, service.partitions()).ok_or_else(|| {
         Problem::bad_request("after is not a valid cursor: pass the value of next from the previous response")
     })?;
+    majority::catch_up(&service, Topic::Bucket(bucket.clone())).await?;
     let removed = buckets::remove(&service, &bucket, from).await?;
     Ok(Json(RemovedKeys { deleted: removed.keys as u64, next: removed.next.map(|next| next.text()) }))
 }
@@ -95,18 +97,24 @@ pub(crate) async fn put(
     let bucket = input::bucket_of(&parts.uri, PREFIX)?;
     let is_restore = input::query(&parts.uri, &["restore"])?.iter().any(|(_, value)| value == b"1");
     let mut wanted = input::object(body, "{\"r\": \"one\", \"mode\": \"lww\"}").await?;
+    majority::catch_up(&service, Topic::Bucket(bucket.clone())).await?;
     // This may read every key, so the settings are read after it.
     mode::settle(&service, &bucket, &mut wanted, is_restore).await?;
     let consistency = wanted.remove("consistency").as_ref().map(strict::Consistency::parse).transpose()?;
     let before = request_settings(&service, request::Request::Bucket(bucket.clone())).await?;
     let settings = changed(before, &bucket, &wanted, &service.layout(), service.region_id())?;
+    // A strict bucket overrules these, and keeps the values that it has shown when it is converted back.
+    let overruled = consistency.as_ref().map_or(&[][..], |_| &["mode", "buffered", "evict", "commands_in"]);
+    let names =
+        SETTINGS.into_iter().filter(|name| wanted.contains_key(*name) || overruled.contains(name)).collect();
     match consistency {
         Some(strict::Consistency::Strict) => strict::convert(&service, &bucket, &settings).await?,
         Some(strict::Consistency::Eventual) => strict::convert_back(&service, &bucket).await?,
         None => {}
     }
     let settings =
-        request_settings(&service, AdminRequest::SetBucket(bucket.clone(), settings).into()).await?;
+        request_settings(&service, AdminRequest::ChangeBucket(bucket.clone(), settings, names).into())
+            .await?;
     Ok(Json(describe_with_consistency(&service, &bucket, &settings)))
 }
 
@@ -304,6 +312,7 @@ mod tests {
             consistency: Some("strict".to_owned())
         });
         assert!(body.as_object().unwrap().keys().eq(OPTIONS));
+        assert!(OPTIONS.iter().all(|option| SETTINGS.contains(option) || *option == "consistency"));
     }
 
     #[test]

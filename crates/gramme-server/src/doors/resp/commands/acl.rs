@@ -77,7 +77,7 @@ async fn set_user(session: &Session, shard: &RespShard, name: &[u8], rules: &[By
     });
     let set = set.await;
     let shown = shard.service.cluster.users.name_for_log(&name, set.is_ok());
-    log_audit(session, &format!("ACL SETUSER {shown}{}", rules::without_secrets(rules)), set.is_ok());
+    log_audit(session, &format!("ACL SETUSER {shown}{}", rules::without_secrets(rules)), &set);
     match set {
         Ok(()) => Reply::Ok,
         Err(error) => refused(error),
@@ -96,10 +96,10 @@ async fn remove_users(session: &Session, shard: &RespShard, names: &[Bytes]) -> 
         })
         .await;
         let shown = shard.service.cluster.users.name_for_log(&name, matches!(is_there, Ok(true)));
-        log_audit(session, &format!("ACL DELUSER {shown}"), is_there.is_ok());
+        log_audit(session, &format!("ACL DELUSER {shown}"), &is_there);
         match is_there {
             Ok(is_there) => removed += i64::from(is_there),
-            Err(error) => return refused(error),
+            Err(error) => return refused(error.after_others(removed > 0)),
         }
     }
     Reply::Integer(removed)
@@ -110,8 +110,13 @@ fn sender(session: &Session) -> &Principal {
 }
 
 /// Records an admin command in the audit log.
-fn log_audit(session: &Session, action: &str, is_done: bool) {
-    session.log_audit(action, if is_done { "done" } else { "refused" });
+fn log_audit<T>(session: &Session, action: &str, result: &Result<T, UserChangeError>) {
+    let outcome = match result {
+        Ok(_) => "done",
+        Err(UserChangeError::Failed(_)) => "failed, perhaps in part",
+        Err(_) => "refused",
+    };
+    session.log_audit(action, outcome);
 }
 
 fn refused(error: UserChangeError) -> Reply {

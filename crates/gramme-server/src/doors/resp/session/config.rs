@@ -4,7 +4,7 @@ use super::{unknown_subcommand, wrong_arity};
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::state::stats::InfoStats;
 use crate::doors::resp::{RespShard, word};
-use crate::service::{Service, failure_of};
+use crate::service::{Service, failure_of, majority, multi_write_failure};
 use bytes::Bytes;
 use gramme_commands::glob::Pattern;
 use gramme_commands::numbers::integer;
@@ -15,6 +15,7 @@ use gramme_core::limits::{
 use gramme_core::notifications::Flags;
 use gramme_node::request::{AdminRequest, Response};
 use gramme_wire::resp::Reply;
+use gramme_wire::{Failure, Topic};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::atomic::AtomicI64;
@@ -124,7 +125,8 @@ async fn set(shard: &RespShard, scope: Scope, pairs: &[Bytes]) -> Result<Reply, 
         set_eviction_policy(shard, scope, evict).await?;
     }
     if let Some(flags) = flags {
-        set_notifications(service, flags).await?;
+        let set = set_notifications(service, flags).await;
+        set.map_err(|failure| Reply::Failed(multi_write_failure(failure, evict.is_some())))?;
     }
     encodings
         .into_iter()
@@ -143,12 +145,10 @@ async fn set_eviction_policy(shard: &RespShard, scope: Scope, evict: Evict) -> R
     if scope.is_closed {
         return Err(failed(POLICY, &"the database could not be opened: SELECT it again"));
     }
-    let settings = service.bucket_settings(bucket).await.map_err(Reply::Failed)?;
+    majority::catch_up(service, Topic::Bucket(bucket.to_owned())).await.map_err(Reply::Failed)?;
+    let settings = BucketSettings { evict, ..service.bucket_settings(bucket).await.map_err(Reply::Failed)? };
     match service
-        .call(
-            REQUEST_MS,
-            AdminRequest::SetBucket(bucket.to_owned(), BucketSettings { evict, ..settings }).into(),
-        )
+        .call(REQUEST_MS, AdminRequest::ChangeBucket(bucket.to_owned(), settings, vec!["evict"]).into())
         .await
     {
         Response::Bucket(_) => Ok(()),
@@ -156,11 +156,11 @@ async fn set_eviction_policy(shard: &RespShard, scope: Scope, evict: Evict) -> R
     }
 }
 
-async fn set_notifications(service: &Service, flags: Flags) -> Result<(), Reply> {
+async fn set_notifications(service: &Service, flags: Flags) -> Result<(), Box<Failure>> {
+    majority::catch_up(service, Topic::Notifications).await?;
     match service.call(REQUEST_MS, AdminRequest::SetNotifications(flags).into()).await {
         Response::Published => Ok(()),
-        Response::Declined(reason) => Err(failed(NOTIFICATIONS, &reason)),
-        other => Err(Reply::Failed(failure_of(other))),
+        other => Err(failure_of(other)),
     }
 }
 

@@ -49,12 +49,12 @@ pub(in crate::doors::http) async fn post(
     users.sort_by_key(|(_, user)| !is_unrestricted_admin(user));
     let (who, mut added, mut kept) = (sender(&service, &parts)?, Vec::new(), Vec::new());
     for (name, user) in users {
-        let was_removed = service.cluster.users.was_removed(&name);
         let is_new = user_changes::change(&service, &who, &name, |before| match before {
-            None if !was_removed => Ok((Some(user), true)),
+            None if !service.cluster.users.was_removed(&name) => Ok((Some(user.clone()), true)),
             before => Ok((before, false)),
         });
-        let names = if is_new.await? { &mut added } else { &mut kept };
+        let is_new = is_new.await.map_err(|error| error.after_others(!added.is_empty()))?;
+        let names = if is_new { &mut added } else { &mut kept };
         names.push(name);
     }
     Ok(Json(api::RestoredUsers { added, kept }))
