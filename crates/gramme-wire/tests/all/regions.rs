@@ -109,7 +109,7 @@ fn replies() -> Vec<(&'static str, Body)> {
     };
     let taken = Some(Taken { key: key(), kind: Kind::List, elements: vec![("1".into(), "job".into())] });
     let ran = Ran { unconfirmed: vec![(key(), DOT)], ..Ran::new(vec![Reply::Integer(1)], End::Complete) };
-    let shared = Ran { is_shared: true, ..ran.clone() };
+    let shared = Ran { is_shared: true, has_taken: true, ..ran.clone() };
     let replies = [
         ("greeted", RegionReply::Greeted(greeting)),
         (
