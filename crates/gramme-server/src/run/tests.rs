@@ -86,6 +86,19 @@ fn an_http_client_that_closes_its_sending_half_gets_its_responses_and_ends_its_l
     assert!(response.starts_with("HTTP/1.1 404 ") && began.elapsed().as_secs() < 60, "{response}");
 }
 
+#[test]
+fn the_console_puts_back_what_it_has_popped_for_a_client_that_may_be_gone() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = start_alone(directory.path());
+    let mut redis = Redis::connect(server.addresses().resp);
+    until(|| redis.call("PING") == "+PONG").unwrap();
+    assert_eq!(redis.call("RPUSH jobs a"), ":1");
+    let pop = "POST /v1/redis HTTP/1.1\r\nhost: localhost\r\ncontent-length: 12\r\n\r\nBLPOP jobs 0";
+    let response = send_and_close(server.addresses().http, pop);
+    assert!(response.contains("maybe_applied"), "{response}");
+    until(|| redis.call("LLEN jobs") == ":1").unwrap();
+}
+
 /// The FIN used to count only if it had arrived with the write, and only at the Redis door.
 #[test]
 fn after_an_overload_the_first_write_of_a_connection_waits_for_a_late_fin() {

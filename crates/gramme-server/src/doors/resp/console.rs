@@ -6,10 +6,12 @@ use super::conn::pipeline::{Batch, Taken, take_commands};
 use super::session::Session;
 use super::state::{RespShard, Shared};
 use crate::keys::ShardHandle;
+use crate::net::client_state;
 use crate::users::Principal;
 use bytes::{Buf, Bytes, BytesMut};
 use gramme_api::redis::SlowCommand;
 use gramme_node::Delivery;
+use gramme_node::request::Departure;
 use gramme_wire::Outgoing;
 use gramme_wire::resp::Parser;
 use std::net::SocketAddr;
@@ -22,8 +24,10 @@ use tokio::task::spawn_local;
 pub(crate) struct Console {
     redis: Arc<Shared>,
     /// Each HTTP connection has at most one job, so the connection limit bounds it.
-    jobs: mpsc::UnboundedSender<(Job, oneshot::Sender<Result<Ran, String>>)>,
+    jobs: mpsc::UnboundedSender<Queued>,
 }
+
+type Queued = (Job, Departure, oneshot::Sender<Result<Ran, String>>);
 
 pub(crate) struct Job {
     pub(crate) who: Principal,
@@ -45,16 +49,16 @@ pub(crate) struct Ran {
 impl Console {
     /// Must be called on the shard's thread.
     pub(crate) fn start(shard: ShardHandle, redis: Arc<Shared>) -> Console {
-        let (jobs, mut waiting) = mpsc::unbounded_channel();
+        let (jobs, mut waiting) = mpsc::unbounded_channel::<Queued>();
         let console = Console { redis: redis.clone(), jobs };
         spawn_local(async move {
-            while let Some((job, reply)) = waiting.recv().await {
+            while let Some((job, departure, reply)) = waiting.recv().await {
                 let shard = RespShard { shard: shard.clone().for_connection(), redis: redis.clone() };
                 spawn_local(async move {
                     let mut deliveries = Vec::new();
                     let ran = Box::pin(run(&shard, job, &mut deliveries)).await;
-                    // If the client is gone, what its commands have popped is put back.
-                    if reply.send(ran).is_ok() {
+                    // If the client may be gone, what its blocking commands have popped is put back, and it gets no replies.
+                    if (deliveries.is_empty() || !departure.has_left()) && reply.send(ran).is_ok() {
                         deliveries.into_iter().for_each(Delivery::end);
                     }
                 });
@@ -63,10 +67,10 @@ impl Console {
         console
     }
 
-    /// Returns `None` if the node is stopping. An error says why none of the commands has run.
+    /// Returns `None` if the node is stopping, or has put elements back. An error says why none of the commands has run.
     pub(crate) async fn run(&self, job: Job) -> Option<Result<Ran, String>> {
         let (reply, replies) = oneshot::channel();
-        self.jobs.send((job, reply)).ok()?;
+        self.jobs.send((job, client_state::current().departure.unwrap_or_default(), reply)).ok()?;
         replies.await.ok()
     }
 

@@ -13,6 +13,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Response, StatusCode, header};
 use gramme_api::redis::SlowCommands;
 use gramme_core::limits::DATABASES;
+use gramme_wire::{Failure, Reason};
 use std::sync::Arc;
 
 /// `POST /v1/redis`. Each command is checked against the user's permissions, as at the Redis port.
@@ -28,7 +29,8 @@ pub(crate) async fn run(
     let revoked = || Problem::refused(StatusCode::FORBIDDEN, "forbidden", "the token is no longer valid");
     let who = admit::authenticate(&service, &parts.headers).ok_or_else(revoked)?;
     let address = caller::address().unwrap_or(service.addresses.http);
-    let ran = console.run(Job { who, address, commands, database }).await.ok_or_else(Problem::overloaded)?;
+    let ran = console.run(Job { who, address, commands, database }).await;
+    let ran = ran.ok_or_else(|| Problem::from(Failure::maybe_applied(Reason::Unavailable)))?;
     let Ran { replies, database, warning } = ran.map_err(Problem::bad_request)?;
     let mut response = Response::new(Body::from(replies));
     output::put(response.headers_mut(), "gramme-database", &database.to_string());
