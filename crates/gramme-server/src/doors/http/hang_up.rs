@@ -49,6 +49,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for &WatchedSocket<S> {
             && let Some(byte) = self.ahead.take()
         {
             buf.put_slice(&[byte]);
+            // Otherwise the next byte would be read ahead too, and so on. An error or the end shows again at the next read.
+            if buf.remaining() > 0 {
+                _ = Pin::new(&mut *self.socket.borrow_mut()).poll_read(cx, buf);
+            }
             return Poll::Ready(Ok(()));
         }
         Pin::new(&mut *self.socket.borrow_mut()).poll_read(cx, buf)
@@ -78,5 +82,22 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &WatchedSocket<S> {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut *self.socket.borrow_mut()).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use tokio::io::AsyncReadExt;
+
+    /// Regression test: a large body used to arrive byte by byte.
+    #[tokio::test]
+    async fn the_byte_that_was_read_ahead_comes_with_those_behind_it() {
+        let watched = WatchedSocket::new(&b"a whole body"[..]);
+        assert!(watched.until_reset().now_or_never().is_none());
+        let (mut socket, mut bytes) = (&watched, [0; 64]);
+        let length = socket.read(&mut bytes).await.unwrap();
+        assert_eq!(&bytes[..length], b"a whole body");
     }
 }
