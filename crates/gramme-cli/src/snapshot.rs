@@ -29,7 +29,12 @@ impl SnapshotFlags {
         if self.no_snapshot {
             return Ok(None);
         }
-        take(client, None).await?.map(Some).map_err(|reason| failure("no snapshot can be taken", &reason))
+        // With long timeouts, the wait after a node has failed outlasts one request.
+        let taken = match take(client, None).await? {
+            Err(_) => take(client, None).await?,
+            taken => taken,
+        };
+        taken.map(Some).map_err(|reason| failure("no snapshot can be taken", &reason))
     }
 }
 
