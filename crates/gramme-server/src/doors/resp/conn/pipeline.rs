@@ -278,9 +278,22 @@ fn is_bulk(command: &Command) -> bool {
     command.writes() && command.for_round().is_some_and(|sent| sent.script.is_none())
 }
 
+/// Returns how many stored values the command's reply may hold.
 fn reads_of(command: &Command) -> usize {
-    if command.writes() { 0 } else { command.keys().count() }
+    let is = |word: &Bytes, name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+    let returns_old = |words: &[Bytes]| match is(&words[0], "set") {
+        true => words[3..].iter().any(|option| is(option, "get")),
+        false => TAKES.iter().any(|name| is(&words[0], name)),
+    };
+    match command.writes() {
+        true => usize::from(command.for_round().is_some_and(|sent| returns_old(&sent.words))),
+        false => command.keys().count(),
+    }
 }
+
+/// The writes that reply with a stored value. Their replies must be sent before too many pile up, or the client would lose them.
+const TAKES: [&str; 11] =
+    ["getdel", "getset", "getex", "hgetdel", "hgetex", "lpop", "rpop", "lmpop", "lmove", "rpoplpush", "spop"];
 
 /// Writes a command's reply, and records it in the metrics and the slow log.
 pub(crate) fn write_reply(
