@@ -132,7 +132,7 @@ async fn expire_due(node: &Transactor) {
 /// Returns `None` if the key must be retried.
 async fn expire(node: &Transactor, home: &Replica, key: &Key, now_ms: u64) -> Option<()> {
     let (env, partition, settings) = (&node.env, home.partition(), node.settings(key.bucket()));
-    let (row, own) = (home.row(key), node.store.latest(&home.row(key)).await.ok()?);
+    let (row, own) = (home.row(key), node.store.latest(&home.row(key)).await.ok()?.without_large_value());
     let (record, field_ms) = (own.record(), field_ttls::next_expiry_ms(own.record()));
     let times = record.siblings().iter().filter_map(|sibling| sibling.expires_ms());
     let (past, future): (Vec<u64>, Vec<u64>) =

@@ -334,7 +334,11 @@ async fn read_with_quorum(
             {
                 node.env.sleep_until(node.env.now() + TICK).await
             }
-            result => return result.map_err(Box::new),
+            // The first copy counts against the read budget, for as long as the round keeps its value.
+            Ok((record, batch)) => {
+                return Ok((own.map(|(own, _)| own).filter(|own| *own == record).unwrap_or(record), batch));
+            }
+            Err(failure) => return Err(Box::new(failure)),
         }
     }
 }
