@@ -21,7 +21,11 @@ impl Node {
             Event::Message { from, connection, message } => {
                 self.handle_message(from, Some(connection), message)
             }
-            Event::PeerUp(peer) => relay::connected(self, peer),
+            Event::PeerUp(peer) => {
+                relay::connected(self, peer);
+                // This starts the timeouts of the replicas that have been waiting to reach another home.
+                self.homes.borrow().values().for_each(|replica| _ = self.is_verified(replica));
+            }
             Event::PeerDown(peer) => relay::disconnected(self, peer),
             Event::Fact(Fact::Buckets(buckets)) => {
                 self.buckets.borrow_mut().merge(&buckets);
