@@ -2,7 +2,7 @@
 //!
 //! `no-scripts` counts for neither rule, since a script can do only what its user can do without one.
 
-use crate::keys::databases;
+use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_core::gossip::user::{Dangerous, Denied, Grant, Right, Scope, User};
 
 /// Whether a user can log in and make any change.
@@ -18,7 +18,9 @@ pub(crate) fn has_permission_for(user: &User, command: Dangerous) -> bool {
         | (Dangerous::Keys | Dangerous::Sort | Dangerous::SortRo, Right::Read, _)
         | (Dangerous::Restore, Right::Write, _)
         | (Dangerous::FlushAll | Dangerous::FlushDb, Right::Write, Scope::Everything) => true,
-        (Dangerous::FlushDb, Right::Write, Scope::Bucket(bucket)) => databases::BUCKETS.contains(&&**bucket),
+        (Dangerous::FlushDb, Right::Write, Scope::Bucket(bucket)) => {
+            BUCKETS_OF_DATABASES.contains(&&**bucket)
+        }
         _ => false,
     };
     matches!(command, Dangerous::Info | Dangerous::Role) || user.grants.iter().any(suffices)
