@@ -28,7 +28,7 @@ fn a_request_over_http_runs_no_command() {
 
 #[test]
 fn a_node_that_cannot_serve_yet_says_so_to_those_who_ping() {
-    let mut cluster = Cluster::start(&THREE);
+    let mut cluster = Cluster::start(&ClusterConfig { engine: "log", ..THREE });
     let mut redis = Redis::connect(cluster.resp(0));
     until(|| redis.call("PING") == "+PONG").unwrap();
     (0..3).for_each(|node| cluster.stop(node));
