@@ -143,9 +143,8 @@ fn files_with_data_or_secrets_are_private_even_in_place_of_public_ones() {
 
     // As an earlier release left them.
     let old = ["dev/node-0/log", "dev/node-0/data/log"];
-    let cluster = cluster.restart_after(&[], |cluster| {
-        let widen = |name| fs::set_permissions(cluster.dir.path().join(name), Permissions::from_mode(0o755));
-        old.into_iter().try_for_each(widen).unwrap();
-    });
+    let widen = |name| fs::set_permissions(cluster.dir.path().join(name), Permissions::from_mode(0o755));
+    old.into_iter().try_for_each(widen).unwrap();
+    let cluster = cluster.restart();
     assert_all_private(&cluster.dir.path().join("dev"));
 }
