@@ -77,6 +77,14 @@ impl Draft<'_> {
         reply
     }
 
+    /// Runs commands that send no events.
+    pub(crate) fn without_events<T>(&mut self, run: impl FnOnce(&mut Self) -> T) -> T {
+        let flags = std::mem::take(&mut self.events.flags);
+        let result = run(self);
+        self.events.flags = flags;
+        result
+    }
+
     /// Returns a key's size before the command. A key that the command only overwrites has not been read, so it is loaded here only if the
     /// `new` event is enabled.
     fn size_before(&mut self, at: usize) -> Option<usize> {

@@ -62,7 +62,7 @@ impl Calls<'_> {
     fn delete_all_keys(&mut self, draft: &mut Draft<'_>) -> Result<(), Abort> {
         for name in self.all_keys(draft, true)? {
             if let Reply::Value(name) = name {
-                self.call(draft, &["del".into(), name])?;
+                draft.without_events(|draft| self.call(draft, &["del".into(), name]))?;
             }
         }
         Ok(())

@@ -207,3 +207,14 @@ fn switching_on_sends_no_event_for_a_key_that_has_expired() {
     assert_eq!(call(&mut clients[0], "CONFIG SET notify-keyspace-events Ex"), "+OK");
     subscriber.expect_no_more(&mut clients[0]);
 }
+
+/// Regression test: each flushed key used to get a `del`.
+#[test]
+fn a_flush_in_a_transaction_or_script_sends_no_events() {
+    let (cluster, [mut client, ..]) = start(&ONE, "EA");
+    let mut subscriber = Subscriber::at(&cluster, 0);
+    call(&mut client, "SET a 1; MULTI; FLUSHDB; SET b 1; EXEC");
+    assert_eq!(call(&mut client, "EVAL \"return redis.call('flushdb')\" 0"), "+OK");
+    subscriber.expect("a: set; b: set");
+    subscriber.expect_no_more(&mut client);
+}
