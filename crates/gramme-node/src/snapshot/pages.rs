@@ -1,5 +1,6 @@
 //! Reads a snapshot page by page. A page is merged from all views that have rows of its partition, not from a quorum: a write that was
-//! still being replicated is in only some of them, and others may depend on it.
+//! still being replicated is in only some of them, and others may depend on it. Only a view that is damaged is left out, like
+//! a node that is down.
 
 use super::steps::{IDLE_MAX, UNKNOWN};
 use super::{Snapshots, ask, source, take};
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use gramme_core::bucket::Mode;
 use gramme_core::limits::LIST_PAGE_KEYS_MAX;
+use gramme_core::paxos::majority;
 use gramme_core::{Dot, Key, NodeId, PartitionId, Record};
 use gramme_wire::snapshot::{Plan, Role, SnapshotReply, SnapshotRequest, Step, StrictSource, ViewRange};
 use gramme_wire::{Failure, PeerReply, Reason};
@@ -188,7 +190,7 @@ impl<'n> Reader<'n> {
             .ask_all(partition, sources, |role| SnapshotRequest::Records(range(role), keys.clone()))
             .await?;
         let mut pages = MergedPages::default();
-        for (&(from, _), reply) in sources.iter().zip(replies) {
+        for (from, reply) in replies {
             pages.add(from, reply).ok_or_else(unavailable)?;
         }
         let (seen, key_of) = (pages.seen(), |key: &Bytes| Key::from_joined(key.clone()));
@@ -201,12 +203,13 @@ impl<'n> Reader<'n> {
         Ok(((records, next_after.or(last_key)), seen))
     }
 
+    /// Returns the replies of all sources but those whose page is damaged. A majority of the partition's homes must remain.
     async fn ask_all(
         &self,
         partition: PartitionId,
         sources: &[(NodeId, Role)],
         request: impl Fn(Role) -> SnapshotRequest,
-    ) -> Result<Vec<PeerReply>, Failure> {
+    ) -> Result<Vec<(NodeId, PeerReply)>, Failure> {
         let ask_one = async |&(peer, role): &(NodeId, Role)| match ask(
             self.node,
             peer,
@@ -217,17 +220,31 @@ impl<'n> Reader<'n> {
         .await
         .ok_or_else(unavailable)?
         {
+            PeerReply::Refused { failure } if failure.reason == Reason::Damaged => Ok(None),
             PeerReply::Refused { failure } => Err(*failure),
-            reply => Ok(reply),
+            reply => Ok(Some(reply)),
         };
-        try_join_all(sources.iter().map(ask_one)).await
+        let replies = try_join_all(sources.iter().map(ask_one)).await?;
+        if let Some(damaged) = replies.iter().position(Option::is_none) {
+            let sound = sources
+                .iter()
+                .zip(&replies)
+                .filter(|((_, role), reply)| *role == Role::CompleteHome && reply.is_some());
+            if sound.count() < majority(self.node.layout().n()) {
+                let name = self.node.name_of(sources[damaged].0);
+                return Err(Failure::invalid(format!(
+                    "the snapshot cannot be read: {name} has a damaged row in it"
+                )));
+            }
+        }
+        Ok(sources.iter().zip(replies).filter_map(|(&(peer, _), reply)| Some((peer, reply?))).collect())
     }
 }
 
 /// Joins the sources' lists of changed keys, as far as all of them reach. Also returns the last key if more follow.
-fn join_keys(replies: Vec<PeerReply>, keys_max: usize) -> Option<(Vec<Bytes>, Option<Bytes>)> {
+fn join_keys(replies: Vec<(NodeId, PeerReply)>, keys_max: usize) -> Option<(Vec<Bytes>, Option<Bytes>)> {
     let (mut all, mut ends) = (BTreeSet::new(), Vec::new());
-    for reply in replies {
+    for (_, reply) in replies {
         let PeerReply::Snapshot(reply) = reply else { return None };
         let SnapshotReply::Keys(keys, has_more) = *reply else { return None };
         ends.extend(keys.last().filter(|_| has_more).cloned());

@@ -4,7 +4,7 @@ use super::Snapshots;
 use super::steps::{Frozen, UNKNOWN};
 use crate::store::large::has_summary;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
-use crate::store::{disk, element_bytes};
+use crate::store::{View, disk, element_bytes};
 use bytes::Bytes;
 use gramme_core::PartitionId;
 use gramme_core::codec::decode_record;
@@ -83,8 +83,8 @@ pub(super) fn lost(node: &Snapshots, reason: &str) -> Reason {
 
 fn refusal(node: &Snapshots, frozen: &Frozen, cause: EngineError) -> Reason {
     match (frozen.view.loss(), cause) {
+        (Some(View::UNREADABLE), _) | (None, EngineError::Corrupt(_)) => Reason::Damaged,
         (Some(reason), _) => lost(node, reason),
-        (None, EngineError::Corrupt(_)) => lost(node, "has a damaged row in it"),
         (None, cause) => disk(cause),
     }
 }

@@ -57,6 +57,9 @@ pub(super) struct Spill {
 }
 
 impl View {
+    /// The loss of a view whose store is damaged.
+    pub(crate) const UNREADABLE: &str = "could not read a row of it";
+
     pub(crate) fn loss(&self) -> Option<&'static str> {
         self.loss.get()
     }
@@ -186,7 +189,7 @@ impl Store {
                 }
                 spilled_bytes = 0;
             }
-            let values = self.read_page(rest).await.map_err(|_| "could not read a row of it")?;
+            let values = self.read_page(rest).await.map_err(|_| View::UNREADABLE)?;
             let read;
             (read, rest) = rest.split_at(values.len());
             for (row, value) in read.iter().zip(values) {
