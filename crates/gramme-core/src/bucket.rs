@@ -5,6 +5,7 @@ mod facts;
 pub use facts::{BucketFact, Buckets, SETTINGS, read_bucket_fact, write_bucket_fact};
 
 use crate::codec::BadBytes;
+use crate::history::RESTORED_BUCKET;
 use crate::id::RegionId;
 use crate::limits::{DATABASES, REGIONS_MAX, SIBLINGS_MAX, VALUE_BYTES_DEFAULT_MAX, VALUE_BYTES_MAX};
 use crate::quota::Quota;
@@ -255,7 +256,8 @@ impl BucketSettings {
             require_context: false,
             buffered: false,
             evict: Evict::None,
-            value_bytes_max: VALUE_BYTES_DEFAULT_MAX as u64,
+            value_bytes_max: if bucket == RESTORED_BUCKET { VALUE_BYTES_MAX } else { VALUE_BYTES_DEFAULT_MAX }
+                as u64,
             siblings_max: SIBLINGS_MAX as u64,
             regions: 0,
             commands_in: None,

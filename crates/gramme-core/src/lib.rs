@@ -32,6 +32,7 @@ pub mod counter;
 pub mod feed;
 pub mod frontier;
 pub mod gossip;
+pub mod history;
 pub mod hlc;
 pub mod hyperloglog;
 pub mod id;

@@ -27,7 +27,7 @@ pub use ring::{
     StagedItem, TransfersStatus, Votes,
 };
 pub use sizes::{BucketSize, PartitionSizes};
-pub use snapshot::{Snapshot, SnapshotCall};
+pub use snapshot::{History, Snapshot, SnapshotCall};
 pub use status::{
     AdmissionStatus, AuditsStatus, BucketConflicts, BusyCollection, ClockStatus, Health, HintsStatus, Lag,
     OverloadStatus, PeerStatus, Refilling, Status,
@@ -127,7 +127,7 @@ impl Request {
             Request::Snapshot(call) => match &**call {
                 SnapshotCall::Copy(_, page) | SnapshotCall::CopyChanges(_, page) => Some(page.partition),
                 SnapshotCall::List(_, page) => Some(page.partition),
-                SnapshotCall::Take(_) | SnapshotCall::Close(_) => None,
+                SnapshotCall::Take(_) | SnapshotCall::Close(_) | SnapshotCall::History => None,
             },
             Request::Feed(call) => Some(call.partition),
             Request::Sizes(partition) | Request::Flush(partition, _) | Request::RandomKey(partition, _) => {
@@ -174,6 +174,8 @@ pub enum Response {
     Snapshot(Snapshot),
     /// For [`SnapshotCall::Close`].
     SnapshotClosed,
+    /// For [`SnapshotCall::History`].
+    History(History),
     /// For `Flush`; `None` if nothing was removed, because not all homes could take part.
     Flushed(Option<Flushed>),
     /// For `Create`, with one item per put. The caller sends the puts that were not applied one by one.

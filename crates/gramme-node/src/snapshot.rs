@@ -6,12 +6,14 @@
 //! bases   remembers the snapshots from which followers want the changes
 //! pages   reads a snapshot, by merging the views of its nodes
 //! source  reads this shard's view
+//! history finds out which writes the cluster has had
 //! ```
 //!
 //! Invariant: no write begins anywhere between the opening of the first view and that of the last. So together they have exactly the writes
 //! that had begun before.
 
 mod bases;
+mod history;
 mod pages;
 mod source;
 mod steps;
@@ -27,7 +29,7 @@ use crate::strict::Strict;
 use bases::Bases;
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::snapshot::{SnapshotReply, SnapshotRequest};
-use gramme_wire::{Failure, PeerReply, PeerRequest};
+use gramme_wire::{Failure, PeerReply, PeerRequest, Reason};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use steps::{Frozen, Held};
@@ -71,6 +73,9 @@ pub(crate) async fn call(node: &Snapshots, call: SnapshotCall, deadline: Mono) -
                 Response::Copied(pages::copy(node, id, page, true, deadline).await?)
             }
             SnapshotCall::List(id, page) => Response::Listed(pages::list(node, id, page, deadline).await?),
+            SnapshotCall::History => {
+                history::of_cluster(node, deadline).await.map_or_else(Response::Declined, Response::History)
+            }
             SnapshotCall::Close(id) => {
                 take::close(node, id).await;
                 Response::SnapshotClosed
@@ -91,6 +96,10 @@ pub(crate) async fn serve(node: &Snapshots, partition: PartitionId, request: Sna
         }
         SnapshotRequest::Records(range, keys) => source::records(node, partition, range, keys).await,
         SnapshotRequest::ChangedKeys(range) => source::changed_keys(node, partition, range).await,
+        SnapshotRequest::History => {
+            let reply = history::of_node(node).await.map(SnapshotReply::History);
+            reply.map(|reply| PeerReply::Snapshot(Box::new(reply))).ok_or(Reason::Unavailable)
+        }
     };
     served.unwrap_or_else(refused)
 }

@@ -81,7 +81,9 @@ pub(crate) use found::{prepare_founder, unconfirmed_by};
 pub(crate) use gauges::{gauges, usage_at_leader};
 pub(crate) use pages::{KeyRange, copy, copy_in_order, list, seen_with};
 pub(crate) use remote::serve_region;
-pub(crate) use restore::{closed_groups, mark_recovery, mark_restored, restore, surviving_index};
+pub(crate) use restore::{
+    closed_groups, former_groups, mark_recovery, mark_restored, restore, surviving_index,
+};
 pub(crate) use scripts::kill_script;
 pub(crate) use snapshot::{confirm_replicas, stored_prefix};
 pub(crate) use status::{best_survivor, locate, own_replica, statuses};

@@ -1,6 +1,7 @@
 //! What nodes ask each other to take a snapshot of the cluster, and to read it (`docs/snapshots.md`). Byte tables: `docs/format/snapshots.md`.
 
 use bytes::Bytes;
+use gramme_core::history::WriteHistory;
 use gramme_core::{Incarnation, NodeId, PartitionId};
 use std::sync::Arc;
 
@@ -12,6 +13,8 @@ pub enum SnapshotRequest {
     Records(ViewRange, Option<Vec<Bytes>>),
     /// Asks which keys may have changed since the follower's previous snapshot.
     ChangedKeys(ViewRange),
+    /// Asks which writes the node has had, in all its partitions. It needs no snapshot.
+    History,
 }
 
 /// The steps in the life of a snapshot, in their order.
@@ -102,6 +105,7 @@ pub enum SnapshotReply {
     Declined(String),
     /// Keys in order, and whether more follow.
     Keys(Vec<Bytes>, bool),
+    History(WriteHistory),
 }
 
 /// What a node's views have.

@@ -77,7 +77,9 @@ impl<'r> Properties<'r> {
             Request::Feed(call) => (DATA | LONG_POLL, Scope::Bucket(&call.page.bucket)),
             Request::Copy(_) => (DATA | QUEUED | BULK, Scope::AllBuckets),
             Request::Snapshot(call) => match **call {
-                SnapshotCall::Take(_) | SnapshotCall::Close(_) => (DATA | LONG_POLL, Scope::Nothing),
+                SnapshotCall::Take(_) | SnapshotCall::Close(_) | SnapshotCall::History => {
+                    (DATA | LONG_POLL, Scope::Nothing)
+                }
                 _ => (DATA | QUEUED | BULK, Scope::Nothing),
             },
             Request::Flush(_, bucket) => (DATA | QUEUED | BULK, Scope::Bucket(bucket)),

@@ -1,6 +1,7 @@
 //! The requests that take and read a snapshot of the cluster.
 
 use super::{CopyPage, ListPage, Request};
+use gramme_core::history::WriteHistory;
 use gramme_wire::snapshot::Follow;
 use std::time::Duration;
 
@@ -14,6 +15,16 @@ pub enum SnapshotCall {
     CopyChanges(u64, CopyPage),
     List(u64, ListPage),
     Close(u64),
+    /// Report which writes the cluster has had. It needs no snapshot.
+    History,
+}
+
+#[derive(Clone, Debug)]
+pub struct History {
+    /// What the reachable nodes have seen, and the logs of this region's strict buckets.
+    pub held: WriteHistory,
+    /// The entries of strict buckets' earlier groups that have survived a recovery, or were deleted before a conversion.
+    pub former: WriteHistory,
 }
 
 #[derive(Clone, Copy, Debug)]

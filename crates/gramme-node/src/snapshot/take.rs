@@ -76,7 +76,7 @@ async fn attempt(node: &Snapshots, id: u64, follow: Option<Follow>) -> Result<Sn
     result
 }
 
-fn reachable(node: &Snapshots) -> Vec<NodeId> {
+pub(super) fn reachable(node: &Snapshots) -> Vec<NodeId> {
     let peers = node.peers().filter(|&peer| node.reaches(peer) && node.is_reachable(peer));
     let mut nodes = Vec::from_iter(peers.chain([node.id()]));
     nodes.sort_unstable();
@@ -97,7 +97,9 @@ pub(super) async fn at_all_nodes(
             Some(PeerReply::Snapshot(reply)) => match *reply {
                 SnapshotReply::Done(report) => return Ok(report),
                 SnapshotReply::Declined(reason) => reason,
-                SnapshotReply::Keys(..) => "has sent an unexpected reply".to_owned(),
+                SnapshotReply::Keys(..) | SnapshotReply::History(_) => {
+                    "has sent an unexpected reply".to_owned()
+                }
             },
             _ => "has not replied in time".to_owned(),
         };
@@ -170,7 +172,7 @@ fn plan_strict(
     buckets.all().iter().zip(indexes).map(choose).collect()
 }
 
-fn no_leader(bucket: &str) -> String {
+pub(super) fn no_leader(bucket: &str) -> String {
     format!("no current replica of the strict bucket {bucket} can be reached")
 }
 

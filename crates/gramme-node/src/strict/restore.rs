@@ -8,7 +8,7 @@
 mod history;
 pub(super) mod marker;
 
-pub(crate) use history::closed_groups;
+pub(crate) use history::{closed_groups, former_groups};
 
 use super::calls::{get, put};
 use super::convert::put_of;

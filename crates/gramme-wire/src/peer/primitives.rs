@@ -12,6 +12,7 @@ use gramme_core::codec::{Mark, read_clock, read_sibling, write_clock, write_sibl
 use gramme_core::collection::{Kind, elements_of};
 use gramme_core::frontier::{read_frontier, write_frontier};
 use gramme_core::gossip::{Entry, Name, Sums, read_entry, write_entry};
+use gramme_core::history::{WriteHistory, read_history, write_history};
 use gramme_core::notifications::Event;
 use gramme_core::paxos::{self, Acceptor};
 use gramme_core::seen::{SeenRow, read_row, read_seen, write_row, write_seen};
@@ -60,6 +61,7 @@ fields! { value, w, r;
     Clock: w.core(|w| write_clock(w, value)), read_clock(&mut r.r)?;
     Seen: w.core(|w| write_seen(w, value)), read_seen(&mut r.r)?;
     SeenRow: w.core(|w| write_row(w, value)), read_row(&mut r.r)?;
+    WriteHistory: w.core(|w| write_history(w, value)), read_history(&mut r.r)?;
     Closed: w.core(|w| write_closed(w, value)), read_closed(&mut r.r)?;
     Frontier: if value.is_none() { w.varint(0) } else { w.core(|w| write_frontier(w, value)) }, read_frontier(&mut r.r)?;
     CacheFrontiers: w.core(|w| write_cache_frontiers(w, value)), read_cache_frontiers(&mut r.r)?;

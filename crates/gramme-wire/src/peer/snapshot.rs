@@ -18,7 +18,7 @@ structs! {
 }
 
 enums! {
-    SnapshotRequest { 1 => Step(id, step), 2 => Records(range, keys), 3 => ChangedKeys(range), }
+    SnapshotRequest { 1 => Step(id, step), 2 => Records(range, keys), 3 => ChangedKeys(range), 4 => History, }
     Step {
         1 => Prepare(cluster),
         2 => Hold(cluster),
@@ -29,5 +29,5 @@ enums! {
         7 => Close,
     }
     Role { 1 => CompleteHome, 2 => PartialHome, 3 => Fallback, }
-    SnapshotReply { 1 => Done(report), 2 => Declined(reason), 3 => Keys(keys, has_more), }
+    SnapshotReply { 1 => Done(report), 2 => Declined(reason), 3 => Keys(keys, has_more), 4 => History(history), }
 }

@@ -1,6 +1,7 @@
 //! Tests the encoding of the messages of snapshots.
 
 use crate::common::{assert_golden, damage};
+use gramme_core::history::WriteHistory;
 use gramme_core::{Incarnation, NodeId, PartitionId};
 use gramme_wire::snapshot::{
     Cluster, Follow, Plan, Report, Role, SnapshotReply, SnapshotRequest, Step, StrictSource, ViewRange,
@@ -35,6 +36,8 @@ fn messages() -> Vec<(&'static str, Message)> {
         groups: vec![(incarnation, 9)],
         has_changes: true,
     };
+    let mut history = WriteHistory::default();
+    history.add_log(incarnation, 9);
     let bodies = [
         ("prepare", step(Step::Prepare(cluster.clone()))),
         ("hold", step(Step::Hold(cluster))),
@@ -50,6 +53,8 @@ fn messages() -> Vec<(&'static str, Message)> {
         ("done", reply(SnapshotReply::Done(report))),
         ("declined", reply(SnapshotReply::Declined("is busy".into()))),
         ("keys", reply(SnapshotReply::Keys(vec!["pb".into()], true))),
+        ("history", request(SnapshotRequest::History)),
+        ("history_reply", reply(SnapshotReply::History(history))),
     ];
     let message =
         |body| Message { correlation: 7, partition: PartitionId(3), remaining_us: 1000, sent_ns: 9, body };

@@ -63,6 +63,20 @@ pub(crate) fn closed_groups(node: &Strict) -> BTreeSet<Incarnation> {
     groups
 }
 
+/// Returns the groups from which a bucket was recovered, each with its last entry that has survived. Only shard 0 knows.
+pub(crate) async fn former_groups(
+    node: &Strict,
+    bucket: &StrictBucket,
+    deadline: Mono,
+) -> Result<Vec<(Incarnation, u64)>, Failure> {
+    let mut groups = BTreeSet::from([bucket.first_incarnation()]);
+    for (_, layout) in node.chain.borrow().line() {
+        groups.extend(layout.strict_buckets().get(&bucket.name).map(|former| former.group.incarnation));
+    }
+    groups.remove(&bucket.group.incarnation);
+    marker::surviving_indexes(node, &bucket.name, groups, deadline).await
+}
+
 /// Adds the rows that the bucket has had while it was an ordinary one, under their own dots or those that a restore gives them.
 async fn add_converted(node: &Strict, restore: &StrictRestore, known: &mut [bool]) -> Result<(), Failure> {
     let mut by_partition: BTreeMap<PartitionId, Vec<usize>> = BTreeMap::new();
