@@ -59,7 +59,7 @@ spec:
                 - { name: files, mountPath: /etc/gramme, readOnly: true }
             - <<: *step
               name: verify
-              args: ["backup", "verify", "$(BACKUP_LOCATION)"]
+              args: ["backup", "verify", "$(BACKUP_LOCATION)", "--newest"]
           containers:
             - <<: *step
               name: prune

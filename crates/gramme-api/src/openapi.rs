@@ -18,7 +18,7 @@ fn schemas() -> Value {
     generator.subschema_for::<(layout::Committed, layout::History, layout::Layouts, plan::Plan)>();
     generator.subschema_for::<(overview::Overview, status::Status, status::Addresses, problem::Problem)>();
     generator.subschema_for::<(repair::Repair, restore::RestoreReport, transfers::Transfers)>();
-    generator.subschema_for::<(redis::SlowCommands, snapshot::Snapshot)>();
+    generator.subschema_for::<(redis::SlowCommands, snapshot::Snapshot, snapshot::Writes)>();
     generator.subschema_for::<(ring::Ring, ring::Placement, sizes::Sizes, sizes::NodeSizes)>();
     generator.subschema_for::<(traffic::ClusterLatency, traffic::LatencyHistory, traffic::Load)>();
     generator.subschema_for::<(settings::Buckets, settings::BucketNames, settings::RemovedKeys)>();

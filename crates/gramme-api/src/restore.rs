@@ -26,9 +26,15 @@ pub struct RestoreReport {
     /// All keys that do not have their row's value now. Omitted if none, and with `?overwrite=own`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub skipped_keys: Vec<SkippedKey>,
-    /// The first keys that would change. Only with `?overwrite=look`, and omitted if none.
+    /// The keys that have changed, or would. Only with `?overwrite=look` or `?names=1`, and omitted if none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changed_keys: Vec<KeyName>,
+    /// The keys that `?exact=1` has deleted, or would. They do not count as changed. Omitted if none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deleted_keys: Vec<KeyName>,
+    /// The keys of strict buckets whose number is lowered or deleted. Omitted if none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lowered_keys: Vec<KeyName>,
 }
 
 fn is_zero(count: &u64) -> bool {

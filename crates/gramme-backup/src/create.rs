@@ -77,7 +77,7 @@ impl Create {
     }
 
     fn print_result(&self, created: &Created, keys: &Keys) -> Result<(), Failure> {
-        let &Created { ref manifest, written, compressed, time } = created;
+        let &Created { ref manifest, written, compressed, time, .. } = created;
         let (seconds, snapshot) =
             (time.as_secs_f64(), manifest.snapshot.map(|snapshot| iso(snapshot.time_ms)));
         if self.json {
@@ -93,6 +93,7 @@ impl Create {
                 "recipients": keys.recipients(),
                 "snapshot": snapshot,
                 "no_snapshot": manifest.no_snapshot,
+                "lost_after": manifest.lost_after(),
                 "seconds": seconds,
             }));
         }

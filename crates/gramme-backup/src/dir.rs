@@ -41,10 +41,6 @@ impl BackupDir {
         format!("{}/{file}", self.storage.location().trim_end_matches('/'))
     }
 
-    pub(super) fn newest(&self) -> Result<Option<Manifest>, Failure> {
-        self.newest_where(|_| true)
-    }
-
     /// Returns the newest backup that is wanted. Fails if it might be one whose manifest is damaged.
     pub(super) fn newest_where(
         &self,
@@ -79,12 +75,14 @@ impl BackupDir {
     }
 
     pub(super) fn manifest(&self, name: &str) -> Result<Manifest, Failure> {
-        self.manifest_unless_pruned(name)?.ok_or_else(|| {
-            let dir = self.storage.location();
-            Failure::missing(format!(
-                "there is no backup {name:?} in {dir}: `gramme backup list {dir}` shows those that are there"
-            ))
-        })
+        self.manifest_unless_pruned(name)?.ok_or_else(|| self.no_such_backup(name))
+    }
+
+    pub(super) fn no_such_backup(&self, name: &str) -> Failure {
+        let dir = self.storage.location();
+        Failure::missing(format!(
+            "there is no backup {name:?} in {dir}: `gramme backup list {dir}` shows those that are there"
+        ))
     }
 
     /// Reads the manifest of a listed backup, which a prune may have deleted since.
@@ -128,8 +126,7 @@ impl BackupDir {
 
     /// Completes a backup, unless a concurrent prune has deleted one of its files, or is about to.
     pub(super) fn complete(&self, manifest: &Manifest) -> Result<(), Failure> {
-        let text = serde_json::to_vec_pretty(manifest).map_err(std::io::Error::from)?;
-        self.storage.publish(&manifest.name, text.into())?;
+        self.storage.publish(&manifest.name, manifest.write()?.into())?;
         // In this order, because a prune removes its notice after the files.
         let notices = Notices::read(self)?;
         if let Some(problem) = self.missing_files(&self.storage.list()?, manifest) {
@@ -166,6 +163,11 @@ pub(super) fn age(name: &str) -> Option<(&str, u64)> {
     shape.eq(*b"00000000T000000Z").then_some((time, u64::from(number.parse::<u32>().ok()?)))
 }
 
+/// Returns the time in a backup's name, in milliseconds.
+pub(super) fn time_of(name: &str) -> Option<u64> {
+    age(name)?.0.parse::<jiff::Timestamp>().ok()?.as_millisecond().try_into().ok()
+}
+
 const CLAIMS_MAX: usize = 100;
 
 #[cfg(test)]
@@ -191,13 +193,13 @@ pub(super) mod tests {
     fn only_finished_backups_are_listed_and_the_newest_is_found() {
         let dir = tempfile::tempdir().unwrap();
         let backup_dir = in_dir(dir.path());
-        assert!(backup_dir.newest().unwrap().is_none());
+        assert!(backup_dir.newest_where(|_| true).unwrap().is_none());
         for _ in 0..10 {
             store(&backup_dir, "20250101T000000Z", "c");
         }
         backup_dir.begin("20260103T000000Z").unwrap();
         assert_eq!(names(&backup_dir.storage.list().unwrap()).len(), 10);
-        let newest = backup_dir.newest().unwrap().unwrap();
+        let newest = backup_dir.newest_where(|_| true).unwrap().unwrap();
         assert_eq!(newest, manifest("20250101T000000Z-10"));
         assert_eq!((newest.records(), newest.reused()), (2, 1));
     }
@@ -209,7 +211,7 @@ pub(super) mod tests {
         store(&backup_dir, "20250101T000000Z", "c");
         store(&backup_dir, "20990101T000000Z", "c");
         store(&backup_dir, &backup_dir.next_time("20260101T000000Z").unwrap(), "c");
-        assert_eq!(backup_dir.newest().unwrap().unwrap().name, "20990101T000000Z-2");
+        assert_eq!(backup_dir.newest_where(|_| true).unwrap().unwrap().name, "20990101T000000Z-2");
         assert_eq!(backup_dir.next_time("21000101T000000Z").unwrap(), "21000101T000000Z");
     }
 
@@ -219,7 +221,7 @@ pub(super) mod tests {
         let backup_dir = in_dir(dir.path());
         let name = backup_dir.begin("20260101T000000Z").unwrap();
         assert!(backup_dir.complete(&manifest(&name)).unwrap_err().message().contains("2 files are missing"));
-        assert!(backup_dir.newest().unwrap().is_none());
+        assert!(backup_dir.newest_where(|_| true).unwrap().is_none());
     }
 
     #[test]

@@ -1,19 +1,21 @@
 //! `gramme backup follow`: takes a snapshot at every interval, and stores what has changed as a restore point of its newest backup. Where
 //! that is impossible, or a restore would have too many points to apply, it stores the snapshot as a new backup instead.
 //!
-//! Invariant: all that a follower needs to continue is in the backup's public manifest, and in the names of its points.
+//! Invariant: all that a follower needs to continue is in the backup's public manifest and history, and in the names of its points.
 
+mod chain;
+
+use super::history::Live;
 use super::job::{ClusterInfo, Job};
 use super::keys::EncryptionFlags;
+use super::listed::ListedBackup;
 use super::location::Location;
 use super::manifest::{Followed, Manifest, Moment};
-use super::points::file::PointWriter;
-use super::points::{Point, Points};
 use super::prune::{Plan, Retention};
-use super::source::{Source, task_ended};
-use super::storage::MANIFEST;
-use super::write::NewBackup;
+use super::source::Source;
+use super::timeline::Timeline;
 use super::{metrics, times};
+use chain::{AGE_MS_MAX, Chain};
 use clap::Args;
 use gramme_api::status::RestorePoint;
 use gramme_cli::clock::now_ms;
@@ -28,7 +30,6 @@ use gramme_text::time::iso;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 #[derive(Args)]
@@ -57,16 +58,6 @@ pub(super) struct Follow {
     nodes: Nodes,
 }
 
-/// The backup that gets the next point.
-struct Chain {
-    backup: Manifest,
-    /// The newest snapshot that is stored.
-    last: Moment,
-    points: usize,
-    /// The stored size of the points.
-    bytes: u64,
-}
-
 /// What one interval has added to the storage.
 struct Stored {
     is_backup: bool,
@@ -91,14 +82,14 @@ impl Follow {
             .and_then(|chain| chain.backup.followed)
             .map_or(fastrand::u64(..), |followed| followed.follower);
         let mut next_at = Instant::now() + self.every;
-        self.store_next(client, job, id, &mut chain).await?;
+        self.store_next(client, job, id, &mut chain, true).await?;
         if self.once {
             return Ok(());
         }
         loop {
             tokio::time::sleep_until(next_at).await;
             next_at = next_at.max(Instant::now()) + self.every;
-            if let Err(failure) = self.store_next(client, job, id, &mut chain).await {
+            if let Err(failure) = self.store_next(client, job, id, &mut chain, false).await {
                 if failure.message().is_empty() {
                     return Err(failure);
                 }
@@ -108,12 +99,14 @@ impl Follow {
         }
     }
 
+    /// Prunes when it starts, after a new backup, and after a failure, since the disk may be full.
     async fn store_next(
         &self,
         client: &Client,
         job: &Job,
         id: u64,
         chain: &mut Option<Chain>,
+        is_first: bool,
     ) -> Result<(), Failure> {
         let cluster = ClusterInfo::read(client).await?;
         let followed = Followed { follower: id, settings: settings_checksum(client).await? };
@@ -122,37 +115,41 @@ impl Follow {
         let snapshot = snapshot::take(client, Some(follower)).await?.map_err(|reason| {
             Failure::failed(format!("no snapshot can be taken for a restore point: {reason}"))
         })?;
-        let stored = async {
-            if let Some(chain) = chain.as_mut()
-                && snapshot.has_changes
-                && chain.has_room(job, followed, snapshot)?
-            {
-                return chain.add_point(client, job, &cluster, snapshot).await;
-            }
-            let source = Source::new(client, RecordsSource::Snapshot(snapshot.id));
-            let created = job.run(client, &cluster, &source, Some(snapshot), Some(followed)).await?;
-            let (records, bytes) = (created.manifest.records(), created.compressed);
-            *chain = Chain::new(created.manifest, &Points::default());
-            Ok(Stored { is_backup: true, records, bytes })
-        };
-        let stored: Result<Stored, Failure> = stored.await;
-        let point = RestorePoint {
-            age_ms: began.elapsed().as_millis() as u64,
-            interval_ms: self.every.as_millis() as u64,
-        };
-        // After a single point, nobody should wait for the next. The nodes drop a snapshot by themselves if this request fails.
-        _ = client.close_snapshot(snapshot.id, Some(point).filter(|_| stored.is_ok() && !self.once)).await;
-        let stored = stored?;
-        self.report(chain.as_ref().map_or("", |chain| &chain.backup.name), snapshot, &stored)?;
-        match self.keep_for.filter(|_| stored.is_backup) {
-            Some(window) => {
-                Plan::make(&job.backup_dir, &Retention::followed(window))?.carry_out(&job.backup_dir, |_| {})
-            }
-            None => Ok(()),
+        let mut stored = store(client, job, &cluster, (snapshot, followed), chain).await;
+        if stored.is_err() && self.prune(job, snapshot).is_ok_and(|files| files > 0) {
+            stored = store(client, job, &cluster, (snapshot, followed), chain).await;
         }
+        let newest_ms =
+            if stored.is_ok() { Some(snapshot.time_ms) } else { newest_before_damage(job, chain.as_ref()) };
+        // After a single point, nobody should wait for the next.
+        let point = newest_ms.filter(|_| !self.once).map(|newest_ms| RestorePoint {
+            age_ms: snapshot.time_ms.saturating_sub(newest_ms) + began.elapsed().as_millis() as u64,
+            interval_ms: self.every.as_millis() as u64,
+        });
+        // The nodes drop a snapshot by themselves if this request fails.
+        _ = client.close_snapshot(snapshot.id, point).await;
+        let stored = stored?;
+        chain.iter().try_for_each(|chain| self.report(&chain.backup, snapshot, &stored))?;
+        if (is_first || stored.is_backup)
+            && let Err(failure) = self.prune(job, snapshot)
+        {
+            if self.once {
+                return Err(failure);
+            }
+            remark(failure.message());
+        }
+        Ok(())
     }
 
-    fn report(&self, backup: &str, snapshot: Snapshot, stored: &Stored) -> Result<(), Failure> {
+    /// Returns how many files it has deleted.
+    fn prune(&self, job: &Job, snapshot: Snapshot) -> Result<usize, Failure> {
+        let Some(window) = self.keep_for else { return Ok(0) };
+        let mut plan = Plan::make(&job.backup_dir, &Retention::followed(window, snapshot.time_ms))?;
+        plan.carry_out(&job.backup_dir, |_| {}).map(|()| plan.file_count())
+    }
+
+    fn report(&self, manifest: &Manifest, snapshot: Snapshot, stored: &Stored) -> Result<(), Failure> {
+        let backup = &manifest.name;
         if let Some(path) = &self.metrics_file {
             let gauges = [
                 ("gramme_backup_last_point_timestamp_seconds", snapshot.time_ms / 1000),
@@ -164,7 +161,7 @@ impl Follow {
         if self.json {
             let line = json!({
                 "time": time, "backup": backup, "new_backup": stored.is_backup, "records": stored.records,
-                "written_compressed": stored.bytes, "hold_ms": snapshot.hold_ms,
+                "written_compressed": stored.bytes, "hold_ms": snapshot.hold_ms, "lost_after": manifest.lost_after(),
             });
             return print_line(&line.to_string());
         }
@@ -176,54 +173,36 @@ impl Follow {
     }
 }
 
-impl Chain {
-    fn new(backup: Manifest, points: &Points) -> Option<Chain> {
-        let last = points.newest().map(|point| point.snapshot).or(backup.snapshot)?;
-        Some(Chain { backup, last, points: points.restorable.len(), bytes: points.bytes })
+/// Stores a snapshot as a point of the chain, or else as the backup of a new one.
+async fn store(
+    client: &Client,
+    job: &Job,
+    cluster: &ClusterInfo,
+    (snapshot, followed): (Snapshot, Followed),
+    chain: &mut Option<Chain>,
+) -> Result<Stored, Failure> {
+    if let Some(chain) = chain.as_mut().filter(|_| snapshot.has_changes) {
+        let live = Live::read(client).await?;
+        chain.check(job)?;
+        if let Some(damage) = &chain.damage {
+            remark(&format!("Backup {} is damaged ({damage}), so a new one begins.", chain.backup.name));
+        } else if chain.has_room(followed, &live.writes.known(), snapshot.time_ms) {
+            let moment = Moment { id: snapshot.id, time_ms: snapshot.time_ms };
+            let (records, bytes) = chain.add_point(client, job, cluster, (moment, live.writes)).await?;
+            return Ok(Stored { is_backup: false, records, bytes });
+        }
     }
+    let source = Source::new(client, RecordsSource::Snapshot(snapshot.id));
+    let created = job.run(client, cluster, &source, Some(snapshot), Some(followed)).await?;
+    let (records, bytes) = (created.manifest.records(), created.compressed);
+    *chain = Some(Chain::new(created.manifest, created.writes.held));
+    Ok(Stored { is_backup: true, records, bytes })
+}
 
-    /// Finds the backup that an earlier follower has left, if it is whole and has the same recipients.
-    fn resume(job: &Job, cluster: &ClusterInfo) -> Result<Option<Chain>, Failure> {
-        let is_followed =
-            |backup: &Manifest| backup.followed.is_some() && backup.cluster == cluster.id.to_string();
-        let Some(backup) = job.backup_dir.newest_where(is_followed).ok().flatten() else { return Ok(None) };
-        let listing = job.backup_dir.storage.list()?;
-        let is_usable = backup.recipients() == job.keys.recipients()
-            && job.backup_dir.missing_files(&listing, &backup).is_none();
-        let points = Points::find(&listing, &backup);
-        Ok(Chain::new(backup, &points).filter(|_| is_usable))
-    }
-
-    /// Whether a snapshot should become a point of this backup. Points have no settings or users of their own.
-    fn has_room(&self, job: &Job, followed: Followed, snapshot: Snapshot) -> Result<bool, Failure> {
-        let began_ms = self.backup.snapshot.map_or(0, |first| first.time_ms);
-        Ok(self.backup.followed == Some(followed)
-            && self.points < POINTS_MAX
-            && self.bytes < self.backup.bytes().max(SMALL_CHAIN_BYTES)
-            && snapshot.time_ms.saturating_sub(began_ms) < AGE_MS_MAX
-            && job.backup_dir.storage.read_at(&format!("{}/{MANIFEST}", self.backup.name), 0, 1)?.is_some())
-    }
-
-    async fn add_point(
-        &mut self,
-        client: &Client,
-        job: &Job,
-        cluster: &ClusterInfo,
-        Snapshot { id, time_ms, .. }: Snapshot,
-    ) -> Result<Stored, Failure> {
-        let point = Point { snapshot: Moment { id, time_ms }, previous: self.last.id };
-        let backup = NewBackup::reopen(job.backup_dir.clone(), &self.backup.name, job.keys.clone());
-        let (source, cluster, partitions) =
-            (Source::new(client, RecordsSource::Changes(id)), cluster.id, cluster.partitions);
-        let write = move || {
-            let mut file = PointWriter::new(&backup, cluster, &point);
-            source.for_each_row(partitions, |(key, record)| file.add(&key, &record))?;
-            file.finish()
-        };
-        let (records, bytes) = spawn_blocking(write).await.map_err(task_ended)??;
-        (self.last, self.points, self.bytes) = (point.snapshot, self.points + 1, self.bytes + bytes);
-        Ok(Stored { is_backup: false, records, bytes })
-    }
+/// If the points that the nodes were told of are damaged, returns the time of the newest state that is not.
+fn newest_before_damage(job: &Job, chain: Option<&Chain>) -> Option<u64> {
+    let damaged = &chain.filter(|chain| chain.damage.is_some())?.backup;
+    Timeline::of(&damaged.cluster, ListedBackup::all(&job.backup_dir).ok()?).newest_ms_without(&damaged.name)
 }
 
 async fn settings_checksum(client: &Client) -> Result<u64, Failure> {
@@ -238,8 +217,4 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "use an interval from 1s to 24h".to_owned())
 }
 
-const POINTS_MAX: usize = 2_000;
-const AGE_MS_MAX: u64 = 24 * 3_600_000;
-/// Up to this size, points are quick to restore, however small their backup is.
-const SMALL_CHAIN_BYTES: u64 = 256 << 20;
 const RETRY_PAUSE: Duration = Duration::from_secs(5);

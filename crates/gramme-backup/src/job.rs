@@ -1,21 +1,24 @@
 //! Makes one backup: copies every partition while the cluster keeps serving requests, and then stores the users and the manifest.
 
 use super::dir::BackupDir;
+use super::history::{self, Live, Writes};
 use super::keys::{EncryptionFlags, Keys};
+use super::listed::ListedBackup;
 use super::location::Location;
-use super::manifest::{Followed, Manifest, Moment};
+use super::manifest::{Followed, Lineage, Manifest, Moment};
 use super::save::{Saved, Target};
 use super::source::{Source, task_ended};
+use super::timeline::Timeline;
 use super::users;
 use gramme_api::settings::Buckets;
 use gramme_cli::api::parse;
-use gramme_cli::clock::now_ms;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::remark;
 use gramme_cli::progress::Progress;
 use gramme_cli::snapshot::Snapshot;
 use gramme_client::Client;
 use gramme_core::ClusterId;
+use gramme_text::time::{compact, iso};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -53,6 +56,7 @@ pub(super) struct Job {
 
 pub(super) struct Created {
     pub(super) manifest: Manifest,
+    pub(super) writes: Writes,
     /// The size of the new files before compression.
     pub(super) written: u64,
     pub(super) compressed: u64,
@@ -104,7 +108,10 @@ impl Job {
         snapshot: Option<Snapshot>,
         followed: Option<Followed>,
     ) -> Result<Created, Failure> {
-        let (backup_dir, keys, time) = (self.backup_dir.clone(), self.keys.clone(), self.time_for_name()?);
+        let snapshot = snapshot.map(|Snapshot { id, time_ms, .. }| Moment { id, time_ms });
+        let (lineage, live) = source.keep_open(self.compare(client, cluster, snapshot)).await?;
+        let time = self.time_for_name(snapshot.map_or(live.time_ms, |snapshot| snapshot.time_ms))?;
+        let (backup_dir, keys) = (self.backup_dir.clone(), self.keys.clone());
         let target = Target::begin(backup_dir, &time, cluster.id, cluster.partitions, self.is_full, keys)?;
         let target = Arc::new(target);
         let mut progress = Progress::begin(Some(u64::from(cluster.partitions)), self.is_quiet);
@@ -121,23 +128,53 @@ impl Job {
                 buckets,
                 groups: cluster.groups.clone(),
                 users,
-                snapshot: snapshot.map(|Snapshot { id, time_ms, .. }| Moment { id, time_ms }),
+                snapshot,
                 no_snapshot: snapshot.is_none().then(|| "--no-snapshot was given".to_owned()),
                 followed,
+                lineage: Some(lineage),
                 ..target.manifest(saved.into_iter().map(|saved| saved.part).collect())
             };
-            target.backup.complete(&manifest).map(|()| Created { manifest, written, compressed, time })
+            target.backup.complete(&manifest)?;
+            history::store(&self.backup_dir, &manifest.name, manifest.moment(), &live.writes)?;
+            Ok(Created { manifest, writes: live.writes, written, compressed, time })
         };
-        completed.await.inspect_err(|_| self.backup_dir.storage.abandon(&target.backup.name))
+        let created: Result<Created, Failure> = completed.await;
+        let created = created.inspect_err(|_| self.backup_dir.storage.abandon(&target.backup.name))?;
+        for loss in created.manifest.losses() {
+            remark(&format!(
+                "The cluster has lost data that it had at {}: bring it back with `gramme restore {}`.",
+                iso(loss.state.time_ms),
+                self.backup_dir.storage.location()
+            ));
+        }
+        Ok(created)
     }
 
-    /// Returns the time in the form that names a backup, such as `20261122T080000Z`. Such names sort by time.
-    fn time_for_name(&self) -> Result<String, Failure> {
-        let now = gramme_text::time::compact(now_ms());
+    /// Compares the cluster with the states that are stored. Those are read first, so that all their writes were made before.
+    async fn compare(
+        &self,
+        client: &Client,
+        cluster: &ClusterInfo,
+        snapshot: Option<Moment>,
+    ) -> Result<(Lineage, Live), Failure> {
+        let (dir, cluster) = (self.backup_dir.clone(), cluster.id.to_string());
+        let read = move || {
+            let timeline = Timeline::of(&cluster, ListedBackup::all(&dir)?);
+            timeline.unchecked(&dir).map(|unchecked| (timeline, unchecked))
+        };
+        let (timeline, unchecked) = spawn_blocking(read).await.map_err(task_ended)??;
+        let live = Live::read_patiently(client).await?;
+        let time_ms = snapshot.map_or(live.time_ms, |snapshot| snapshot.time_ms);
+        Ok((timeline.lineage(&unchecked, &live.writes.known(), time_ms), live))
+    }
+
+    /// Returns a cluster time in the form that names a backup, such as `20261122T080000Z`. Such names sort by time.
+    fn time_for_name(&self, now_ms: u64) -> Result<String, Failure> {
+        let now = compact(now_ms);
         let time = self.backup_dir.next_time(&now)?;
         if time != now {
             remark(&format!(
-                "An earlier backup is dated {time}, but it is {now}: check this machine's clock. The new backup is named after that one, so that it counts as newer."
+                "An earlier backup is dated {time}, but the cluster's time is {now}. The new backup is named after that one, so that it counts as newer."
             ));
         }
         Ok(time)

@@ -5,7 +5,8 @@
 //! Records are complete, with siblings, clocks and tombstones, so a restore merges them and never replaces newer data. A backup also has
 //! the bucket settings, and the users with the hashes of their tokens.
 //!
-//! A backup is read from a snapshot if the cluster can take one. `gramme backup follow` then adds restore points to it.
+//! A backup is read from a snapshot if the cluster can take one. `gramme backup follow` then adds restore points to it. Both are
+//! *states*, and the [`timeline`] puts them in order.
 //!
 //! The files of records are compressed with gzip.
 //! An encrypted backup has the same files in the age format, and a public manifest that is enough to list and prune it.
@@ -17,9 +18,11 @@ mod create;
 mod dir;
 mod follow;
 mod gzip;
+mod history;
 mod job;
 mod keys;
 mod list;
+mod listed;
 mod local;
 mod location;
 mod manifest;
@@ -36,6 +39,7 @@ mod s3;
 mod save;
 mod source;
 mod storage;
+mod timeline;
 mod times;
 mod upload;
 mod users;
@@ -80,8 +84,10 @@ enum Action {
     /// Show the backups and restore points in a directory, and which of them lack files
     #[command(after_help = "Example:\n  gramme backup list /backups/shop")]
     List(list::List),
-    /// Read a whole backup with its restore points, and report damaged parts
-    #[command(after_help = "Example:\n  gramme backup verify /backups/shop --backup 20261122T080000Z")]
+    /// Read all backups and restore points, and report damaged files
+    #[command(
+        after_help = "Examples:\n  gramme backup verify /backups/shop\n  gramme backup verify /backups/shop --newest"
+    )]
     Verify(verify::Verify),
     /// Delete all but the newest backups
     #[command(
@@ -108,7 +114,7 @@ struct BackupSelector {
     /// The directory of the backups, or s3://BUCKET/PREFIX
     #[arg(value_parser = Location::parser())]
     dir: Location,
-    /// The backup's name [default: the newest; a restore prefers this cluster's]
+    /// Only the backup with this name; a restore also takes the exact time of a restore point
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
     #[command(flatten)]
@@ -123,43 +129,6 @@ impl BackupSelector {
             remark(&format!("Backup {} is not encrypted.", manifest.name));
         }
         OpenBackup::open(backup_dir, manifest, identity)
-    }
-
-    /// Finds the backup that the user named, or the newest one.
-    fn find(&self) -> Result<(BackupDir, Manifest), Failure> {
-        let backup_dir = BackupDir::open(&self.dir)?;
-        let manifest = match &self.backup {
-            Some(name) => backup_dir.manifest(name)?,
-            None => backup_dir.newest()?.ok_or_else(|| no_backup_in(&backup_dir))?,
-        };
-        Ok((backup_dir, manifest))
-    }
-
-    /// Finds the backup that the user named, or the newest one that `is_own`. Takes another cluster's only if there is no choice.
-    fn find_preferring(&self, is_own: impl Fn(&Manifest) -> bool) -> Result<(BackupDir, Manifest), Failure> {
-        let (backup_dir, newest) = self.find()?;
-        if self.backup.is_some() || is_own(&newest) {
-            return Ok((backup_dir, newest));
-        }
-        let mut has_others = false;
-        let own = backup_dir.newest_where(|backup| {
-            has_others |= backup.cluster != newest.cluster;
-            is_own(backup)
-        })?;
-        match own {
-            Some(own) => {
-                remark(&format!(
-                    "Backup {} is newer, but from another cluster: to restore it, pass --backup.",
-                    newest.name
-                ));
-                Ok((backup_dir, own))
-            }
-            None if has_others => Err(Failure::usage(format!(
-                "{0} has backups of several other clusters: choose one with --backup, from `gramme backup list {0}`",
-                backup_dir.storage.location()
-            ))),
-            None => Ok((backup_dir, newest)),
-        }
     }
 }
 

@@ -1,11 +1,11 @@
 //! `gramme backup list`: shows the backups and restore points in a directory, and which of them lack files. It checks only file sizes;
 //! `gramme backup verify` reads the contents.
 
-use super::dir::{BackupDir, names};
+use super::dir::BackupDir;
+use super::listed::ListedBackup;
 use super::location::Location;
 use super::manifest::Manifest;
 use super::no_backup_in;
-use super::points::Points;
 use clap::Args;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::{grouped, lines_hiding, print_json, print_line, remark, table};
@@ -25,9 +25,8 @@ pub(super) struct List {
 impl List {
     pub(super) fn run(self) -> Result<(), Failure> {
         let backup_dir = BackupDir::open(&self.dir)?;
-        let listing = backup_dir.storage.list()?;
-        let names = names(&listing);
-        if names.is_empty() && !self.json {
+        let backups = ListedBackup::all(&backup_dir)?;
+        if backups.is_empty() && !self.json {
             return Err(no_backup_in(&backup_dir));
         }
         let mut rows = table([
@@ -42,19 +41,13 @@ impl List {
             "STATE",
         ]);
         let (mut all, mut problems, mut ranges) = (Vec::new(), Vec::new(), Vec::new());
-        for name in names {
-            let Some(manifest) = backup_dir.manifest_unless_pruned(name).transpose() else { continue };
-            let problem = match &manifest {
-                Ok(manifest) => backup_dir.missing_files(&listing, manifest),
-                Err(failure) => Some(failure.message().to_string()),
-            };
-            let manifest = manifest.as_ref().ok();
+        for ListedBackup { name, manifest, problem, points } in &backups {
+            let manifest = manifest.as_ref();
             let state = if problem.is_some() { "broken" } else { "complete" };
-            let points = manifest.map(|manifest| Points::find(&listing, manifest)).unwrap_or_default();
             let snapshot =
                 manifest.and_then(|manifest| manifest.snapshot).map(|snapshot| iso(snapshot.time_ms));
             let times = Vec::from_iter(points.restorable.iter().map(|point| iso(point.snapshot.time_ms)));
-            if let (Some(first), Some(last), None) = (&snapshot, times.last(), &problem) {
+            if let (Some(first), Some(last), None) = (&snapshot, times.last(), problem) {
                 ranges.push(format!(
                     "{} restore points from {first} to {last}",
                     grouped(1 + times.len() as u64)
@@ -83,11 +76,20 @@ impl List {
                 "snapshot": snapshot,
                 "points": times,
                 "points_problem": points.problem(),
+                "lost_after": manifest.map(Manifest::lost_after),
                 "state": state,
                 "problem": problem,
             }));
-            problems.extend(problem.map(|problem| format!("backup {name} cannot be restored: {problem}")));
-            problems.extend(points.problem().map(|problem| format!("backup {name}: {problem}")));
+            let of_points = points.problem().map(|problem| format!("backup {name}: {problem}"));
+            problems.extend(
+                problem
+                    .as_ref()
+                    .map(|problem| format!("backup {name} cannot be restored: {problem}"))
+                    .or(of_points),
+            );
+            problems.extend(manifest.iter().flat_map(|manifest| manifest.lost_after()).map(|time| {
+                format!("backup {name} lacks data that the cluster had at {time}, and has lost since")
+            }));
         }
         if self.json {
             return print_json(&all.into());

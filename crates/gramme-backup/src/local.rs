@@ -1,12 +1,13 @@
 //! Stores backups in a local directory. A backup is written to `NAME.partial`, and renamed when it is complete.
 
-use super::points::is_point_file;
+use super::points::is_added_later;
 use super::storage::{Listing, MANIFEST, PARTIAL, PRUNED, Storage, Upload};
 use bytes::Bytes;
 use gramme_cli::failure::Failure;
 use gramme_files::{Secrecy, private_dir};
 use std::fs;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 pub(super) struct Local {
@@ -105,6 +106,11 @@ impl Storage for Local {
         }
     }
 
+    fn identity(&self, file: &str) -> String {
+        let found = fs::metadata(self.dir.join(file));
+        found.map_or_else(|_| file.to_owned(), |found| format!("{}:{}", found.dev(), found.ino()))
+    }
+
     fn remove(&self, file: &str) -> Result<(), Failure> {
         let path = self.path_to_delete(file)?;
         match fs::remove_file(&path) {
@@ -174,7 +180,7 @@ impl Storage for Local {
 struct NewFile {
     file: fs::File,
     path: PathBuf,
-    /// The path that a restore point gets once it is whole.
+    /// The path that a file of a complete backup gets once it is whole.
     final_path: Option<PathBuf>,
     /// The full name, until the file is finished.
     name: Option<String>,
@@ -182,7 +188,7 @@ struct NewFile {
 
 impl NewFile {
     fn create(local: &Local, backup: &str, name: &str) -> Result<NewFile, Failure> {
-        let final_path = is_point_file(name).then(|| local.dir.join(backup).join(name));
+        let final_path = is_added_later(name).then(|| local.dir.join(backup).join(name));
         let path = match final_path {
             Some(_) => local.dir.join(backup).join(format!("{name}{PARTIAL}")),
             None => local.partial(backup).join(name),

@@ -2,6 +2,7 @@
 
 use super::storage::{COMPRESSED, ENCRYPTED, Listing, MANIFEST};
 use gramme_core::backup::file_checksum;
+use gramme_core::history::WriteHistory;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +37,9 @@ pub(super) struct Manifest {
     /// Marks a backup that `gramme backup follow` has made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) followed: Option<Followed>,
+    /// Absent before release 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) lineage: Option<Lineage>,
     /// The parts, in the order of the partitions; partitions without records have one too.
     pub(super) parts: Vec<Part>,
     /// Marks the public manifest of an encrypted backup, which has no buckets, users or parts.
@@ -58,6 +62,25 @@ pub(super) struct Followed {
     /// A checksum of the buckets' settings and of the users, by which the follower notices that they have changed.
     #[serde(with = "hex")]
     pub(super) settings: u64,
+}
+
+/// How a backup relates to the states that its directory had before.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Lineage {
+    /// The newest of them.
+    pub(super) after: Option<Moment>,
+    /// Those with writes that the cluster had lost, and that no restore had made up for. Oldest first.
+    pub(super) losses: Vec<Loss>,
+}
+
+/// The last state before the cluster has lost data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Loss {
+    pub(super) backup: String,
+    pub(super) state: Moment,
+    /// What was missing of its history.
+    #[serde(with = "super::history::text")]
+    pub(super) writes: WriteHistory,
 }
 
 /// Many JSON tools would round a number of 64 bits.
@@ -161,7 +184,7 @@ impl Part {
     }
 
     /// Returns the name and size of `file` and of all changes.
-    fn files(&self) -> impl Iterator<Item = (&str, u64)> {
+    pub(super) fn files(&self) -> impl Iterator<Item = (&str, u64)> {
         let base = self.file.as_deref().map(|file| (file, self.compressed_bytes.unwrap_or(self.bytes)));
         let changes = self.change_files().iter();
         base.into_iter().chain(
@@ -188,6 +211,11 @@ fn checksum_of(recipients: &BTreeSet<String>, files: &Listing) -> String {
     format!("{:016x}", file_checksum(lines.as_bytes()))
 }
 
+fn checksum_of_fields(mut manifest: Json) -> String {
+    manifest.sort_all_objects();
+    format!("{:016x}", file_checksum(manifest.to_string().as_bytes()))
+}
+
 /// Returns the oldest format that can describe these parts. Earlier releases would ignore changes, so they must refuse such a backup.
 pub(super) fn format_of(parts: &[Part]) -> u32 {
     if parts.iter().flat_map(Part::files).any(|(file, _)| file.ends_with(COMPRESSED)) {
@@ -199,12 +227,17 @@ pub(super) fn format_of(parts: &[Part]) -> u32 {
 impl Manifest {
     /// Parses and validates a manifest.
     pub(super) fn read(bytes: &[u8]) -> Result<Manifest, String> {
-        let manifest: Manifest = serde_json::from_slice(bytes).map_err(|e| format!("is damaged: {e}"))?;
+        let mut json: Json = serde_json::from_slice(bytes).map_err(|e| format!("is damaged: {e}"))?;
+        let checksum = json.as_object_mut().and_then(|fields| fields.remove(CHECKSUM));
+        let manifest = Manifest::deserialize(&json).map_err(|e| format!("is damaged: {e}"))?;
         if ![FORMAT, FORMAT_WITH_CHANGES, FORMAT_ENCRYPTED, FORMAT_COMPRESSED].contains(&manifest.format) {
             return Err(format!(
                 "has format {}, which this release does not know: use the release that wrote it",
                 manifest.format
             ));
+        }
+        if checksum.is_some_and(|checksum| checksum != checksum_of_fields(json)) {
+            return Err("is damaged: it fails its checksum".to_owned());
         }
         let format = manifest.encryption.as_ref().map_or(format_of(&manifest.parts), |_| FORMAT_ENCRYPTED);
         if manifest.format != format {
@@ -230,6 +263,13 @@ impl Manifest {
             return Err(format!("is damaged: it names {file:?}, which is not a file of a backup"));
         }
         Ok(manifest)
+    }
+
+    /// Returns its JSON, with a checksum.
+    pub(super) fn write(&self) -> Result<Vec<u8>, std::io::Error> {
+        let mut json = serde_json::to_value(self)?;
+        json[CHECKSUM] = checksum_of_fields(json.clone()).into();
+        Ok(serde_json::to_vec_pretty(&json)?)
     }
 
     /// Identifies the backup's rows. Clusters remember by this hash which of them they have had, so no release may change it.
@@ -259,6 +299,7 @@ impl Manifest {
             snapshot: self.snapshot,
             no_snapshot: None,
             followed: self.followed,
+            lineage: self.lineage.clone(),
             encryption: Some(Encryption {
                 recipients,
                 files,
@@ -270,11 +311,19 @@ impl Manifest {
         }
     }
 
-    /// Returns the time of its snapshot, or else the time in its name. It is 0 if somebody has chosen another name.
-    pub(super) fn time_ms(&self) -> u64 {
-        let named = || super::dir::age(&self.name)?.0.parse::<jiff::Timestamp>().ok();
-        let began_ms = || named().and_then(|at| at.as_millisecond().try_into().ok()).unwrap_or(0);
-        self.snapshot.map_or_else(began_ms, |snapshot| snapshot.time_ms)
+    /// Returns its snapshot, or else the time in its name with the id 0.
+    pub(super) fn moment(&self) -> Moment {
+        self.snapshot
+            .unwrap_or_else(|| Moment { id: 0, time_ms: super::dir::time_of(&self.name).unwrap_or(0) })
+    }
+
+    pub(super) fn losses(&self) -> &[Loss] {
+        self.lineage.as_ref().map_or(&[], |lineage| &lineage.losses)
+    }
+
+    /// Returns the times of the last states before its losses.
+    pub(super) fn lost_after(&self) -> Vec<String> {
+        self.losses().iter().map(|loss| gramme_text::time::iso(loss.state.time_ms)).collect()
     }
 
     /// Returns the public keys that the backup is encrypted to, which are none if it is unencrypted.
@@ -321,6 +370,7 @@ impl Manifest {
     }
 }
 
+const CHECKSUM: &str = "checksum";
 pub(super) const FORMAT: u32 = 1;
 const FORMAT_WITH_CHANGES: u32 = 2;
 const FORMAT_ENCRYPTED: u32 = 3;

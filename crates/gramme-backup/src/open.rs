@@ -77,7 +77,7 @@ impl OpenBackup {
         self.identity.is_some()
     }
 
-    fn stored_name(&self, file: &str) -> String {
+    pub(super) fn stored_name(&self, file: &str) -> String {
         format!("{file}{}", if self.is_encrypted() { ENCRYPTED } else { "" })
     }
 
@@ -300,7 +300,8 @@ mod tests {
     fn a_public_manifest_that_was_altered_is_damaged_and_not_called_a_wrong_key() {
         let (dir, backup_dir, identity) = store(b"");
         let path = dir.path().join(NAME).join(MANIFEST);
-        let intact = std::fs::read_to_string(&path).unwrap();
+        // Anybody can compute the checksum, or leave it out.
+        let intact = serde_json::to_string_pretty(&backup_dir.manifest(NAME).unwrap()).unwrap();
         for (old, new, expected) in [
             ("age1", "age2", "is damaged"),
             ("p0001", "p0002", "is damaged"),

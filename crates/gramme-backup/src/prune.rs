@@ -3,19 +3,23 @@
 //! Invariant: manifests are deleted before any other file, and no file that a remaining manifest names is deleted. So every backup that
 //! `gramme backup list` shows is intact, wherever the command is interrupted. [`notice`] protects the backups that are being created meanwhile.
 
+mod retention;
+
+pub(super) use retention::Retention;
+
 use super::dir::{BackupDir, age, names};
 use super::location::Location;
 use super::manifest::Manifest;
 use super::no_backup_in;
 use super::notice::{self, Notices};
-use super::points::is_point_file;
+use super::points::{Points, is_added_later};
 use super::storage::{COMPRESSED, ENCRYPTED, MANIFEST, STARTED};
 use super::times::parse_duration;
 use clap::Args;
-use gramme_cli::clock::now_ms;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::{counted, print_json, print_text};
 use gramme_cli::progress::Steps;
+use retention::Candidate;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,33 +35,15 @@ pub(super) struct Prune {
     /// Keep what is needed to restore any time that is at most this long ago, such as 7d
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     keep_for: Option<Duration>,
+    /// Do not keep the last backup from before the cluster has lost data, although it was never restored
+    #[arg(long)]
+    give_up_lost: bool,
     /// Only print what would be deleted
     #[arg(long)]
     dry_run: bool,
     /// Print the result as JSON, and no progress
     #[arg(long)]
     json: bool,
-}
-
-/// Which backups stay. It applies to each cluster, and separately to the backups that a follower has made, since there may be many.
-pub(super) struct Retention {
-    /// How many of the newest.
-    count: u32,
-    /// All from this time on, and the one before, whose restore points may reach it.
-    since_ms: u64,
-    /// Whether the backups of `gramme backup create` stay in any case.
-    only_followed: bool,
-}
-
-impl Retention {
-    pub(super) fn new(count: u32, window: Option<Duration>) -> Retention {
-        let since_ms = window.map_or(u64::MAX, |window| now_ms().saturating_sub(window.as_millis() as u64));
-        Retention { count, since_ms, only_followed: false }
-    }
-
-    pub(super) fn followed(window: Duration) -> Retention {
-        Retention { only_followed: true, ..Retention::new(1, Some(window)) }
-    }
 }
 
 #[derive(Debug, Default)]
@@ -75,7 +61,8 @@ pub(super) struct Plan {
 impl Prune {
     pub(super) fn run(self) -> Result<(), Failure> {
         let backup_dir = BackupDir::open(&self.dir)?;
-        let retention = Retention::new(self.keep.unwrap_or(1), self.keep_for);
+        let mut retention = Retention::new(self.keep.unwrap_or(1), self.keep_for);
+        retention.keeps_losses = !self.give_up_lost;
         // Another prune may delete all the listed backups, in favour of one that was completed after the listing.
         let mut plans = (0..ATTEMPTS_MAX).map(|_| Plan::make(&backup_dir, &retention));
         let plan = plans.find(|plan| !plan.as_ref().is_ok_and(|plan| plan.kept.is_empty()));
@@ -113,29 +100,29 @@ impl Plan {
         let mut plan = Plan { obsolete_notices: notices.obsolete(&lasting), ..Plan::default() };
         lasting.retain(|file, _| !notices.contain(file));
 
-        let mut needed = BTreeSet::new();
-        // For each kind of backup, how many complete ones stay, and whether those are enough.
-        let mut complete = BTreeMap::<(String, bool), (u32, bool)>::new();
-        // An unfinished backup may still be running. Its files stay until it is too old to be kept anyway.
-        let mut cutoff = None;
-        for name in names(&listing).into_iter().rev() {
+        let mut all = Vec::new();
+        for name in names(&listing) {
             let Some(manifest) = read_manifest(backup_dir, name)? else { continue };
-            let is_followed = manifest.followed.is_some();
-            if age(name).is_some() && (is_followed || !retention.only_followed) {
-                let (newer, are_enough) =
-                    complete.entry((manifest.cluster.clone(), is_followed)).or_default();
-                if *are_enough {
-                    plan.removed.push(name.to_string());
-                    continue;
-                }
-                if backup_dir.missing_files(&lasting, &manifest).is_none() {
-                    *newer += 1;
-                    *are_enough = *newer >= retention.count && manifest.time_ms() <= retention.since_ms;
-                    cutoff = cutoff.or(age(name).filter(|_| *are_enough));
-                }
+            let points = Points::find(&listing, name, Some(manifest.moment()));
+            let end_ms = points.newest().map_or(manifest.moment(), |point| point.snapshot).time_ms;
+            let is_complete = backup_dir.missing_files(&lasting, &manifest).is_none();
+            all.push(Candidate { name: name.to_owned(), manifest, is_complete, end_ms });
+        }
+        let mut by_cluster = BTreeMap::<&str, Vec<&Candidate>>::new();
+        for backup in all.iter().filter(|backup| age(&backup.name).is_some()) {
+            by_cluster.entry(&backup.manifest.cluster).or_default().push(backup);
+        }
+        let verdicts = Vec::from_iter(by_cluster.values().map(|backups| retention.judge(backups)));
+        // An unfinished backup may still be running. Its files stay until it is too old to be kept anyway.
+        let cutoff = verdicts.iter().filter_map(|verdict| verdict.cutoff).max();
+        let mut needed = BTreeSet::new();
+        for Candidate { name, manifest, .. } in all.iter().rev() {
+            if verdicts.iter().any(|verdict| verdict.removed.contains(&name.as_str())) {
+                plan.removed.push(name.clone());
+            } else {
+                plan.kept.push(name.clone());
+                needed.extend(manifest.files().map(|(file, _)| file.to_string()));
             }
-            plan.kept.push(name.to_string());
-            needed.extend(manifest.files().map(|(file, _)| file.to_string()));
         }
         for path in listing.keys().filter(|path| !needed.contains(*path)) {
             let Some((name, file)) = path.split_once('/') else { continue };
@@ -146,6 +133,10 @@ impl Plan {
         }
         plan.files.sort_by_key(|file| !file.ends_with(MANIFEST));
         Ok(plan)
+    }
+
+    pub(super) fn file_count(&self) -> usize {
+        self.files.len()
     }
 
     /// Deletes the files, and calls `progress` with the number of those that are done.
@@ -190,7 +181,7 @@ fn read_manifest(backup_dir: &BackupDir, name: &str) -> Result<Option<Manifest>,
 
 /// Whether `gramme backup` writes files with this name.
 fn is_backup_file(file: &str) -> bool {
-    if is_point_file(file) {
+    if is_added_later(file) {
         return true;
     }
     let file = file.strip_suffix(ENCRYPTED).unwrap_or(file);
@@ -265,18 +256,6 @@ mod tests {
             });
             assert_eq!(names(&backup_dir.storage.list().unwrap()), [NAMES[3]]);
         }
-    }
-
-    #[test]
-    fn a_window_keeps_the_last_backup_before_it_and_a_follower_prunes_only_its_own() {
-        let (_dir, backup_dir) = four_backups();
-        let since_ms = backup_dir.manifest(NAMES[2]).unwrap().time_ms() + 1;
-        let window = Retention { count: 1, since_ms, only_followed: false };
-        assert_eq!(Plan::make(&backup_dir, &window).unwrap().kept, [NAMES[3], NAMES[2]]);
-        assert_eq!(Plan::make(&backup_dir, &Retention { count: 3, ..window }).unwrap().removed, [NAMES[0]]);
-        assert!(
-            Plan::make(&backup_dir, &Retention { only_followed: true, ..window }).unwrap().files.is_empty()
-        );
     }
 
     #[test]

@@ -7,59 +7,53 @@
 //! In any other cluster the records' dots mean nothing, so `--anew` stores their values as new writes, to keys that have no value.
 //!
 //! `--overwrite` undoes a bad deployment: it replaces the current values with those of the backup, as new writes. It needs `--yes`, and
-//! otherwise only prints how many keys would change. `--at`, `--exact` and `--into` imply it.
+//! otherwise only prints which keys would change. `--at`, `--exact`, `--into` and `--undo` imply it.
 
+mod keys;
+mod pass;
+mod selection;
 mod settings;
 mod state;
 mod summary;
+mod undo;
 
-use super::BackupSelector;
+use super::dir::{BackupDir, age};
+use super::history::Live;
 use super::manifest::Manifest;
-use super::times::UserTime;
-use super::upload::{Chunk, Upload};
+use super::timeline::Timeline;
+use super::timeline::choice::{AT, BACKUP, Effect};
+use super::times::{UserTime, Window};
 use super::users::{self, RestoredUsers};
+use super::{BackupSelector, no_backup_in};
 use clap::{ArgGroup, Args};
 use gramme_api::status::Status;
 use gramme_cli::failure::Failure;
-use gramme_cli::keys::{Notation, readable};
 use gramme_cli::nodes::Nodes;
 use gramme_cli::output::remark;
-use gramme_cli::progress::Progress;
-use gramme_client::{Back, Client, Listing, RowOrigin};
-use gramme_core::backup::write_row;
-use gramme_core::codec::{Writer, encode_record};
-use gramme_core::{Key, Record};
-use serde_json::Value as Json;
-use settings::{RestoredSettings, Restorer, defaults, name_of, strict_name};
-use state::{KeySet, SavedState};
+use gramme_client::{Back, Client, RowOrigin};
+use gramme_core::history::encode;
+use pass::Sending;
+use selection::{Selection, SelectionFlags};
+use settings::{Modes, RestoredSettings, Restorer, strict_name};
+use state::{SavedState, timeline_of};
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::ops::RangeInclusive;
-use summary::{Count, Summary};
+use std::time::Instant;
+use summary::Summary;
 
 #[derive(Args)]
 #[command(
-    group = ArgGroup::new("replacing").multiple(true).args(["overwrite", "at", "exact", "into"]),
-    after_help = "Examples:\n  gramme restore /backups/shop\n  gramme restore /backups/shop --at '10 minutes ago' --exact\n  gramme restore /backups/shop --at 14:05 --bucket carts --into old\n  gramme restore /backups/shop --backup 20261122T080000Z --bucket carts\n  gramme restore /backups/shop --anew --node http://other:7400\n  gramme restore /backups/shop --overwrite --bucket carts --prefix user/\n  gramme restore /backups/shop --overwrite --bucket carts --prefix user/ --yes\n\nWithout --anew, --overwrite, --at or --exact, nothing comes back that was overwritten or deleted since the backup."
+    group = ArgGroup::new("replacing").multiple(true).args(["overwrite", "at", "exact", "into", "undo"]),
+    after_help = "Examples:\n  gramme restore /backups/shop\n  gramme restore /backups/shop --undo 14:05..14:20\n  gramme restore /backups/shop --at '10 minutes ago' --exact\n  gramme restore /backups/shop --at 14:05 --bucket carts --into old\n  gramme restore /backups/shop --backup 20261122T080000Z --bucket carts\n  gramme restore /backups/shop --anew --node http://other:7400\n  gramme restore /backups/shop --overwrite --bucket carts --prefix user/ --yes\n\nIt takes the newest state, or the last one before the cluster has lost data. Without further flags, nothing comes back that was overwritten or deleted since."
 )]
 pub struct Restore {
     #[command(flatten)]
     which: BackupSelector,
-    /// Only this bucket; repeat it for more [default: all]
-    #[arg(long, value_name = "NAME")]
-    bucket: Vec<String>,
-    /// Only keys with this prefix
-    #[arg(long, value_name = "PREFIX", requires = "bucket")]
-    prefix: Option<OsString>,
-    /// Only this key
-    #[arg(long, requires = "bucket", conflicts_with = "prefix")]
-    key: Option<OsString>,
     #[command(flatten)]
-    notation: Notation,
+    selection: SelectionFlags,
     /// Store the values as new writes, in keys that have no value. Use this for another cluster, or to bring back deleted values
     #[arg(long)]
     anew: bool,
-    /// Overwrite the current values, to undo later writes; without --yes, only print how many keys would change
+    /// Overwrite the current values, to undo later writes; without --yes, only print which keys would change
     #[arg(long, conflicts_with = "anew")]
     overwrite: bool,
     /// Go back to the last restore point up to this time, such as "10 minutes ago", 14:05 or "2026-11-22 14:05"; implies --overwrite, unless with --anew
@@ -68,9 +62,9 @@ pub struct Restore {
     /// Also delete the keys that did not exist then; implies --overwrite
     #[arg(long, conflicts_with = "anew")]
     exact: bool,
-    /// Write the keys of one --bucket into this bucket instead; implies --overwrite, unless with --anew
-    #[arg(long, value_name = "BUCKET", requires = "bucket")]
-    into: Option<String>,
+    /// Revert the keys that changed between two times, such as 14:05..14:20, unless they were written since; implies --overwrite
+    #[arg(long, value_name = "FROM..TO", conflicts_with_all = ["backup", "at", "anew", "exact", "into"], value_parser = Window::parse)]
+    undo: Option<Window>,
     /// Confirm --overwrite
     #[arg(long, requires = "replacing")]
     yes: bool,
@@ -81,216 +75,210 @@ pub struct Restore {
     nodes: Nodes,
 }
 
-/// The rows for the next request. They may span several partitions, because each request adds a line to the audit log.
-#[derive(Default)]
-struct PendingRows {
-    rows: Writer,
-    /// Their positions in the backup.
-    numbers: Vec<RangeInclusive<u64>>,
-}
-
-impl PendingRows {
-    fn add(&mut self, number: u64, key: &Key, record: &[u8]) {
-        write_row(&mut self.rows, key, record);
-        let first = self.numbers.pop_if(|last| last.end() + 1 == number).map_or(number, |last| *last.start());
-        self.numbers.push(first..=number);
-    }
-
-    fn is_full(&self) -> bool {
-        self.rows.len() >= CHUNK_BYTES || self.numbers.len() >= CHUNK_RANGES_MAX
-    }
-
-    fn take(&mut self, origin: Option<&RowOrigin>) -> Chunk {
-        let PendingRows { rows, numbers } = std::mem::take(self);
-        let origin = origin.map(|origin| RowOrigin { rows: numbers, ..origin.clone() });
-        Chunk { rows: rows.into_bytes(), origin }
-    }
+/// The cluster that is restored, and the states that it can be restored from.
+struct Context<'c> {
+    client: &'c Client,
+    status: Status,
+    /// A cluster that cannot tell may still take rows.
+    live: Result<Live, Failure>,
+    dir: BackupDir,
+    timeline: Timeline,
+    selection: Selection,
+    began: Instant,
 }
 
 impl Restore {
     pub fn run(self) -> Result<(), Failure> {
-        if let Some(into) = &self.into {
-            gramme_core::id::check_bucket(into)
-                .map_err(|bad| Failure::usage(format!("--into {into:?}: {bad}")))?;
-            if self.bucket.len() > 1 {
-                return Err(Failure::usage("--into takes the keys of one bucket: give --bucket only once"));
-            }
-        }
-        self.nodes.clone().with_client(|client| async move { self.restore(&client).await })
+        let selection = self.selection.read()?;
+        self.nodes.clone().with_client(|client| async move { self.restore(&client, selection).await })
     }
 
-    async fn restore(self, client: &Client) -> Result<(), Failure> {
-        if let Some(into) = &self.into {
+    async fn restore(self, client: &Client, selection: Selection) -> Result<(), Failure> {
+        if let Some(into) = &selection.into {
             // The cluster refuses a name that only looks like that of a Redis database.
             client.bucket(into).await?;
         }
-        let status = super::status(client).await?;
-        let state = SavedState::choose(&self.which, self.at.as_ref(), |backup| is_own(&status, backup))?;
-        let (manifest, mode) = (&state.backup.manifest, self.mode());
-        self.check(&status, manifest)?;
-        self.announce(&state);
-        state.check_points()?;
+        let (began, status, dir) =
+            (Instant::now(), super::status(client).await?, BackupDir::open(&self.which.dir)?);
+        let time = self.at.as_ref().or(self.undo.as_ref().map(|window| &window.from));
+        let named = self.which.backup.as_deref().or(time.map(|time| &*time.text));
+        let timeline = timeline_of(&dir, named, |backup| is_own(&status, backup))?;
+        let live = Live::read(client).await;
+        let context = Context { client, status, live, dir, timeline, selection, began };
+        match &self.undo {
+            Some(window) => self.undo(&context, window).await,
+            None => self.bring_back(&context).await,
+        }
+    }
+
+    async fn bring_back(&self, context: &Context<'_>) -> Result<(), Failure> {
+        let Context { client, status, timeline, selection, .. } = context;
+        let (position, state) = self.choose(context)?;
+        let (manifest, mode, sending) = (&state.backup.manifest, self.mode(), self.sending(client));
+        self.check(status, manifest)?;
+        // Without the cluster's time, expired rows are sent too, and the cluster deletes their keys.
+        let (modes, now_ms) =
+            (Modes::read(client).await?, context.live.as_ref().map_or(0, |live| live.time_ms));
+        let saved_keys = keys::survey(&state, selection, &sending, self.exact.then_some((&modes, now_ms)))?;
+
         // Restore users first, because a cluster without users may be open to everybody.
-        let users = match mode {
-            Back::Look => RestoredUsers::default(),
-            _ => users::restore(client, &self.nodes, &state.backup, self.bucket.is_empty()).await?,
+        let is_dry_run = mode == Back::Look;
+        let users =
+            users::restore(client, &self.nodes, &state.backup, selection.is_everything(), is_dry_run).await?;
+        let restorer = Restorer {
+            client,
+            status,
+            is_foreign: !is_own(status, manifest),
+            is_dry_run,
+            is_quiet: self.json,
         };
-        let restorer =
-            Restorer { client, status: &status, is_dry_run: mode == Back::Look, is_quiet: self.json };
-        let settings = restorer.restore(&Vec::from_iter(&self.saved_settings(manifest))).await?;
-        let origin =
-            origin_of(&state, &settings).filter(|_| can_merge(&status, manifest) && self.into.is_none());
-        let mut progress = Progress::begin(Some(manifest.bytes()), self.json);
-        let (count, saved_keys) =
-            self.restore_rows(client, &state, &settings, origin.as_ref(), &mut progress).await?;
-        // A mistyped prefix must not delete anything.
-        self.check_found(manifest, &count)?;
+        let settings = restorer.restore(manifest, selection).await?;
         let deleted = match self.exact {
-            true => Some(self.delete_others(client, &saved_keys, &settings).await?),
+            true => Some(keys::delete_others(selection, &sending, &settings, &saved_keys).await?),
             false => None,
         };
-        let (seconds, time_ms) = (progress.end().as_secs_f64(), state.time_ms());
+        let origin =
+            origin_of(&state, &settings).filter(|_| can_merge(status, manifest) && selection.into.is_none());
+        let saved_keys = self.exact.then_some(&saved_keys);
+        let count = keys::write_rows(&state, selection, &sending, (&settings, origin), saved_keys).await?;
+
         let is_point = state.is_point() || self.at.is_some();
+        let label = position.filter(|_| is_point).map(|position| timeline.label(position));
         let summary = Summary {
+            title: label
+                .as_ref()
+                .filter(|_| state.time_ms().is_some())
+                .map_or(state.title(), |time| format!("restore point {time}")),
             backup: &manifest.name,
-            time_ms,
-            is_point,
+            time_ms: state.time_ms(),
+            // A relative time, or none, may lead to another point by then.
+            again: label.filter(|_| self.which.backup.is_none()).map(|label| format!("{AT}{label}")),
+            until_ms: None,
             mode,
-            count,
-            deleted,
+            count: count.with_deletes(deleted),
             settings,
             users,
-            seconds,
+            seconds: context.began.elapsed().as_secs_f64(),
         };
-        if self.json { summary.print_json() } else { summary.print_text() }?;
-        summary.check()
+        summary.report(self.json)?;
+        match position
+            .filter(|_| selection.is_everything() && !is_dry_run && status.cluster == manifest.cluster)
+        {
+            Some(position) => self.settle(context, position).await,
+            None => Ok(()),
+        }
     }
 
-    /// Says how `--at` was understood, and which point it has led to.
-    fn announce(&self, state: &SavedState) {
-        if let (Some(at), Some(time_ms), false) = (&self.at, state.time_ms(), self.json) {
+    /// Also returns its position in the timeline, unless somebody has renamed its backup.
+    fn choose(&self, context: &Context<'_>) -> Result<(Option<usize>, SavedState), Failure> {
+        let Context { dir, timeline, live, .. } = context;
+        let position = match (&self.which.backup, &self.at) {
+            (Some(name), _) => match timeline.named(name, None) {
+                // The partitions before a missing file can still be restored.
+                Some(position) if age(name).is_some() => position,
+                Some(position) => timeline.sound(position, BACKUP)?,
+                None => return Ok((None, SavedState::open(&self.which, dir, name, Vec::new())?)),
+            },
+            (_, Some(at)) => timeline.at(dir, at, AT)?,
+            _ => {
+                let known = live.as_ref().ok().map(|live| live.writes.known());
+                let effect =
+                    if self.mode() == Back::Joined { Effect::Merges(known.as_ref()) } else { Effect::Writes };
+                timeline.newest(dir, effect)?.ok_or_else(|| no_backup_in(dir))?
+            }
+        };
+        let state = self.open(context, position)?;
+        match (&self.at, state.time_ms()) {
+            _ if self.json => {}
+            (Some(at), Some(time_ms)) => {
+                let (meant, found) = (at.show(at.ms), at.show(time_ms));
+                remark(&format!("--at means {meant}. The last restore point up to then is of {found}."));
+            }
+            _ if self.which.backup.is_none() && timeline.is_before_loss(position) => {
+                remark(&format!(
+                    "The cluster has lost data after {}, so that is restored, and not a newer state.",
+                    state.title()
+                ));
+            }
+            _ => {}
+        }
+        Ok((Some(position), state))
+    }
+
+    fn open(
+        &self,
+        Context { dir, timeline, .. }: &Context<'_>,
+        position: usize,
+    ) -> Result<SavedState, Failure> {
+        SavedState::open(&self.which, dir, &timeline.backup(position).name, timeline.points(position))
+    }
+
+    /// Tells the cluster which lost writes the restore has made up for, so that later backups no longer count them as lost.
+    async fn settle(&self, context: &Context<'_>, position: usize) -> Result<(), Failure> {
+        let mut writes = context.timeline.settled_by(&context.dir, position, self.exact)?;
+        if let Ok(live) = &context.live {
+            writes = writes.beyond(&live.writes.known());
+        }
+        if !writes.is_empty()
+            && let Err(error) = context.client.settle_writes(encode(&[&writes]).into()).await
+        {
             remark(&format!(
-                "--at means {}. The last restore point up to then is of {}.",
-                at.show(at.ms),
-                at.show(time_ms)
+                "The keys are restored, but the cluster could not record that ({error}). Repeat the restore later, or backups will go on reporting the loss."
             ));
         }
+        Ok(())
     }
 
-    /// Returns the settings of the selected buckets, under the names that they get.
-    fn saved_settings(&self, manifest: &Manifest) -> Vec<Json> {
-        let mut saved = manifest.buckets.clone();
-        saved.retain(|saved| self.selects_bucket(name_of(saved)));
-        let Some(into) = &self.into else { return saved };
-        // The defaults depend on the bucket's name.
-        let mut settings = saved.pop().unwrap_or_else(|| defaults(&self.bucket[0], false));
-        settings["bucket"] = into.clone().into();
-        vec![settings]
-    }
-
-    /// With `--exact`, also returns the keys that have a row.
-    async fn restore_rows(
-        &self,
-        client: &Client,
-        state: &SavedState,
-        settings: &RestoredSettings,
-        origin: Option<&RowOrigin>,
-        progress: &mut Progress,
-    ) -> Result<(Count, KeySet), Failure> {
-        let mut upload = Upload::begin(client, self.mode(), self.exact, self.json)?;
-        let (mut count, mut pending, mut saved_keys) = <(Count, PendingRows, KeySet)>::default();
-        let (mut number, mut shown_bytes) = (0, 0);
-        let restore_row = async |(key, record): (Key, bytes::Bytes), bytes| {
-            number += 1;
-            if std::mem::replace(&mut shown_bytes, bytes) != bytes {
-                progress.at(count.read, bytes);
-            }
-            let Some(key) = self.destination(key) else { return Ok(()) };
-            count.read += 1;
-            if settings.is_refused(key.bucket()) {
-                count.add_withheld();
-                return Ok(());
-            }
-            if self.exact {
-                saved_keys.insert(&key);
-            }
-            pending.add(number, &key, &record);
-            if pending.is_full() {
-                upload.send(pending.take(origin), |report| count.add(report)).await?;
-                progress.at(count.read, bytes);
-            }
-            Ok(())
-        };
-        state.for_each_row(restore_row).await?;
-        upload.send(pending.take(origin), |report| count.add(report)).await?;
-        upload.finish(|report| count.add(report)).await?;
-        Ok((count, saved_keys))
-    }
-
-    /// Deletes the selected keys that the cluster has now, except for `saved_keys`.
-    async fn delete_others(
-        &self,
-        client: &Client,
-        saved_keys: &KeySet,
-        settings: &RestoredSettings,
-    ) -> Result<Count, Failure> {
-        let buckets = match &self.into {
-            Some(into) => vec![into.clone()],
-            None if self.bucket.is_empty() => client.bucket_names().await?,
-            None => self.bucket.clone(),
-        };
-        let prefix = self.key.as_ref().or(self.prefix.as_ref()).map(|prefix| self.notation.decode(prefix));
-        let listing = Listing { prefix: prefix.unwrap_or_default().into(), ..Listing::default() };
-        let mut upload = Upload::begin(client, self.mode(), true, self.json)?;
-        let (mut count, mut pending, nothing) =
-            (Count::default(), PendingRows::default(), encode_record(&Record::new()));
-        for bucket in buckets.iter().filter(|bucket| !settings.is_refused(bucket)) {
-            let mut list = client.list(bucket, listing.clone())?;
-            // A backup of an earlier release may have a bucket whose name is refused while it is empty.
-            let unless_refused = |error: gramme_client::Error| {
-                if error.problem_type() == "no_such_database" { Ok(None) } else { Err(error) }
-            };
-            while let Some(entry) = list.next().await.or_else(unless_refused)? {
-                let key = Key::new(bucket, &entry.key).map_err(|bad| Failure::failed(bad.to_string()))?;
-                if self.selects_key(&entry.key) && !saved_keys.contains(&key) {
-                    count.read += 1;
-                    pending.add(count.read, &key, &nothing);
-                }
-                if pending.rows.len() >= DELETES_BYTES {
-                    upload.send(pending.take(None), |report| count.add(report)).await?;
-                }
-            }
+    async fn undo(&self, context: &Context<'_>, Window { from, to }: &Window) -> Result<(), Failure> {
+        let Context { client, status, dir, timeline, selection, .. } = context;
+        let first = timeline.at(dir, from, "a window from ")?;
+        let last = timeline.end_of_window(dir, first, to)?;
+        let window = format!("{}..{}", timeline.label(first), timeline.label(last));
+        if self.yes && timeline.distance_ms(first, from).max(timeline.distance_ms(last, to)) > WIDENING_MS_MAX
+        {
+            return Err(Failure::failed(format!(
+                "the nearest restore points make that window much longer: to undo all that lies between them, pass --undo {window}"
+            )));
         }
-        upload.send(pending.take(None), |report| count.add(report)).await?;
-        upload.finish(|report| count.add(report)).await?;
-        Ok(count)
+        let (before, after) = (self.open(context, first)?, self.open(context, last)?);
+        let manifest = &before.backup.manifest;
+        if !is_own(status, manifest) {
+            return Err(Failure::usage(format!(
+                "backup {} is from another cluster, so none of its changes can be undone here",
+                manifest.name
+            )));
+        }
+        let now_ms = context.live.as_ref().map_err(|failure| Failure::failed(failure.message()))?.time_ms;
+        let (modes, sending) = (Modes::read(client).await?, self.sending(client));
+        let (count, deleted) = undo::undo([&before, &after], selection, &sending, (&modes, now_ms)).await?;
+        let summary = Summary {
+            title: format!("window {window}"),
+            backup: &manifest.name,
+            time_ms: before.time_ms(),
+            until_ms: Some(after.time_ms().unwrap_or(to.ms)),
+            again: Some(format!("--undo {window}")),
+            mode: self.mode(),
+            count: count.with_deletes(Some(deleted)),
+            settings: RestoredSettings::default(),
+            users: RestoredUsers::default(),
+            seconds: context.began.elapsed().as_secs_f64(),
+        };
+        summary.report(self.json)
+    }
+
+    fn sending<'c>(&self, client: &'c Client) -> Sending<'c> {
+        let has_tags = self.undo.is_some();
+        Sending { client, mode: self.mode(), is_exact: self.exact || has_tags, has_tags, is_json: self.json }
     }
 
     fn mode(&self) -> Back {
-        match (self.anew, self.overwrite || self.exact || self.at.is_some() || self.into.is_some(), self.yes)
-        {
+        let is_implied =
+            self.exact || self.at.is_some() || self.selection.into.is_some() || self.undo.is_some();
+        match (self.anew, self.overwrite || is_implied, self.yes) {
             (true, ..) => Back::Anew,
             (_, true, true) => Back::Over,
             (_, true, false) => Back::Look,
             _ => Back::Joined,
-        }
-    }
-
-    fn selects_bucket(&self, name: &str) -> bool {
-        !name.is_empty() && (self.bucket.is_empty() || self.bucket.iter().any(|bucket| bucket == name))
-    }
-
-    fn selects_key(&self, key: &[u8]) -> bool {
-        self.prefix.as_ref().is_none_or(|prefix| key.starts_with(&self.notation.decode(prefix)))
-            && self.key.as_ref().is_none_or(|only| self.notation.decode(only) == key)
-    }
-
-    /// Returns the key that a saved one is restored to, if it is selected.
-    fn destination(&self, key: Key) -> Option<Key> {
-        match &self.into {
-            _ if !self.selects_bucket(key.bucket()) || !self.selects_key(key.key()) => None,
-            Some(into) => Some(Key::new(into, key.key()).expect("the bucket's name and the key are valid")),
-            None => Some(key),
         }
     }
 
@@ -313,23 +301,6 @@ impl Restore {
             "backup {} is from cluster {} with {} partitions, but this is cluster {cluster} with {partitions}, so their version histories cannot be merged: add --anew to restore the values as new writes, to keys that have no value",
             manifest.name, manifest.cluster, manifest.partitions
         )))
-    }
-
-    /// Fails if the backup has no key that `--key` or `--prefix` selects.
-    fn check_found(&self, manifest: &Manifest, count: &Count) -> Result<(), Failure> {
-        if let (0, Some(only)) = (count.read, self.key.as_ref().or(self.prefix.as_ref())) {
-            let (what, only) = (
-                if self.key.is_some() { "no key" } else { "no keys with the prefix" },
-                self.notation.decode(only),
-            );
-            let buckets = self.bucket.join(", ");
-            return Err(Failure::missing(format!(
-                "backup {} has {what} {} in {buckets}",
-                manifest.name,
-                readable(&only)
-            )));
-        }
-        Ok(())
     }
 }
 
@@ -354,8 +325,5 @@ fn is_own(status: &Status, backup: &Manifest) -> bool {
         || backup.region.as_ref().is_some_and(|region| status.regions_ever_linked.contains(region))
 }
 
-const CHUNK_BYTES: usize = 512 << 10;
-/// The ranges of row numbers go into the request's URL.
-const CHUNK_RANGES_MAX: usize = 128;
-/// Rows without values are small, but each is a write of its own.
-const DELETES_BYTES: usize = 32 << 10;
+/// How far each end of a window may move to reach a restore point, unless the user has seen that in a preview.
+const WIDENING_MS_MAX: u64 = 120_000;

@@ -70,6 +70,7 @@ impl Target {
             snapshot: None,
             no_snapshot: None,
             followed: None,
+            lineage: None,
             parts,
             encryption: None,
         }

@@ -26,14 +26,19 @@ pub(super) trait Storage: Send + Sync {
     /// Reads up to `len` bytes of a file, and fewer only at its end. Returns `None` only if it does not exist.
     fn read_at(&self, file: &str, offset: u64, len: usize) -> Result<Option<Bytes>, Failure>;
 
+    /// Returns a text that all names of one file have in common.
+    fn identity(&self, file: &str) -> String {
+        file.to_owned()
+    }
+
     /// Deletes a file, if it exists.
     fn remove(&self, file: &str) -> Result<(), Failure>;
 
     /// Reserves a name for a new backup. Returns false if it is taken.
     fn claim(&self, backup: &str) -> Result<bool, Failure>;
 
-    /// Durably adds a file to a claimed backup, and returns its full name. A restore point is added to a complete backup, and gets its name
-    /// only once it is whole.
+    /// Durably adds a file to a claimed backup, and returns its full name. A restore point or a history is added to a complete backup, and
+    /// gets its name only once it is whole.
     fn write(&self, backup: &str, file: &str, bytes: Bytes) -> Result<String, Failure>;
 
     /// Begins to add a file that is too large for [`Storage::write`].

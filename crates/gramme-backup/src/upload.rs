@@ -31,15 +31,9 @@ struct Sender {
 }
 
 impl Upload {
-    pub(super) fn begin(
-        client: &Client,
-        mode: Back,
-        is_exact: bool,
-        is_quiet: bool,
-    ) -> Result<Upload, Failure> {
-        let restoring = if is_exact { Restoring::begin(mode)?.exact() } else { Restoring::begin(mode)? };
+    pub(super) fn begin(client: &Client, restoring: Restoring, mode: Back, is_quiet: bool) -> Upload {
         let sender = Sender { client: client.clone(), restoring, mode, is_quiet };
-        Ok(Upload { sender, in_flight: JoinSet::new(), bytes: 0 })
+        Upload { sender, in_flight: JoinSet::new(), bytes: 0 }
     }
 
     /// Starts sending a chunk once there is room for it, and calls `done` with the reports of earlier ones. A large record goes alone.
@@ -82,10 +76,10 @@ impl Upload {
 impl Sender {
     /// Sends a chunk of rows. If a node temporarily cannot store some of them, the whole chunk is resent, which is idempotent.
     async fn send_with_retries(&self, chunk: &Chunk) -> Result<RestoreReport, Failure> {
-        let (mut attempt, mut changed_before) = (1, 0);
+        let (mut attempt, mut changed_before, mut lowered_before) = (1, 0, Vec::new());
+        let mut restoring = self.restoring.clone();
         loop {
-            let sent =
-                self.client.restore_rows_from(chunk.rows.clone(), &self.restoring, chunk.origin.as_ref());
+            let sent = self.client.restore_rows_from(chunk.rows.clone(), &restoring, chunk.origin.as_ref());
             let problem = match sent.await {
                 Ok(response) => {
                     let mut report: RestoreReport = parse(&response)?;
@@ -93,6 +87,10 @@ impl Sender {
                     if self.mode == Back::Joined {
                         report.changed += changed_before;
                         changed_before = report.changed;
+                    }
+                    if self.mode == Back::Over {
+                        report.lowered_keys.append(&mut lowered_before);
+                        lowered_before.clone_from(&report.lowered_keys);
                     }
                     match report.retryable() {
                         Some(problem) if attempt < ATTEMPTS_MAX => problem.detail.clone(),
@@ -106,7 +104,7 @@ impl Sender {
                 remark(&format!("some rows could not be stored ({problem}): retrying"));
             }
             tokio::time::sleep(PAUSE * attempt).await;
-            attempt += 1;
+            (attempt, restoring) = (attempt + 1, restoring.retrying());
         }
     }
 }

@@ -93,10 +93,11 @@ pub(super) async fn restore(
     nodes: &Nodes,
     backup: &OpenBackup,
     is_full_restore: bool,
+    is_dry_run: bool,
 ) -> Result<RestoredUsers, Failure> {
     let saved = read(backup)?;
     let is_open = api::parse::<Users>(&client.users().await?)?.open;
-    if let Some(warning) = warning(&backup.manifest, saved.as_ref(), is_open) {
+    if let Some(warning) = warning(&backup.manifest, saved.as_ref(), is_open).filter(|_| !is_dry_run) {
         remark(&warning);
     }
     let users = saved.map(|saved| saved.users).unwrap_or_default();
@@ -107,13 +108,16 @@ pub(super) async fn restore(
         return Ok(restored);
     }
     for users in administrators_first(users).chunks(BATCH_SIZE) {
-        let response = client.restore_users(users).await?;
+        let response =
+            if is_dry_run { client.preview_users(users).await } else { client.restore_users(users).await }?;
         let settings::RestoredUsers { added, kept } = api::parse(&response)?;
         restored.added.extend(added);
         restored.kept.extend(kept);
     }
     // Wait even if the first node already required a token: an earlier restore may have stopped halfway.
-    wait_until_closed(client, nodes).await?;
+    if !is_dry_run {
+        wait_until_closed(client, nodes).await?;
+    }
     Ok(restored)
 }
 
@@ -166,9 +170,9 @@ async fn wait_until_closed(client: &Client, nodes: &Nodes) -> Result<(), Failure
 
 impl RestoredUsers {
     /// Returns the lines that name the added and the skipped users.
-    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+    pub(super) fn lines(&self, is_dry_run: bool) -> impl Iterator<Item = String> {
         let groups = [
-            (&self.added, "added"),
+            (&self.added, if is_dry_run { "to add" } else { "added" }),
             (&self.kept, "skipped, existing or removed here"),
             (&self.not_selected, "skipped, not selected with --bucket"),
         ];

@@ -56,7 +56,7 @@ impl NewBackup {
         if !self.keys.encrypts() {
             return self.backup_dir.complete(manifest);
         }
-        self.write(MANIFEST, &serde_json::to_vec_pretty(manifest).map_err(io::Error::from)?)?;
+        self.write(MANIFEST, &manifest.write()?)?;
         self.backup_dir.complete(&manifest.public(self.keys.recipients(), &self.sizes()))
     }
 

@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::error::Error;
 use crate::problem::refusal;
-use crate::request::{IDEMPOTENCY_KEY, NodeRequest, fresh_request_id};
+use crate::request::{IDEMPOTENCY_KEY, NodeRequest, RETRY, fresh_request_id};
 use bytes::Bytes;
 use gramme_api::status::RestorePoint;
 use gramme_core::RequestId;
@@ -67,26 +67,51 @@ pub enum Back {
 pub struct Restoring {
     back: Back,
     run: RequestId,
-    is_exact: bool,
+    /// The query parameters that are set to 1.
+    flags: Vec<&'static str>,
+    is_retry: bool,
 }
 
 impl Restoring {
     /// Begins a run.
     pub fn begin(back: Back) -> Result<Restoring, Error> {
-        Ok(Restoring { back, run: fresh_request_id()?, is_exact: false })
+        Ok(Restoring { back, run: fresh_request_id()?, flags: Vec::new(), is_retry: false })
     }
 
     /// With [`Back::Over`] or [`Back::Look`], lets a row without a value delete its key.
     #[must_use]
     pub fn exact(self) -> Restoring {
-        Restoring { is_exact: true, ..self }
+        self.with("exact")
+    }
+
+    /// In the same modes, leaves alone the keys that no longer have the tag with which their rows begin; see docs/http-operators.md.
+    #[must_use]
+    pub fn if_unchanged(self) -> Restoring {
+        self.with("unchanged")
+    }
+
+    /// In the same modes, has the responses name the keys that change.
+    #[must_use]
+    pub fn with_names(self) -> Restoring {
+        self.with("names")
+    }
+
+    /// For rows that were sent before. A key that an exact restore finds deleted then counts as deleted by it.
+    #[must_use]
+    pub fn retrying(self) -> Restoring {
+        Restoring { is_retry: true, ..self }
+    }
+
+    fn with(mut self, flag: &'static str) -> Restoring {
+        self.flags.push(flag);
+        self
     }
 
     /// Begins a run of [`Back::Own`] for the store with this id. A later run for the same store may overwrite what this one wrote.
     pub fn of(store: u64) -> Result<Restoring, Error> {
         let run = fresh_request_id()?;
         let run = RequestId(u128::from(store) << 64 | u128::from(run.0 as u64));
-        Ok(Restoring { back: Back::Own, run, is_exact: false })
+        Ok(Restoring { back: Back::Own, run, flags: Vec::new(), is_retry: false })
     }
 }
 
@@ -133,6 +158,21 @@ impl Client {
             stored.map(|point| format!("&age_ms={}&interval_ms={}", point.age_ms, point.interval_ms)),
         );
         let response = self.exchange.call(&NodeRequest::new(Method::DELETE, path)).await?;
+        if response.status.is_success() { Ok(()) } else { Err(refusal(&response)) }
+    }
+
+    /// Returns which writes the cluster has had; see docs/http-operators.md.
+    pub async fn writes(&self) -> Result<Json, Error> {
+        let mut request = NodeRequest::new(Method::GET, WRITES.to_owned());
+        request.timeout = Some(RECORDS_TIMEOUT);
+        self.json(&request).await
+    }
+
+    /// Tells the cluster that a restore has made up for the writes of this encoded history.
+    pub async fn settle_writes(&self, history: Bytes) -> Result<(), Error> {
+        let mut request = NodeRequest::new(Method::POST, WRITES.to_owned());
+        (request.timeout, request.body) = (Some(2 * RECORDS_TIMEOUT), history);
+        let response = self.exchange.call(&request).await?;
         if response.status.is_success() { Ok(()) } else { Err(refusal(&response)) }
     }
 
@@ -200,9 +240,12 @@ impl Client {
             Back::Look => "overwrite=look",
             Back::Own => "overwrite=own",
         };
-        let exact = if restoring.is_exact { "&exact=1" } else { "" };
-        let mut request = NodeRequest::new(Method::POST, format!("{RECORDS}?{query}{exact}{origin}"))
+        let flags = String::from_iter(restoring.flags.iter().map(|flag| format!("&{flag}=1")));
+        let mut request = NodeRequest::new(Method::POST, format!("{RECORDS}?{query}{flags}{origin}"))
             .header(IDEMPOTENCY_KEY, &restoring.run.to_string())?;
+        if restoring.is_retry {
+            request = request.header(RETRY, "1")?;
+        }
         request.timeout = Some(RECORDS_TIMEOUT + Duration::from_millis(restore_ms(rows.len())));
         request.body = rows;
         self.json(&request).await
@@ -213,3 +256,4 @@ impl Client {
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(5);
 const RECORDS: &str = "/v1/cluster/records";
 const SNAPSHOT: &str = "/v1/cluster/snapshot";
+const WRITES: &str = "/v1/cluster/writes";

@@ -23,8 +23,17 @@ impl Client {
     /// Restores users from a list that [`Client::users_to_save`] returned. Users that the cluster has, or has removed, are left unchanged.
     /// Returns the names of the added and the unchanged ones; see docs/http-operators.md.
     pub async fn restore_users(&self, users: &[Json]) -> Result<Json, Error> {
+        self.post_users(USERS.to_owned(), users).await
+    }
+
+    /// Returns what [`Client::restore_users`] would, and changes nothing.
+    pub async fn preview_users(&self, users: &[Json]) -> Result<Json, Error> {
+        self.post_users(format!("{USERS}?look=1"), users).await
+    }
+
+    async fn post_users(&self, path: String, users: &[Json]) -> Result<Json, Error> {
         let body = serde_json::json!(restore_users::Body { users: users.iter().collect() });
-        self.json(&with_long_timeout(NodeRequest::json(Method::POST, USERS.to_string(), &body)?)).await
+        self.json(&with_long_timeout(NodeRequest::json(Method::POST, path, &body)?)).await
     }
 
     /// Returns a user.

@@ -54,6 +54,11 @@ impl Record {
         !matches!(resolved.view(mode, now_ms), View::Missing | View::Deleted)
     }
 
+    /// Returns the record's [tag](Record::tag), or 0 if readers find no value. So it does not change when a tombstone is removed.
+    pub fn visible_tag(&self, mode: Mode, now_ms: u64) -> u64 {
+        if self.has_visible_value(mode, now_ms) { self.tag() } else { 0 }
+    }
+
     /// Returns what a reader sees of the record in a bucket of this mode at this time. In a `siblings` bucket, a concurrent tombstone does
     /// not hide a value. In an `lww` bucket, only the last written sibling counts.
     pub fn view(&self, mode: Mode, now_ms: u64) -> View<'_> {

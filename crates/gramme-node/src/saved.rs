@@ -74,17 +74,16 @@ fn derived_from(seed: Dot) -> Incarnation {
     Incarnation(tag_of([seed]).max(1))
 }
 
-/// Returns whether readers see no difference between the values of two records.
+/// Returns whether readers see no difference between the values of two records, if expiry times may differ by `tolerance_ms`.
 pub fn are_same(one: &[&Sibling], other: &[&Sibling], tolerance_ms: u64) -> bool {
     one.len() == other.len()
         && one.iter().all(|one| other.iter().any(|other| is_same(one, other, tolerance_ms)))
 }
 
-/// Compares two values. A value that release 0.1.0b has restored expires slightly later than the original, by the duration of the write;
-/// `tolerance_ms` allows for that. Collections are compared by their elements, which a restore rewrites.
+/// Collections are compared by their elements, which a restore rewrites.
 fn is_same(one: &Sibling, other: &Sibling, tolerance_ms: u64) -> bool {
     let has_same_expiry = match (one.expires_ms(), other.expires_ms()) {
-        (Some(one), Some(other)) => one.abs_diff(other) < tolerance_ms,
+        (Some(one), Some(other)) => one.abs_diff(other) <= tolerance_ms,
         (one, other) => one == other,
     };
     let has_same_content = one.checksum == other.checksum
@@ -104,9 +103,6 @@ fn is_same(one: &Sibling, other: &Sibling, tolerance_ms: u64) -> bool {
 fn client_meta(sibling: &Sibling) -> impl Iterator<Item = &(bytes::Bytes, bytes::Bytes)> {
     sibling.meta.iter().filter(|(name, _)| !name.starts_with(b"\0"))
 }
-
-/// Expiry times that differ by less than this count as equal.
-pub const EXPIRY_TOLERANCE_MS: u64 = 60_000;
 
 #[cfg(test)]
 mod tests {

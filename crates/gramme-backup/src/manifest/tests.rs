@@ -30,6 +30,7 @@ pub(crate) fn manifest(name: &str) -> Manifest {
         snapshot: None,
         no_snapshot: None,
         followed: None,
+        lineage: None,
         parts,
         encryption: None,
     }
@@ -51,6 +52,17 @@ fn a_manifest_that_lacks_a_part_or_names_a_file_elsewhere_is_refused() {
     }
     let huge = read(&|manifest| manifest.parts.iter_mut().for_each(|part| part.records = u64::MAX));
     assert_eq!(huge.unwrap().records(), u64::MAX);
+}
+
+/// Regression test: with another digit in its cluster's id, a backup was passed over without a word.
+#[test]
+fn no_flipped_bit_changes_what_a_manifest_says() {
+    let intact = manifest("a").write().unwrap();
+    assert_eq!(serde_json::from_slice::<Json>(&intact).unwrap()["checksum"], "5ad3e966160268f4");
+    for at in 0..intact.len() {
+        let read = Manifest::read(&[&intact[..at], &[intact[at] ^ 1], &intact[at + 1..]].concat());
+        assert!(read.is_err() || read == Ok(manifest("a")), "byte {at}");
+    }
 }
 
 #[test]

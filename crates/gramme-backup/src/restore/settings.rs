@@ -1,6 +1,9 @@
 //! Restores the settings of buckets, before any key. They replace the defaults, including those that SELECT stores, but never settings that
 //! an administrator has made in this cluster.
 
+use super::keys::unless_refused;
+use super::selection::Selection;
+use crate::manifest::Manifest;
 use gramme_api::regions::{Link, Region};
 use gramme_api::settings::Buckets;
 use gramme_api::status::Status;
@@ -8,11 +11,11 @@ use gramme_api::strict::{StrictBuckets, StrictState};
 use gramme_cli::api::parse;
 use gramme_cli::conversion::follow_conversion;
 use gramme_cli::failure::Failure;
-use gramme_client::{Client, Kind};
-use gramme_core::bucket::BucketSettings;
+use gramme_client::{Client, Kind, Listing};
+use gramme_core::bucket::{BUCKETS_OF_DATABASES, BucketSettings, Mode};
 use serde::Serialize;
 use serde_json::{Value as Json, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// What has happened to the saved settings, or would happen in a dry run.
@@ -57,28 +60,53 @@ impl RestoredSettings {
     }
 }
 
+/// The present modes of the buckets that have settings.
+pub(super) struct Modes(BTreeMap<String, Mode>);
+
+impl Modes {
+    pub(super) async fn read(client: &Client) -> Result<Modes, Failure> {
+        let Buckets::<Json> { buckets, .. } = parse(&client.buckets().await?)?;
+        let mode =
+            |settings: &Json| Some((name_of(settings).to_owned(), Mode::parse(settings["mode"].as_str()?)?));
+        Ok(Modes(buckets.iter().filter_map(mode).collect()))
+    }
+
+    pub(super) fn of(&self, bucket: &str) -> Mode {
+        self.0.get(bucket).copied().unwrap_or_else(|| BucketSettings::default_for(bucket).mode)
+    }
+}
+
 pub(super) struct Restorer<'r> {
     pub(super) client: &'r Client,
     pub(super) status: &'r Status,
+    /// Whether the backup is from another cluster.
+    pub(super) is_foreign: bool,
     pub(super) is_dry_run: bool,
     pub(super) is_quiet: bool,
 }
 
 impl Restorer<'_> {
     /// Returns once the buckets that are becoming strict serve clients.
-    pub(super) async fn restore(&self, saved: &[&Json]) -> Result<RestoredSettings, Failure> {
+    pub(super) async fn restore(
+        &self,
+        backup: &Manifest,
+        selection: &Selection,
+    ) -> Result<RestoredSettings, Failure> {
         let present: Buckets<Json> = parse(&self.client.buckets().await?)?;
         let mut result = RestoredSettings {
             strict: present.buckets.iter().filter_map(strict_name).collect(),
             ..Default::default()
         };
-        for &saved in saved {
+        let saved = &self.selected(backup, selection, &present).await?;
+        for saved in saved {
             let name = name_of(saved);
             let mut current = present.buckets.iter().find(|current| name_of(current) == name).cloned();
             let wanted = fitted(saved, self.status);
-            if current.as_ref().is_none_or(|current| {
-                is_automatic(&present, current) && !differences(&wanted, current).is_empty()
-            }) {
+            let may_yield =
+                |current: &Json| is_automatic(&present, current) && !differences(&wanted, current).is_empty();
+            // It would evict keys that the other cluster has never had.
+            let is_foreign_cache = self.is_foreign && wanted["evict"].is_string();
+            if current.as_ref().is_none_or(may_yield) && !(is_foreign_cache && self.has_keys(name).await?) {
                 match self.apply(&wanted).await {
                     Ok(applied) => {
                         result.strict.extend(strict_name(&applied));
@@ -97,6 +125,37 @@ impl Restorer<'_> {
             self.follow_earlier_conversions(saved).await?;
         }
         Ok(result)
+    }
+
+    /// Returns the saved settings of the selected buckets, under the names that they get. `--into` gives them only to a new bucket.
+    async fn selected(
+        &self,
+        backup: &Manifest,
+        selection: &Selection,
+        present: &Buckets<Json>,
+    ) -> Result<Vec<Json>, Failure> {
+        let mut saved = backup.buckets.clone();
+        saved.retain(|saved| !name_of(saved).is_empty() && selection.has_bucket(name_of(saved)));
+        let Some((into, source)) = selection.into.as_ref().zip(selection.buckets.first()) else {
+            return Ok(saved);
+        };
+        // Clients use database 0 without a SELECT, which would give it settings.
+        let has_settings =
+            into == BUCKETS_OF_DATABASES[0] || present.buckets.iter().any(|current| name_of(current) == into);
+        if has_settings || self.has_keys(into).await? {
+            return Ok(Vec::new());
+        }
+        // The defaults depend on the bucket's name.
+        let mut settings = saved.pop().unwrap_or_else(|| defaults(source, false));
+        settings["bucket"] = into.clone().into();
+        if BUCKETS_OF_DATABASES.contains(&into.as_str()) {
+            settings["mode"] = Mode::Lww.as_str().into();
+        }
+        Ok(vec![settings])
+    }
+
+    async fn has_keys(&self, bucket: &str) -> Result<bool, Failure> {
+        Ok(self.client.list(bucket, Listing::default())?.next().await.or_else(unless_refused)?.is_some())
     }
 
     /// Returns the bucket's new settings.
@@ -123,7 +182,7 @@ impl Restorer<'_> {
     }
 
     /// Waits for the conversions that an interrupted restore has left running.
-    async fn follow_earlier_conversions(&self, saved: &[&Json]) -> Result<(), Failure> {
+    async fn follow_earlier_conversions(&self, saved: &[Json]) -> Result<(), Failure> {
         let StrictBuckets { buckets } = parse(&self.client.strict_buckets().await?)?;
         for bucket in
             buckets.iter().filter(|bucket| saved.iter().any(|saved| name_of(saved) == bucket.bucket))
@@ -199,7 +258,7 @@ fn omitted(setting: &str) -> Json {
 }
 
 /// The settings of a bucket that has none, or those that SELECT gives it.
-pub(super) fn defaults(bucket: &str, is_selected: bool) -> Json {
+fn defaults(bucket: &str, is_selected: bool) -> Json {
     let settings = BucketSettings::default_for(bucket);
     json!({
         "bucket": bucket,

@@ -1,17 +1,18 @@
-//! Chooses the state to restore, which is a backup or one of its restore points, and reads its rows.
+//! Opens the state to restore, which is a backup or one of its restore points, and reads its rows.
 
 use crate::BackupSelector;
-use crate::dir::{BackupDir, names};
-use crate::manifest::Manifest;
+use crate::dir::{BackupDir, age};
+use crate::listed::ListedBackup;
+use crate::manifest::{Manifest, Part};
 use crate::open::{OpenBackup, Unusable};
+use crate::points::Point;
 use crate::points::file::PointRows;
-use crate::points::{Point, Points};
 use crate::read::{PartitionRows, Row};
-use crate::storage::Listing;
-use crate::times::UserTime;
+use crate::timeline::Timeline;
 use gramme_cli::failure::Failure;
-use gramme_core::Key;
+use gramme_cli::output::remark;
 use gramme_core::backup::file_checksum;
+use gramme_text::time::iso;
 use std::collections::HashSet;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -21,43 +22,73 @@ pub(super) struct SavedState {
     points: Vec<Point>,
 }
 
-/// A snapshot that can be restored: a backup, by its position in a list, and perhaps one of its points.
-struct Candidate {
-    time_ms: u64,
-    backup: usize,
-    point: Option<Point>,
+/// Returns the states of the cluster whose backup is named, or else of the newest backup that `is_own`. It takes another cluster's only if
+/// there is no choice.
+pub(super) fn timeline_of(
+    dir: &BackupDir,
+    named: Option<&str>,
+    is_own: impl Fn(&Manifest) -> bool,
+) -> Result<Timeline, Failure> {
+    let backups = ListedBackup::all(dir)?;
+    let by_name = backups
+        .iter()
+        .find(|backup| Some(&*backup.name) == named)
+        .and_then(|backup| backup.manifest.as_ref());
+    let all = Vec::from_iter(
+        backups
+            .iter()
+            .filter(|backup| age(&backup.name).is_some())
+            .filter_map(|backup| backup.manifest.as_ref()),
+    );
+    let has_time = |backup: &&ListedBackup| {
+        let points = backup.points.restorable.iter().map(|point| point.snapshot);
+        named.is_some_and(|named| points.chain([backup.first()]).any(|state| iso(state.time_ms) == named))
+    };
+    let by_time = || backups.iter().rfind(has_time)?.manifest.as_ref();
+    let chosen = match (by_name.or_else(by_time), all.iter().rfind(|backup| is_own(backup)), all.last()) {
+        (Some(named), ..) => Some(named),
+        (_, Some(&own), Some(newest)) => {
+            if own.name != newest.name {
+                remark(&format!(
+                    "Backup {} is newer, but from another cluster: to restore it, pass --backup.",
+                    newest.name
+                ));
+            }
+            Some(own)
+        }
+        (.., Some(newest)) if all.iter().any(|backup| backup.cluster != newest.cluster) => {
+            return Err(Failure::usage(format!(
+                "{0} has backups of several other clusters: choose one with --backup, from `gramme backup list {0}`",
+                dir.storage.location()
+            )));
+        }
+        (.., newest) => newest.copied(),
+    };
+    let cluster = chosen.map(|backup| backup.cluster.clone()).unwrap_or_default();
+    Ok(Timeline::of(&cluster, backups))
 }
 
 impl SavedState {
-    /// Returns the backup that the user named, or else the newest state up to `at`. It prefers a backup that `is_own`.
-    pub(super) fn choose(
+    /// Reads all its points, so that nothing is restored if one of them is damaged.
+    pub(super) fn open(
         which: &BackupSelector,
-        at: Option<&UserTime>,
-        is_own: impl Fn(&Manifest) -> bool,
+        dir: &BackupDir,
+        name: &str,
+        points: Vec<Point>,
     ) -> Result<SavedState, Failure> {
-        let (backup_dir, newest) = which.find_preferring(is_own)?;
-        let listing = backup_dir.storage.list()?;
-        let has_points = listing
-            .keys()
-            .any(|file| file.split_once('/').and_then(|(_, name)| Point::from_name(name)).is_some());
-        if which.backup.is_some() || at.is_none() && !has_points {
-            return Ok(SavedState { backup: which.unlock(backup_dir, newest)?, points: Vec::new() });
+        let backup = which.unlock(dir.clone(), dir.manifest(name)?)?;
+        let mut sound = backup.manifest.moment();
+        for point in points.iter().rev() {
+            PointRows::check(&backup, point).map_err(|unusable| match unusable {
+                Unusable::Damaged(problem) => Failure::failed(format!(
+                    "{problem}; the last restore point before that is {}",
+                    iso(sound.time_ms)
+                )),
+                Unusable::Unreadable(failure) => failure,
+            })?;
+            sound = point.snapshot;
         }
-        let (mut backups, candidates) = candidates(&backup_dir, &listing, &newest.cluster)?;
-        let in_range = |candidate: &&Candidate| match at {
-            Some(at) => candidate.time_ms <= at.ms,
-            None => candidate.point.is_some() && candidate.time_ms > newest.time_ms(),
-        };
-        let (manifest, points) =
-            match (candidates.iter().filter(in_range).max_by_key(|state| state.time_ms), at) {
-                (Some(Candidate { backup, point, .. }), _) => {
-                    let (manifest, points) = backups.swap_remove(*backup);
-                    (manifest, point.map(|point| points.chain(&point)).unwrap_or_default())
-                }
-                (None, None) => (newest, Vec::new()),
-                (None, Some(at)) => return Err(nothing_before(at, &backup_dir, &candidates)),
-            };
-        Ok(SavedState { backup: which.unlock(backup_dir, manifest)?, points })
+        Ok(SavedState { backup, points })
     }
 
     /// Returns its moment, unless it is a backup without a snapshot.
@@ -73,6 +104,12 @@ impl SavedState {
         !self.points.is_empty()
     }
 
+    /// Names it for a message.
+    pub(super) fn title(&self) -> String {
+        let of_point = |point: &Point| format!("restore point {}", iso(point.snapshot.time_ms));
+        self.points.first().map_or_else(|| format!("backup {}", self.backup.manifest.name), of_point)
+    }
+
     /// Identifies the rows and their order, like [`Manifest::rows_id`].
     pub(super) fn rows_id(&self) -> u64 {
         let backup = self.backup.manifest.rows_id();
@@ -81,42 +118,57 @@ impl SavedState {
         self.points.first().map_or(backup, with_point)
     }
 
-    /// Reads all points, so that nothing is restored if one of them is damaged.
-    pub(super) fn check_points(&self) -> Result<(), Unusable> {
-        self.points.iter().try_for_each(|point| PointRows::check(&self.backup, point).map(drop))
+    pub(super) fn rows(&self) -> StateRows<'_> {
+        let (backup, part) = (&self.backup, Box::new(std::iter::empty()));
+        let (points, parts) = (self.points.iter(), backup.manifest.parts.iter());
+        StateRows { backup, points, point: None, parts, part, changed: KeySet::default(), bytes: 0 }
     }
+}
 
-    /// Calls `visit` with the newest row of each key that exists, and with the bytes of the backup's partitions that are done.
-    pub(super) async fn for_each_row(
-        &self,
-        mut visit: impl AsyncFnMut(Row, u64) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let (backup, mut changed, mut bytes) = (&self.backup, KeySet::default(), 0);
-        for point in &self.points {
-            let mut rows = PointRows::open(backup, point)?;
-            while let Some((key, record)) = rows.next()? {
-                if changed.insert(&key) && !record.is_empty() {
-                    visit((key, record), 0).await?;
+/// The newest row of each key that exists in a state.
+pub(super) struct StateRows<'s> {
+    backup: &'s OpenBackup,
+    points: std::slice::Iter<'s, Point>,
+    point: Option<PointRows<'s>>,
+    parts: std::slice::Iter<'s, Part>,
+    part: Box<dyn Iterator<Item = Result<Row, Unusable>> + 's>,
+    /// The keys that the points have.
+    changed: KeySet,
+    /// The bytes of the backup's partitions that it has begun.
+    pub(super) bytes: u64,
+}
+
+impl StateRows<'_> {
+    pub(super) fn next(&mut self) -> Result<Option<Row>, Unusable> {
+        loop {
+            if let Some(point) = &mut self.point {
+                match point.next()? {
+                    Some((key, record)) if self.changed.insert(key.as_bytes()) && !record.is_empty() => {
+                        return Ok(Some((key, record)));
+                    }
+                    Some(_) => {}
+                    None => self.point = None,
                 }
-            }
-        }
-        for part in &backup.manifest.parts {
-            // Nothing of a damaged partition is restored. So a large one is read twice.
-            let mut rows: Box<dyn Iterator<Item = _>> = Box::new(PartitionRows::open(backup, part)?);
-            if part.files_bytes() <= IN_MEMORY_BYTES_MAX {
-                rows = Box::new(rows.collect::<Result<Vec<_>, _>>()?.into_iter().map(Ok));
+            } else if let Some(point) = self.points.next() {
+                self.point = Some(PointRows::open(self.backup, point)?);
+            } else if let Some(row) = self.part.next().transpose()? {
+                if !self.changed.contains(row.0.as_bytes()) {
+                    return Ok(Some(row));
+                }
+            } else if let Some(part) = self.parts.next() {
+                // Nothing of a damaged partition is restored. So a large one is read twice.
+                self.part = Box::new(PartitionRows::open(self.backup, part)?);
+                if part.files_bytes() <= IN_MEMORY_BYTES_MAX {
+                    self.part =
+                        Box::new(self.part.by_ref().collect::<Result<Vec<_>, _>>()?.into_iter().map(Ok));
+                } else {
+                    PartitionRows::check(self.backup, part)?;
+                }
+                self.bytes += part.result().bytes;
             } else {
-                PartitionRows::check(backup, part)?;
+                return Ok(None);
             }
-            for row in rows {
-                let row = row?;
-                if !changed.contains(&row.0) {
-                    visit(row, bytes).await?;
-                }
-            }
-            bytes += part.result().bytes;
         }
-        Ok(())
     }
 }
 
@@ -126,48 +178,17 @@ pub(super) struct KeySet(HashSet<u128>);
 
 impl KeySet {
     /// Returns whether the key is new.
-    pub(super) fn insert(&mut self, key: &Key) -> bool {
-        self.0.insert(xxh3_128(key.as_bytes()))
+    pub(super) fn insert(&mut self, key: &[u8]) -> bool {
+        self.0.insert(xxh3_128(key))
     }
 
-    pub(super) fn contains(&self, key: &Key) -> bool {
-        !self.0.is_empty() && self.0.contains(&xxh3_128(key.as_bytes()))
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        !self.0.is_empty() && self.0.contains(&xxh3_128(key))
     }
-}
 
-type Backups = Vec<(Manifest, Points)>;
-
-/// Returns a cluster's backups that are snapshots and have all their files, and what can be restored from them.
-fn candidates(
-    backup_dir: &BackupDir,
-    listing: &Listing,
-    cluster: &str,
-) -> Result<(Backups, Vec<Candidate>), Failure> {
-    let (mut backups, mut candidates) = (Backups::new(), Vec::new());
-    for name in names(listing) {
-        let Some(manifest) = backup_dir.manifest_unless_damaged(name)? else { continue };
-        let is_usable = manifest.cluster == cluster && backup_dir.missing_files(listing, &manifest).is_none();
-        let Some(snapshot) = manifest.snapshot.filter(|_| is_usable) else { continue };
-        let (backup, points) = (backups.len(), Points::find(listing, &manifest));
-        candidates.push(Candidate { time_ms: snapshot.time_ms, backup, point: None });
-        let later = points.restorable.iter();
-        candidates.extend(later.map(|&point| Candidate {
-            time_ms: point.snapshot.time_ms,
-            backup,
-            point: Some(point),
-        }));
-        backups.push((manifest, points));
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
     }
-    Ok((backups, candidates))
-}
-
-fn nothing_before(at: &UserTime, backup_dir: &BackupDir, candidates: &[Candidate]) -> Failure {
-    let advice = match candidates.iter().map(|candidate| candidate.time_ms).min() {
-        Some(first) => format!("the oldest is that of {}", at.show(first)),
-        None => "no backup there is a complete snapshot, so choose one with --backup".to_owned(),
-    };
-    let (dir, time) = (backup_dir.storage.location(), at.show(at.ms));
-    Failure::missing(format!("{dir} has no restore point up to {time}: {advice}"))
 }
 
 const IN_MEMORY_BYTES_MAX: u64 = 32 << 20;

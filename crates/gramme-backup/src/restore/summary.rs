@@ -14,129 +14,187 @@ use std::collections::BTreeMap;
 /// What has happened to the selected rows.
 #[derive(Default)]
 pub(super) struct Count {
+    /// How many keys are named for each outcome.
+    names_max: usize,
     pub(super) read: u64,
     stored: u64,
-    changed: u64,
     kept: u64,
     empty: u64,
     failed: u64,
     reasons: Vec<String>,
-    /// In a dry run, the first keys that would change.
-    changed_keys: Vec<String>,
-    /// For each reason, how many keys were skipped, and the first of them.
-    skipped: BTreeMap<String, (u64, Vec<SkippedKey>)>,
+    changed: Keys<String>,
+    /// `None` if the restore deletes nothing.
+    deleted: Option<Keys<String>>,
+    /// The counters of strict buckets that go down.
+    lowered: Keys<String>,
+    skipped: BTreeMap<String, Keys<SkippedKey>>,
+}
+
+/// A number of keys, and the first of them.
+#[derive(Default)]
+struct Keys<T> {
+    count: u64,
+    first: Vec<T>,
+}
+
+impl<T> Keys<T> {
+    fn add(&mut self, count: u64, keys: impl IntoIterator<Item = T>, names_max: usize) {
+        self.count += count;
+        self.first.extend(keys.into_iter().take(names_max - self.first.len()));
+    }
+}
+
+impl Keys<String> {
+    /// Returns the end of a line that names them.
+    fn examples(&self) -> String {
+        match &self.first[..] {
+            [] => String::new(),
+            keys if keys.len() as u64 == self.count => format!(": {}", keys.join(", ")),
+            keys => format!(", such as {} (--json lists all)", keys.join(", ")),
+        }
+    }
 }
 
 impl Count {
+    pub(super) fn new(is_json: bool) -> Count {
+        Count { names_max: if is_json { usize::MAX } else { PRINTED_MAX }, ..Count::default() }
+    }
+
     pub(super) fn add(&mut self, report: RestoreReport) {
         self.stored += report.stored;
-        self.changed += report.changed;
         self.kept += report.kept;
         self.empty += report.empty;
         self.failed += report.failures;
         let reasons =
             report.failed.iter().map(|row| format!("{}: {}", key_name(&row.key), row.problem.detail));
         self.reasons.extend(reasons.take(PRINTED_MAX - self.reasons.len()));
-        self.changed_keys
-            .extend(report.changed_keys.iter().map(key_name).take(PRINTED_MAX - self.changed_keys.len()));
-        for key in report.skipped_keys {
-            let (count, keys) = self.skipped.entry(key.reason.to_string()).or_default();
-            *count += 1;
-            keys.extend((keys.len() < LISTED_MAX).then_some(key));
+        self.changed.add(report.changed, report.changed_keys.iter().map(key_name), self.names_max);
+        for (keys, names) in [
+            (self.deleted.get_or_insert_default(), &report.deleted_keys),
+            (&mut self.lowered, &report.lowered_keys),
+        ] {
+            keys.add(names.len() as u64, names.iter().map(key_name), self.names_max);
         }
-    }
-
-    /// Returns the end of a line that names the keys that would change.
-    fn examples(&self) -> String {
-        match &self.changed_keys[..] {
-            [] => String::new(),
-            keys if keys.len() as u64 == self.changed => format!(": {}", keys.join(", ")),
-            keys => format!(", such as {}", keys.join(", ")),
+        for key in report.skipped_keys {
+            self.skipped.entry(key.reason.to_string()).or_default().add(1, [key], self.names_max);
         }
     }
 
     /// Counts a row of a bucket whose settings were refused.
     pub(super) fn add_withheld(&mut self) {
-        self.failed += 1;
+        (self.read, self.failed) = (self.read + 1, self.failed + 1);
+    }
+
+    /// Counts a row without a value that need not be sent.
+    pub(super) fn add_empty(&mut self) {
+        (self.read, self.stored, self.empty) = (self.read + 1, self.stored + 1, self.empty + 1);
+    }
+
+    /// Adds the outcome of the pass that has deleted keys, if there was one. Its rows are not among the saved ones.
+    pub(super) fn with_deletes(mut self, deletes: Option<Count>) -> Count {
+        let Some(deletes) = deletes else { return Count { deleted: None, ..self } };
+        let (deleted, lowered, names_max) =
+            (deletes.deleted.unwrap_or_default(), deletes.lowered, self.names_max);
+        self.deleted.get_or_insert_default().add(deleted.count, deleted.first, names_max);
+        self.lowered.add(lowered.count, lowered.first, names_max);
+        for (reason, keys) in deletes.skipped {
+            self.skipped.entry(reason).or_default().add(keys.count, keys.first, names_max);
+        }
+        self.failed += deletes.failed;
+        self.reasons.extend(deletes.reasons);
+        self
     }
 }
 
 pub(super) struct Summary<'s> {
+    /// Names what was restored.
+    pub(super) title: String,
     pub(super) backup: &'s str,
     /// The moment of the snapshot, if it is one.
     pub(super) time_ms: Option<u64>,
-    /// Whether that moment names it better than the backup does.
-    pub(super) is_point: bool,
+    /// With `--undo`, the end of the window.
+    pub(super) until_ms: Option<u64>,
+    /// The flag that chooses the same state again, unless the user's own do.
+    pub(super) again: Option<String>,
     pub(super) mode: Back,
     pub(super) count: Count,
-    /// With `--exact`, the keys that have no row.
-    pub(super) deleted: Option<Count>,
     pub(super) settings: RestoredSettings,
     pub(super) users: RestoredUsers,
     pub(super) seconds: f64,
 }
 
 impl Summary<'_> {
-    fn counts(&self) -> impl Iterator<Item = &Count> {
-        [&self.count].into_iter().chain(&self.deleted)
+    /// Prints it, and then fails unless all is restored.
+    pub(super) fn report(&self, as_json: bool) -> Result<(), Failure> {
+        if as_json { self.print_json() } else { self.print_text() }?;
+        self.check()
     }
 
-    fn reasons(&self) -> Vec<&str> {
-        self.counts().flat_map(|count| &count.reasons).map(String::as_str).collect()
-    }
-
-    pub(super) fn print_json(&self) -> Result<(), Failure> {
+    fn print_json(&self) -> Result<(), Failure> {
         let Summary { count, settings, users, .. } = self;
         print_json(&json!({
             "backup": self.backup,
             "snapshot": self.time_ms.map(iso),
+            "until": self.until_ms.map(iso),
             "records": count.read,
             "stored": count.stored,
-            "changed": count.changed,
-            "changed_keys": count.changed_keys,
-            "deleted": self.deleted.as_ref().map(|deleted| deleted.changed),
+            "changed": count.changed.count,
+            "changed_keys": count.changed.first,
+            "deleted": count.deleted.as_ref().map(|deleted| deleted.count),
+            "deleted_keys": count.deleted.as_ref().map(|deleted| &deleted.first),
+            "lowered_counters": count.lowered.first,
             "written": self.mode != Back::Look,
             "kept": count.kept,
             "empty": count.empty,
-            "failed": self.counts().map(|count| count.failed).sum::<u64>(),
-            "skipped": BTreeMap::from_iter(count.skipped.iter().map(|(reason, (count, _))| (reason, count))),
-            "skipped_keys": Vec::from_iter(count.skipped.values().flat_map(|(_, keys)| keys)),
+            "failed": count.failed,
+            "skipped": BTreeMap::from_iter(count.skipped.iter().map(|(reason, keys)| (reason, keys.count))),
+            "skipped_keys": Vec::from_iter(count.skipped.values().flat_map(|keys| &keys.first)),
             "settings_restored": settings.restored,
             "settings_skipped": settings.skipped,
             "buckets_refused": settings.refused,
             "users_added": users.added,
             "users_kept": users.kept,
             "users_not_selected": users.not_selected,
-            "reasons": self.reasons(),
+            "reasons": count.reasons,
             "seconds": self.seconds,
         }))
     }
 
-    pub(super) fn print_text(&self) -> Result<(), Failure> {
+    fn print_text(&self) -> Result<(), Failure> {
         let (count, is_dry_run) = (&self.count, self.mode == Back::Look);
-        let point = self.time_ms.filter(|_| self.is_point).map(iso);
+        let verb = |planned, done| if is_dry_run { planned } else { done };
+        let line = |keys: &Keys<String>, what| {
+            format!("{} {what}{}", counted(keys.count, "key", "keys"), keys.examples())
+        };
         let mut lines = vec![format!(
             "{}: {} of {} {}, in {:.1} s",
-            point.as_ref().map_or(format!("backup {}", self.backup), |time| format!("restore point {time}")),
-            grouped(count.changed),
+            self.title,
+            grouped(count.changed.count),
             counted(count.read - count.empty, "key", "keys"),
-            if is_dry_run { "would change" } else { "changed" },
+            verb("would change", "changed"),
             self.seconds
         )];
-        if !count.changed_keys.is_empty() {
-            lines.push(format!("{} to overwrite{}", counted(count.changed, "key", "keys"), count.examples()));
+        if !count.changed.first.is_empty() {
+            lines.push(line(&count.changed, "to overwrite"));
         }
-        lines.extend(self.deleted.iter().map(|deleted| {
-            let (keys, verb) = (
-                counted(deleted.changed, "newer key", "newer keys"),
-                if is_dry_run { "to delete" } else { "deleted" },
-            );
-            format!("{keys} {verb}{}", deleted.examples())
-        }));
-        lines.extend(count.skipped.values().filter_map(|(count, keys)| skipped_keys_line(*count, keys)));
+        lines.extend(count.deleted.iter().map(|deleted| line(deleted, verb("to delete", "deleted"))));
+        lines.extend(
+            count.skipped.values().filter_map(|keys| skipped_keys_line(keys, self.until_ms.is_some())),
+        );
+        if count.lowered.count > 0 {
+            lines.push(format!(
+                "Fencing tokens will repeat, since {} in strict buckets {}{}",
+                counted(count.lowered.count, "counter", "counters"),
+                verb("would go down", "went down"),
+                count.lowered.examples()
+            ));
+        }
         if !self.settings.restored.is_empty() {
-            let verb = if is_dry_run { "to restore" } else { "restored" };
-            lines.push(format!("settings {verb}: {}", self.settings.restored.join(", ")));
+            lines.push(format!(
+                "settings {}: {}",
+                verb("to restore", "restored"),
+                self.settings.restored.join(", ")
+            ));
         }
         lines.extend(
             self.settings
@@ -144,11 +202,10 @@ impl Summary<'_> {
                 .chunk_by(|one, other| one.bucket == other.bucket)
                 .map(skipped_settings_line),
         );
-        lines.extend(self.users.lines());
-        if is_dry_run && self.counts().any(|count| count.changed != 0) {
-            lines.push(match point {
-                // A relative time, or none, may lead to another point by then.
-                Some(time) => format!("Nothing was written: to go back, repeat this with --at {time} --yes"),
+        lines.extend(self.users.lines(is_dry_run));
+        if is_dry_run && count.changed.count + count.deleted.as_ref().map_or(0, |deleted| deleted.count) > 0 {
+            lines.push(match &self.again {
+                Some(flag) => format!("Nothing was written: to go back, repeat this with {flag} --yes"),
                 None => "Nothing was written: add --yes to overwrite them.".to_owned(),
             });
         } else if self.mode == Back::Joined
@@ -162,18 +219,18 @@ impl Summary<'_> {
     }
 
     /// Fails if a key that nobody has deleted is missing, or a bucket is no longer strict.
-    pub(super) fn check(&self) -> Result<(), Failure> {
+    fn check(&self) -> Result<(), Failure> {
         let mut problems = Vec::from_iter(self.settings.refused.iter().map(|refused| {
             format!(
                 "the bucket {0} was not restored, since the cluster refuses its settings: {1}\n  Then run the restore again. To restore its keys under other settings, first make those with `gramme bucket set {0}`.",
                 refused.bucket, refused.reason
             )
         }));
-        if !self.reasons().is_empty() {
+        if !self.count.reasons.is_empty() {
             problems.push(format!(
                 "{} could not be restored; it is safe to run the restore again:\n  {}",
-                counted(self.counts().map(|count| count.failed).sum(), "record", "records"),
-                self.reasons().join("\n  ")
+                counted(self.count.failed, "record", "records"),
+                self.count.reasons.join("\n  ")
             ));
         }
         problems.extend(self.settings.no_longer_strict().filter(|_| self.mode != Back::Look).map(|bucket| {
@@ -185,9 +242,10 @@ impl Summary<'_> {
     }
 }
 
-fn skipped_keys_line(count: u64, keys: &[SkippedKey]) -> Option<String> {
-    let cause = cause_of(&keys.first()?.reason)?;
-    let names: Vec<String> = keys.iter().take(PRINTED_MAX).map(|skipped| key_name(&skipped.key)).collect();
+fn skipped_keys_line(&Keys { count, ref first }: &Keys<SkippedKey>, is_undo: bool) -> Option<String> {
+    let cause = cause_of(&first.first()?.reason)
+        .map(|cause| if is_undo { "written since the window" } else { cause })?;
+    let names = Vec::from_iter(first.iter().map(|skipped| key_name(&skipped.key)));
     let more = match count - names.len() as u64 {
         0 => String::new(),
         more => format!(" and {} more, which --json lists", grouped(more)),
@@ -221,6 +279,5 @@ fn skipped_settings_line(skipped: &[SkippedSetting]) -> String {
     )
 }
 
-/// How many keys are named for each reason: in the text, and in JSON.
+/// How many keys the text names for each outcome.
 const PRINTED_MAX: usize = 10;
-const LISTED_MAX: usize = 100_000;

@@ -40,7 +40,7 @@ fn back_up_state(backup_dir: &BackupDir, rows: Vec<Row>, keys: &Keys) -> Part {
     let target = begin(backup_dir, keys);
     let part = target.save(0, || rows.iter().cloned().map(Ok), None).unwrap().part;
     target.backup.complete(&target.manifest(vec![part.clone()])).unwrap();
-    let newest = backup_dir.newest().unwrap().unwrap();
+    let newest = backup_dir.newest_where(|_| true).unwrap().unwrap();
     let backup = OpenBackup::open(backup_dir.clone(), newest, keys.identity.clone()).unwrap();
     let read = PartitionRows::open(&backup, &backup.manifest.parts[0]).unwrap();
     assert!(read.map(Result::unwrap).eq(rows));
@@ -107,7 +107,9 @@ fn a_file_is_not_decompressed_beyond_the_size_in_the_manifest() {
     let dir = tempfile::tempdir().unwrap();
     let (backup_dir, state) = (in_dir(dir.path()), (0..20).map(|key| (key, 1)).collect());
     let part = back_up_state(&backup_dir, rows(&state, &[0; 999]), &Keys::default());
-    let backup = OpenBackup::open(backup_dir.clone(), backup_dir.newest().unwrap().unwrap(), None).unwrap();
+    let backup =
+        OpenBackup::open(backup_dir.clone(), backup_dir.newest_where(|_| true).unwrap().unwrap(), None)
+            .unwrap();
     let refusal = Failure::from(PartitionRows::check(&backup, &Part { bytes: 5000, ..part }).unwrap_err());
     assert!(refusal.message().contains("more than the 5000 bytes"), "{refusal:?}");
 }

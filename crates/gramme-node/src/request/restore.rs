@@ -27,6 +27,8 @@ pub struct StrictRestore {
 pub enum RowResult {
     /// The key's visible values have changed.
     Changed,
+    /// The row has no value, and an exact restore has deleted the key.
+    Removed,
     /// The key has the saved values already.
     Same,
     /// The row has no value: it is a tombstone, or has expired.

@@ -17,7 +17,7 @@ use super::draft::being_converted;
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::request::{Get, Restore, RowResult, StrictRestore};
-use crate::saved::{EXPIRY_TOLERANCE_MS, RowId, are_same};
+use crate::saved::{RowId, are_same};
 use crate::strict::Strict;
 use futures_util::future::join_all;
 use gramme_core::bucket::Mode;
@@ -90,7 +90,7 @@ fn result_without_write(saved: &Record, current: &Record, is_known: bool, now_ms
         present.dot.incarnation == saved_value.dot.incarnation && present.dot.n < saved_value.dot.n
     };
     Some(match value_of(&current_resolved, now_ms) {
-        Some(value) if are_same(&[value], &[saved_value], EXPIRY_TOLERANCE_MS) => RowResult::Same,
+        Some(value) if are_same(&[value], &[saved_value], 0) => RowResult::Same,
         _ if !is_known && current.siblings().iter().all(is_outdated) => return None,
         None => RowResult::Deleted,
         Some(value) if !is_known && is_built_up(value, saved.is_crdt() || current.is_crdt()) => {

@@ -6,6 +6,7 @@ use crate::service::{Service, failure_of, multi_write_failure};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use gramme_core::bucket::Mode;
+use gramme_core::history::restored_key;
 use gramme_core::limits::{FLUSH_ONE_BY_ONE_KEYS_MAX, KEY_BYTES_MAX, REMOVED_KEYS_MAX, REQUEST_MS, ROUND_MS};
 use gramme_core::record::Content;
 use gramme_core::{Context, Incarnation, Key, Outcome, PartitionId, Record};
@@ -57,7 +58,7 @@ impl Names {
                 Response::Copied(copied) => copied,
                 other => return Err(failure_of(other)),
             };
-            if let Some((key, record)) = copied.entries.first() {
+            if let Some((key, record)) = copied.entries.first().filter(|(key, _)| *key != restored_key()) {
                 let bucket = key.bucket();
                 if !self.lock().contains(bucket) && has_value(service, partition, bucket, record).await? {
                     self.lock().insert(bucket.to_owned());

@@ -64,7 +64,7 @@ spec:
           # The image has no shell, so each step is a container. Each runs only if the previous one succeeded.
           initContainers:
             {{- include "gramme.backupContainer" (dict "root" $ "args" (list "create" .)) | nindent 12 }}
-            {{- include "gramme.backupContainer" (dict "root" $ "args" (list "verify" .)) | nindent 12 }}
+            {{- include "gramme.backupContainer" (dict "root" $ "args" (list "verify" . "--newest")) | nindent 12 }}
           containers:
             {{- include "gramme.backupContainer" (dict "root" $ "args" (list "prune" . "--keep" (toJson $backup.keep))) | nindent 12 }}
 {{- end }}

@@ -20,3 +20,4 @@ pub(crate) mod transfers;
 pub(crate) mod ui;
 pub(crate) mod upgrade;
 pub(crate) mod users;
+pub(crate) mod writes;

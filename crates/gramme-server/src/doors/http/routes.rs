@@ -3,7 +3,7 @@
 
 use super::admin::{
     bootstrap, buckets, changes, cluster, overview, plan, records, redis, repair, restore, ring, snapshot,
-    transfers, ui, upgrade, users,
+    transfers, ui, upgrade, users, writes,
 };
 use super::data::{elements, feed, fields, kv, list};
 use super::{RouterState, input};
@@ -141,6 +141,8 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::DELETE, "/v1/cluster/snapshot", OrBackup(Admin), None, || delete(snapshot::close)),
     row(Method::GET, "/v1/cluster/records", OrBackup(Admin), None, || get(records::get)),
     row(Method::POST, "/v1/cluster/records", All(Admin), Some(Audit::Path), || post(restore::post)),
+    row(Method::GET, "/v1/cluster/writes", OrBackup(Admin), None, || get(writes::get)),
+    row(Method::POST, "/v1/cluster/writes", All(Admin), Some(Audit::Path), || post(writes::post)),
 
     row(Method::POST, "/v1/redis", User, None, || post(redis::run)),
     row(Method::GET, "/v1/redis/slow", All(Admin), None, || get(redis::slowest)),

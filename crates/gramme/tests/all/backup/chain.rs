@@ -46,7 +46,7 @@ fn later_backups_are_small_and_restore_exactly_after_a_prune() {
     let refused = output_text(&cluster.run(0, &["backup", "verify", backups], b""));
     assert!(refused.contains(damaged.to_str().unwrap()), "{refused}");
     create();
-    cluster.ok(0, &["backup", "verify", backups], b"");
+    cluster.ok(0, &["backup", "verify", backups, "--newest"], b"");
 }
 
 /// The golden backup has two files of changes: one overwrites a key, and one removes a key.

@@ -11,6 +11,7 @@ pub(super) fn decompress(backup: &Path) {
     let mut manifest = json(&std::fs::read_to_string(&path).unwrap());
     assert_eq!(manifest["format"], 4);
     manifest["format"] = 1.into();
+    manifest.as_object_mut().unwrap().remove("checksum").unwrap();
     for part in manifest["parts"].as_array_mut().unwrap() {
         let Some(file) = part["file"].as_str().map(String::from) else { continue };
         let status = Command::new("gzip").arg("-d").arg(backup.parent().unwrap().join(&file)).status();

@@ -6,17 +6,17 @@ use gramme_testing::{Redis, until};
 use rustix::process::test_kill_process;
 use serde_json::{Value as Json, json};
 
-fn backups(cluster: &Local) -> String {
+pub(super) fn backups(cluster: &Local) -> String {
     cluster.dir.path().join("backups").to_str().unwrap().to_owned()
 }
 
-fn back_up(cluster: &Local) -> String {
+pub(super) fn back_up(cluster: &Local) -> String {
     let created = json(&cluster.ok(0, &["backup", "create", &backups(cluster), "--json"], b""));
     created["backup"].as_str().unwrap().to_owned()
 }
 
 /// Returns the exit code and the result.
-fn restore(cluster: &Local, flags: &[&str]) -> (i32, Json) {
+pub(super) fn restore(cluster: &Local, flags: &[&str]) -> (i32, Json) {
     let output = cluster.run(0, &[&["restore", &backups(cluster), "--json"], flags].concat(), b"");
     let result =
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", output_text(&output)));
@@ -30,7 +30,7 @@ fn restore_plainly(cluster: &Local, flags: &[&str]) -> (Json, Json) {
     (result["changed"].clone(), result["skipped"].clone())
 }
 
-fn lose_disks(cluster: Local, nodes: &[u16]) -> Local {
+pub(super) fn lose_disks(cluster: Local, nodes: &[u16]) -> Local {
     let pids = cluster.pids();
     cluster.restart_after(&[], |cluster| {
         let is_running = |pid: &rustix::process::Pid| {
@@ -44,21 +44,21 @@ fn lose_disks(cluster: Local, nodes: &[u16]) -> Local {
     })
 }
 
-fn set(cluster: &Local, bucket: &str, settings: &[&str]) {
+pub(super) fn set(cluster: &Local, bucket: &str, settings: &[&str]) {
     cluster.ok(0, &[&["bucket", "set", bucket], settings].concat(), b"");
 }
 
-fn settings(cluster: &Local, bucket: &str) -> Json {
+pub(super) fn settings(cluster: &Local, bucket: &str) -> Json {
     json(&cluster.ok(0, &["bucket", "get", bucket, "--json"], b""))
 }
 
-fn select(cluster: &Local, database: u8) -> Redis {
-    let mut redis = cluster.redis(0);
+pub(super) fn select(cluster: &Local, node: u16, database: u8) -> Redis {
+    let mut redis = cluster.redis(node);
     assert_eq!(redis.call(&format!("SELECT {database}")), "+OK");
     redis
 }
 
-fn run_all(redis: &mut Redis, commands: &[&str]) {
+pub(super) fn run_all(redis: &mut Redis, commands: &[&str]) {
     for command in commands {
         let reply = redis.call(command);
         assert!(!reply.starts_with('-'), "{command}: {reply}");
@@ -71,14 +71,14 @@ fn settings_come_back_although_clients_have_selected_and_written_the_database() 
     let mut cluster = Local::start(1);
     set(&cluster, "redis-db-1", &["consistency=strict", "feed=60"]);
     set(&cluster, "redis-db-2", &["mode=lww", "evict=lru", "ttl=3600"]);
-    run_all(&mut select(&cluster, 1), &["SET balance 100"]);
+    run_all(&mut select(&cluster, 0, 1), &["SET balance 100"]);
     back_up(&cluster);
     let all_settings = |cluster: &Local| ["redis-db-1", "redis-db-2"].map(|bucket| settings(cluster, bucket));
     let saved = all_settings(&cluster);
 
     for flags in ["--bucket redis-db-1 --bucket redis-db-2", "--anew", "--overwrite --yes"] {
         cluster = lose_disks(cluster, &[0]);
-        let (mut bank, _cache) = (select(&cluster, 1), select(&cluster, 2));
+        let (mut bank, _cache) = (select(&cluster, 0, 1), select(&cluster, 0, 2));
         run_all(&mut bank, &["SET lock ann"]);
         let (code, result) = restore(&cluster, &Vec::from_iter(flags.split(' ')));
         assert_eq!(

@@ -21,7 +21,9 @@ fn assert_unreadable(backup: &Path, secrets: &[&str]) {
     for entry in std::fs::read_dir(backup).unwrap() {
         let path = entry.unwrap().path();
         let text = String::from_utf8_lossy(&std::fs::read(&path).unwrap()).into_owned();
-        assert!(text.starts_with("age-encryption.org/v1\n") || path.ends_with("manifest.json"), "{path:?}");
+        let is_public =
+            path.ends_with("manifest.json") || path.extension().is_some_and(|suffix| suffix == "history");
+        assert!(text.starts_with("age-encryption.org/v1\n") || is_public, "{path:?}");
         assert!(!secrets.iter().any(|secret| text.contains(secret)), "{path:?}");
     }
 }

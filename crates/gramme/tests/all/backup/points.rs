@@ -1,35 +1,19 @@
 //! Snapshots and restore points: transactions stay whole, and a mistake can be undone.
 
+use super::disasters::{backups, run_all, select};
 use super::json;
 use crate::local::{Local, output_text};
 use gramme_testing::{Redis, http, until};
 use serde_json::{Value as Json, json};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-fn backups(cluster: &Local) -> String {
-    cluster.dir.path().join("backups").to_str().unwrap().to_owned()
-}
-
-fn store_point(cluster: &Local) -> Json {
+pub(super) fn store_point(cluster: &Local) -> Json {
     json(&cluster.ok(0, &["backup", "follow", &backups(cluster), "--once", "--json"], b""))
 }
 
 fn restore_at(cluster: &Local, point: &Json, flags: &[&str]) -> String {
     let at = point["time"].as_str().unwrap();
     cluster.ok(0, &[&["restore", &backups(cluster), "--at", at], flags].concat(), b"")
-}
-
-fn select(cluster: &Local, node: u16, database: u8) -> Redis {
-    let mut redis = cluster.redis(node);
-    assert_eq!(redis.call(&format!("SELECT {database}")), "+OK");
-    redis
-}
-
-fn run_all(redis: &mut Redis, commands: &[&str]) {
-    for command in commands {
-        let reply = redis.call(command);
-        assert!(!reply.starts_with('-'), "{command}: {reply}");
-    }
 }
 
 /// Regression test: a backup saved each key as it was when it was read, so money was lost or doubled.

@@ -15,6 +15,7 @@ use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use gramme_core::PartitionId;
 use gramme_core::backup::write_row;
 use gramme_core::codec::{Writer, encode_record};
+use gramme_core::history::restored_key;
 use gramme_core::limits::{LIST_PAGE_KEYS_MAX, REQUEST_MS, VALUE_BYTES_DEFAULT_MAX};
 use gramme_node::request::{self, Call, CopyPage, SnapshotCall};
 use std::sync::Arc;
@@ -36,7 +37,8 @@ pub(crate) async fn get(
         request::Response::Copied(copied) => copied,
         other => return Err(failed(other)),
     };
-    let mut entries = copied.entries;
+    let (mut entries, restored) = (copied.entries, restored_key());
+    entries.retain(|(key, _)| *key != restored);
     let is_large = entries.iter().any(|(_, record)| record.content_bytes() > VALUE_BYTES_DEFAULT_MAX);
     let mut encode = move || {
         let mut rows = Writer::new();

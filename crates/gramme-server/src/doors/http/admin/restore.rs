@@ -4,7 +4,7 @@
 //!   deleted after the backup do not come back. See [`join`].
 //! * **anew**: writes the values as new versions, but only to keys that have no value.
 //! * **overwrite**: reads each key, and replaces its values with the row's. Concurrent writes survive as siblings. With
-//!   `exact`, a row without a value deletes its key.
+//!   `exact`, a row without a value deletes its key. See [`overwrite`].
 //! * **follow**: the rows come repeatedly from another store. Each key is set to its row's value, or deleted, unless
 //!   someone else has written it since. To recognise its own writes, this mode relies on their request ids, which share
 //!   their first 64 bits with all run ids of the same source store.
@@ -15,6 +15,7 @@
 mod join;
 mod new_keys;
 mod origin;
+mod overwrite;
 mod report;
 mod strict;
 
@@ -25,7 +26,7 @@ use crate::keys::{self, Listing};
 use crate::service::Service;
 use axum::Json;
 use axum::extract::{Request, State};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use futures_util::stream::{self, StreamExt};
 use gramme_api::restore::RestoreReport;
 use gramme_core::backup::Rows;
@@ -35,9 +36,10 @@ use gramme_core::limits::{RESTORE_BYTES_MAX, VALUE_BYTES_DEFAULT_MAX, restore_ms
 use gramme_core::record::Content;
 use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, ring};
 use gramme_node::request::{Get, Listed, RowResult};
-use gramme_node::saved::{self, EXPIRY_TOLERANCE_MS, RowId, are_same};
+use gramme_node::saved::{self, RowId, are_same};
 use gramme_wire::{Expect, Op, Put};
 use origin::Origin;
+use overwrite::Overwrite;
 use std::sync::Arc;
 
 /// A key of a backup, with its encoded record.
@@ -48,8 +50,10 @@ struct Row {
     id: Option<RowId>,
     /// The dot that replaces the record's own.
     dot: Option<Dot>,
-    /// Whether it deletes its key if it has no value.
+    /// Whether it deletes its key if it has no value. The restore then makes room for what it writes, so no quota refuses the row.
     is_exact: bool,
+    /// The [tag](Record::visible_tag) that the key must still have.
+    expected: Option<u64>,
 }
 
 type Written = (Key, Result<RowResult, Problem>);
@@ -70,24 +74,31 @@ pub(crate) async fn post(
     request: Request,
 ) -> Result<Json<RestoreReport>, Problem> {
     let (parts, body) = request.into_parts();
-    let query =
-        input::query(&parts.uri, &[&["anew", "exact", "overwrite"][..], &origin::PARAMETERS].concat())?;
+    let query = input::query(&parts.uri, &[&MODES[..], &FLAGS, &origin::PARAMETERS].concat())?;
     let (mode, run) = (parse_mode(&query)?, input::request_id(&parts.headers)?);
-    let is_exact = parse_exact(&query, mode)?;
+    let [is_exact, has_tags, has_names] = FLAGS.map(|flag| parse_flag(&query, flag, mode));
+    let (is_exact, has_tags, has_names) = (is_exact?, has_tags?, has_names?);
     let (body, _permit) = input::body_up_to(RESTORE_BYTES_MAX, &service, &parts.headers, body).await?;
     let rows: Vec<(Key, Bytes)> = Rows::new(body)
         .collect::<Result<_, _>>()
         .map_err(|bad| Problem::bad_request(format!("the row at byte {}: {}", bad.at, bad.error)))?;
     let origin = Origin::parse(&query, rows.len())?;
-    let numbered =
-        |(position, (key, record))| Row { key, record, id: origin.id_of(position), dot: None, is_exact };
-    let rows = rows.into_iter().enumerate().map(numbered).collect();
+    let numbered = |(position, (key, mut record)): (usize, (Key, Bytes))| {
+        let expected = has_tags.then(|| record.try_get_u64_le()).transpose();
+        let expected =
+            expected.map_err(|_| Problem::bad_request(format!("the row of {key:?} has no tag")))?;
+        Ok(Row { key, record, id: origin.id_of(position), dot: None, is_exact, expected })
+    };
+    let rows = rows.into_iter().enumerate().map(numbered).collect::<Result<_, Problem>>()?;
+    let is_retry = input::flag(&parts.headers, "gramme-retry")?;
+    let overwrite = Overwrite::new(&service, run, mode == RestoreMode::DryRun, is_retry);
     let written = match mode {
         RestoreMode::Join => join::restore(&service, rows, &origin).await?,
-        RestoreMode::DryRun => one_by_one(rows, |row| overwrite(&service, row, run, false)).await,
-        _ => write_again(&service, rows, mode, run).await?,
+        RestoreMode::DryRun => one_by_one(rows, |row| overwrite.row(row)).await,
+        _ => write_again(&service, rows, mode, run, &overwrite).await?,
     };
-    Ok(Json(report::report(written, mode)))
+    let report = report::report(written, mode, has_names || mode == RestoreMode::DryRun);
+    Ok(Json(RestoreReport { lowered_keys: overwrite.lowered_keys(), ..report }))
 }
 
 /// Stores the values of the rows as new writes.
@@ -96,6 +107,7 @@ async fn write_again(
     rows: Vec<Row>,
     mode: RestoreMode,
     run: RequestId,
+    overwrite: &Overwrite<'_>,
 ) -> Result<Vec<Written>, Problem> {
     let strict_ids = strict::ids_of(service, &rows);
     let (mut written, rest) = new_keys::create(service, rows, mode, run).await;
@@ -103,7 +115,7 @@ async fn write_again(
         match mode {
             RestoreMode::Anew => write_anew(service, &row, run).await,
             RestoreMode::Follow => follow(service, &row, run).await,
-            _ => overwrite(service, row, run, true).await,
+            _ => overwrite.row(row).await,
         }
     };
     written.extend(one_by_one(rest, write).await);
@@ -130,7 +142,7 @@ fn parse_mode(query: &[(String, Vec<u8>)]) -> Result<RestoreMode, Problem> {
     let mut mode = RestoreMode::Join;
     for (name, value) in query {
         let wanted = match (&**name, &value[..]) {
-            (name, _) if name == "exact" || origin::PARAMETERS.contains(&name) => continue,
+            (name, _) if !MODES.contains(&name) => continue,
             (_, b"0") => continue,
             ("anew", b"1") => RestoreMode::Anew,
             ("overwrite", b"1") => RestoreMode::Overwrite,
@@ -151,11 +163,11 @@ fn parse_mode(query: &[(String, Vec<u8>)]) -> Result<RestoreMode, Problem> {
     Ok(mode)
 }
 
-fn parse_exact(query: &[(String, Vec<u8>)], mode: RestoreMode) -> Result<bool, Problem> {
-    match query.iter().find(|(name, _)| name == "exact").map(|(_, value)| &value[..]) {
+fn parse_flag(query: &[(String, Vec<u8>)], flag: &str, mode: RestoreMode) -> Result<bool, Problem> {
+    match query.iter().find(|(name, _)| name == flag).map(|(_, value)| &value[..]) {
         None | Some(b"0") => Ok(false),
         Some(b"1") if matches!(mode, RestoreMode::Overwrite | RestoreMode::DryRun) => Ok(true),
-        Some(_) => Err(Problem::bad_request("exact is 0, or 1 with overwrite=1 or overwrite=look")),
+        Some(_) => Err(Problem::bad_request(format!("{flag} is 0, or 1 with overwrite=1 or overwrite=look"))),
     }
 }
 
@@ -166,7 +178,7 @@ async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<RowR
     record.resolve(now_ms);
     let values = visible_values(&record, service.bucket_settings(row.key.bucket()).await?.mode, now_ms);
     for (number, sibling) in values.iter().enumerate() {
-        let mut put = build_put(service, &row.key, sibling, run);
+        let mut put = build_put(service, row, sibling, run);
         // The first value is written only if the key has none. The others are added as siblings.
         if number == 0 {
             put.expect = Some(Expect::Absent);
@@ -178,45 +190,6 @@ async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<RowR
         }
     }
     Ok(if values.is_empty() { RowResult::Empty } else { RowResult::Changed })
-}
-
-/// Replaces a key's values with a row's visible values, if they differ. If the row has none, only an exact restore deletes the key.
-async fn overwrite(service: &Service, row: Row, run: RequestId, writes: bool) -> Result<RowResult, Problem> {
-    let row = &row;
-    let mut record = decoded(row).await?;
-    let VisibleRecord { record: current, mode, now_ms } = peek(service, &row.key, timeout_for(row)).await?;
-    record.resolve(now_ms);
-    let (then, now) = (visible_values(&record, mode, now_ms), visible_values(&current, mode, now_ms));
-    if then.is_empty() && (now.is_empty() || !row.is_exact) {
-        return Ok(if now.is_empty() { RowResult::Empty } else { RowResult::Kept });
-    }
-    // If one row of a request fails, the client sends the whole request again, so this row may already be written.
-    let is_done =
-        !then.is_empty() && then.iter().all(|s| current.sibling_of(request_of(s.dot, run)).is_some());
-    if is_done {
-        return Ok(RowResult::Changed);
-    }
-    if are_same(&then, &now, EXPIRY_TOLERANCE_MS) {
-        return Ok(RowResult::Same);
-    }
-    if !writes {
-        return Ok(RowResult::Changed);
-    }
-    // The first value replaces everything that the key holds, and the others are added as siblings.
-    let get = Get { r: Some(Level::Quorum), ..Get::new(row.key.clone()) };
-    let mut context = keys::get(service, timeout_for(row), get).await?.context;
-    if then.is_empty() {
-        let delete = Put::new(row.key.clone(), Content::Tombstone, run);
-        let delete = Put { context: Some(context), retry: true, ..delete };
-        keys::put(service, timeout_for(row), delete).await?;
-        return Ok(RowResult::Changed);
-    }
-    for sibling in then {
-        let put = Put { context: Some(context), ..build_put(service, &row.key, sibling, run) };
-        keys::put(service, timeout_for(row), put).await?;
-        context = Context::blind();
-    }
-    Ok(RowResult::Changed)
 }
 
 /// Sets a key to a row's visible value, or deletes it if there is none. A key that someone else has written is left unchanged.
@@ -238,7 +211,7 @@ async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<RowResul
     }
     let request = follower_request(&record, run);
     let put = match then.last() {
-        Some(sibling) => Put { request, ..build_put(service, key, sibling, run) },
+        Some(sibling) => Put { request, ..build_put(service, row, sibling, run) },
         None => Put::new(key.clone(), Content::Tombstone, request),
     };
     let put = Put { expect: Some(keys::unchanged(&got)), retry: true, ..put };
@@ -246,8 +219,8 @@ async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<RowResul
     Ok(if written.is_some() { RowResult::Changed } else { RowResult::Kept })
 }
 
-fn build_put(service: &Service, key: &Key, sibling: &Sibling, run: RequestId) -> Put {
-    let request = request_of(sibling.dot, run);
+fn build_put(service: &Service, row: &Row, sibling: &Sibling, run: RequestId) -> Put {
+    let (key, request) = (&row.key, request_of(sibling.dot, run));
     let put = match collection::to_edits(sibling) {
         Some(edits) => Put::with_op(key.clone(), Op::edit(edits), request),
         None => Put {
@@ -256,7 +229,7 @@ fn build_put(service: &Service, key: &Key, sibling: &Sibling, run: RequestId) ->
             ..Put::new(key.clone(), sibling.content.clone(), request)
         },
     };
-    keys::expiring_at(service, Put { retry: true, ..put }, sibling.expires_ms())
+    keys::expiring_at(service, Put { retry: true, ignores_quota: row.is_exact, ..put }, sibling.expires_ms())
 }
 
 /// The record of a key, as readers see it.
@@ -317,7 +290,9 @@ fn follower_request(record: &Record, run: RequestId) -> RequestId {
     RequestId(run.0 ^ u128::from(record.siblings().last().map_or(0, |last| last.dot.n)))
 }
 
+const MODES: [&str; 2] = ["anew", "overwrite"];
+const FLAGS: [&str; 3] = ["exact", "unchanged", "names"];
 /// How many rows of one request are written concurrently.
 const CONCURRENCY: usize = 32;
-/// In follow mode, expiry times that differ by less than this count as equal.
+/// In follow mode, expiry times that differ by at most this count as equal.
 const FOLLOW_EXPIRY_TOLERANCE_MS: u64 = 500;

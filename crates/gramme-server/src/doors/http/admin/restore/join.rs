@@ -10,7 +10,7 @@ use gramme_core::bucket::Mode;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Record, ring};
 use gramme_node::request::{AdminRequest, Request, Response, Restore, RowResult};
-use gramme_node::saved::{EXPIRY_TOLERANCE_MS, are_same};
+use gramme_node::saved::are_same;
 
 /// What is known about a row's key before the restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,7 +109,7 @@ impl Reader {
             resolved
         });
         let values = |record| visible_values(record, self.mode, self.now_ms);
-        are_same(&values(&one), &values(&other), EXPIRY_TOLERANCE_MS)
+        are_same(&values(&one), &values(&other), 0)
     }
 
     /// Returns the result of a row that has not changed its key.

@@ -106,7 +106,8 @@ async fn put_if_absent(service: &Service, row: &Row, mode: RestoreMode, run: Req
     let (mut record, now_ms) = (small_live_record(service, row).await?, service.cluster.time_ms());
     record.resolve(now_ms);
     let [value] = record.siblings() else { return None };
-    let put = value.is_live(now_ms).then(|| build_put(service, &row.key, value, run))?;
+    let may_be_absent = row.expected.is_none_or(|tag| tag == 0);
+    let put = (may_be_absent && value.is_live(now_ms)).then(|| build_put(service, row, value, run))?;
     let request = if mode == RestoreMode::Follow { follower_request(&record, run) } else { put.request };
     Some(Put { request, expect: Some(Expect::Absent), ..put })
 }

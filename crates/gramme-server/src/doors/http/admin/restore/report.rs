@@ -7,7 +7,8 @@ use axum::http::StatusCode;
 use gramme_api::restore::{FailedRow, RestoreReport, SkipReason, SkippedKey};
 use gramme_node::request::RowResult;
 
-pub(super) fn report(written: Vec<Written>, mode: RestoreMode) -> RestoreReport {
+/// With `has_names`, the report names all keys that have changed.
+pub(super) fn report(written: Vec<Written>, mode: RestoreMode, has_names: bool) -> RestoreReport {
     let (mut report, mut changed, mut kept_keys) = (RestoreReport::default(), 0, Vec::new());
     for (key, result) in written {
         if let Some(reason) = skip_reason(&result, mode) {
@@ -22,10 +23,10 @@ pub(super) fn report(written: Vec<Written>, mode: RestoreMode) -> RestoreReport 
                 report.stored += 1;
                 report.empty += u64::from(result == RowResult::Empty);
                 changed += u64::from(result == RowResult::Changed);
-                let is_listed = result == RowResult::Changed
-                    && mode == RestoreMode::DryRun
-                    && changed <= LISTED_MAX as u64;
-                report.changed_keys.extend(is_listed.then(|| key_name(&key)));
+                report
+                    .changed_keys
+                    .extend((has_names && result == RowResult::Changed).then(|| key_name(&key)));
+                report.deleted_keys.extend((result == RowResult::Removed).then(|| key_name(&key)));
             }
             Err(problem) => {
                 report.failures += 1;
@@ -41,7 +42,7 @@ pub(super) fn report(written: Vec<Written>, mode: RestoreMode) -> RestoreReport 
 fn skip_reason(result: &Result<RowResult, Problem>, mode: RestoreMode) -> Option<SkipReason> {
     Some(match result {
         _ if mode == RestoreMode::Follow => return None,
-        Ok(RowResult::Changed | RowResult::Same | RowResult::Empty) => return None,
+        Ok(RowResult::Changed | RowResult::Removed | RowResult::Same | RowResult::Empty) => return None,
         Ok(RowResult::Deleted) => SkipReason::Deleted,
         Ok(RowResult::Overwritten) => SkipReason::Overwritten,
         Ok(RowResult::Kept) if mode == RestoreMode::Anew => SkipReason::HasValue,
@@ -60,5 +61,5 @@ fn refuse_conflict(result: RowResult) -> Result<RowResult, Problem> {
     }
 }
 
-/// The maximum number of failures, of kept keys and of changed keys that a response lists.
+/// The maximum number of failures and of kept keys that a response lists.
 const LISTED_MAX: usize = 100;

@@ -30,13 +30,14 @@ pub(super) fn describe(name: &str, user: &User) -> api::User {
     }
 }
 
-/// Adds the users in the body that are new to this cluster. Returns the names that were added, and those that were skipped.
+/// Adds the users in the body that are new to this cluster. Returns the names that were added, and those that were skipped. With
+/// `?look=1` it adds none.
 pub(in crate::doors::http) async fn post(
     State(service): State<Arc<Service>>,
     request: Request,
 ) -> Result<Json<api::RestoredUsers>, Problem> {
     let (parts, body) = request.into_parts();
-    input::query(&parts.uri, &[])?;
+    let is_dry_run = input::query(&parts.uri, &["look"])?.iter().any(|(_, value)| value == b"1");
     let (body, _permit) = input::value(&service, &parts.headers, body).await?;
     let body: Body = serde_json::from_slice(&body)
         .map_err(|e| Problem::bad_request(format!("the body is not a backup's list of users: {e}")))?;
@@ -50,7 +51,9 @@ pub(in crate::doors::http) async fn post(
     let (who, mut added, mut kept) = (sender(&service, &parts)?, Vec::new(), Vec::new());
     for (name, user) in users {
         let is_new = user_changes::change(&service, &who, &name, |before| match before {
-            None if !service.cluster.users.was_removed(&name) => Ok((Some(user.clone()), true)),
+            None if !service.cluster.users.was_removed(&name) => {
+                Ok(((!is_dry_run).then(|| user.clone()), true))
+            }
             before => Ok((before, false)),
         });
         let is_new = is_new.await.map_err(|error| error.after_others(!added.is_empty()))?;
