@@ -69,6 +69,7 @@ PARTS = [
     Part("ignored-tests", Lane.ALONE, IGNORED_TESTS, minutes=35, after=["tests"]),
     cluster("region-faults", 12, ["scripts/region-faults.py --rounds 30"]),
     cluster("backups", 20, ["scripts/backups.py --keys 1000000"], ["weed", "openssl"]),
+    cluster("restores", 20, ["scripts/restore-model.py --seed {first} --sequences 200 --jobs 8 --s3 8"], ["weed", "faketime", "ip", "unshare"]),
     cluster("move-back", 10, [f"{WITH_REDIS_8} scripts/move-back.py --keys 1000000"], [REDIS_8]),
     cluster("libraries", 12, ["scripts/works-with/run"], ["npm", "redis-server", "redis-cli", "ruby", "php"]),
     cluster("queues", 40, QUEUES, ["npm", "sidekiq"]),
