@@ -8,6 +8,7 @@ from pathlib import Path
 from .clients import APP_USER, LARGE_HASH, Clients, TlsRedis
 from .exports import Export, start_redis
 from .feeds import FeedConsumer
+from .follower import Follower
 from .machines import Finding, Machine, Region, Site
 from .model import (
     CACHE,
@@ -47,6 +48,9 @@ class Backup:
 
 
 class Cluster:
+    #: It follows the oldest region.
+    follower: Follower
+
     def __init__(self, site: Site, seed: int) -> None:
         self.site, self.model = site, Model()
         self.clients = Clients(self.model, seed)
@@ -74,8 +78,8 @@ class Cluster:
         return [(region, machine) for region in self.regions for machine in region.members]
 
     @property
-    def consumers(self) -> list[FeedConsumer | Export]:
-        return [*self.feeds, *self.exports]
+    def consumers(self) -> list[FeedConsumer | Export | Follower]:
+        return [*self.feeds, *self.exports, self.follower]
 
     @property
     def backup_directory(self) -> Path:
@@ -90,13 +94,14 @@ class Cluster:
         self.home.found("--partitions", str(PARTITIONS))
         self.home.await_healthy()
         self.adopt_credentials()
-        self.add_user(APP_USER, ["read", "write"])
+        self.add_user(APP_USER, ["read", "write", "no-keys"])
         for bucket, settings in SETTINGS.items():
             self.set_bucket(bucket, *settings)
         for bucket in LASTING:
             self.fill(bucket, dice)
         self.set_bucket(LOCKS, "consistency=strict")
         start_redis(self.site)
+        self.follower = Follower(self.home)
         self.start_feeds()
 
     def adopt_credentials(self) -> None:
@@ -106,10 +111,17 @@ class Cluster:
 
     def start_feeds(self) -> None:
         """Starts consumers and exports without cursors."""
-        for consumer in self.consumers:
-            consumer.stop()
+        for feed in self.feeds:
+            feed.stop()
+        for export in self.exports:
+            export.stop()
         self.exports = [Export(self.home, bucket) for bucket in LASTING]
         self.feeds = [FeedConsumer(self.home, bucket) for bucket in LASTING]
+
+    def replace_follower(self) -> None:
+        """Gives up its points."""
+        self.follower.stop()
+        self.follower = Follower(self.home)
 
     def await_healthy(self) -> None:
         for region in self.regions:

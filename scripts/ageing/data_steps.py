@@ -4,6 +4,7 @@ import json
 import random
 import signal
 import time
+from pathlib import Path
 
 from .checks import compare_with_model, export, lasting_items
 from .clients import APP_USER
@@ -127,7 +128,7 @@ def restore_needlessly(cluster: Cluster, dice: random.Random) -> None:
         cluster.write(bucket, {Item(bucket, key): None for key in keys}, "DEL", *keys)
     cluster.clients.await_requests(30)
     if dice.random() < 0.3:
-        interrupt_restore(cluster, dice)
+        interrupt_restore(cluster, dice, cluster.backup_directory)
     cluster.home.run("restore", cluster.backup_directory)
 
 
@@ -147,33 +148,33 @@ def undo_mistake(cluster: Cluster, dice: random.Random) -> None:
 
 
 def go_back_in_time(cluster: Cluster, dice: random.Random) -> None:
-    """Keys with a prefix are changed, deleted and added between restore points, and then go back to the middle one."""
+    """Keys with a prefix are changed, deleted and added between restore points, and then go back, or that window is undone."""
     region, bucket, prefix = cluster.home, dice.choice(LASTING), PREFIXES[0]
-    directory = cluster.site.directory / "points"
+    directory = cluster.follower.directory
     items = [Item(bucket, f"{prefix}{number}") for number in dice.sample(range(150), 20)]
     stray = Item(bucket, f"{prefix}stray")
-
-    def store_point() -> str:
-        return str(json.loads(region.run("backup", "follow", directory, "--once", "--keep-for", "1h", "--json"))["time"])
 
     def write(values: dict[Item, str]) -> None:
         cluster.write(bucket, dict(values), "MSET", *(word for item, value in values.items() for word in (item.key, value)))
 
-    store_point()
     saved = {item: f"saved-{dice.randrange(10**6)}" for item in items}
     write(saved)
-    at = store_point()
+    at = cluster.follower.await_point()
     write(dict.fromkeys([*items[:10], stray], "mistake"))
     cluster.write(bucket, dict.fromkeys(items[10:]), "DEL", *(item.key for item in items[10:]))
-    store_point()
+    flags = ["--at", at, "--exact"]
+    if dice.random() < 0.5:
+        flags = ["--undo", f"{at}..{cluster.follower.await_point()}"]
+        write(since := dict.fromkeys([items[0], items[-1]], "repaired"))
+        saved |= since
     region.run("backup", "verify", directory)
-    region.run("restore", directory, "--at", at, "--exact", "--bucket", bucket, "--prefix", prefix, "--yes")
+    region.run("restore", directory, *flags, "--bucket", bucket, "--prefix", prefix, "--yes")
     cluster.expect({**saved, stray: None})
 
 
-def interrupt_restore(cluster: Cluster, dice: random.Random) -> None:
+def interrupt_restore(cluster: Cluster, dice: random.Random, directory: Path) -> None:
     """Starts a restore, and ends it once the audit log shows that it has sent a few requests."""
-    region, directory = cluster.home, cluster.backup_directory
+    region = cluster.home
 
     def requests() -> int:
         return sum(machine.log_file.read_bytes().count(b"audit:") for machine in region.members)

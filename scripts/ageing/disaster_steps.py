@@ -1,9 +1,10 @@
-"""The recipes "Most nodes are lost" and "All data is lost" of docs/recovery.md. The clients keep writing all the while."""
+"""The recipes "Most nodes are lost" and "All data is lost" of docs/recovery.md. The clients and the follower keep running."""
 
 import random
 import shutil
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 from .checks import compare_with_model
@@ -19,6 +20,7 @@ def lose_most_nodes(cluster: Cluster, dice: random.Random) -> None:
     region, clients, model = dice.choice(cluster.regions), cluster.clients, cluster.model
     lost = dice.sample(region.members, len(region.members) // 2 + 1)
     cluster.back_up(region)
+    directory = choose_backups(cluster, region, dice)
     clients.await_requests(15)
     with clients.outage(*strict_buckets_in(cluster, region), region=region):
         with clients.paused():
@@ -35,7 +37,7 @@ def lose_most_nodes(cluster: Cluster, dice: random.Random) -> None:
         else:
             force_out(region, lost, dice)
         recover_strict_buckets(cluster, region)
-        region.run("restore", cluster.backup_directory)
+        restore(cluster, region, directory)
         with clients.paused():
             compare_with_model(cluster)
             # With N=1, docs/membership.md lets a read miss the latest write during a ring change.
@@ -44,6 +46,21 @@ def lose_most_nodes(cluster: Cluster, dice: random.Random) -> None:
             add_members(region, MEMBERS_MIN - len(region.members), MEMBERS_MIN)
     with clients.paused():
         model.pending = None
+
+
+def choose_backups(cluster: Cluster, region: Region, dice: random.Random) -> Path:
+    """Returns the directory from which a region will be restored: the follower's, or that of the nightly backups."""
+    if region is not cluster.home or dice.random() < 0.4:
+        return cluster.backup_directory
+    cluster.follower.await_point()
+    return cluster.follower.directory
+
+
+def restore(cluster: Cluster, region: Region, directory: Path) -> None:
+    region.run("restore", directory)
+    if region is cluster.home and directory != cluster.follower.directory:
+        # It would go on reporting the writes that only its points have.
+        cluster.replace_follower()
 
 
 def force_out(region: Region, lost: list[Machine], dice: random.Random) -> None:
@@ -76,40 +93,44 @@ def recover_strict_buckets(cluster: Cluster, region: Region) -> None:
 
 
 def lose_all_data(cluster: Cluster, dice: random.Random) -> None:
-    rebuild_and_restore(cluster, dice, lambda: None)
+    rebuild_and_restore(cluster, dice, lambda directory: None)
 
 
 def lose_all_data_and_restore_prefix_first(cluster: Cluster, dice: random.Random) -> None:
-    def restore_prefix() -> None:
-        cluster.home.run("restore", cluster.backup_directory, "--bucket", LOCKS, "--bucket", ORDINARY, "--prefix", PREFIXES[0])
+    def restore_prefix(directory: Path) -> None:
+        cluster.home.run("restore", directory, "--bucket", LOCKS, "--bucket", ORDINARY, "--prefix", PREFIXES[0])
 
     rebuild_and_restore(cluster, dice, restore_prefix, pause_s=dice.choice([1, 15]))
 
 
 def lose_all_data_and_interrupt_restore(cluster: Cluster, dice: random.Random) -> None:
-    rebuild_and_restore(cluster, dice, lambda: interrupt_restore(cluster, dice), pause_s=dice.choice([1, 15]))
+    rebuild_and_restore(cluster, dice, lambda directory: interrupt_restore(cluster, dice, directory), pause_s=dice.choice([1, 15]))
 
 
-def rebuild_and_restore(cluster: Cluster, dice: random.Random, first_attempt: Callable[[], None], pause_s: int = 0) -> None:
+def rebuild_and_restore(cluster: Cluster, dice: random.Random, first_attempt: Callable[[Path], None], pause_s: int = 0) -> None:
     """During the pause, the clients' deletes let the nodes forget tombstones, which changes what a late record means to them."""
     if len(cluster.regions) > 1:
         remove_region(cluster, dice)
     region, clients, model = cluster.home, cluster.clients, cluster.model
     backup = cluster.newest_backup(region) if dice.random() < 0.5 else cluster.back_up(region)
+    directory = choose_backups(cluster, region, dice)
     with clients.outage(region=region):
         with clients.paused():
             model.pending = {}
         for machine in region.members:
             machine.lose_disk()
         with clients.paused():
-            model.await_restore(backup.values)
-            model.configuration = backup.configuration.copy()
+            if directory == cluster.backup_directory:
+                model.configuration = backup.configuration.copy()
+            model.await_restore(backup.values if directory == cluster.backup_directory else cluster.recent.values)
         start_empty(cluster, dice)
         region.await_healthy()
         clients.await_requests(15)
-        first_attempt()
+        # The follower saves the empty cluster too.
+        cluster.follower.await_loss()
+        first_attempt(directory)
         time.sleep(pause_s)
-        region.run("restore", cluster.backup_directory)
+        restore(cluster, region, directory)
         cluster.note_new_strict_groups(region, *model.configuration.buckets)
         with clients.paused():
             compare_with_model(cluster)

@@ -116,3 +116,4 @@ def retire(cluster: Cluster, staying: Region, leaving: Region, *flags: str) -> N
         cluster.note_new_strict_groups(staying, bucket)
     if was_home:
         cluster.start_feeds()
+        cluster.replace_follower()

@@ -129,3 +129,4 @@ def settle(cluster: Cluster) -> None:
     cluster.clients.pause()
     cluster.clients.check()
     checks.compare_with_model(cluster)
+    cluster.follower.await_point()
