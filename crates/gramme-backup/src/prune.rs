@@ -126,7 +126,8 @@ impl Plan {
         }
         for path in listing.keys().filter(|path| !needed.contains(*path)) {
             let Some((name, file)) = path.split_once('/') else { continue };
-            let is_old = age(name).is_some() && age(name) < cutoff;
+            let is_before_loss = verdicts.iter().any(|verdict| verdict.before_losses.contains(&name));
+            let is_old = age(name).is_some() && age(name) < cutoff && !is_before_loss;
             if is_old && !plan.kept.iter().any(|kept| kept == name) && is_backup_file(file) {
                 plan.files.push(path.clone());
             }

@@ -36,6 +36,8 @@ pub(super) struct Candidate {
 #[derive(Default)]
 pub(super) struct Verdict<'c> {
     pub(super) removed: Vec<&'c str>,
+    /// These stay even if they are damaged, or have no manifest. Otherwise their losses would pass for given up.
+    pub(super) before_losses: Vec<&'c str>,
     /// The newest backup before which all of its kind may go. An unfinished backup that is older would not be kept either.
     pub(super) cutoff: Option<(&'c str, u64)>,
 }
@@ -66,13 +68,14 @@ impl Retention {
         // One wrong clock must not move the window, so the earlier of the two counts.
         let newest_ms = kinds.iter().filter_map(|kind| Some(kind.last()?.end_ms)).max();
         let now_ms = self.cluster_ms.or(newest_ms).unwrap_or(0).min(self.local_ms);
-        let losses =
+        let checked =
             all.iter().rfind(|backup| backup.manifest.lineage.is_some()).filter(|_| self.keeps_losses);
+        let losses = checked.map_or(&[][..], |&newest| newest.manifest.losses());
         let first_after = |loss| all.iter().find(|backup| backup.manifest.losses().contains(loss));
-        let after_losses =
-            Vec::from_iter(losses.iter().flat_map(|newest| newest.manifest.losses()).filter_map(first_after));
+        let after_losses = Vec::from_iter(losses.iter().filter_map(first_after));
 
-        let mut verdict = Verdict::default();
+        let before_losses = losses.iter().map(|loss| &*loss.backup).collect();
+        let mut verdict = Verdict { before_losses, ..Verdict::default() };
         for kind in &kinds[usize::from(self.only_followed)..] {
             let Some(first) = self.first_needed(kind, now_ms) else { continue };
             let last_before = |after: &&&Candidate| {
@@ -90,6 +93,7 @@ impl Retention {
                 .extend((0..first).filter(|old| !spared.contains(old)).map(|old| &*kind[old].name));
             verdict.cutoff = verdict.cutoff.max(age(&kind[first].name));
         }
+        verdict.removed.retain(|name| !verdict.before_losses.contains(name));
         verdict
     }
 
@@ -181,6 +185,8 @@ mod tests {
         let newest = Retention::new(1, None);
         assert_eq!(removed(newest, &all), "02");
         assert_eq!(removed(Retention { keeps_losses: false, ..newest }, &all), "012");
+        all[1].is_complete = false;
+        assert_eq!(removed(newest, &all), "2", "a damaged one stays too, as evidence of the loss");
         all[3].manifest.lineage = Some(Lineage::default());
         assert_eq!(removed(newest, &all), "012");
     }

@@ -41,6 +41,11 @@ impl Timeline {
         }
         wanted.dedup();
         match (&wanted[..], effect) {
+            (&[first, ..], _) if self.last_sound(first).is_none() => Err(Failure::failed(format!(
+                "the cluster has lost data, and no state from before that is sound ({}): to do without that data, pass {BACKUP}{}",
+                self.problem(first).unwrap_or_default(),
+                self.label(newest)
+            ))),
             (&[only], _) => self.sound(only, BACKUP).map(Some),
             (_, Effect::Merges(Some(_))) => Err(Failure::failed(format!(
                 "the cluster has lost data more than once, so no one state has it all: restore each in turn, with {}. An older state also has the keys that were deleted after it",

@@ -5,6 +5,7 @@ use crate::dir::tests::in_dir;
 use crate::history::{self, Writes};
 use crate::manifest::Followed;
 use crate::manifest::tests::manifest;
+use crate::prune::{Plan, Retention};
 use crate::times::UserTime;
 use bytes::Bytes;
 use gramme_cli::failure::Failure;
@@ -219,7 +220,9 @@ fn damage_does_not_hide_a_loss() {
         site.dir.storage.remove(listing.keys().find(|path| path.ends_with(file)).unwrap()).unwrap();
         site.lose_data();
         site.back_up(2, true);
-        let expected = if file == ".history" { Ok(1) } else { Err(Vec::new()) };
+        // Regression test: a prune deleted what was left of that backup, and with it the loss.
+        Plan::make(&site.dir, &Retention::new(1, None)).unwrap().carry_out(&site.dir, |_| {}).unwrap();
+        let expected = if file == ".history" { Ok(1) } else { Err(vec![2]) };
         assert_eq!(site.newest(), expected, "{name}/{file}");
     }
 }
