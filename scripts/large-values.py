@@ -57,7 +57,7 @@ class Trial:
         """Sends the commands in a pipeline on each connection, and again those that have failed."""
         for _ in self.attempts():
             count, failed = min(connections, len(commands)), []
-            pipelines = [(Redis(self.cluster.redis[nth % 3]), commands[nth::count]) for nth in range(count)]
+            pipelines = [(Redis(self.cluster.redis[nth % 3], timeout=PATIENCE_S), commands[nth::count]) for nth in range(count)]
             for redis, pipeline in pipelines:
                 redis.socket.sendall(b"".join(map(encode, pipeline)))
             for redis, pipeline in pipelines:

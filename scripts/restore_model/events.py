@@ -125,8 +125,8 @@ def spoil(model: Model, dice: random.Random, is_removed: bool) -> None:
 
 
 def set_follower_clock(model: Model, dice: random.Random) -> None:
-    """Only one clock is wrong at a time. The follower begins a new backup, as it does every day."""
-    if not model.cluster_clock:
+    """Only one clock is wrong at a time, and S3 refuses a client with a wrong one. The follower begins a new backup, as it does daily."""
+    if not model.cluster_clock and isinstance(model.site.store, Directory):
         model.follower_clock = "" if model.follower_clock else dice.choice(["+30d", "-30d"])
         model.follow()
         model.site.run("bucket", "set", "other", f"siblings_max={dice.randrange(10, 100)}")

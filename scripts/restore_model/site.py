@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from backups import Server
-from local import Redis, program
+from local import Redis, Refused, program
 
 FAKETIME = next(Path("/usr/lib").glob("*/faketime/libfaketime.so.1"), None)
 DEADLINE_S = 120
@@ -138,7 +138,20 @@ class Site:
             output = self.spawn("status", "--json", clock=clock).communicate()[0]
             return bool(output) and json.loads(output)["verdict"]["level"] == "healthy"
 
+        def knows_strict_buckets(port: int) -> bool:
+            """After all disks are lost, a node refuses a bucket that was strict until it has the gossip of all members."""
+            try:
+                redis = Redis(port + 1)
+                redis.ask("SELECT", 1)
+                redis.ask("DBSIZE")
+            except Refused as refusal:
+                if "has lost its data" not in str(refusal):
+                    raise
+                return False
+            return True
+
         wait_until("the cluster is healthy", is_healthy)
+        wait_until("all nodes serve database 1", lambda: all(map(knows_strict_buckets, self.ports)))
 
     def kill(self, ports: list[int], loses_disks: bool) -> None:
         print(f"kill {ports}, losing their disks: {loses_disks}", file=self.log)
