@@ -110,6 +110,7 @@ def spoil(model: Model, dice: random.Random, is_removed: bool) -> None:
     file = dice.choice(dice.choice([files, files[-3:]]))
     print(f"{'remove' if is_removed else 'damage'} {file}", file=model.site.log)
     model.had_damage = model.had_damage_since_loss = True
+    model.spoiled_manifests += [file] if kind == "manifest" else []
     # The follower may have replaced a history by now.
     with contextlib.suppress(OSError):
         if is_removed:

@@ -59,6 +59,8 @@ class Model:
         self.cluster_clock = self.follower_clock = ""
         #: The causes for which a restore may refuse.
         self.had_wrong_clock = self.had_damage = self.had_damage_since_loss = False
+        #: Without its manifest, it is unknown whether a backup is newer than the points of an earlier one.
+        self.spoiled_manifests: list[str] = []
         #: It is odd during a change.
         self.changes = 0
         self.changes_at_last_state = -1

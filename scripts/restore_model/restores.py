@@ -159,7 +159,8 @@ def recover(model: Model, dice: random.Random) -> None:
     is_damaged = model.had_damage_since_loss and bool(model.before_losses)
     with model.changing():
         done = restore(model, *selection.flags)
-        if done.returncode and selection.is_found and len(model.before_losses) < 2 and not (model.had_damage and model.before_losses):
+        has_cause = len(model.before_losses) > (0 if model.had_damage else 1) or any(file in done.stderr for file in model.spoiled_manifests)
+        if done.returncode and selection.is_found and not has_cause:
             raise Finding(f"a plain restore has refused without a cause: {done.stderr}")
         if done.returncode and selection.flags:
             brought = model.read().keys() & expected.keys() if is_damaged else set()
