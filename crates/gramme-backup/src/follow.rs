@@ -116,7 +116,9 @@ impl Follow {
             Failure::failed(format!("no snapshot can be taken for a restore point: {reason}"))
         })?;
         let mut stored = store(client, job, &cluster, (snapshot, followed), chain).await;
-        if stored.is_err() && self.prune(job, snapshot).is_ok_and(|files| files > 0) {
+        // If only its history has failed, the point must not be stored twice.
+        let is_stored = chain.as_ref().is_some_and(|chain| chain.last.id == snapshot.id);
+        if stored.is_err() && self.prune(job, snapshot).is_ok_and(|files| files > 0) && !is_stored {
             stored = store(client, job, &cluster, (snapshot, followed), chain).await;
         }
         let newest_ms =

@@ -99,7 +99,8 @@ impl ListedBackup {
                 break;
             }
             // A follower has stored another point meanwhile.
-            states = Points::find(&dir.storage.list()?, &self.name, Some(self.first())).histories;
+            states =
+                Points::find(&dir.storage.list_backup(&self.name)?, &self.name, Some(self.first())).histories;
         }
         Ok(None)
     }

@@ -58,25 +58,28 @@ impl Storage for Local {
     fn list(&self) -> Result<Listing, Failure> {
         let mut listing = Listing::new();
         for backup in entries(&self.dir).map_err(|e| Failure::io("cannot look into", &self.dir, &e))? {
-            let dir = self.dir.join(&backup);
-            let files = match entries(&dir) {
-                Ok(files) => files,
-                Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => continue,
-                // Not a backup, such as `lost+found`.
-                Err(_) if !backup.starts_with(|c: char| c.is_ascii_digit()) => continue,
-                Err(e) => return Err(Failure::io("cannot look into", &dir, &e)),
-            };
-            for file in files {
-                let path = dir.join(&file);
-                match fs::metadata(&path) {
-                    Ok(found) if found.is_file() => {
-                        _ = listing.insert(format!("{backup}/{file}"), found.len())
-                    }
-                    Err(e) if e.kind() != ErrorKind::NotFound => {
-                        return Err(Failure::io("cannot read", &path, &e));
-                    }
-                    _ => {}
+            listing.extend(self.list_backup(&backup)?);
+        }
+        Ok(listing)
+    }
+
+    fn list_backup(&self, backup: &str) -> Result<Listing, Failure> {
+        let (dir, mut listing) = (self.dir.join(backup), Listing::new());
+        let files = match entries(&dir) {
+            Ok(files) => files,
+            Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Vec::new(),
+            // Not a backup, such as `lost+found`.
+            Err(_) if !backup.starts_with(|c: char| c.is_ascii_digit()) => Vec::new(),
+            Err(e) => return Err(Failure::io("cannot look into", &dir, &e)),
+        };
+        for file in files {
+            let path = dir.join(&file);
+            match fs::metadata(&path) {
+                Ok(found) if found.is_file() => _ = listing.insert(format!("{backup}/{file}"), found.len()),
+                Err(e) if e.kind() != ErrorKind::NotFound => {
+                    return Err(Failure::io("cannot read", &path, &e));
                 }
+                _ => {}
             }
         }
         Ok(listing)

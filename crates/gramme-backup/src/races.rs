@@ -48,6 +48,10 @@ impl Storage for Connection {
         Ok(self.request()?.iter().map(|(file, bytes)| (file.clone(), bytes.len() as u64)).collect())
     }
 
+    fn list_backup(&self, _backup: &str) -> Result<Listing, Failure> {
+        unreachable!("these tests have no follower")
+    }
+
     fn read(&self, file: &str) -> Result<Option<Bytes>, Failure> {
         Ok(self.request()?.get(file).cloned())
     }

@@ -84,12 +84,12 @@ impl S3 {
         Request::new(method, self.bucket.object_url(&self.key(file)))
     }
 
-    fn list_pages(&self) -> Result<Listing, Error> {
+    fn list_pages(&self, start: &str) -> Result<Listing, Error> {
         let mut listing = Listing::new();
         let mut token: Option<String> = None;
         for _ in 0..PAGES_MAX {
             let mut list = self.bucket.list_objects_v2(None);
-            list.with_prefix(self.prefix.as_str());
+            list.with_prefix(self.key(start));
             if let Some(token) = &token {
                 list.with_continuation_token(token.as_str());
             }
@@ -124,7 +124,11 @@ impl Storage for S3 {
     }
 
     fn list(&self) -> Result<Listing, Failure> {
-        self.list_pages().map_err(|e| self.failure("list", "", &e))
+        self.list_pages("").map_err(|e| self.failure("list", "", &e))
+    }
+
+    fn list_backup(&self, backup: &str) -> Result<Listing, Failure> {
+        self.list_pages(&format!("{backup}/")).map_err(|e| self.failure("list", backup, &e))
     }
 
     fn read(&self, file: &str) -> Result<Option<Bytes>, Failure> {

@@ -20,6 +20,9 @@ pub(super) trait Storage: Send + Sync {
     /// Lists the files of all backups, finished or not.
     fn list(&self) -> Result<Listing, Failure>;
 
+    /// Lists the files of one backup.
+    fn list_backup(&self, backup: &str) -> Result<Listing, Failure>;
+
     /// Reads a file. Returns `None` only if it does not exist.
     fn read(&self, file: &str) -> Result<Option<Bytes>, Failure>;
 

@@ -87,23 +87,30 @@ impl Chain {
 
     fn find_damage(&mut self, job: &Job) -> Result<(), Unusable> {
         let dir = &job.backup_dir;
-        let listing = dir.storage.list().map_err(Unusable::Unreadable)?;
+        // A week of points would take too long to list. Files that it shares with earlier backups in S3 are only read back.
+        let mut listing = dir.storage.list_backup(&self.backup.name).map_err(Unusable::Unreadable)?;
         let listed = ListedBackup::read(dir, &listing, &self.backup.name).map_err(Unusable::Unreadable)?;
         let listed = listed.ok_or_else(|| Unusable::Damaged("it was pruned".to_owned()))?;
         let points = listed.points.restorable.iter().find(|point| point.snapshot == self.last);
         let points = points.map(|last| listed.points.chain(last)).unwrap_or_default();
         let is_short = listed.points.bytes < self.bytes || points.is_empty() && self.points > 0;
         let short = is_short.then(|| "a restore point is missing or cut short".to_owned());
-        if let Some(problem) = listed.problem.clone().or_else(|| listed.points.problem()).or(short) {
+        let manifest =
+            listed.manifest.ok_or_else(|| Unusable::Damaged(listed.problem.unwrap_or_default()))?;
+        let own = format!("{}/", self.backup.name);
+        let shared = manifest.files().filter(|(file, _)| !file.starts_with(&own));
+        listing.extend(shared.map(|(file, bytes)| (file.to_owned(), bytes.unwrap_or(0))));
+        if let Some(problem) =
+            dir.missing_files(&listing, &manifest).or_else(|| listed.points.problem()).or(short)
+        {
             return Err(Unusable::Damaged(problem));
         }
         // With only public keys, nothing can be read back.
-        let Some(manifest) = listed.manifest.filter(|_| job.keys.identity.is_some() || !job.keys.encrypts())
-        else {
+        if job.keys.encrypts() && job.keys.identity.is_none() {
             return Ok(());
-        };
+        }
         let backup = OpenBackup::open(dir.clone(), manifest, job.keys.identity.clone())
-            .map_err(Unusable::Unreadable)?;
+            .map_err(|failure| Unusable::Damaged(failure.message().to_owned()))?;
         users::read(&backup)?;
         let (parts, mut bytes) = (&backup.manifest.parts, 0);
         let count = parts.len() + points.len();
