@@ -50,10 +50,11 @@ def lose_most_nodes(cluster: Cluster, dice: random.Random) -> None:
 
 def choose_backups(cluster: Cluster, region: Region, dice: random.Random) -> Path:
     """Returns the directory from which a region will be restored: the follower's, or that of the nightly backups."""
-    if region is not cluster.home or dice.random() < 0.4:
+    if region is not cluster.home:
         return cluster.backup_directory
+    # A follower that has just replaced another has yet to store a point, without which it could not notice the loss.
     cluster.follower.await_point()
-    return cluster.follower.directory
+    return cluster.backup_directory if dice.random() < 0.4 else cluster.follower.directory
 
 
 def restore(cluster: Cluster, region: Region, directory: Path) -> None:
