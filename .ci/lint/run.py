@@ -79,8 +79,8 @@ def check_javascript(files: list[str]) -> list[bool]:
     subprocess.run(["npm", "ci", "--silent", "--no-audit", "--no-fund"], cwd=HERE, check=True)
     tools = HERE / "node_modules/.bin"
     tsc = [str(tools / "tsc"), "--noEmit", "--allowJs", "--checkJs", "--strict", "--skipLibCheck", "--pretty", "false"]
-    tsc += ["--target", "es2023", "--module", "esnext", "--moduleResolution", "bundler"]
-    tsc += ["--typeRoots", str(HERE / "node_modules/@types")]
+    tsc += ["--target", "esnext", "--module", "esnext", "--moduleResolution", "bundler"]
+    tsc += ["--typeRoots", str(HERE / "node_modules/@types"), "--types", "node"]
     results = [passes(tools / "eslint", "--config", HERE / "eslint.config.mjs", *files)]
     if sources(files):
         results.append(passes_on(sources(files), *tsc, *sources(files)))

@@ -17,7 +17,7 @@
  * If two clients write a key at the same time, the nodes keep both values until a client merges them. So a bucket has a
  * merge function, which takes two values and returns one that has all of both. `check` tries it.
  *
- * This file is the whole client. It needs Node.js 20 or later, and nothing else. gramme.d.mts has its types, and says what
+ * This file is the whole client. It needs Node.js 26 or later, and nothing else. gramme.d.mts has its types, and says what
  * each call takes.
  */
 
