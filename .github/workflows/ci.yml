@@ -16,7 +16,7 @@ jobs:
     runs-on: ubuntu-latest
     # The gate installs Debian's packages as root, and mounts small file systems to fill them.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --cap-add SYS_ADMIN --security-opt apparmor=unconfined
     # A run without the cache builds all dependencies, and checks every area.
     timeout-minutes: 75

@@ -18,7 +18,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: sudo apt-get update && sudo apt-get install -y buildah musl-tools redis-tools
-      - run: rustup default 1.95 && rustup component add llvm-tools && rustup target add "$(uname -m)-unknown-linux-musl"
+      - run: rustup default 1.100 && rustup component add llvm-tools && rustup target add "$(uname -m)-unknown-linux-musl"
       - run: scripts/release program
       - uses: actions/upload-artifact@v4
         with:

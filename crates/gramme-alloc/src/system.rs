@@ -1,21 +1,11 @@
 //! Tunes mimalloc and glibc's allocator, so that a long-running process takes little more memory from the system than it uses.
 
-/// `mi_option_arena_reserve` in `mimalloc.h`.
-#[cfg(any(test, target_os = "linux"))]
-pub(crate) const ARENA_RESERVE: i32 = 23;
-
-unsafe extern "C" {
-    // `libmimalloc-sys` links these functions, but declares them only under a Cargo feature that pulls in another dependency.
-    safe fn mi_collect(force: bool);
-    #[cfg(target_os = "linux")]
-    safe fn mi_option_set(option: i32, value: std::ffi::c_long);
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    safe fn mallopt(parameter: i32, value: i32) -> i32;
-}
+use libmimalloc_sys as mi;
 
 /// Returns free pages to the operating system now. Otherwise mimalloc does so a second later, and only if the program keeps calling it.
 pub fn release_free_pages() {
-    mi_collect(true);
+    // SAFETY: it may be called at any time, on any thread.
+    unsafe { mi::mi_collect(true) }
 }
 
 /// Runs before `main`, because the Rust runtime already allocates by then, and the first allocation reserves an arena.
@@ -32,7 +22,8 @@ extern "C" fn disable_arenas_under_small_ulimit() {
     // The server's `memory/allowance.rs` has the same threshold.
     let is_small = |resource| getrlimit(resource).current.is_some_and(|bytes| bytes < 2 << 30);
     if is_small(Resource::Data) || is_small(Resource::As) {
-        mi_option_set(ARENA_RESERVE, 0);
+        // SAFETY: no other thread exists yet.
+        unsafe { mi::mi_option_set(mi::mi_option_arena_reserve, 0) }
     }
 }
 
@@ -41,6 +32,9 @@ extern "C" fn disable_arenas_under_small_ulimit() {
 pub fn save_address_space() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {
+        unsafe extern "C" {
+            safe fn mallopt(parameter: i32, value: i32) -> i32;
+        }
         const M_ARENA_MAX: i32 = -8;
         mallopt(M_ARENA_MAX, 1);
     }

@@ -94,11 +94,3 @@ fn the_count_follows_blocks_that_are_allocated_grown_and_freed() {
     std::thread::spawn(move || drop(blocks)).join().expect("it ends");
     assert_eq!(gib(), 0);
 }
-
-#[test]
-fn the_option_for_arenas_has_the_number_that_mimalloc_gives_it() {
-    unsafe extern "C" {
-        safe fn mi_option_get_size(option: std::ffi::c_int) -> usize;
-    }
-    assert_eq!(mi_option_get_size(system::ARENA_RESERVE), 1 << 30, "the default size of an arena");
-}

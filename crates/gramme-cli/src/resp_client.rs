@@ -43,8 +43,8 @@ impl RespReply {
     /// Looks up a value in an array of alternating names and values.
     pub fn field(&self, name: &str) -> Option<&RespReply> {
         let RespReply::List(list) = self else { return None };
-        let is_named = |pair: &&[RespReply]| matches!(&pair[0], RespReply::Text(text) if text == name);
-        list.chunks_exact(2).find(is_named).map(|pair| &pair[1])
+        let is_named = |pair: &&[RespReply; 2]| matches!(&pair[0], RespReply::Text(text) if text == name);
+        list.as_chunks().0.iter().find(is_named).map(|pair| &pair[1])
     }
 
     pub fn error(&self) -> Option<&str> {

@@ -27,6 +27,7 @@ pub(crate) fn config(authority: Option<&Authority>, scheme: Scheme) -> Result<Cl
         })?,
         None => RootCertStore::empty(),
     };
+    #[expect(deprecated, reason = "the Cargo.toml of the workspace says why we use ring")]
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|e| Error::argument(format!("TLS cannot be used: {e}")))?;

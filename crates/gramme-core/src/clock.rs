@@ -34,17 +34,17 @@ impl From<Dot> for Interval {
 /// A set of events, stored as intervals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Clock {
-    intervals: SmallVec<[Interval; 1]>,
+    intervals: SmallVec<Interval, 1>,
 }
 
 impl Clock {
     pub const fn new() -> Clock {
-        Clock { intervals: SmallVec::new_const() }
+        Clock { intervals: SmallVec::new() }
     }
 
     /// Returns a clock of these intervals, which may come in any order and overlap. Empty ones are dropped.
     pub fn from_intervals(intervals: impl IntoIterator<Item = Interval>) -> Clock {
-        let mut intervals: SmallVec<[Interval; 4]> = intervals.into_iter().collect();
+        let mut intervals: SmallVec<Interval, 4> = intervals.into_iter().collect();
         // Sorted, so that `add` appends each interval at the end instead of inserting it.
         intervals.sort_unstable();
         let mut clock = Clock { intervals: SmallVec::with_capacity(intervals.len()) };

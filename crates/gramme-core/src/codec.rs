@@ -119,7 +119,7 @@ pub fn read_clock(r: &mut Reader<'_>) -> Result<Clock, BadBytes> {
     if count > CLOCK_INTERVALS_MAX {
         return Err(BadBytes::Malformed);
     }
-    let mut intervals = SmallVec::<[Interval; 4]>::with_capacity(count);
+    let mut intervals = SmallVec::<Interval, 4>::with_capacity(count);
     for _ in 0..count {
         let (incarnation, lo) = (Incarnation(r.u64()?), r.varint()?);
         let hi = lo.checked_add(r.varint()?).filter(|&hi| hi > lo).ok_or(BadBytes::Malformed)?;

@@ -91,7 +91,7 @@ impl HyperLogLog {
             self.0.truncate(HEADER_BYTES);
             self.0[ENCODING] = DENSE;
             self.0.reserve_exact(DENSE_BYTES - HEADER_BYTES);
-            self.0.extend(registers.ranks.chunks_exact(4).flat_map(pack));
+            self.0.extend(registers.ranks.as_chunks().0.iter().flat_map(pack));
         }
         Ok(())
     }
@@ -123,7 +123,7 @@ impl Union {
             return sparse::add_to(&mut self.ranks, body);
         }
         self.has_dense_member = true;
-        for (ranks, group) in self.ranks.chunks_exact_mut(4).zip(body.chunks_exact(3)) {
+        for (ranks, group) in self.ranks.as_chunks_mut::<4>().0.iter_mut().zip(body.as_chunks::<3>().0) {
             ranks.iter_mut().zip(unpack(group)).for_each(|(rank, other)| *rank = other.max(*rank));
         }
         Ok(())
@@ -149,7 +149,7 @@ fn unpack(group: &[u8]) -> [u8; 4] {
     [bits, bits >> 6, bits >> 12, bits >> 18].map(|rank| rank as u8 & 63)
 }
 
-fn pack(ranks: &[u8]) -> [u8; 3] {
+fn pack(ranks: &[u8; 4]) -> [u8; 3] {
     let bits = ranks.iter().rev().fold(0, |bits, &rank| bits << 6 | u32::from(rank));
     [bits as u8, (bits >> 8) as u8, (bits >> 16) as u8]
 }

@@ -42,32 +42,44 @@ macro_rules! hex_id {
 hex_id!(
     /// Identifies a node: a random number, made once and kept in the node's settings. The node keeps it when its
     /// address changes or its disk is lost.
-    NodeId, u64, 16
+    NodeId,
+    u64,
+    16
 );
 hex_id!(
     /// Identifies a cluster: a random number, made by `gramme cluster init`. Nodes of two clusters refuse each other.
-    ClusterId, u128, 32
+    ClusterId,
+    u128,
+    32
 );
 hex_id!(
     /// Identifies a data directory: a random number, generated when the directory is first written. If a member reports a different store
     /// id than its peers remember, it has lost its disk or runs on another node's directory.
-    StoreId, u64, 16
+    StoreId,
+    u64,
+    16
 );
 hex_id!(
     /// Identifies a node's replica of a partition, or its hint store, since the last start or data loss: 64 random bits. A node generates a
     /// new one at every start, when it creates or wipes the store, and when it detects data loss. The id is synced to disk before its first
     /// use.
-    Incarnation, u64, 16
+    Incarnation,
+    u64,
+    16
 );
 hex_id!(
     /// Identifies one client write, with all its retries. The client generates it, or the door if the client sends none. Retries carry the
     /// same id, so that coordinators recognise them and reuse the first attempt's dot.
-    RequestId, u128, 32
+    RequestId,
+    u128,
+    32
 );
 hex_id!(LayoutHash, u128, 32);
 hex_id!(
     /// Identifies a cluster among the regions that it is linked with: the smallest node id in its first layout.
-    RegionId, u64, 16
+    RegionId,
+    u64,
+    16
 );
 
 impl RequestId {

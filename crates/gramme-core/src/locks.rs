@@ -8,7 +8,7 @@ use crate::hlc::Stamp;
 use crate::id::{Key, NodeId, PartitionId};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// One shard of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +36,7 @@ pub struct LockTable {
 /// The lock of one key. It has at least one holder.
 #[derive(Debug)]
 struct Lock {
-    holders: SmallVec<[Owner; 1]>,
+    holders: SmallVec<Owner, 1>,
     is_exclusive: bool,
     /// The waiting owners, oldest first, each with whether it wants the lock exclusively.
     waiters: Vec<(Owner, bool)>,
@@ -64,7 +64,8 @@ impl LockTable {
         let requests = self.owners.entry(owner).or_default();
         let Some(lock) = self.locks.get_mut(&name) else {
             requests.keys.push(name.clone());
-            let lock = Lock { holders: smallvec![owner], is_exclusive: exclusive, waiters: Vec::new() };
+            let lock =
+                Lock { holders: SmallVec::from([owner]), is_exclusive: exclusive, waiters: Vec::new() };
             self.locks.insert(name, lock);
             return;
         };

@@ -459,10 +459,10 @@ fn meta_bytes<'m>(entries: impl IntoIterator<Item = &'m (Bytes, Bytes)>) -> usiz
 
 /// Returns the tag of a record whose siblings have these dots, in ascending order; see [`Record::tag`].
 pub fn tag_of(dots: impl IntoIterator<Item = Dot>) -> u64 {
-    let mut bytes = SmallVec::<[u8; 32]>::new();
+    let mut bytes = SmallVec::<u8, 32>::new();
     for dot in dots {
-        bytes.extend_from_slice(&dot.incarnation.0.to_be_bytes());
-        bytes.extend_from_slice(&dot.n.to_be_bytes());
+        bytes.extend_from_slice_copy(&dot.incarnation.0.to_be_bytes());
+        bytes.extend_from_slice_copy(&dot.n.to_be_bytes());
     }
     xxhash_rust::xxh3::xxh3_64(&bytes)
 }

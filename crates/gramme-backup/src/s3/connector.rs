@@ -20,7 +20,7 @@ pub(super) fn proxy_for(
         return Ok(None);
     };
     let route = |proxy: &str, exceptions: &str| {
-        Matcher::builder().https(proxy).no(exceptions).build().intercept(endpoint)
+        Matcher::builder().https(proxy).no(exceptions).build_lossy().intercept(endpoint)
     };
     // The library returns nothing both for an exception and for a URL that it cannot parse.
     if route("any-proxy", &either_case("NO_PROXY").unwrap_or_default()).is_none() {

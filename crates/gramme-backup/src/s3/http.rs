@@ -13,11 +13,10 @@ use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::TokioExecutor;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::RootCertStore;
 use std::borrow::Cow;
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -111,7 +110,9 @@ impl Http {
         limits: Limits,
     ) -> Result<Http, Failure> {
         let uses_tls = endpoint.scheme_str() == Some("https");
-        let config = if uses_tls { tls::client_config(authority)? } else { trusting_nobody()? };
+        // A plain HTTP endpoint needs no CA certificates, and the container image has none.
+        let config =
+            if uses_tls { tls::client_config(authority)? } else { tls::trusting(RootCertStore::empty())? };
         let connector = Connector::new(proxy, limits.connect);
         let pool = Client::builder(TokioExecutor::new()).build(HttpsConnector::from((connector, config)));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -137,14 +138,6 @@ impl Http {
 fn origin(url: &Uri) -> String {
     let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
     format!("{}://{}{port}", url.scheme_str().unwrap_or_default(), url.host().unwrap_or_default())
-}
-
-/// A plain HTTP endpoint needs no CA certificates, and the container image has none.
-fn trusting_nobody() -> Result<ClientConfig, Failure> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|e| Failure::failed(format!("TLS cannot be used: {e}")))?;
-    Ok(builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth())
 }
 
 async fn send_with_retries(pool: &Pool, request: &Request, limits: Limits) -> Result<Response, Error> {

@@ -48,7 +48,8 @@ impl Upload for Multipart<'_> {
         let (s3, key, etags) = (self.s3, self.s3.key(&self.file), self.etags.iter().map(String::as_str));
         let complete = s3.bucket.complete_multipart_upload(None, &key, &self.id, etags);
         let request = Request::new(Method::POST, url(&complete));
-        match s3.send(Request { body: complete.body().into(), ..request }) {
+        let body = complete.body().map_err(Error::unexpected);
+        match body.and_then(|body| s3.send(Request { body: body.into(), ..request })) {
             Ok(_) => {}
             // Some services say this to a retry, if the first attempt has succeeded and its reply was lost.
             Err(e)

@@ -149,7 +149,7 @@ impl Timeline {
 
     /// Returns the state that a time names exactly. Only then may it lie in the future, or be a backup's name with a number.
     fn exactly(&self, dir: &BackupDir, at: &UserTime) -> Result<Option<usize>, Failure> {
-        let named = self.named(&at.text, Some(at.ms).filter(|_| at.has_milliseconds()));
+        let named = self.named(&at.text, at.has_milliseconds().then_some(at.ms));
         match named {
             None if at.is_only_a_name() => Err(dir.no_such_backup(&at.text)),
             None => at.check_past().map(|()| None).map_err(Failure::usage),

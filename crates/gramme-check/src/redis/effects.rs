@@ -79,7 +79,7 @@ fn command_changes<'a>(words: &'a [String], reply: &'a Reply) -> Vec<(String, Ch
         (&["SET", key, value, .., "PX", _], _) => vec![(key, Change::Store(value)), (key, Change::Clear)],
         (&["SET" | "SETNX" | "GETSET", key, value, ..], _) => vec![(key, Change::Store(value))],
         (["MSET", pairs @ ..] | ["MSETEX", _, pairs @ .., _, _], _) => {
-            pairs.chunks_exact(2).map(|pair| (pair[0], Change::Store(pair[1]))).collect()
+            pairs.as_chunks().0.iter().map(|&[key, value]| (key, Change::Store(value))).collect()
         }
         (["DEL" | "RENAME", keys @ ..], _) => keys.iter().map(|&key| (key, Change::Clear)).collect(),
         (&["INCR", key], _) => vec![(key, Change::Add(1))],

@@ -95,8 +95,8 @@ impl Execution {
                 Reply::Integer((self.call(&["SET", key, value, "NX"]) != Reply::Nil).into())
             }
             ["MSET", ref pairs @ ..] => {
-                for pair in pairs.chunks_exact(2) {
-                    self.set(pair[0], pair[1]);
+                for &[key, value] in pairs.as_chunks().0 {
+                    self.set(key, value);
                 }
                 Reply::ok()
             }

@@ -105,7 +105,7 @@ fn parse_timeout(text: &[u8]) -> Result<Timeout, Reply> {
         return Err(Reply::err("timeout is out of range"));
     }
     // Redis counts whole milliseconds, and rounds up.
-    Ok(Some(Duration::from_secs_f64(seconds).max(Duration::from_millis(1))).filter(|_| seconds > 0.0))
+    Ok((seconds > 0.0).then_some(Duration::from_secs_f64(seconds).max(Duration::from_millis(1))))
 }
 
 /// Redis refuses a timeout whose end, in Unix milliseconds, does not fit into 63 bits.

@@ -175,7 +175,7 @@ fn values(command: &str, args: &[Bytes]) -> Result<Vec<Bytes>, Reply> {
     if args.len().is_multiple_of(2) {
         return Err(Reply::err(format_args!("wrong number of arguments for '{command}' command")));
     }
-    Ok(args[1..].chunks_exact(2).map(|pair| pair[1].clone()).collect())
+    Ok(args[1..].as_chunks().0.iter().map(|[_, value]| value.clone()).collect())
 }
 
 /// If a key is named twice, its last value counts, as in Redis.

@@ -185,7 +185,7 @@ pub fn peek_verified(encoded: &Bytes) -> Option<RecordPeek<'_>> {
         Some(_) if peek.is_summary() => return None,
         Some(elements) if peek.kind == KIND_ELEMENTS => {
             let elements = Elements::read(&encoded.slice_ref(elements)).ok()?;
-            Some(elements.checksum()).filter(|_| !elements.is_large())?
+            (!elements.is_large()).then_some(elements.checksum())?
         }
         value => value.map_or(0, xxh3_64),
     };

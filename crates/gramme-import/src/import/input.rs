@@ -26,7 +26,7 @@ impl Input {
         if metadata.is_dir() {
             return Err(Failure::usage(format!("{} is a directory: name a file", path.display())));
         }
-        let bytes = Some(metadata.len()).filter(|_| metadata.is_file());
+        let bytes = metadata.is_file().then_some(metadata.len());
         Ok(Input {
             inner: Box::new(BufReader::with_capacity(1 << 18, file)),
             bytes,

@@ -176,7 +176,7 @@ fn dialects(format: Format, options: &Options) -> Vec<Dialect> {
             dialect(b';', true),
             dialect(b'|', true),
         ],
-        (None, _) => [b',', b';', b'\t', b'|'].map(|separator| dialect(separator, true)).into(),
+        (None, _) => b",;\t|".map(|separator| dialect(separator, true)).into(),
     }
 }
 

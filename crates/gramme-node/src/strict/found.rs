@@ -30,7 +30,7 @@ pub(crate) async fn prepare_founder(node: &Strict, founder: NodeId, group: Group
 }
 
 pub(super) async fn prepare_here(node: &Strict, group: GroupId) -> Option<StrictReply> {
-    let id = Some(ReplicaId { node: node.id(), disk: node.env.random() }).filter(|_| group.is_valid())?;
+    let id = group.is_valid().then_some(ReplicaId { node: node.id(), disk: node.env.random() })?;
     let value = FounderRow { loss: loss::last(&node.env).await.ok()? }.encode();
     let batch = node.store.append_raw([(founder_row(group, id), value)]).ok()?;
     node.store.wait(batch).await.ok()?;

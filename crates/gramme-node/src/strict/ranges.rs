@@ -49,7 +49,8 @@ pub(super) async fn replace<'p>(
     disk.sync().await;
     loop {
         let own = disk.scan_readable(page_of(prefix.clone(), after)).await;
-        let writer = Some(disk.writable().await).filter(|_| may_write())?;
+        let writer = disk.writable().await;
+        may_write().then_some(())?;
         let gone = own.rows.iter().map(|(row, _)| row).chain(&own.damaged_keys).filter(is_gone);
         state_machine.write_past_cache(&writer, gone.map(|row| (row.clone(), None)));
         after = own.rows.last().map(|(row, _)| row.clone()).filter(|row| own.more && is_in_range(row));

@@ -152,8 +152,7 @@ pub(super) async fn serve_fetch(
     after: Option<Bytes>,
     rows_max: u64,
 ) -> Option<StrictReply> {
-    let content_index =
-        Some(parts.state_machine.content_index()).filter(|_| ranges::is_shared(parts, &prefix))?;
+    let content_index = ranges::is_shared(parts, &prefix).then_some(parts.state_machine.content_index())?;
     parts.disk.sync().await;
     let page = ranges::read(parts, prefix, after, rows_max.try_into().unwrap_or(usize::MAX)).await?;
     let is_intact = page.rows.iter().all(|(row, value)| is_decodable(row, value));

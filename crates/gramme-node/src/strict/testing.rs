@@ -66,6 +66,7 @@ pub(super) fn run<T: 'static>(test: impl AsyncFnOnce(Env) -> T + 'static) -> T {
 /// Unlike those of [`Waker::noop`], its clones are known to be equal, so a signal keeps only one.
 struct NoWake;
 
+#[expect(clippy::manual_noop_waker, reason = "see the type")]
 impl Wake for NoWake {
     fn wake(self: Arc<Self>) {}
 }

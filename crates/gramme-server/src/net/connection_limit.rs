@@ -275,7 +275,7 @@ impl ConnectionPermit {
 
     /// If the node still has excess clients, decrements their count and returns `true`. The caller must then disconnect this client.
     fn claim_eviction(&self) -> bool {
-        self.limit.excess.fetch_update(Relaxed, Relaxed, |excess| excess.checked_sub(1)).is_ok()
+        self.limit.excess.try_update(Relaxed, Relaxed, |excess| excess.checked_sub(1)).is_ok()
     }
 }
 

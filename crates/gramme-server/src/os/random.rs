@@ -20,11 +20,7 @@ impl Random {
         let mut block = [0u8; WORDS * 8];
         getrandom::fill(&mut block)
             .expect("the operating system must supply random numbers, or ids would be unsafe");
-        words.extend(
-            block
-                .chunks_exact(8)
-                .map(|chunk| chunk.iter().fold(0u64, |word, &byte| word << 8 | u64::from(byte))),
-        );
+        words.extend(block.as_chunks().0.iter().copied().map(u64::from_be_bytes));
         words.pop().unwrap_or_default()
     }
 

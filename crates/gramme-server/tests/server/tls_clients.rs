@@ -19,11 +19,8 @@ type TlsStream = StreamOwned<ClientConnection, TcpStream>;
 fn connect_tls(at: SocketAddr, trusted: &Authority) -> std::io::Result<TlsStream> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(trusted.pem().as_bytes()).unwrap()).unwrap();
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_root_certificates(roots)
-        .with_no_client_auth();
+    #[expect(deprecated, reason = "Cargo.toml says why we use ring")]
+    let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
     let mut client = ClientConnection::new(Arc::new(config), at.ip().into()).unwrap();
     let mut socket = TcpStream::connect(at)?;
     socket.set_read_timeout(Some(Duration::from_secs(30)))?;

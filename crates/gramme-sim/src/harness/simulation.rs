@@ -111,7 +111,8 @@ impl<'a> Simulation<'a> {
         let healed_ms = self.now_ms();
         self.advance(self.now_ms() + self.plan.knobs.linger_ms);
         if self.plan.knobs.regions.is_some() {
-            return Some(self.finish_regions(facts)).filter(|_| self.world.fatal_error().is_none());
+            let finished = self.finish_regions(facts);
+            return self.world.fatal_error().is_none().then_some(finished);
         }
         let mut unread = Vec::new();
         match self.plan.knobs.healer {

@@ -101,8 +101,8 @@ impl World<'_> {
             siblings.filter(|sibling| !sibling.is_dead(0)).map(writer_of).collect()
         };
         let shown = values(0);
-        for at in 0..self.homes.len() {
-            let (here, record) = (values(at), &self.homes[at].live.records[key]);
+        for (at, home) in self.homes.iter().enumerate() {
+            let (here, record) = (values(at), &home.live.records[key]);
             ensure(here == shown, Invariant::Convergence, || {
                 format!("key {key}: home 0 shows {shown:?}, home {at} {here:?}")
             })?;

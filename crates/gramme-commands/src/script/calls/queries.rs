@@ -98,7 +98,12 @@ impl Calls<'_> {
         self.drop_deleted(draft, &mut names);
         if cursor == "0" {
             let option = |name| {
-                arguments[1..].chunks_exact(2).rfind(|pair| word(&pair[0]) == name).map(|pair| &pair[1])
+                arguments[1..]
+                    .as_chunks()
+                    .0
+                    .iter()
+                    .rfind(|[option, _]| word(option) == name)
+                    .map(|[_, value]| value)
             };
             let mut written = self.written(
                 draft,

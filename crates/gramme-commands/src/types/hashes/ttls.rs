@@ -128,7 +128,7 @@ pub(crate) fn hsetex(args: &[Bytes]) -> Result<Action, Reply> {
     Ok(change(move |draft| {
         let (before, at_ms) = (fields(draft)?, options.expires_ms(draft, "hsetex")?);
         let must_exist = options.condition.as_ref().map(|condition| condition == "fxx");
-        let pairs = || options.fields.chunks_exact(2).map(|pair| (&pair[0], &pair[1]));
+        let pairs = || options.fields.as_chunks().0.iter().map(|[field, value]| (field, value));
         if must_exist.is_some_and(|must_exist| pairs().any(|(field, _)| before.contains(field) != must_exist))
         {
             return Ok(Reply::Integer(0));

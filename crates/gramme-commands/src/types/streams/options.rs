@@ -147,7 +147,7 @@ pub(super) fn streams(args: &[Bytes], has_group: bool) -> Result<ReadArgs<'_>, R
             }
             ("block", [ms, others @ ..]) => {
                 let ms = crate::numbers::timeout_ms(ms)?;
-                timeout = Some(Some(Duration::from_millis(ms)).filter(|_| ms > 0));
+                timeout = Some((ms > 0).then_some(Duration::from_millis(ms)));
                 others
             }
             ("streams", [_, ..]) if !others.len().is_multiple_of(2) => {

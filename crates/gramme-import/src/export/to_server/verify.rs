@@ -84,11 +84,11 @@ impl Copy<'_> {
     async fn read_copies(&mut self, keys: impl Iterator<Item = &Bytes>) -> Result<Vec<KeyCopy>, Failure> {
         let reads = |key: &Bytes| ["DUMP", "PEXPIRETIME"].map(|name| vec![name.into(), key.clone()]);
         let replies = self.target.run_all(&Vec::from_iter(keys.flat_map(reads))).await?;
-        let copy = |replies: &[RespReply]| KeyCopy {
+        let copy = |replies: &[RespReply; 2]| KeyCopy {
             payload: (replies[0] != RespReply::Null).then(|| replies[0].clone().text().unwrap_or_default()),
             expires: replies[1].number().unwrap_or(0),
         };
-        Ok(replies.chunks_exact(2).map(copy).collect())
+        Ok(replies.as_chunks().0.iter().map(copy).collect())
     }
 
     /// A server parses most types as it restores them. But it keeps a stream's bytes as they are, and DUMP returns those.

@@ -96,7 +96,7 @@ pub(super) fn expire_fields(content: &mut Content, times: impl IntoIterator<Item
 }
 
 fn in_pairs(texts: Vec<Bytes>) -> Vec<(Bytes, Bytes)> {
-    texts.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
+    texts.as_chunks::<2>().0.iter().cloned().map(Into::into).collect()
 }
 
 /// Servers and dumps format the same score differently. Use the shortest form, so that an unchanged set compares equal.

@@ -97,7 +97,7 @@ impl Fetcher<'_> {
         let queries = |key| [vec![vec![&b"TYPE"[..], key]], vec![vec![b"MEMORY", b"USAGE", key]]];
         let groups: Vec<_> = keys.iter().flat_map(|key| queries(&key[..])).collect();
         let replies = self.send_groups(&groups).await?.concat();
-        let typed = |(key, replies): (&Bytes, &[RespReply])| {
+        let typed = |(key, replies): (&Bytes, &[RespReply; 2])| {
             let kind = match &replies[0] {
                 RespReply::Text(kind) if kind == "none" => return Err(Missing::Gone),
                 RespReply::Text(kind) => kind.clone(),
@@ -116,7 +116,7 @@ impl Fetcher<'_> {
             };
             Ok(TypedKey { key: key.clone(), kind, size })
         };
-        Ok(keys.iter().zip(replies.chunks_exact(2)).map(typed).collect())
+        Ok(keys.iter().zip(replies.as_chunks().0).map(typed).collect())
     }
 
     /// Returns the value of each key, in order.

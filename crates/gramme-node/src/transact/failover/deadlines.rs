@@ -21,7 +21,7 @@ use std::time::Duration;
 
 pub(crate) async fn tick_loop(node: Transactor) {
     let (env, locks) = (&node.env, &node.locks);
-    for ticks in 0_u64.. {
+    for ticks in 0..=u64::MAX {
         locks.has_work.wait_for(|| locks.is_ticking.get().then_some(())).await;
         let before = env.now();
         env.sleep_until(before + TICK).await;

@@ -13,6 +13,7 @@ use gramme_text::figures::span;
 use gramme_text::time;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -167,7 +168,7 @@ impl Credentials {
                 .map_err(|e| format!("tls.ca {} is not a CA certificate: {e}", files.ca.display()))?;
         }
         let roots = Arc::new(roots);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crypto_provider();
         let invalid_ca = |e| format!("tls.ca {} cannot be used: {e}", files.ca.display());
         let peers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
@@ -341,11 +342,15 @@ fn check_purpose(
     }
 }
 
+#[expect(deprecated, reason = "Cargo.toml says why we use ring")]
+pub(super) fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 fn has_signed(root: &CertificateDer<'static>, chain: &[CertificateDer<'static>], valid_at: u64) -> bool {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates([root.clone()]);
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), crypto_provider()).build();
     verifier.is_ok_and(|verifier| verifier.verify_client_cert(&chain[0], &chain[1..], at(valid_at)).is_ok())
 }
 

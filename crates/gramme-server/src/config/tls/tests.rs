@@ -356,7 +356,7 @@ async fn presented_expiry(tls: &Tls, host: &str, offers: &[&[u8]]) -> Option<u64
             vec![rustls::SignatureScheme::ECDSA_NISTP256_SHA256]
         }
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = credentials::crypto_provider();
     let verifier = Arc::new(Any(Mutex::default()));
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -81,7 +81,7 @@ impl Cluster {
     /// Waits until the homes in all regions have the same rows of the strict bucket, and no other member has any.
     /// Describes what is still wrong, if that takes too long.
     pub fn strict_difference(&self, layouts: &[Arc<Layout>]) -> Option<String> {
-        let world = Some(self.world()).filter(|_| self.uses_strict_bucket())?;
+        let world = self.uses_strict_bucket().then_some(self.world())?;
         for _ in 0..POLLS {
             self.difference_now(layouts)?;
             world.run_until(world.now() + POLL_NS);

@@ -89,7 +89,7 @@ impl CertInfo {
         let der = |cert: &CertInfo| CertificateDer::from(cert.der.clone());
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities.iter().map(der));
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = gramme_cli::tls::crypto_provider();
         let Ok(verifier) = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()
         else {
             return false;

@@ -221,11 +221,11 @@ impl Decoder<'_> {
 
 /// Reads `\uXXXX`, or two of them that are a surrogate pair.
 fn unicode_escape(text: &[u8]) -> Option<char> {
-    let unit = |escape: &[u8]| {
+    let unit = |escape: &[u8; 6]| {
         let digits = escape.strip_prefix(b"\\u")?;
         digits.iter().try_fold(0, |unit, digit| Some(unit << 4 | (*digit as char).to_digit(16)? as u16))
     };
-    char::decode_utf16(text.chunks_exact(6).map_while(unit)).next()?.ok()
+    char::decode_utf16(text.as_chunks().0.iter().map_while(unit)).next()?.ok()
 }
 
 /// Returns whether the text begins like a number that C reads and JSON forbids.

@@ -174,5 +174,5 @@ fn prefix_in(options: &[Bytes], to_pattern: fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
 
 /// Returns an option's value. If it is repeated, the last one wins, as in the commands themselves.
 fn option<'a>(options: &'a [Bytes], name: &str) -> Option<&'a Bytes> {
-    options.chunks_exact(2).rev().find(|pair| word(&pair[0]) == name).map(|pair| &pair[1])
+    options.as_chunks().0.iter().rfind(|[option, _]| word(option) == name).map(|[_, value]| value)
 }

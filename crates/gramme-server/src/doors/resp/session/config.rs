@@ -92,7 +92,7 @@ async fn set(shard: &RespShard, scope: Scope, pairs: &[Bytes]) -> Result<Reply, 
         return Err(Reply::err("syntax error"));
     }
     let (mut names, mut encodings, mut flags, mut evict) = (BTreeSet::new(), Vec::new(), None, None);
-    for pair in pairs.chunks_exact(2) {
+    for pair in pairs.as_chunks::<2>().0 {
         let (name, value) = (word(&pair[0]), &pair[1]);
         let refuse = |reason: &dyn Display| failed(&String::from_utf8_lossy(&pair[0]), reason);
         match (&*name, ENCODINGS.iter().position(|(names, ..)| names.contains(&&*name))) {

@@ -56,8 +56,12 @@ pub(in crate::doors::resp) fn too_much_listed() -> String {
 }
 
 fn with_large_pages(words: &[Bytes]) -> Vec<Bytes> {
-    let count =
-        words.chunks_exact(2).rfind(|pair| word(&pair[0]) == "count").and_then(|pair| integer(&pair[1]).ok());
+    let count = words
+        .as_chunks()
+        .0
+        .iter()
+        .rfind(|[option, _]| word(option) == "count")
+        .and_then(|[_, count]| integer(count).ok());
     [words, &["count".into(), count.unwrap_or(0).max(PAGE_KEYS).to_string().into()]].concat()
 }
 
