@@ -125,20 +125,32 @@ impl Shard {
     /// fallbacks may have acknowledged them in place of all the homes in that quorum.
     pub(crate) fn members_ahead(&self, partition: PartitionId) -> Vec<NodeId> {
         let primacy = &mut self.locks.primary_state(partition).primacy;
-        if primacy
-            .has_caught_up(|theirs| self.home(partition).is_some_and(|home| home.seen().contains(theirs)))
-        {
-            return Vec::new();
-        }
+        primacy.has_caught_up(|theirs| self.home(partition).is_some_and(|home| home.seen().contains(theirs)));
         let mut ahead: Vec<NodeId> = primacy.members_ahead().collect();
         // A member that is lost may have passed its writes on.
-        if ahead.iter().any(|&member| !self.reaches(member)) {
+        if ahead.iter().any(|&member| !self.reaches(member)) || self.may_have_rival(partition) {
             ahead.extend(self.co_homes(partition));
             ahead.retain(|&member| self.reaches(member));
             ahead.sort_unstable();
             ahead.dedup();
         }
         ahead
+    }
+
+    /// Whether a lost home may be another side's primary, while a majority does not include all homes of this side. Across a one-way cut,
+    /// its writes can arrive at any one of them.
+    fn may_have_rival(&self, partition: PartitionId) -> bool {
+        let live = self.live.borrow();
+        if live
+            .fast_path_homes(partition)
+            .is_some_and(|homes| homes.len() <= 3 || homes.iter().all(|&home| self.reaches(home)))
+        {
+            return false;
+        }
+        let (reached, lost): (Vec<NodeId>, Vec<NodeId>) =
+            live.homes(partition).into_iter().partition(|&home| self.reaches(home));
+        reached.len() > live.reads().n() / 2 + 1
+            && lost.iter().any(|&home| !self.reach.borrow().has_stopped(home))
     }
 
     /// Whether a SET may overwrite a key here without a round.
