@@ -130,7 +130,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 184] = [
+pub const ALL: [Scenario; 185] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -508,6 +508,7 @@ pub const ALL: [Scenario; 184] = [
     redis::strict::HEALTHY,
     redis::strict::FAILOVER,
     redis::strict::SECOND_FAILOVER,
+    redis::strict::SLOW_PAST,
     redis::strict::DISKS,
     redis::strict::FAULTS,
     redis::strict::ELECTIONS,

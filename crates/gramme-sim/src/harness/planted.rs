@@ -167,7 +167,7 @@ pub const ALL: &[Planted] = &[
     within(Bug::TimeSteps, "strict-clock", 100),
     within(Bug::DoubtIgnored, "strict-cold-start", 100),
     within(Bug::PaceFixed, "strict-slow-disks", 300),
-    within(Bug::PaceRemembered, "strict-second-failover", 1000),
+    within(Bug::PaceRemembered, "strict-slow-past", 200),
     within(Bug::DivergenceIgnored, "strict-diverge", 100),
     within(Bug::ForgottenServed, "strict-forgotten-pair", 100),
     within(Bug::ThirdNotGreeted, "strict-regions-third", 100),

@@ -62,6 +62,25 @@ pub(crate) const SECOND_FAILOVER: Scenario = Scenario {
     })
 };
 
+pub(crate) const SLOW_PAST: Scenario = Scenario {
+    set: |options, rng| {
+        steady(options, rng, 3, SECOND_FAULT_MS + 3_000, &[Promise::NoErrors]);
+        make_strict(options, rng);
+        options.disk.sync_us = 15_000;
+        let victim = rng.pick(&strict_founders(options));
+        let redis = redis(options);
+        (redis.avoided_hosts, redis.request_ms, redis.from_ms) = (vec![victim], 500, SECOND_FAULT_MS - 500);
+    },
+    ..scenario("strict-slow-past", "a home dies soon after an election on a very slow network", |s| {
+        s.at(FAULT_MS, Fault::Hold { permille: 1_000, up_to_ms: 500 });
+        s.at(FAULT_MS + 2_500, Fault::Hold { permille: 0, up_to_ms: 0 });
+        // The other two hold an election meanwhile.
+        s.frozen(FAULT_MS + 100..FAULT_MS + 1_700, strict_founders(&s.options)[0]);
+        let host = redis(&mut s.options).avoided_hosts[0];
+        s.down(SECOND_FAULT_MS..SECOND_FAULT_MS + 2_500, host);
+    })
+};
+
 pub(crate) const DISKS: Scenario = Scenario {
     set: |options, rng| {
         steady(options, rng, 3, 6_000, &[Promise::NoErrors]);
