@@ -94,3 +94,20 @@ fn the_count_follows_blocks_that_are_allocated_grown_and_freed() {
     std::thread::spawn(move || drop(blocks)).join().expect("it ends");
     assert_eq!(gib(), 0);
 }
+
+/// mimalloc's page map has a part for each 512 MiB of addresses that it has ever used. This fails without the options of `build.rs`.
+#[test]
+fn without_arenas_addresses_are_reused() {
+    let _count = lock_count();
+    // SAFETY: the option only decides where later blocks come from.
+    let use_arenas =
+        |is_on: bool| unsafe { mi::mi_option_set_enabled(mi::mi_option_disallow_arena_alloc, !is_on) };
+    use_arenas(false);
+    let part = |_| {
+        let block = std::hint::black_box(Vec::<u8>::with_capacity(4 << 20));
+        block.as_ptr().addr() >> 29
+    };
+    let parts = std::collections::BTreeSet::from_iter((0..5000).map(part));
+    use_arenas(true);
+    assert!(parts.len() <= 8, "{} parts", parts.len());
+}
