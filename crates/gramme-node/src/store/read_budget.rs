@@ -4,10 +4,14 @@
 //! So a read first asks for its row only if that is small. Otherwise it learns the size, and waits until:
 //!
 //! 1. the requests in progress hold few enough large values, if it starts new work;
-//! 2. few enough bytes are being read;
-//! 3. the process has the memory. Only this last step can fail.
+//! 2. they hold no more than one round needs, if the process is close to a system limit;
+//! 3. few enough bytes are being read;
+//! 4. the process has the memory.
+//!
+//! Steps 2 and 4 can fail.
 
 use super::{PendingRead, Store, StoredRecord};
+use crate::env::Mono;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use gramme_core::limits::REQUEST_MS;
@@ -143,16 +147,41 @@ impl Store {
         let hold = (holding != Holding::No).then(|| budget.held.borrow().add(bytes));
         let give_up_at = self.env.now() + Duration::from_millis(REQUEST_MS);
         loop {
+            // Holders wait without permits, which those need that replace their values.
+            if hold.is_some() {
+                self.retry_until(give_up_at, || self.check_holders(bytes)).await?;
+            }
             let permits = bytes.div_ceil(self.budget_bytes() / PERMITS).min(PERMITS);
             let _reading = budget.reading.acquire_many(permits as u32).await;
-            while self.check_memory(bytes).is_err() && self.env.now() < give_up_at {
-                self.env.sleep_until(self.env.now() + MEMORY_PAUSE).await;
-            }
-            self.check_memory(bytes)?;
+            self.retry_until(give_up_at, || self.check_memory(bytes)).await?;
             match self.read_within(row, bytes).await {
                 Err(EngineError::TooLarge(grown)) => bytes = grown,
                 result => return result.map(|value| (value, hold)),
             }
+        }
+    }
+
+    async fn retry_until(
+        &self,
+        end: Mono,
+        check: impl Fn() -> Result<(), EngineError>,
+    ) -> Result<(), EngineError> {
+        while check().is_err() && self.env.now() < end {
+            self.env.sleep_until(self.env.now() + MEMORY_PAUSE).await;
+        }
+        check()
+    }
+
+    /// Close to a system limit, all holders together may have what one round needs, even those that are overdue or have begun. The heap's
+    /// ceiling is no guard there, since threads and fragmentation can take the process to that limit first.
+    fn check_holders(&self, own_bytes: usize) -> Result<(), EngineError> {
+        let (budget, memory) = (&self.read_budget, self.env.memory());
+        let overdue: usize = budget.overdue.borrow().iter().map(|overdue| overdue.get()).sum();
+        let others = (overdue + budget.held.borrow().get()).saturating_sub(own_bytes);
+        let round_bytes = memory.limits.round_bytes();
+        match memory.headroom_bytes / 2 >= round_bytes as u64 || others <= round_bytes {
+            true => Ok(()),
+            false => Err(EngineError::OutOfMemory(NO_MEMORY.to_owned())),
         }
     }
 

@@ -53,6 +53,8 @@ pub(in crate::transact) struct Round {
     /// Whether there are several jobs, each with a key of its own. They are sorted by that key.
     is_coalesced: bool,
     placement: Placement,
+    /// Whether its values have been too many, alone or with those of other rounds.
+    is_large: bool,
     /// The round's share of the node's memory for threads. Its thread holds it too, and may outlive an attempt.
     slot: Option<Arc<OwnedSemaphorePermit>>,
     began: Mono,
@@ -101,7 +103,9 @@ enum Abort {
     Retry,
     /// The values are too large to read at once.
     TooLarge,
-    /// A command would fail for a transient reason, or other rounds hold too many values.
+    /// Other rounds hold too many values.
+    Crowded,
+    /// A command would fail for a transient reason.
     Unavailable,
 }
 
@@ -125,6 +129,7 @@ impl Round {
             turn: None,
             is_coalesced: false,
             placement,
+            is_large: false,
             slot: None,
             began,
             avoided,
@@ -146,11 +151,15 @@ impl Round {
         } else {
             node.executor.threads.acquire().await.ok()
         };
+        let mut large_turn = None;
         loop {
             if self.is_coalesced && self.owner.attempt > 0 {
                 return self.dissolve();
             }
             self.await_slot().await;
+            if self.is_large && large_turn.is_none() && !self.jobs.is_empty() {
+                large_turn = node.executor.large_rounds.acquire().await.ok();
+            }
             if node.barrier.is_holding() && self.jobs.iter().any(|job| job.program.writes()) {
                 Box::pin(node.barrier.wait(self.deadline())).await;
             }
@@ -180,10 +189,12 @@ impl Round {
                 Err(Abort::Retry) => self.restart(),
                 Err(_) if self.is_coalesced => self.restart(),
                 Err(Abort::TooLarge) => {
+                    self.is_large = true;
                     self.restart();
                     self.divide();
                 }
-                Err(Abort::Unavailable) => {
+                Err(abort @ (Abort::Crowded | Abort::Unavailable)) => {
+                    self.is_large |= matches!(abort, Abort::Crowded);
                     self.restart();
                     node.env.sleep_until(node.env.now() + UNAVAILABLE_PAUSE).await;
                 }
@@ -332,7 +343,7 @@ impl Round {
         });
         claim::forget_requests(&mut jobs);
         let mut round = Round::new(&self.node, jobs, Vec::new(), self.owner.age);
-        round.placement = placement;
+        (round.placement, round.is_large) = (placement, self.is_large);
         self.node.env.spawn("round", Box::pin(round.run()) as crate::env::Task);
     }
 

@@ -23,6 +23,8 @@ pub(crate) struct Executor {
     pub(in crate::transact) contention: Contention,
     pub(super) scripts: RefCell<ScriptCache>,
     pub(super) threads: Semaphore,
+    /// Lets one round at a time run of those that have read too much. Side by side, they would keep making each other start over.
+    pub(super) large_rounds: Semaphore,
     /// The strings that have been granted to rounds, unless a round's are small.
     pub(super) granted_bytes: Arc<HeldBytes>,
     /// Resolves when the last round that publishes messages has done so.
@@ -40,6 +42,7 @@ impl Executor {
             contention,
             scripts,
             threads,
+            large_rounds: Semaphore::new(1),
             granted_bytes,
             last_publisher,
         }

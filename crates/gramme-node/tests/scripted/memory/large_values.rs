@@ -188,6 +188,24 @@ fn gets_wait_for_those_that_hold_large_values_but_not_forever() {
 }
 
 #[test]
+fn close_to_a_system_limit_overdue_holders_keep_counting() {
+    let harness = filled(Harness::at_home());
+    harness.world.memory.update(|memory| Memory { headroom_bytes: 1 << 20, ..memory });
+    let get = |name: String| Request::Get(Get::new(redis_key(&name)));
+    // A client that does not take its replies.
+    let mut unread = Vec::new();
+    for name in names() {
+        let reply = harness.request(get(name));
+        for _ in 0..60 {
+            harness.pass_ms(50);
+            serve_reads(&harness, harness.take_sent());
+        }
+        unread.push(reply.response());
+    }
+    assert!(harness.world.disk.take_peaks().0 <= 9, "one round may have eight");
+}
+
+#[test]
 fn a_strict_bucket_deletes_many_large_values_and_splits_a_pipeline_that_reads_them() {
     let (harness, names) = (started(MemoryEngine::new()), names());
     for name in &names {

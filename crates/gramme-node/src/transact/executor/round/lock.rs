@@ -306,7 +306,7 @@ impl Round {
         let (granted, limits) = (&self.node.executor.granted_bytes, self.node.env.memory().limits);
         self.attempt.hold = None;
         if from.node != self.node.id() && granted.get() > limits.round_bytes() / self.node.options.shards {
-            return Err(Abort::Unavailable);
+            return Err(Abort::Crowded);
         }
         self.attempt.hold = Some(granted.add(self.attempt.value_bytes));
         Ok(())
