@@ -124,9 +124,9 @@ const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)
     }
 }
 
-/// Returns the scenarios of [`ALL`], and then those that are too slow for it.
+/// Returns the scenarios of [`ALL`], and then those that are too slow for it, or that the nodes do not pass yet.
 pub fn every() -> impl Iterator<Item = Scenario> {
-    ALL.into_iter().chain(huge::ALL)
+    ALL.into_iter().chain(huge::ALL).chain(redis::safe::ALL)
 }
 
 /// The scenarios that `scenario all` runs, in order of id.

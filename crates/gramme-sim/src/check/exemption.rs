@@ -98,6 +98,8 @@ exemptions! {
     ConflictWhileApart => "conflict while apart",
     /// A write that failed has taken effect after a later one.
     LateWrite => "failed write applied late",
+    /// A plain SET was accepted without a majority of its key's homes, and has taken effect only when it reached one.
+    SloppySet => "sloppy SET",
     /// A transaction that failed is partly applied.
     TornTransaction => "torn transaction",
     /// A conversion to a strict bucket writes every key anew, so it aborts a transaction whose WATCH came before it.

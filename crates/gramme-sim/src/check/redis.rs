@@ -6,6 +6,7 @@
 mod available;
 mod missed;
 mod reach;
+mod sloppy;
 mod snapshots;
 
 use crate::check::evidence::{Evidence, Violation};
@@ -24,6 +25,10 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let RedisHistory { work, final_reads, afterwards, .. } = history;
     let mut healthy = match history.is_strict() {
         true => [&work.operations[..], &final_reads.operations, &afterwards.operations].concat(),
+        false if history.promises.contains(&Promise::Safe) => {
+            let work = sloppy::delay_sloppy_sets(history, evidence.layout.n(), excuses);
+            [&work[..], &final_reads.operations, &afterwards.operations].concat()
+        }
         false => afterwards.operations.clone(),
     };
     history
@@ -73,7 +78,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
                 ("redis throughput", available::lost_throughput(history, fault_ms, think_us))
             }
             Promise::Progress { after_ms } => ("redis progress", lack_of_progress(history, after_ms)),
-            Promise::Serializable | Promise::NoErrors | Promise::Events => continue,
+            Promise::Serializable | Promise::Safe | Promise::NoErrors | Promise::Events => continue,
         };
         finding.into_iter().for_each(|text| report(rule, text));
     }

@@ -3,6 +3,7 @@
 
 pub(crate) mod conversion;
 pub(super) mod everyday;
+pub(super) mod safe;
 pub(super) mod sessions;
 pub(super) mod strict;
 pub(super) mod strict_regions;

@@ -89,6 +89,8 @@ pub struct StrictOptions {
 pub enum Promise {
     /// The history is strictly serializable.
     Serializable,
+    /// The same, except that a plain SET which was accepted without a majority of homes takes effect when it reaches one.
+    Safe,
     /// No request fails, except at a node that stops.
     NoErrors,
     /// No transaction stays partly applied.
@@ -146,6 +148,8 @@ impl RedisOptions {
 #[derive(Debug, Default)]
 pub struct Phase {
     pub operations: Vec<Operation>,
+    /// The host to which each operation went.
+    pub doors: Vec<usize>,
     /// The host and the description of each failed request. Requests to a node that was down, stopping or not a member are omitted.
     pub failures: Vec<(usize, String)>,
 }

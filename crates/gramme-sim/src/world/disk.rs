@@ -18,7 +18,7 @@ mod damage;
 
 use crate::world::net::FaultCounts;
 use crate::world::rng::Rng;
-use crate::world::truth::is_traced;
+use crate::world::truth::is_followed;
 use bytes::Bytes;
 use gramme_core::Clock;
 use gramme_core::codec::decode_record;
@@ -381,7 +381,7 @@ impl Disk {
             apply_one(&mut self.rows, change);
         }
         self.update_witness(batch);
-        self.traced_changes.extend(batch.changes.iter().filter(|change| is_traced(change.key())).cloned());
+        self.traced_changes.extend(batch.changes.iter().filter(|change| is_followed(change.key())).cloned());
     }
 
     /// Merges the clocks of the records that have just become durable into `witness`.

@@ -3,7 +3,8 @@
 
 use super::World;
 use bytes::Bytes;
-use gramme_core::{NodeId, RequestId};
+use gramme_core::codec::decode_record;
+use gramme_core::{Content, NodeId, RequestId};
 use gramme_node::rows::{KIND_DATA, KIND_ELEMENT, KIND_HINT, KIND_HINT_ELEMENT};
 use gramme_storage::{Batch, Change};
 use gramme_wire::{Body, Message, PeerRequest, Relayed};
@@ -64,6 +65,15 @@ pub struct StoredCopy {
     pub rotted: Option<u64>,
 }
 
+/// A string that has become the durable value of a key at one of its homes.
+#[derive(Clone, Debug)]
+pub struct StoredString {
+    pub host: usize,
+    pub at: u64,
+    pub row: Bytes,
+    pub value: Bytes,
+}
+
 #[derive(Debug, Default)]
 pub struct GroundTruth {
     pub outages: Vec<Outage>,
@@ -73,6 +83,8 @@ pub struct GroundTruth {
     pub first_writers: BTreeMap<Token, usize>,
     /// The host and the time of each loss of a data directory.
     pub wipes: Vec<(usize, u64)>,
+    /// The strings of keys that are not traced, oldest first, if this run keeps them.
+    pub strings: Option<Vec<StoredString>>,
     /// For each host and row, its writes and their positions in `copies`.
     rows: BTreeMap<(usize, Bytes), BTreeMap<Token, usize>>,
 }
@@ -142,8 +154,19 @@ impl GroundTruth {
         }
     }
 
+    fn record_string(&mut self, host: usize, change: Change, at: u64) {
+        if let (Some(strings), Change::Set(row, encoded)) = (&mut self.strings, change)
+            && let Ok(record) = decode_record(&encoded)
+            && let Some(latest) = record.siblings().iter().max_by_key(|sibling| sibling.stamp)
+            && let Content::Value(value) = &latest.content
+        {
+            strings.push(StoredString { host, at, row, value: value.clone() });
+        }
+    }
+
     fn record_change(&mut self, host: usize, change: Change, now: u64) {
         match change {
+            _ if !is_traced(change.key()) => self.record_string(host, change, now),
             Change::Set(row, value) => {
                 let is_hint = matches!(row[2], KIND_HINT | KIND_HINT_ELEMENT);
                 let tokens: BTreeSet<Token> = Token::find_all(&row).chain(Token::find_all(&value)).collect();
@@ -180,8 +203,13 @@ pub fn record_of(row: &[u8]) -> Bytes {
     gramme_node::rows::record_row(row).unwrap_or_else(|| Bytes::copy_from_slice(row))
 }
 
+/// Whether the ground truth follows a row: that of a home's record, or any of a traced key.
+pub(super) fn is_followed(row: &[u8]) -> bool {
+    row.get(2) == Some(&KIND_DATA) || is_traced(row)
+}
+
 /// Whether a row holds data of a traced key, at a home or as a hint.
-pub(super) fn is_traced(row: &[u8]) -> bool {
+fn is_traced(row: &[u8]) -> bool {
     matches!(row.get(2), Some(&(KIND_DATA | KIND_HINT | KIND_ELEMENT | KIND_HINT_ELEMENT)))
         && row.windows(TRACED_PREFIX.len()).any(|window| window == TRACED_PREFIX.as_bytes())
 }

@@ -129,6 +129,7 @@ impl RedisClient {
         let (operation, failure) = self.send(request).await;
         let (mut phase, replies) = (self.shared.phase.borrow_mut(), operation.replies.clone());
         phase.operations.push(operation);
+        phase.doors.push(host);
         phase.failures.extend(failure.map(|text| (host, text)));
         replies
     }

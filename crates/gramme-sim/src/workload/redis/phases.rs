@@ -14,6 +14,7 @@ use crate::workload::nemesis::Fault;
 use crate::world::name;
 use crate::world::rng::Rng;
 use crate::world::timer::Sleep;
+use crate::world::truth::GroundTruth;
 use futures_util::future::join_all;
 use gramme_check::redis::{Mix, Reply, Request, Workload, final_reads};
 use gramme_core::Layout;
@@ -43,7 +44,9 @@ impl<'a> Phases<'a> {
             let flags = Flags::parse(b"KAn").expect("these flags exist");
             cluster.world().notifications.set(Notifications { flags, expired_since_ms: 0 });
         }
-        cluster.world().truth.replace(Some(Default::default()));
+        let mut truth = GroundTruth::default();
+        truth.strings = options.promises.contains(&Promise::Safe).then(Vec::new);
+        cluster.world().truth.replace(Some(truth));
         let shared = || {
             let doors = (0..plan.knobs.machines()).filter(|host| !options.avoided_hosts.contains(host));
             let usual = Shared::new(cluster, doors.collect(), transient_hosts(plan), options.request_ms);
