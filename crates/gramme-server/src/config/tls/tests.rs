@@ -353,7 +353,7 @@ async fn presented_expiry(tls: &Tls, host: &str, offers: &[&[u8]]) -> Option<u64
             Ok(HandshakeSignatureValid::assertion())
         }
         fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
-            vec![rustls::SignatureScheme::ECDSA_NISTP256_SHA256]
+            credentials::crypto_provider().signature_verification_algorithms.supported_schemes()
         }
     }
     let provider = credentials::crypto_provider();

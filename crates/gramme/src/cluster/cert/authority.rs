@@ -9,7 +9,7 @@ use gramme_api::pem;
 use gramme_cli::failure::Failure;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, PublicKeyData, SerialNumber,
+    KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SerialNumber,
 };
 use rustls::pki_types::PrivateKeyDer;
 use std::path::{Path, PathBuf};
@@ -34,7 +34,7 @@ impl Authority {
         let now = now()?;
         let not_after = now + AUTHORITY_DAYS * DAY;
         set_validity(&mut params, now, not_after);
-        let key = KeyPair::generate().map_err(generation_failed)?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(generation_failed)?;
         let cert = params.self_signed(&key).map_err(generation_failed)?;
         let cert = CertInfo::from_der(cert.der()).expect("a certificate that was just generated is valid");
         Ok(Authority {
@@ -119,7 +119,7 @@ impl Authority {
 
     /// Returns a new private key and its certificate, in PEM.
     pub(super) fn new_key(&self, hosts: Vec<String>, days: u32) -> Result<(String, String), Failure> {
-        let key = KeyPair::generate().map_err(generation_failed)?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(generation_failed)?;
         Ok((key.serialize_pem(), self.sign(&key, hosts, days)?))
     }
 
