@@ -76,9 +76,14 @@ fn a_block_counts_as_much_as_mimalloc_takes_for_it() {
     unsafe extern "C" {
         safe fn mi_good_size(size: usize) -> usize;
     }
-    for size in (1..=4096).map(|n| n * 16).chain([200_000, 512 << 10]) {
+    for size in (1..=4096).map(|n| n * 16).chain([70_000, 80 << 10]) {
         assert_eq!(usage::block_bytes(size), mi_good_size(size), "{size} bytes");
         assert_eq!(usage::block_bytes(size - 15), usage::block_bytes(size), "a kept block serves both sizes");
+    }
+    // A larger block has a page of its own, which consists of slices.
+    for size in [(80 << 10) + 1, 200_000, 512 << 10] {
+        assert!(mi_good_size(size) < size + (4 << 10), "{size} bytes have no class");
+        assert_eq!(usage::block_bytes(size), size.next_multiple_of(64 << 10));
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 /// A thread publishes its changes once they add up to this size, so the count is off by less than this per thread.
 const STEP_BYTES: usize = 64 << 10;
 /// mimalloc rounds larger blocks up to a multiple of `SLICE_BYTES` instead of to a size class.
-const CLASS_BYTES_MAX: usize = 512 << 10;
+const CLASS_BYTES_MAX: usize = 80 << 10;
 const SLICE_BYTES: usize = 64 << 10;
 
 static ALLOCATED: AtomicIsize = AtomicIsize::new(0);
