@@ -1,0 +1,127 @@
+//! What nodes send one another. Every message concerns one partition.
+
+use crate::ledger::{Change, Entry, Position, RunId};
+use crate::record::{Attempt, Version, Versions};
+use crate::replica::Replica;
+use crate::ring::{Key, Partition, Term};
+use crate::set::Set;
+use std::rc::Rc;
+
+#[derive(Clone, Debug)]
+pub(crate) enum Message {
+    Home(ToHome),
+    /// To a candidate. It stands for the home's reply to `Recover`, and for a later pull of its records.
+    Promise(Term, Rc<Replica>),
+    Primary(ToPrimary),
+    Executor(ToExecutor),
+    Reply(Reply),
+    Repair(Repair),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum ToHome {
+    Recover(Term),
+    /// The primary's log. Only a `snapshot` also has its ledger, and follows a pull of its records.
+    Install {
+        term: Term,
+        log: Rc<Replica>,
+        snapshot: bool,
+    },
+    Append {
+        term: Term,
+        after: Position,
+        entries: Vec<Entry>,
+        chosen: Position,
+        probe: u32,
+    },
+    /// The sender has promised this higher term.
+    Refused(Term),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum ToPrimary {
+    /// The sender has the term's log on disk up to `end`, and still followed the term when `probe` arrived.
+    Synced {
+        term: Term,
+        end: Position,
+        probe: u32,
+    },
+    NeedSnapshot(Term),
+    Run(Request),
+    Lock(Attempt, Set),
+    /// For a round that writes nothing: were its locks still held after its last grant?
+    Confirm(Attempt, Grant),
+    Propose(Rc<Change>, Grant),
+    /// Has the receiver its entry of a round, whose locks it granted in `granted_in`?
+    Ask {
+        attempt: Attempt,
+        asker: Partition,
+        granted_in: Term,
+    },
+    Vote(Attempt, Partition, Vote),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ToExecutor {
+    Granted(Attempt, Grant, Values),
+    Confirmed(Attempt),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Repair {
+    /// One record, from anti-entropy or a hint.
+    Merge(Key, Version),
+    Pull {
+        session: usize,
+    },
+    Pulled {
+        session: usize,
+        promised: Term,
+        records: Values,
+    },
+}
+
+/// The versions of some keys. The others have the default.
+#[derive(Clone, Copy)]
+pub(crate) struct Values(pub(crate) Versions);
+
+impl std::fmt::Debug for Values {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_map().entries(self.0.iter().enumerate().filter(|(_, version)| version.value != 0)).finish()
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Request {
+    pub(crate) run: RunId,
+    pub(crate) floor: usize,
+    pub(crate) is_resent: bool,
+    /// The term that the door followed as a home of the anchor, when it sent the request.
+    pub(crate) followed: Option<Term>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reply {
+    pub(crate) run: RunId,
+    pub(crate) attempt: Attempt,
+    /// Whether the anchor's log has the reply.
+    pub(crate) is_logged: bool,
+    /// The door is the home that completes the majority, once it has synced this.
+    pub(crate) awaits: Option<(Term, Position)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(crate) struct Grant {
+    pub(crate) term: Term,
+    pub(crate) number: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(crate) enum Vote {
+    /// The entry is chosen, and all that it depends on has committed.
+    Prepared,
+    /// The entry's `Commit` is chosen too, so this partition will never be in doubt again.
+    Committed,
+    /// There is no entry and never will be: the round has aborted, or has committed everywhere and is forgotten.
+    Missing,
+}

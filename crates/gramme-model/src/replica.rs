@@ -1,0 +1,101 @@
+//! The durable state of one partition at one node.
+
+use crate::ledger::{Entry, Ledger, Position};
+use crate::record::{Record, Versions};
+use crate::ring::{KEYS, Term, View};
+use std::fmt;
+
+#[derive(Clone, Copy, Default, PartialEq, Debug)]
+pub(crate) enum Standing {
+    #[default]
+    Votes,
+    /// It has lost its disk, and takes part in no term.
+    Lost,
+    /// It has been refilled, and votes again once it installs a term.
+    Abstains,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Replica {
+    pub(crate) standing: Standing,
+    pub(crate) promised: Term,
+    /// The log is a prefix of the log of this term's primary, and has all that the primary adopted.
+    pub(crate) installed: Term,
+    /// The entries up to here have been applied and dropped.
+    pub(crate) trimmed: Position,
+    pub(crate) entries: Vec<Entry>,
+    /// The ledger and the records reflect the entries up to here. Later ones are tentative.
+    pub(crate) applied: Position,
+    pub(crate) ledger: Ledger,
+    pub(crate) records: [Record; KEYS],
+    /// The last view in which it has pulled the records of all other homes.
+    pub(crate) filled: View,
+}
+
+impl Replica {
+    pub(crate) fn end(&self) -> Position {
+        self.trimmed + self.entries.len()
+    }
+
+    pub(crate) fn entries_after(&self, position: Position) -> &[Entry] {
+        self.entries.get(position - self.trimmed..).unwrap_or_default()
+    }
+
+    pub(crate) fn follows(&self, term: Term) -> bool {
+        self.installed == term && self.promised == term
+    }
+
+    pub(crate) fn versions(&self) -> Versions {
+        self.records.map(|record| record.version)
+    }
+
+    pub(crate) fn merge(&mut self, versions: &Versions) {
+        for (record, &version) in self.records.iter_mut().zip(versions) {
+            record.merge(version);
+        }
+    }
+
+    pub(crate) fn apply_through(&mut self, chosen: Position) {
+        while self.applied < chosen.min(self.end()) {
+            let entry = &self.entries[self.applied - self.trimmed];
+            self.applied += 1;
+            for (key, version) in self.ledger.apply(self.applied, entry).writes {
+                self.records[key].apply(version);
+            }
+        }
+    }
+
+    pub(crate) fn trim(&mut self) {
+        self.entries.drain(..self.applied - self.trimmed);
+        self.trimmed = self.applied;
+    }
+
+    /// Whether `other` has dropped entries that this replica has not applied.
+    pub(crate) fn is_far_behind(&self, other: &Self) -> bool {
+        self.applied < other.trimmed
+    }
+
+    /// Replaces the tentative entries with those of `other`. A replica that is far behind must have merged the records of `other`.
+    pub(crate) fn install(&mut self, term: Term, other: &Self) {
+        if self.is_far_behind(other) {
+            (self.trimmed, self.applied) = (other.trimmed, other.applied);
+            (self.entries, self.ledger) = (other.entries.clone(), other.ledger.clone());
+        } else {
+            self.entries.truncate(self.applied - self.trimmed);
+            self.entries.extend_from_slice(other.entries_after(self.applied));
+            self.apply_through(other.applied);
+        }
+        (self.standing, self.promised, self.installed) = (Standing::Votes, term, term);
+    }
+}
+
+impl fmt::Debug for Replica {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { standing, installed, trimmed, applied, .. } = self;
+        write!(
+            f,
+            "[{standing:?}, log of {installed:?}: trimmed {trimmed}, applied {applied}, end {}]",
+            self.end()
+        )
+    }
+}

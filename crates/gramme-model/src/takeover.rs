@@ -1,0 +1,113 @@
+//! A candidate: it collects promises, and adopts the most advanced log among them.
+
+use crate::case::Case;
+use crate::message::{Message, ToHome};
+use crate::mutation::Mutation;
+use crate::primary::Primary;
+use crate::replica::{Replica, Standing};
+use crate::ring::{Node, Term, is_majority};
+use crate::set::Set;
+use crate::world::{Place, World};
+use std::rc::Rc;
+
+pub(crate) struct Candidate {
+    pub(crate) term: Term,
+    promises: Vec<(Node, Rc<Replica>)>,
+}
+
+impl Candidate {
+    pub(crate) fn has_promise(&self, node: Node) -> bool {
+        self.promises.iter().any(|&(from, _)| from == node)
+    }
+
+    fn promised(&self, test: impl Fn(&Replica) -> bool) -> Set {
+        self.promises.iter().filter(|(_, replica)| test(replica)).map(|&(from, _)| from).collect()
+    }
+}
+
+impl World {
+    /// Any home may start a term at any time. Only liveness needs a failure detector, and here that sees the whole cluster.
+    pub(crate) fn consider_takeover(&mut self, at: Place) {
+        let (ring, home) = (&self.rings[at.partition], self.home(at));
+        if home.replica.standing == Standing::Lost || !ring.homes(home.view).contains(at.node) {
+            return;
+        }
+        let term = Term { view: home.view, number: home.replica.promised.number + 1, owner: at.node };
+        let promised = |node| self.home(Place { node, ..at }).replica.promised;
+        let highest = self
+            .current_homes(at.partition)
+            .iter()
+            .map(promised)
+            .max_by_key(|&it| self.rank(it))
+            .unwrap_or_default();
+        let is_led = highest.view == ring.view
+            && self.home(Place { node: highest.owner, ..at }).led_term() == Some(highest);
+        if !is_led && self.one_in(self.faults.odds.takeover.max(2))
+            || self.happens(self.faults.odds.needless_takeover)
+        {
+            self.note(format_args!("{at} starts term {term:?}"));
+            self.promise(at, term);
+            self.strike_before_takeover(at);
+            self.home_mut(at).candidate = Some(Candidate { term, promises: Vec::new() });
+        }
+        self.send_recover(at);
+    }
+
+    fn send_recover(&mut self, at: Place) {
+        let Some(candidate) = &self.home(at).candidate else { return };
+        let term = candidate.term;
+        for to in self.rings[at.partition].homes(term.view).filter(|node| !candidate.has_promise(node)).iter()
+        {
+            let recover = Message::Home(ToHome::Recover(term));
+            if self.mutated(Mutation::RecoverBeforeSync) {
+                self.send(at, to, recover);
+            } else {
+                self.send_after_sync(at, to, recover);
+            }
+        }
+    }
+
+    pub(crate) fn receive_promise(&mut self, from: Node, at: Place, term: Term, replica: Rc<Replica>) {
+        let Some(mut candidate) = self.home_mut(at).candidate.take_if(|it| it.term == term) else { return };
+        candidate.promises.push((from, replica));
+        let (all, voters) =
+            (candidate.promised(|_| true), candidate.promised(|it| it.standing == Standing::Votes));
+        let has_voters = self.is_quorum(at.partition, term, voters);
+        let is_enough = |&layout: &Set| is_majority(voters, layout) || all.includes(layout);
+        if has_voters
+            || self.layouts_of(at.partition, term).iter().all(is_enough)
+                && !self.mutated(Mutation::AlwaysNeedVoters)
+        {
+            self.coverage.note(Case::QuorumOfAllHomes, !has_voters);
+            self.adopt(at, &candidate);
+        } else {
+            self.home_mut(at).candidate = Some(candidate);
+        }
+    }
+
+    fn adopt(&mut self, at: Place, Candidate { term, promises }: &Candidate) {
+        let ignores_terms = self.mutated(Mutation::AdoptOldEntries);
+        let rank = |log: &Replica| {
+            (if ignores_terms { Term::default() } else { self.rank(log.installed) }, log.end())
+        };
+        let (source, best) = promises.iter().max_by_key(|(_, log)| rank(log)).expect("a quorum is not empty");
+        let is_far_behind = self.home(at).replica.is_far_behind(best);
+        self.note(format_args!("{at} adopts the log of n{source} for term {term:?}"));
+        self.coverage.note(Case::Takeover, true);
+        self.coverage.note(Case::JointTerm, term.view.is_joint());
+        self.coverage.note(Case::PrimaryFarBehind, is_far_behind);
+        for (from, replica) in promises {
+            let is_skipped = self.mutated(Mutation::ServeStaleRecords) && is_far_behind
+                || self.mutated(Mutation::PullFromOneHome) && from != source;
+            if !is_skipped {
+                self.write(at).merge(&replica.versions());
+            }
+        }
+        self.write(at).install(*term, best);
+        self.acknowledge(at, 0);
+        let home = self.home_mut(at);
+        home.primary = Some(Box::new(Primary::new(&home.replica)));
+        self.strike_before_entry(at);
+        self.as_primary(at, |primary| primary.resend());
+    }
+}
