@@ -5,7 +5,7 @@
 //! replayed on a plain array. The replay has all writes of every effective attempt, so it also checks that each is all or nothing.
 
 use crate::history::{Execution, History};
-use crate::record::{Attempt, Version};
+use crate::replica::{Attempt, Version};
 use crate::ring::{KEYS, Key};
 use std::fmt;
 

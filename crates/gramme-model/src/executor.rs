@@ -4,7 +4,7 @@ use crate::history::{Execution, Kind};
 use crate::ledger::Change;
 use crate::message::{Grant, Message, Reply, Request, ToExecutor, ToPrimary};
 use crate::mutation::Mutation;
-use crate::record::{Attempt, Version, Versions};
+use crate::replica::{Attempt, Version, Versions};
 use crate::ring::{Key, Node, Partition, keys_of};
 use crate::set::Set;
 use crate::world::{Place, World};

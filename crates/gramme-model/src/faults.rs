@@ -17,6 +17,7 @@ pub(crate) struct AllOdds {
     lost_message: Odds,
     /// Without refusals, a deposed primary carries on.
     lost_refusal: Odds,
+    lost_vote: Odds,
     pub(crate) repeated_message: Odds,
     /// For replication, and for all other messages.
     late_message: [Odds; 2],
@@ -30,7 +31,9 @@ pub(crate) struct AllOdds {
     /// A primary loses its homes just before it sends an entry.
     cut_before_entry: Odds,
     crash_after_entry: Odds,
-    /// A candidate is cut off from the primary that it deposes.
+    /// A primary is isolated just after it has sent an entry, and regains the other primaries before its homes.
+    cut_after_entry: Odds,
+    /// A candidate is cut off from the primary that it deposes, or briefly from all nodes but one.
     cut_before_takeover: Odds,
     /// A home notices that there is no primary.
     pub(crate) takeover: Odds,
@@ -40,6 +43,9 @@ pub(crate) struct AllOdds {
     pub(crate) sloppy_write: Odds,
     pub(crate) door_gives_up: Odds,
     pub(crate) repair: Odds,
+    /// A node learns the current view.
+    pub(crate) gossip: Odds,
+    pub(crate) new_run: Odds,
 }
 
 #[derive(Default)]
@@ -59,6 +65,7 @@ impl Faults {
         let odds = AllOdds {
             lost_message: any(&[0, 20, 100]),
             lost_refusal: any(&[1, 20]),
+            lost_vote: any(&[0, 2, 20]),
             repeated_message: any(&[0, 4, 30]),
             late_message: [any(&[0, 6, 20, 100]), any(&[0, 6, 20, 100])],
             slow_sync: any(&[0, 5, 40]),
@@ -69,6 +76,7 @@ impl Faults {
             strike_after_sync: [any(&[0, 3]), any(&[0, 0, 40])],
             cut_before_entry: any(&[0, 0, 6, 40]),
             crash_after_entry: any(&[0, 0, 0, 10]),
+            cut_after_entry: any(&[0, 0, 0, 60]),
             cut_before_takeover: any(&[0, 1, 3]),
             takeover: any(&[3, 3, 20]),
             needless_takeover: any(&[15, 50, 200]),
@@ -77,8 +85,61 @@ impl Faults {
             sloppy_write: any(&[0, 15, 80]),
             door_gives_up: any(&[0, 20]),
             repair: any(&[2, 20]),
+            gossip: any(&[3, 30]),
+            new_run: any(&[2, 2, 20]),
         };
-        Self { odds, longest: any(&[60, 150, 400]) as Time, ..Self::default() }
+        let longest = any(&[60, 150, 400]) as Time;
+        // Half of the seeds have only the faults of one part of the protocol.
+        let AllOdds {
+            late_message,
+            repeated_message,
+            needless_takeover,
+            repair,
+            gossip,
+            new_run,
+            sloppy_write,
+            ..
+        } = odds;
+        let few = AllOdds {
+            late_message,
+            repeated_message,
+            needless_takeover,
+            repair,
+            gossip,
+            new_run,
+            sloppy_write,
+            takeover: 2,
+            lost_refusal: 1,
+            cut_before_takeover: 1,
+            ..AllOdds::default()
+        };
+        let odds = match rng.u8(..8) {
+            0 => AllOdds {
+                cut_after_entry: 30,
+                lost_vote: 3,
+                late_message: [0, 20],
+                new_run: 2,
+                needless_takeover: 0,
+                cut_before_takeover: 0,
+                ..few
+            },
+            1 => AllOdds { slow_sync: 3, crash_after_entry: 4, late_message: [4, 0], new_run: 2, ..few },
+            2 => AllOdds { ring_change: 5, cut: 40, ..few },
+            3 => AllOdds {
+                lost_disk: 100,
+                strike_after_sync: [2, 0],
+                cut: 60,
+                ring_change: [0, 15][rng.usize(..2)],
+                ..few
+            },
+            _ => odds,
+        };
+        Self { odds, longest, ..Self::default() }
+    }
+
+    /// Only what a healthy cluster does by itself.
+    pub(crate) fn none() -> Self {
+        Self { odds: AllOdds { takeover: 2, repair: 2, gossip: 2, ..AllOdds::default() }, ..Self::default() }
     }
 }
 
@@ -91,14 +152,25 @@ impl World {
         odds != 0 && self.one_in(odds)
     }
 
+    fn is_stream_cut(&self, from: Node, to: Place) -> bool {
+        [from, to.node].iter().any(|&node| self.faults.stream_cut_until[node][to.partition] > self.now)
+    }
+
+    /// Whether a failure detector at `at` would suspect `node`.
+    pub(crate) fn is_silent(&self, node: Node, at: Place) -> bool {
+        let until = self.faults.paused_until[node].max(self.faults.cut_until[node][at.node]);
+        node != at.node && (until > self.now || self.is_stream_cut(node, at))
+    }
+
     /// `None` if the message is lost.
     pub(crate) fn delay(&mut self, from: Node, to: Place, message: &Message) -> Option<Time> {
-        let Faults { cut_until, stream_cut_until: streams, .. } = &self.faults;
-        let stream_cut_until = streams[from][to.partition].max(streams[to.node][to.partition]);
-        let is_cut =
-            cut_until[from][to.node] > self.now || is_replication(message) && stream_cut_until > self.now;
-        let is_refusal = matches!(message, Message::Home(ToHome::Refused(_)));
-        let odds = if is_refusal { self.faults.odds.lost_refusal } else { self.faults.odds.lost_message };
+        let is_cut = self.faults.cut_until[from][to.node] > self.now
+            || is_replication(message) && self.is_stream_cut(from, to);
+        let odds = match message {
+            Message::Home(ToHome::Refused(_)) => self.faults.odds.lost_refusal,
+            Message::Primary(ToPrimary::Vote(..)) => self.faults.odds.lost_vote,
+            _ => self.faults.odds.lost_message,
+        };
         if from != to.node && (is_cut || self.happens(odds)) {
             return None;
         }
@@ -134,9 +206,12 @@ impl World {
         }
     }
 
-    pub(crate) fn strike_after_sync(&mut self, at: Place, has_promised: bool) {
-        if !self.happens(self.faults.odds.strike_after_sync[usize::from(!has_promised)]) {
+    pub(crate) fn strike_after_sync(&mut self, at: Place, promised_to: Option<Node>) {
+        if !self.happens(self.faults.odds.strike_after_sync[usize::from(promised_to.is_none())]) {
             return;
+        }
+        if let Some(candidate) = promised_to.filter(|_| self.rng.bool()) {
+            self.faults.paused_until[candidate] = self.now + self.duration();
         }
         if self.faults.odds.lost_disk != 0 && self.can_lose_disk() {
             self.lose_disk(at.node);
@@ -154,17 +229,25 @@ impl World {
     pub(crate) fn strike_after_entry(&mut self, at: Place) {
         if self.happens(self.faults.odds.crash_after_entry) {
             self.crash(at.node);
+        } else if self.faults.stream_cut_until[at.node][at.partition] <= self.now
+            && self.happens(self.faults.odds.cut_after_entry)
+        {
+            let until = self.now + self.rng.usize(100..350);
+            self.faults.cut_until.iter_mut().for_each(|from| from[at.node] = until);
+            self.faults.stream_cut_until[at.node][at.partition] = until + 100;
         }
     }
 
     pub(crate) fn strike_before_takeover(&mut self, at: Place) {
         if self.happens(self.faults.odds.cut_before_takeover) {
             let until = self.now + self.duration();
-            for primary in self.nodes_where(at.partition, |home| home.primary.is_some()).iter() {
-                if self.rng.bool() {
-                    self.faults.cut_until[at.node][primary] = until;
-                } else {
-                    self.faults.stream_cut_until[primary][at.partition] = until;
+            let primaries = self.nodes_where(at.partition, |home| home.primary.is_some());
+            match self.rng.u8(..3) {
+                0 => primaries.iter().for_each(|it| self.faults.stream_cut_until[it][at.partition] = until),
+                1 => primaries.iter().for_each(|it| self.faults.cut_until[at.node][it] = until),
+                _ => {
+                    let others = self.all_nodes().without(self.rng.usize(..self.nodes.len()));
+                    others.iter().for_each(|it| self.faults.cut_until[at.node][it] = self.now + 10);
                 }
             }
         }

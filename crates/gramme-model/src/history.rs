@@ -1,6 +1,6 @@
 //! The clients' commands, what executing one means, and the account of both that the checker judges.
 
-use crate::record::{Attempt, Version, Versions};
+use crate::replica::{Attempt, Version, Versions};
 use crate::ring::{Key, Partition, partition_of};
 use crate::set::Set;
 

@@ -2,7 +2,7 @@
 //!
 //! A home applies entries once they are chosen. The primary also applies them at once to a tentative copy, on which it runs commands.
 
-use crate::record::{Attempt, Version};
+use crate::replica::{Attempt, Version};
 use crate::ring::{Key, MAX_NODES, Node, Partition, Term};
 use crate::set::Set;
 use std::rc::Rc;

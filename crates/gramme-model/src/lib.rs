@@ -5,7 +5,7 @@
 //!
 //! | part | modules |
 //! |---|---|
-//! | state and messages | `ring`, `record`, `ledger`, `replica`, `message` |
+//! | state and messages | `ring`, `ledger`, `replica`, `message` |
 //! | the protocol, by role | `door`, `executor`, `primary`, `takeover`, `home`, `repair` |
 //! | its environment | `world`, `faults`, `simulation` |
 //! | the verdict | `history`, `check` |
@@ -21,10 +21,11 @@ mod ledger;
 mod message;
 mod mutation;
 mod primary;
-mod record;
 mod repair;
 mod replica;
 mod ring;
+#[cfg(test)]
+mod scenarios;
 mod set;
 mod simulation;
 mod takeover;

@@ -1,8 +1,7 @@
 //! What nodes send one another. Every message concerns one partition.
 
 use crate::ledger::{Change, Entry, Position, RunId};
-use crate::record::{Attempt, Version, Versions};
-use crate::replica::Replica;
+use crate::replica::{Attempt, Replica, Version, Versions};
 use crate::ring::{Key, Partition, Term};
 use crate::set::Set;
 use std::rc::Rc;

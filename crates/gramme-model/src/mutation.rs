@@ -86,8 +86,7 @@ pub enum Mutation {
     OneLayout,
     /// Terms are ordered by their numbers alone
     TermsWithoutView,
-    /// A layout is retired before the homes of the next are filled
-    RetireBeforeFill,
+
     /// A layout is retired before a term is installed in both
     RetireEarly,
     /// A former home deletes its promise with its data
@@ -96,6 +95,8 @@ pub enum Mutation {
     VoteAfterDiskLoss,
     /// A home that has lost its disk votes as soon as it has its records again
     VoteAfterRefill,
+    /// A home that has lost its disk rejoins any term
+    RefillForgetsPromises,
     /// A home that has lost its disk rejoins the highest term that it hears of
     RejoinSameTerm,
     /// A refill begins before the node has learned the newest layout

@@ -1,22 +1,21 @@
-//! A primary: its state in memory, and the order in which it appends entries.
+//! A primary: its state in memory, and the log that it appends to and replicates.
 //!
 //! It serves as soon as it has adopted a log. Nothing that it says leaves it before a majority has installed that log.
 
 mod answers;
 mod commands;
 mod decisions;
-mod stream;
 
 use crate::history::Time;
 use crate::ledger::{Entry, Ledger, Position};
-use crate::message::{Grant, ToPrimary, Vote};
+use crate::message::{Grant, Message, ToHome, ToPrimary, Vote};
 use crate::mutation::Mutation;
-use crate::record::{Attempt, Version, Versions};
-use crate::replica::Replica;
+use crate::replica::{Attempt, Replica, Version, Versions};
 use crate::ring::{KEYS, Key, MAX_NODES, Node, Partition, Term};
 use crate::set::Set;
 use crate::world::{Place, World};
 use answers::Answer;
+use std::rc::Rc;
 
 struct Lock {
     attempt: Attempt,
@@ -160,5 +159,53 @@ impl Turn<'_> {
         }
         self.world.store(at, entry);
         position
+    }
+
+    fn other_homes(&self) -> Set {
+        self.world.rings[self.at.partition].homes(self.primary.term.view).without(self.at.node)
+    }
+
+    /// Also sends a new probe. Returns whether there were entries.
+    fn send_new_entries(&mut self) -> bool {
+        let latest = (self.replica().end(), self.primary.probe);
+        let sent = std::mem::replace(&mut self.primary.sent, latest);
+        if sent.0 < latest.0 {
+            self.world.strike_before_entry(self.at);
+            self.world.acknowledge(self.at, 0);
+        }
+        if sent != latest {
+            self.other_homes().iter().for_each(|to| self.send_entries(to, sent.0));
+        }
+        sent.0 < latest.0
+    }
+
+    /// Sends each home what it has not acknowledged. The primary keeps no entries for a home that is behind.
+    pub(crate) fn resend(&mut self) {
+        for to in self.other_homes().iter() {
+            match self.primary.synced[to] {
+                Some(synced) if synced >= self.replica().trimmed => self.send_entries(to, synced),
+                _ => self.send_log(to, false),
+            }
+        }
+    }
+
+    fn send_entries(&mut self, to: Node, after: Position) {
+        let (term, probe, replica) = (self.primary.term, self.primary.probe, self.replica());
+        let (entries, chosen) = (replica.entries_after(after).to_vec(), replica.applied);
+        self.world.send(self.at, to, Message::Home(ToHome::Append { term, after, entries, chosen, probe }));
+    }
+
+    fn send_log(&mut self, to: Node, snapshot: bool) {
+        let (term, log) = (self.primary.term, Rc::new(self.replica().clone()));
+        self.world.send(self.at, to, Message::Home(ToHome::Install { term, log, snapshot }));
+    }
+
+    fn note_synced(&mut self, from: Node, end: Position, probe: u32) {
+        self.primary.synced[from] = self.primary.synced[from].max(Some(end));
+        self.primary.probed[from] = self.primary.probed[from].max(probe);
+        let positions = self.primary.synced.into_iter().flatten();
+        if let Some(chosen) = positions.filter(|&it| self.is_quorum(self.primary.synced_through(it))).max() {
+            self.world.apply_through(self.at, chosen);
+        }
     }
 }

@@ -4,8 +4,7 @@ use crate::case::Case;
 use crate::history::{Execution, SloppyWrite};
 use crate::message::{Message, Repair, Values};
 use crate::mutation::Mutation;
-use crate::record::Version;
-use crate::replica::{Replica, Standing};
+use crate::replica::{Replica, Standing, Version};
 use crate::ring::{Key, Node, Term, View, is_majority, keys_of, partition_of};
 use crate::set::Set;
 use crate::world::{Place, World};
@@ -134,6 +133,7 @@ impl World {
         let above = Term { view: view.max(highest.view), number: highest.number + 1, owner: 0 };
         let (standing, term) = match self.mutation {
             Some(Mutation::VoteAfterRefill) => (Standing::Votes, above),
+            Some(Mutation::RefillForgetsPromises) => (Standing::Abstains, Term::default()),
             Some(Mutation::RejoinSameTerm) => (Standing::Abstains, highest),
             _ => (Standing::Abstains, above),
         };

@@ -44,9 +44,9 @@ impl World {
         Outcome { violation: self.judge().err(), coverage: self.coverage.clone() }
     }
 
-    fn judge(&mut self) -> Result<(), Violation> {
+    pub(crate) fn judge(&mut self) -> Result<(), Violation> {
         self.note(format_args!("the faults end"));
-        self.faults = Faults::default();
+        self.faults = Faults::none();
         let healed = self.heal();
         for _ in 0..check(&self.history)? {
             self.coverage.note(Case::UnansweredTookEffect, true);
@@ -55,7 +55,7 @@ impl World {
         if self.one_in(8) {
             // A cluster without disks loses its data when all nodes restart, but must come back by itself.
             self.all_nodes().iter().for_each(|node| self.lose_disk(node));
-            self.drop_messages();
+            self.in_flight.clear();
             self.read_all("come back after the loss of all disks")?;
         }
         Ok(())
@@ -117,7 +117,7 @@ impl World {
             && sloppy.all(|write| versions[write.key] >= write.version)
     }
 
-    fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         self.now += 1;
         self.deliver_due();
         for node in 0..self.nodes.len() {
@@ -146,7 +146,7 @@ impl World {
 
     /// The timers of one partition at one node.
     fn tick(&mut self, at: Place) {
-        if self.one_in(3) {
+        if self.happens(self.faults.odds.gossip) {
             self.home_mut(at).view = self.rings[at.partition].view;
         }
         if self.one_in(4) {
@@ -156,7 +156,7 @@ impl World {
         self.pull(at);
         self.consider_takeover(at);
         self.as_primary(at, |primary| primary.tick());
-        if self.one_in(self.faults.odds.repair.max(2)) {
+        if self.happens(self.faults.odds.repair) {
             self.repair(at);
         }
     }
@@ -172,9 +172,7 @@ impl World {
                 })
             });
             let is_filled = self.nodes_where(partition, |home| home.disk.filled == view).includes(homes);
-            if !is_filled && !self.mutated(Mutation::RetireBeforeFill)
-                || installed.len() == 0 && !self.mutated(Mutation::RetireEarly)
-            {
+            if !is_filled || installed.len() == 0 && !self.mutated(Mutation::RetireEarly) {
                 return;
             }
             self.coverage.note(Case::LayoutRetired, true);
@@ -202,7 +200,7 @@ impl World {
         if self.happens(self.faults.odds.sloppy_write) && self.current_homes(anchor).contains(node) {
             self.write_sloppily(Place { node, partition: anchor }, key);
         }
-        if self.waiting_clients() >= CLIENTS || self.one_in(2) {
+        if self.waiting_clients() >= CLIENTS || !self.happens(self.faults.odds.new_run) {
             return;
         }
         let kind = [Kind::PlainSet, Kind::Conditional, Kind::Update, Kind::Update, Kind::Update]

@@ -32,7 +32,7 @@ impl World {
         if home.replica.standing == Standing::Lost || !ring.homes(home.view).contains(at.node) {
             return;
         }
-        let term = Term { view: home.view, number: home.replica.promised.number + 1, owner: at.node };
+
         let promised = |node| self.home(Place { node, ..at }).replica.promised;
         let highest = self
             .current_homes(at.partition)
@@ -42,15 +42,22 @@ impl World {
             .unwrap_or_default();
         let is_led = highest.view == ring.view
             && self.home(Place { node: highest.owner, ..at }).led_term() == Some(highest);
-        if !is_led && self.one_in(self.faults.odds.takeover.max(2))
+        let is_suspect = home.primary.is_none() && self.is_silent(highest.owner, at);
+        if (!is_led || is_suspect) && self.happens(self.faults.odds.takeover)
             || self.happens(self.faults.odds.needless_takeover)
         {
-            self.note(format_args!("{at} starts term {term:?}"));
-            self.promise(at, term);
-            self.strike_before_takeover(at);
-            self.home_mut(at).candidate = Some(Candidate { term, promises: Vec::new() });
+            self.start_term(at);
         }
         self.send_recover(at);
+    }
+
+    pub(crate) fn start_term(&mut self, at: Place) {
+        let home = self.home(at);
+        let term = Term { view: home.view, number: home.replica.promised.number + 1, owner: at.node };
+        self.note(format_args!("{at} starts term {term:?}"));
+        self.promise(at, term);
+        self.home_mut(at).candidate = Some(Candidate { term, promises: Vec::new() });
+        self.strike_before_takeover(at);
     }
 
     fn send_recover(&mut self, at: Place) {

@@ -61,10 +61,10 @@ pub(crate) struct Machine {
     pub(crate) rounds: Vec<Round>,
 }
 
-struct Envelope {
-    from: Node,
-    to: Place,
-    message: Message,
+pub(crate) struct Envelope {
+    pub(crate) from: Node,
+    pub(crate) to: Place,
+    pub(crate) message: Message,
 }
 
 pub(crate) struct World {
@@ -79,7 +79,7 @@ pub(crate) struct World {
     pub(crate) trace: Option<Vec<String>>,
     pub(crate) pull_sessions: usize,
     /// The messages of each coming step.
-    in_flight: VecDeque<Vec<Envelope>>,
+    pub(crate) in_flight: VecDeque<Vec<Envelope>>,
 }
 
 impl World {
@@ -166,12 +166,13 @@ impl World {
         let home = self.home_mut(at);
         (home.disk, home.sync_ends) = (home.replica.clone(), None);
         let held = std::mem::take(&mut home.held);
-        let has_promised = held.iter().any(|(to, it)| *to != at.node && matches!(it, Message::Promise(..)));
+        let promise = held.iter().find(|(to, it)| *to != at.node && matches!(it, Message::Promise(..)));
+        let promised_to = promise.map(|&(to, _)| to);
         for (to, message) in held {
             self.send(at, to, message);
         }
         self.release_replies(at.node);
-        self.strike_after_sync(at, has_promised);
+        self.strike_after_sync(at, promised_to);
     }
 
     /// Sends a message once all changes so far are on disk.
@@ -215,10 +216,6 @@ impl World {
             self.in_flight.resize_with(delay + 1, Vec::new);
         }
         self.in_flight[delay].push(envelope);
-    }
-
-    pub(crate) fn drop_messages(&mut self) {
-        self.in_flight.clear();
     }
 
     pub(crate) fn deliver_due(&mut self) {

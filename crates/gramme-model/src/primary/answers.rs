@@ -5,7 +5,7 @@ use crate::case::Case;
 use crate::ledger::Position;
 use crate::message::{Message, Reply, ToExecutor, ToPrimary, Vote};
 use crate::mutation::Mutation;
-use crate::record::Attempt;
+use crate::replica::Attempt;
 use crate::ring::{MAX_NODES, Node, Partition};
 use crate::set::Set;
 

@@ -7,7 +7,7 @@ use crate::history::Time;
 use crate::ledger::{Change, Entry, Position, RunId};
 use crate::message::{Grant, Message, Reply, Request, ToExecutor, ToPrimary, Values};
 use crate::mutation::Mutation;
-use crate::record::{Attempt, Versions};
+use crate::replica::{Attempt, Versions};
 use crate::ring::Node;
 use crate::set::Set;
 use std::rc::Rc;

@@ -6,7 +6,7 @@ use crate::case::Case;
 use crate::ledger::{Change, Entry};
 use crate::message::{ToPrimary, Vote};
 use crate::mutation::Mutation;
-use crate::record::Attempt;
+use crate::replica::Attempt;
 use crate::ring::{Partition, Term};
 use std::rc::Rc;
 
