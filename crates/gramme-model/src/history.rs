@@ -63,7 +63,7 @@ pub(crate) struct Execution {
 pub(crate) struct SloppyWrite {
     pub(crate) key: Key,
     pub(crate) version: Version,
-    /// When it was first on the disks of a majority, and at every node that acted as primary or candidate.
+    /// When it was first on the disks of a majority that included every primary and candidate of that moment.
     pub(crate) reached_majority: Option<Time>,
 }
 

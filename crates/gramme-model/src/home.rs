@@ -63,7 +63,8 @@ impl World {
 
     fn install(&mut self, at: Place, term: Term, log: &Replica, is_snapshot: bool) {
         let replica = &self.home(at).replica;
-        if replica.installed == term && replica.end() >= log.end() {
+        if replica.installed == term && replica.end() >= log.end() && !self.mutated(Mutation::InstallShortens)
+        {
             return self.acknowledge(at, 0);
         }
         let (is_far_behind, was_abstaining) =

@@ -60,13 +60,13 @@ pub(crate) enum ToPrimary {
     Vote(Attempt, Partition, Vote),
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum ToExecutor {
     Granted(Attempt, Grant, Values),
     Confirmed(Attempt),
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Repair {
     /// One record, from anti-entropy or a hint.
     Merge(Key, Version),
@@ -81,8 +81,8 @@ pub(crate) enum Repair {
 }
 
 /// The versions of some keys. The others have the default.
-#[derive(Clone, Copy)]
-pub(crate) struct Values(pub(crate) Versions);
+#[derive(Clone)]
+pub(crate) struct Values(pub(crate) Rc<Versions>);
 
 impl std::fmt::Debug for Values {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -16,6 +16,8 @@ pub enum Mutation {
     AdoptOldEntries,
     /// A candidate that is far behind adopts a log without the records
     ServeStaleRecords,
+    /// A late Install of the installed term shortens the log
+    InstallShortens,
     /// A home accepts an entry that is not the next
     AdoptGap,
     /// A home acknowledges entries before they are on disk

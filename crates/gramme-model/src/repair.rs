@@ -105,7 +105,7 @@ impl World {
                 let pulled = Repair::Pulled {
                     session,
                     promised: replica.promised,
-                    records: Values(replica.versions()),
+                    records: Values(replica.versions().into()),
                 };
                 self.send(at, from, Message::Repair(pulled));
             }

@@ -102,7 +102,7 @@ impl Turn<'_> {
         self.primary.grants += 1;
         let grant = Grant { term: self.primary.term, number: self.primary.grants };
         self.primary.locks.push(Lock { attempt, keys, grant, since: self.world.now });
-        let granted = ToExecutor::Granted(attempt, grant, Values(self.values(keys)));
+        let granted = ToExecutor::Granted(attempt, grant, Values(self.values(keys).into()));
         self.world.send(self.at, executor, Message::Executor(granted));
     }
 
