@@ -82,7 +82,7 @@ pub enum Mutation {
     NoWriteBack,
     /// A candidate pulls records only from the home whose log it adopts
     PullFromOneHome,
-    /// A sloppy write counts as effective on a majority that lacks the primary
+    /// The checker expects a sloppy write to be visible on a majority that lacks the primary
     MajorityWithoutPrimary,
     /// A term needs a majority only in its newest layout
     OneLayout,

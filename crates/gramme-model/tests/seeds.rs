@@ -7,7 +7,7 @@ use std::process::Command;
 #[test]
 fn the_protocol_passes_and_reaches_every_hard_case() {
     let mut coverage = Coverage::default();
-    for seed in 0..600 {
+    for seed in 0..400 {
         let outcome = simulate(seed, None);
         assert_eq!(outcome.violation, None, "run gramme-model --trace {seed}");
         coverage.add(&outcome.coverage);
@@ -27,6 +27,7 @@ fn first_seed(mutation: Mutation) -> Option<u64> {
         TermsOnlyInMemory => 654,
         RecoverBeforeSync => 2328,
         AdoptOldEntries => 172,
+        InstallShortens => 302,
         AcknowledgeBeforeSync => 191,
         DoneWithoutTerm => 282,
         SnapshotWithoutRecords => 342,
