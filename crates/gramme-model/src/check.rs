@@ -128,13 +128,13 @@ fn replay(order: &Effective<'_>) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A run that begins after a sloppy write has reached a majority reads that write, or a later one.
+/// A run that begins after a sloppy write has reached a majority reads and writes no lower version of its key.
 fn check_sloppy_writes(history: &History, effective: &Effective<'_>) -> Result<(), Violation> {
     for write in &history.sloppy {
         let Some(reached) = write.reached_majority else { continue };
         let misses = |execution: &Execution| {
-            execution.began > reached
-                && execution.reads.iter().any(|&(key, read)| key == write.key && read < write.version)
+            let mut versions = execution.reads.iter().chain(&execution.writes);
+            execution.began > reached && versions.any(|&(key, it)| key == write.key && it < write.version)
         };
         if let Some(&(attempt, _)) = effective.iter().find(|(_, execution)| misses(execution)) {
             return Err(Violation::MissedSloppyWrite { attempt, write: write.version.value });

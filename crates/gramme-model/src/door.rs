@@ -3,7 +3,7 @@
 use crate::case::Case;
 use crate::history::{Call, Command, Time};
 use crate::ledger::RunId;
-use crate::message::{Reply, Request, ToPrimary};
+use crate::message::{Operation, Reply, Request, ToPrimary};
 use crate::mutation::Mutation;
 use crate::ring::Node;
 use crate::world::{Place, World};
@@ -44,9 +44,9 @@ impl World {
         pending.resend_at = self.now + self.rng.usize(4..40);
         let (run, is_resent) = (RunId { door, number: pending.number }, pending.sends > 1);
         let partition = self.history.calls[run.number].command.anchor;
-        let replica = &self.home(Place { node: door, partition }).replica;
-        let followed = replica.follows(replica.installed).then_some(replica.installed);
-        self.send_to_primary(door, partition, ToPrimary::Run(Request { run, floor, is_resent, followed }));
+        let confirmation = self.confirmation(Place { node: door, partition });
+        let operation = Operation::Run(Request { run, floor, is_resent });
+        self.send_to_primary(door, partition, ToPrimary::Serve(operation, confirmation));
     }
 
     pub(crate) fn receive_reply(&mut self, door: Node, reply: Reply) {

@@ -2,7 +2,7 @@
 
 use crate::history::{Execution, Kind};
 use crate::ledger::Change;
-use crate::message::{Grant, Message, Reply, Request, ToExecutor, ToPrimary};
+use crate::message::{Confirmation, Grant, Message, Operation, Reply, Request, ToExecutor, ToPrimary};
 use crate::mutation::Mutation;
 use crate::replica::{Attempt, Version, Versions};
 use crate::ring::{Key, Node, Partition, keys_of};
@@ -16,6 +16,8 @@ const RESOLUTION: usize = 1000;
 pub(crate) struct Round {
     attempt: Attempt,
     request: Request,
+    /// The door's, for the lock in the anchor, whose primary is the executor itself.
+    confirmation: Option<Confirmation>,
     values: Versions,
     grants: Vec<(Place, Grant)>,
     /// It locks them in ascending order, which stands in for wound-wait.
@@ -59,13 +61,11 @@ impl World {
         (!writes.is_empty() || command.may_write() && request.is_resent).then_some(writes)
     }
 
-    pub(crate) fn start_round(&mut self, node: Node, request: Request) {
+    pub(crate) fn start_round(&mut self, node: Node, request: Request, confirmation: Option<Confirmation>) {
         let unlocked = self.history.calls[request.run.number].command.partitions();
         let (attempt, values) = (self.history.new_attempt(), Versions::default());
-        self.advance(
-            node,
-            Round { attempt, request, values, grants: Vec::new(), unlocked, unconfirmed: unlocked },
-        );
+        let (grants, unconfirmed) = (Vec::new(), unlocked);
+        self.advance(node, Round { attempt, request, confirmation, values, grants, unlocked, unconfirmed });
     }
 
     pub(crate) fn receive_at_executor(&mut self, from: Node, at: Place, message: ToExecutor) {
@@ -94,11 +94,10 @@ impl World {
     fn advance(&mut self, node: Node, round: Round) {
         let command = self.history.calls[round.request.run.number].command;
         if let Some(partition) = round.unlocked.iter().next() {
-            self.send_to_primary(
-                node,
-                partition,
-                ToPrimary::Lock(round.attempt, command.keys & keys_of(partition)),
-            );
+            let lock = Operation::Lock(round.attempt, command.keys & keys_of(partition));
+            let own = self.confirmation(Place { node, partition });
+            let confirmation = if partition == command.anchor { round.confirmation } else { own };
+            self.send_to_primary(node, partition, ToPrimary::Serve(lock, confirmation));
         } else if let Some(writes) = self.execute(round.attempt, round.request, &round.values) {
             // The primaries decide the round, and the anchor's replies. The executor is done.
             return self.propose(node, &round, &writes);
@@ -106,8 +105,10 @@ impl World {
             return self.reply_to_read(node, &round);
         } else {
             for &(primary, grant) in &round.grants {
-                let confirm = Message::Primary(ToPrimary::Confirm(round.attempt, grant));
-                self.send(Place { node, ..primary }, primary.node, confirm);
+                let at = Place { node, ..primary };
+                let confirm =
+                    ToPrimary::Serve(Operation::Confirm(round.attempt, grant), self.confirmation(at));
+                self.send(at, primary.node, Message::Primary(confirm));
             }
         }
         self.nodes[node].rounds.push(round);

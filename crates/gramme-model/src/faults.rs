@@ -271,7 +271,7 @@ impl World {
         }
     }
 
-    fn crash(&mut self, node: Node) {
+    pub(crate) fn crash(&mut self, node: Node) {
         self.note(format_args!("n{node} crashes"));
         let Machine { homes, pending, .. } = std::mem::take(&mut self.nodes[node]);
         pending.iter().for_each(|_| self.coverage.note(Case::Unanswered, true));

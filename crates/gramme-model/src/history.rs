@@ -63,7 +63,7 @@ pub(crate) struct Execution {
 pub(crate) struct SloppyWrite {
     pub(crate) key: Key,
     pub(crate) version: Version,
-    /// When it was first on the disks of a majority that included every primary and candidate of that moment.
+    /// When it was first on the disks of a majority of the homes in each live layout. A greater version counts too.
     pub(crate) reached_majority: Option<Time>,
 }
 

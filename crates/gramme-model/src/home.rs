@@ -2,11 +2,11 @@
 
 use crate::case::Case;
 use crate::ledger::{Entry, Position};
-use crate::message::{Message, ToHome, ToPrimary};
+use crate::message::{Confirmation, Message, ToHome, ToPrimary, Values};
 use crate::mutation::Mutation;
 use crate::replica::{Replica, Standing};
 use crate::ring::{Node, Term, View};
-use crate::world::{Place, World};
+use crate::world::{Home, Place, World};
 use std::rc::Rc;
 
 impl World {
@@ -34,9 +34,11 @@ impl World {
                 self.send_after_sync(at, from, Message::Promise(term, replica));
             }
             ToHome::Install { log, snapshot, .. } => self.install(at, term, &log, snapshot),
-            ToHome::Append { after, entries, chosen, probe, .. } if self.home(at).replica.follows(term) => {
+            ToHome::Append { after, entries, chosen, probe, pulled, .. }
+                if self.home(at).replica.follows(term) =>
+            {
                 self.append(at, after, &entries, chosen);
-                self.acknowledge(at, probe);
+                self.answer_probe(at, probe, pulled);
             }
             ToHome::Append { .. } => self.send(at, from, Message::Primary(ToPrimary::NeedSnapshot(term))),
             ToHome::Refused(_) => {}
@@ -65,7 +67,7 @@ impl World {
         let replica = &self.home(at).replica;
         if replica.installed == term && replica.end() >= log.end() && !self.mutated(Mutation::InstallShortens)
         {
-            return self.acknowledge(at, 0);
+            return self.acknowledge(at);
         }
         let (is_far_behind, was_abstaining) =
             (replica.is_far_behind(log), replica.standing != Standing::Votes);
@@ -76,10 +78,10 @@ impl World {
         self.coverage.note(Case::HomeFarBehind, is_far_behind);
         self.coverage.note(Case::Rejoined, was_abstaining);
         if is_snapshot && !self.mutated(Mutation::SnapshotWithoutRecords) {
-            self.write(at).merge(&log.versions());
+            self.write(at).merge_all(&log.versions());
         }
         self.write(at).install(term, log);
-        self.acknowledge(at, 0);
+        self.acknowledge(at);
     }
 
     fn append(&mut self, at: Place, after: Position, entries: &[Entry], chosen: Position) {
@@ -109,11 +111,31 @@ impl World {
         self.home_mut(at).replica.apply_through(chosen);
     }
 
-    pub(crate) fn acknowledge(&mut self, at: Place, probe: u32) {
+    /// What this node adds to an operation that it sends to the partition's primary.
+    pub(crate) fn confirmation(&self, at: Place) -> Option<Confirmation> {
         let replica = &self.home(at).replica;
-        let term = replica.installed;
-        let synced = Message::Primary(ToPrimary::Synced { term, end: replica.end(), probe });
-        if self.mutated(Mutation::AcknowledgeBeforeSync) {
+        let confirmation = Confirmation { home: at.node, term: replica.installed, merges: replica.merges };
+        (replica.follows(replica.installed) || self.mutated(Mutation::ConfirmByAnyDoor))
+            .then_some(confirmation)
+    }
+
+    pub(crate) fn acknowledge(&mut self, at: Place) {
+        self.send_synced(at, 0, None);
+    }
+
+    fn answer_probe(&mut self, at: Place, probe: u32, pulled: u32) {
+        let replica = &self.home(at).replica;
+        let has_more = replica.merges > pulled && !self.mutated(Mutation::ProbeWithoutRecords);
+        self.send_synced(at, probe, has_more.then(|| (replica.merges, Values(replica.versions().into()))));
+    }
+
+    fn send_synced(&mut self, at: Place, probe: u32, merged: Option<(u32, Values)>) {
+        let Home { replica, disk, .. } = self.home(at);
+        let (term, end) = (replica.installed, replica.end());
+        let is_hasty = self.mutated(Mutation::AcknowledgeBeforeSync)
+            || self.mutated(Mutation::CountBeforeSync) && (disk.installed, disk.end()) == (term, end);
+        let synced = Message::Primary(ToPrimary::Synced { term, end, probe, merged });
+        if is_hasty {
             self.send(at, term.owner, synced);
         } else {
             self.send_after_sync(at, term.owner, synced);

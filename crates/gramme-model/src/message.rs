@@ -2,7 +2,7 @@
 
 use crate::ledger::{Change, Entry, Position, RunId};
 use crate::replica::{Attempt, Replica, Version, Versions};
-use crate::ring::{Key, Partition, Term};
+use crate::ring::{Key, Node, Partition, Term};
 use crate::set::Set;
 use std::rc::Rc;
 
@@ -32,6 +32,8 @@ pub(crate) enum ToHome {
         entries: Vec<Entry>,
         chosen: Position,
         probe: u32,
+        /// The receiver's count of merges, as of the last records that the primary has from it.
+        pulled: u32,
     },
     /// The sender has promised this higher term.
     Refused(Term),
@@ -44,12 +46,11 @@ pub(crate) enum ToPrimary {
         term: Term,
         end: Position,
         probe: u32,
+        /// Its count of merges and its records, if the primary had not pulled that far.
+        merged: Option<(u32, Values)>,
     },
     NeedSnapshot(Term),
-    Run(Request),
-    Lock(Attempt, Set),
-    /// For a round that writes nothing: were its locks still held after its last grant?
-    Confirm(Attempt, Grant),
+    Serve(Operation, Option<Confirmation>),
     Propose(Rc<Change>, Grant),
     /// Has the receiver its entry of a round, whose locks it granted in `granted_in`?
     Ask {
@@ -58,6 +59,23 @@ pub(crate) enum ToPrimary {
         granted_in: Term,
     },
     Vote(Attempt, Partition, Vote),
+}
+
+/// What a primary does only once a quorum has confirmed its term.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Operation {
+    Run(Request),
+    Lock(Attempt, Set),
+    /// For a round that writes nothing: were its locks still held after its last grant?
+    Confirm(Attempt, Grant),
+}
+
+/// The term that a door or an executor followed as a home when it sent an operation, and its count of merges.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Confirmation {
+    pub(crate) home: Node,
+    pub(crate) term: Term,
+    pub(crate) merges: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -95,8 +113,6 @@ pub(crate) struct Request {
     pub(crate) run: RunId,
     pub(crate) floor: usize,
     pub(crate) is_resent: bool,
-    /// The term that the door followed as a home of the anchor, when it sent the request.
-    pub(crate) followed: Option<Term>,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -34,7 +34,7 @@ pub enum Mutation {
     ReplyBeforeChosen,
     /// A read of one partition does not confirm the term
     NoProbe,
-    /// A door confirms a read without following the primary's term
+    /// A sender confirms an operation without following the primary's term
     ConfirmByAnyDoor,
     /// A door completes a majority with the log of another term
     DoorIgnoresTerm,
@@ -80,15 +80,22 @@ pub enum Mutation {
     TrustClock,
     /// A primary shows an unlogged version without logging it
     NoWriteBack,
-    /// A candidate pulls records only from the home whose log it adopts
-    PullFromOneHome,
-    /// The checker expects a sloppy write to be visible on a majority that lacks the primary
-    MajorityWithoutPrimary,
+    /// A command that reads and writes runs before the term is confirmed
+    UpdateWithoutProbe,
+    /// A plain SET runs before the term is confirmed
+    SetWithoutProbe,
+    /// A lock is granted before the term is confirmed
+    LockWithoutProbe,
+    /// A home answers a probe without the records that it has merged
+    ProbeWithoutRecords,
+    /// A home reports a count of merges that is not on disk yet
+    CountBeforeSync,
+    /// A sender confirms the term although the primary has not pulled its merges
+    ConfirmDespiteMerges,
     /// A term needs a majority only in its newest layout
     OneLayout,
     /// Terms are ordered by their numbers alone
     TermsWithoutView,
-
     /// A layout is retired before a term is installed in both
     RetireEarly,
     /// A former home deletes its promise with its data

@@ -2,6 +2,7 @@
 //!
 //! It serves as soon as it has adopted a log. Nothing that it says leaves it before a majority has installed that log.
 
+mod admission;
 mod answers;
 mod commands;
 mod decisions;
@@ -14,6 +15,7 @@ use crate::replica::{Attempt, Replica, Version, Versions};
 use crate::ring::{KEYS, Key, MAX_NODES, Node, Partition, Term};
 use crate::set::Set;
 use crate::world::{Place, World};
+use admission::Waiting;
 use answers::Answer;
 use std::rc::Rc;
 
@@ -42,6 +44,9 @@ pub(crate) struct Primary {
     probe: u32,
     /// The last probe that each home has answered.
     probed: [u32; MAX_NODES],
+    /// Each home's count of merges, as of the last records that it has sent in this term.
+    pulled: [u32; MAX_NODES],
+    waiting: Vec<Waiting>,
     locks: Vec<Lock>,
     grants: u32,
     votes: Vec<(Attempt, Partition, Vote)>,
@@ -106,6 +111,7 @@ impl World {
         self.home_mut(at).is_in_turn = true;
         let mut turn = Turn { world: self, at, primary: &mut primary };
         handle(&mut turn);
+        turn.serve_waiting();
         let has_new_entries = turn.send_new_entries();
         turn.send_due_answers();
         let home = self.home_mut(at);
@@ -120,12 +126,13 @@ impl Turn<'_> {
     pub(crate) fn receive(&mut self, from: Node, message: ToPrimary) {
         let own = self.primary.term;
         match message {
-            ToPrimary::Synced { term, end, probe } if term == own => self.note_synced(from, end, probe),
+            ToPrimary::Synced { term, end, probe, merged } if term == own => {
+                self.note_synced(from, end);
+                self.note_probed(from, probe, merged);
+            }
             ToPrimary::NeedSnapshot(term) if term == own => self.send_log(from, true),
             ToPrimary::Synced { .. } | ToPrimary::NeedSnapshot(_) => {}
-            ToPrimary::Run(request) => self.run(request),
-            ToPrimary::Lock(attempt, keys) => self.lock(from, attempt, keys),
-            ToPrimary::Confirm(attempt, grant) => self.confirm(from, attempt, grant),
+            ToPrimary::Serve(operation, confirmation) => self.enqueue(from, operation, confirmation),
             ToPrimary::Propose(change, grant) => self.propose(change, grant),
             ToPrimary::Ask { attempt, asker, granted_in } => self.answer_question(attempt, asker, granted_in),
             ToPrimary::Vote(attempt, voter, vote) => self.count_vote(attempt, voter, vote),
@@ -171,7 +178,7 @@ impl Turn<'_> {
         let sent = std::mem::replace(&mut self.primary.sent, latest);
         if sent.0 < latest.0 {
             self.world.strike_before_entry(self.at);
-            self.world.acknowledge(self.at, 0);
+            self.world.acknowledge(self.at);
         }
         if sent != latest {
             self.other_homes().iter().for_each(|to| self.send_entries(to, sent.0));
@@ -192,7 +199,8 @@ impl Turn<'_> {
     fn send_entries(&mut self, to: Node, after: Position) {
         let (term, probe, replica) = (self.primary.term, self.primary.probe, self.replica());
         let (entries, chosen) = (replica.entries_after(after).to_vec(), replica.applied);
-        self.world.send(self.at, to, Message::Home(ToHome::Append { term, after, entries, chosen, probe }));
+        let append = ToHome::Append { term, after, entries, chosen, probe, pulled: self.primary.pulled[to] };
+        self.world.send(self.at, to, Message::Home(append));
     }
 
     fn send_log(&mut self, to: Node, snapshot: bool) {
@@ -200,9 +208,8 @@ impl Turn<'_> {
         self.world.send(self.at, to, Message::Home(ToHome::Install { term, log, snapshot }));
     }
 
-    fn note_synced(&mut self, from: Node, end: Position, probe: u32) {
+    fn note_synced(&mut self, from: Node, end: Position) {
         self.primary.synced[from] = self.primary.synced[from].max(Some(end));
-        self.primary.probed[from] = self.primary.probed[from].max(probe);
         let positions = self.primary.synced.into_iter().flatten();
         if let Some(chosen) = positions.filter(|&it| self.is_quorum(self.primary.synced_through(it))).max() {
             self.world.apply_through(self.at, chosen);

@@ -18,16 +18,16 @@ pub(crate) struct Pull {
 }
 
 impl World {
-    /// Stores a plain SET at one home, and as a hint that is never lost.
-    pub(crate) fn write_sloppily(&mut self, at: Place, key: Key) {
+    /// Stores a plain SET at some homes, and as a hint that is never lost.
+    pub(crate) fn write_sloppily(&mut self, homes: Set, key: Key) {
         let attempt = self.history.new_attempt();
         let version = Version::blind(self.timestamp(), attempt);
-        self.note(format_args!("{at} accepts the sloppy write {version:?} of key {key}"));
+        self.note(format_args!("homes {homes:?} accept the sloppy write {version:?} of key {key}"));
         let execution =
             Execution { run: None, began: self.now, reads: Vec::new(), writes: vec![(key, version)] };
         self.history.executions[attempt] = Some(execution);
         self.history.sloppy.push(SloppyWrite { key, version, reached_majority: None });
-        self.merge(at, key, version);
+        homes.iter().for_each(|node| self.merge(Place { node, partition: partition_of(key) }, key, version));
     }
 
     /// Sends one record or hint to one home.
@@ -59,7 +59,7 @@ impl World {
             self.coverage.note(Case::SloppyDuringTerm, true);
             self.coverage.note(Case::SloppyUnderLock, is_locked);
         }
-        self.write(at).records[key].merge(version);
+        self.write(at).merge(key, version);
     }
 
     /// Notes for the checker which sloppy writes must be visible from now on.
@@ -70,11 +70,10 @@ impl World {
             };
             let partition = partition_of(key);
             let holders = self.nodes_where(partition, |home| home.disk.records[key].version >= version);
-            let leaders = self.nodes_where(partition, |home| home.led_term().is_some());
             let ring = &self.rings[partition];
-            if ring.live(ring.view).iter().all(|&layout| is_majority(holders, layout))
-                && (holders.includes(leaders) || self.mutated(Mutation::MajorityWithoutPrimary))
-            {
+            if ring.live(ring.view).iter().all(|&layout| is_majority(holders, layout)) {
+                let primaries = self.nodes_where(partition, |home| home.primary.is_some());
+                self.coverage.note(Case::SloppyWithoutPrimary, !holders.includes(primaries));
                 self.history.sloppy[index].reached_majority = Some(self.now);
             }
         }
@@ -114,7 +113,7 @@ impl World {
                     return;
                 };
                 let is_lost = self.home(at).replica.standing == Standing::Lost;
-                self.write(at).merge(&records.0);
+                self.write(at).merge_all(&records.0);
                 (pull.awaited, pull.highest) = (pull.awaited.without(from), pull.highest.max(promised));
                 if pull.awaited.len() > 0 && !(is_lost && self.mutated(Mutation::RefillFromOneHome)) {
                     self.home_mut(at).pull = Some(pull);

@@ -1,7 +1,7 @@
 //! The durable state of one partition at one node: its terms, its log and its records.
 
 use crate::ledger::{Entry, Ledger, Position};
-use crate::ring::{KEYS, Term, View};
+use crate::ring::{KEYS, Key, Term, View};
 use std::fmt;
 
 /// Identifies one execution of a run, or one sloppy write. It is also the value that either writes. 0 is the initial value of every key.
@@ -53,13 +53,6 @@ impl Record {
             *self = Self { version, is_unlogged: false };
         }
     }
-
-    /// Takes a version from anywhere else: a sloppy write, a hint or anti-entropy.
-    pub(crate) fn merge(&mut self, version: Version) {
-        if version > self.version {
-            *self = Self { version, is_unlogged: true };
-        }
-    }
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
@@ -85,6 +78,8 @@ pub(crate) struct Replica {
     pub(crate) applied: Position,
     pub(crate) ledger: Ledger,
     pub(crate) records: [Record; KEYS],
+    /// How often a merge has changed a record.
+    pub(crate) merges: u32,
     /// The last view in which it has pulled the records of all other homes.
     pub(crate) filled: View,
 }
@@ -106,10 +101,16 @@ impl Replica {
         self.records.map(|record| record.version)
     }
 
-    pub(crate) fn merge(&mut self, versions: &Versions) {
-        for (record, &version) in self.records.iter_mut().zip(versions) {
-            record.merge(version);
+    /// Takes a version from outside the log: a sloppy write, a hint, anti-entropy or a pull.
+    pub(crate) fn merge(&mut self, key: Key, version: Version) {
+        if version > self.records[key].version {
+            self.records[key] = Record { version, is_unlogged: true };
+            self.merges += 1;
         }
+    }
+
+    pub(crate) fn merge_all(&mut self, versions: &Versions) {
+        (0..KEYS).for_each(|key| self.merge(key, versions[key]));
     }
 
     pub(crate) fn apply_through(&mut self, chosen: Position) {

@@ -99,6 +99,10 @@ impl Envelope {
         matches!(self.message, Message::Primary(ToPrimary::Vote(..)))
     }
 
+    fn is_pulled_from(&self, node: Node) -> bool {
+        self.from == node && matches!(self.message, Message::Repair(Repair::Pulled { .. }))
+    }
+
     fn is_repair(&self) -> bool {
         matches!(self.message, Message::Repair(_))
     }
@@ -156,9 +160,7 @@ fn an_old_install_reaches_a_refilled_home() {
             |it: &Envelope| matches!(it.message, Message::Reply(_) | Message::Home(ToHome::Refused(_)));
         world.run_without(|it| it.crosses(&[0]) || is_lost(it));
         world.lose_disk(1);
-        let is_slow =
-            |it: &Envelope| it.from == 2 && matches!(it.message, Message::Repair(Repair::Pulled { .. }));
-        world.run_without(|it| !it.is_repair() || is_slow(it));
+        world.run_without(|it| !it.is_repair() || it.is_pulled_from(2));
         world.run_without(|it| !it.is_repair());
         // If node 1 took this log, it would vote without the entry.
         world.in_flight.push_front(late);
@@ -186,5 +188,34 @@ fn a_lost_promise_was_to_a_home_of_the_next_layout() {
         world.run_without(|it| it.crosses(&[2, 3]));
         world.read(3, 0);
         world.run_without(|it| it.is_repair());
+    });
+}
+
+#[test]
+fn a_crash_takes_back_a_merge() {
+    assert_needed(&[Mutation::CountBeforeSync], |world| {
+        world.write_sloppily(Set::from_iter([1]), 1);
+        world.nodes[1].homes[0].sync_ends = Some(usize::MAX);
+        world.run_without(|_| false);
+        world.crash(1);
+        // Node 1 reaches the same count again, with another write.
+        world.write_sloppily(Set::from_iter([1, 2]), 0);
+        world.run_without(|it| it.crosses(&[2]));
+        world.read(1, 0);
+        world.run_without(|it| it.crosses(&[2]));
+    });
+}
+
+#[test]
+fn a_steady_flow_of_sloppy_writes_starves_no_run() {
+    assert_needed(&[], |world| {
+        world.read(0, 0);
+        world.update(1, &[0]);
+        world.update(2, &[0, 2]);
+        for _ in 0..100 {
+            world.write_sloppily(Set::from_iter([1, 2]), 0);
+            world.step();
+        }
+        assert!(world.history.calls.iter().all(|call| call.answer.is_some()));
     });
 }

@@ -198,7 +198,8 @@ impl World {
         };
         let anchor = partition_of(key);
         if self.happens(self.faults.odds.sloppy_write) && self.current_homes(anchor).contains(node) {
-            self.write_sloppily(Place { node, partition: anchor }, key);
+            let homes = self.current_homes(anchor).filter(|_| self.one_in(4)).with(node);
+            self.write_sloppily(homes, key);
         }
         if self.waiting_clients() >= CLIENTS || !self.happens(self.faults.odds.new_run) {
             return;

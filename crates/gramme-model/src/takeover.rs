@@ -103,15 +103,11 @@ impl World {
         self.coverage.note(Case::Takeover, true);
         self.coverage.note(Case::JointTerm, term.view.is_joint());
         self.coverage.note(Case::PrimaryFarBehind, is_far_behind);
-        for (from, replica) in promises {
-            let is_skipped = self.mutated(Mutation::ServeStaleRecords) && is_far_behind
-                || self.mutated(Mutation::PullFromOneHome) && from != source;
-            if !is_skipped {
-                self.write(at).merge(&replica.versions());
-            }
+        if is_far_behind && !self.mutated(Mutation::ServeStaleRecords) {
+            self.write(at).merge_all(&best.versions());
         }
         self.write(at).install(*term, best);
-        self.acknowledge(at, 0);
+        self.acknowledge(at);
         let home = self.home_mut(at);
         home.primary = Some(Box::new(Primary::new(&home.replica)));
         self.strike_before_entry(at);

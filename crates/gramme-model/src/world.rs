@@ -5,7 +5,7 @@ use crate::door::Pending;
 use crate::executor::Round;
 use crate::faults::Faults;
 use crate::history::{History, Time};
-use crate::message::{Message, ToPrimary};
+use crate::message::{Message, Operation, ToPrimary};
 use crate::mutation::Mutation;
 use crate::primary::Primary;
 use crate::repair::Pull;
@@ -185,7 +185,8 @@ impl World {
         let to = Place { node: to, ..from };
         let Some(delay) = self.delay(from.node, to, &message) else { return };
         // A reply without an entry relies on the first send of a run arriving at most once.
-        let is_first_send = matches!(message, Message::Primary(ToPrimary::Run(it)) if !it.is_resent);
+        let is_first_send =
+            matches!(message, Message::Primary(ToPrimary::Serve(Operation::Run(it), _)) if !it.is_resent);
         if (!is_first_send || self.mutated(Mutation::RepeatFirstSend))
             && self.happens(self.faults.odds.repeated_message)
         {
@@ -201,13 +202,6 @@ impl World {
             self.pick(self.nodes_where(partition, |home| home.primary.is_some() || home.is_in_turn))
         {
             self.send(Place { node: from, partition }, to, Message::Primary(message));
-        }
-    }
-
-    /// Lets a message wait, as for a lock.
-    pub(crate) fn defer(&mut self, from: Node, to: Place, message: ToPrimary) {
-        if !self.one_in(12) {
-            self.enqueue(1, Envelope { from, to, message: Message::Primary(message) });
         }
     }
 

@@ -1,12 +1,11 @@
 //! Holds back what a primary says, until no takeover and no abort can make it false.
 
 use super::Turn;
-use crate::case::Case;
-use crate::ledger::Position;
+use crate::ledger::{Position, RunId};
 use crate::message::{Message, Reply, ToExecutor, ToPrimary, Vote};
 use crate::mutation::Mutation;
 use crate::replica::Attempt;
-use crate::ring::{MAX_NODES, Node, Partition};
+use crate::ring::{Node, Partition};
 use crate::set::Set;
 
 /// Whoever waits for a dropped answer asks again.
@@ -24,10 +23,8 @@ pub(super) struct Answer {
     content: Content,
     /// It waits until this is chosen,
     position: Position,
-    /// until these open changes have taken effect,
+    /// and until these open changes have taken effect.
     dependencies: Vec<Attempt>,
-    /// and until a majority has answered this probe, or is among these homes.
-    probe: Option<(u32, Set)>,
     is_at_door: bool,
 }
 
@@ -38,34 +35,27 @@ impl Answer {
 }
 
 impl Turn<'_> {
-    /// For an answer about the entry at `position`. That the entry is chosen also confirms the term.
+    /// For an answer about the entry at `position`.
     pub(super) fn answer(&mut self, content: Content, position: Position, dependencies: Vec<Attempt>) {
         let position = position.max(self.primary.aborted_at);
-        self.primary.answers.push(Answer { content, position, dependencies, probe: None, is_at_door: false });
+        self.primary.answers.push(Answer { content, position, dependencies, is_at_door: false });
     }
 
-    /// For a read without an entry. `forwarder` is a home that followed this term after the client had sent the read.
-    pub(super) fn answer_read(&mut self, content: Content, keys: Set, forwarder: Option<Node>) {
+    pub(super) fn reply_from_log(&mut self, run: RunId, attempt: Attempt, position: Position) {
+        let is_hasty = self.world.mutated(Mutation::ReplyBeforeDecision);
+        let ledger = &self.primary.ledger;
+        let open = ledger.index_of(attempt).filter(|&index| !is_hasty || ledger.open[index].1.is_round());
+        let reply = Reply { run, attempt, is_logged: true, awaits: None };
+        self.answer(Content::Reply(reply), position, open.map(|_| attempt).into_iter().collect());
+    }
+
+    /// For a read without an entry.
+    pub(super) fn answer_read(&mut self, content: Content, keys: Set) {
         let written_at = keys.iter().map(|key| self.primary.written_at[key]).max();
         let position = written_at.filter(|_| !self.world.mutated(Mutation::ReplyBeforeChosen));
-        let dependencies = self.undecided_writers(keys);
-        let needs_probe = !(self.world.mutated(Mutation::NoProbe) && matches!(content, Content::Reply(_)));
+        let writers = self.primary.ledger.writers(keys);
+        let dependencies = writers.filter(|_| !self.world.mutated(Mutation::ReplyBeforeDecision)).collect();
         self.answer(content, position.unwrap_or_default(), dependencies);
-        let followers = forwarder.into_iter().collect::<Set>().with(self.at.node);
-        let is_confirmed = self.is_quorum(followers);
-        self.world.coverage.note(Case::ConfirmedByDoor, is_confirmed);
-        if let Some(answer) = self.primary.answers.last_mut().filter(|_| needs_probe && !is_confirmed) {
-            self.primary.probe += 1;
-            answer.probe = Some((self.primary.probe, followers));
-        }
-    }
-
-    pub(super) fn undecided_writers(&self, keys: Set) -> Vec<Attempt> {
-        self.primary
-            .ledger
-            .writers(keys)
-            .filter(|_| !self.world.mutated(Mutation::ReplyBeforeDecision))
-            .collect()
     }
 
     pub(super) fn send_due_answers(&mut self) {
@@ -75,11 +65,7 @@ impl Turn<'_> {
     }
 
     fn send_if_due(&mut self, answer: &mut Answer) -> bool {
-        let is_confirmed = answer.probe.is_none_or(|(probe, followers)| {
-            let probed = (0..MAX_NODES).filter(|&node| self.primary.probed[node] >= probe).collect();
-            self.is_quorum(followers | probed)
-        });
-        if !is_confirmed || answer.dependencies.iter().any(|&it| self.primary.ledger.index_of(it).is_some()) {
+        if answer.dependencies.iter().any(|&it| self.primary.ledger.index_of(it).is_some()) {
             return false;
         }
         let (at, synced) = (self.at, self.primary.synced_through(answer.position));

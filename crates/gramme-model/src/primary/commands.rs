@@ -4,8 +4,8 @@ use super::answers::Content;
 use super::{Lock, Turn};
 use crate::case::Case;
 use crate::history::Time;
-use crate::ledger::{Change, Entry, Position, RunId};
-use crate::message::{Grant, Message, Reply, Request, ToExecutor, ToPrimary, Values};
+use crate::ledger::{Change, Entry, RunId};
+use crate::message::{Grant, Message, Reply, Request, ToExecutor, Values};
 use crate::mutation::Mutation;
 use crate::replica::{Attempt, Versions};
 use crate::ring::Node;
@@ -20,12 +20,6 @@ impl Turn<'_> {
         if !self.admit(run) {
             return;
         }
-        if command.partitions().len() > 1 {
-            return self.world.start_round(self.at.node, request);
-        }
-        if self.primary.is_locked(command.keys) {
-            return self.world.defer(run.door, self.at, ToPrimary::Run(request));
-        }
         self.write_back(command.reads());
         let (attempt, keys) = (self.world.history.new_attempt(), command.keys);
         if let Some(writes) = self.world.execute(attempt, request, &self.values(keys)) {
@@ -33,15 +27,13 @@ impl Turn<'_> {
             let keys = keys.filter(|_| !self.world.mutated(Mutation::NoDependencies));
             self.append_change(Rc::new(Change { attempt, keys, writes, participants: Vec::new(), run }));
         } else {
-            let is_follower =
-                request.followed == Some(self.primary.term) || self.world.mutated(Mutation::ConfirmByAnyDoor);
             let reply = Reply { run, attempt, is_logged: false, awaits: None };
-            self.answer_read(Content::Reply(reply), keys, is_follower.then_some(run.door));
+            self.answer_read(Content::Reply(reply), keys);
         }
     }
 
     /// Whether a run may get an entry. One that has an entry gets that entry's reply again.
-    fn admit(&mut self, run: RunId) -> bool {
+    pub(super) fn admit(&mut self, run: RunId) -> bool {
         if self.primary.ledger.is_below_floor(run) && !self.world.mutated(Mutation::IgnoreFloor) {
             self.world.coverage.note(Case::BelowFloor, true);
             return false;
@@ -52,14 +44,6 @@ impl Turn<'_> {
             self.reply_from_log(run, attempt, self.replica().end());
         }
         earlier.is_none()
-    }
-
-    fn reply_from_log(&mut self, run: RunId, attempt: Attempt, position: Position) {
-        let is_hasty = self.world.mutated(Mutation::ReplyBeforeDecision);
-        let ledger = &self.primary.ledger;
-        let open = ledger.index_of(attempt).filter(|&index| !is_hasty || ledger.open[index].1.is_round());
-        let reply = Reply { run, attempt, is_logged: true, awaits: None };
-        self.answer(Content::Reply(reply), position, open.map(|_| attempt).into_iter().collect());
     }
 
     fn write_back(&mut self, keys: Set) {
@@ -95,9 +79,6 @@ impl Turn<'_> {
     }
 
     pub(super) fn lock(&mut self, executor: Node, attempt: Attempt, keys: Set) {
-        if self.primary.is_locked(keys) {
-            return self.world.defer(executor, self.at, ToPrimary::Lock(attempt, keys));
-        }
         self.write_back(keys);
         self.primary.grants += 1;
         let grant = Grant { term: self.primary.term, number: self.primary.grants };
@@ -116,7 +97,7 @@ impl Turn<'_> {
 
     pub(super) fn confirm(&mut self, executor: Node, attempt: Attempt, grant: Grant) {
         if let Some(keys) = self.unlock(attempt, grant) {
-            self.answer_read(Content::Confirmed(executor, attempt), keys, None);
+            self.answer_read(Content::Confirmed(executor, attempt), keys);
         }
     }
 
