@@ -90,6 +90,7 @@ pub(crate) enum Repair {
     Merge(Key, Version),
     Pull {
         session: usize,
+        is_refill: bool,
     },
     Pulled {
         session: usize,

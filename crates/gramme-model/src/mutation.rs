@@ -112,6 +112,8 @@ pub enum Mutation {
     RefillInOldView,
     /// A refill asks only one other home
     RefillFromOneHome,
+    /// A home that has lost its disk answers a fill before it is refilled
+    FillFromLostHome,
     /// Abstaining homes never count, even if all homes have promised
     AlwaysNeedVoters,
 }

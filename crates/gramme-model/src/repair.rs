@@ -93,14 +93,21 @@ impl World {
                 Some(Pull { session: self.pull_sessions, view, awaited, highest: Term::default() });
         }
         let Some(Pull { session, awaited, .. }) = self.home(at).pull else { return };
-        awaited.iter().for_each(|to| self.send(at, to, Message::Repair(Repair::Pull { session })));
+        let is_refill = self.home(at).replica.standing == Standing::Lost;
+        awaited.iter().for_each(|to| self.send(at, to, Message::Repair(Repair::Pull { session, is_refill })));
     }
 
     pub(crate) fn receive_repair(&mut self, from: Node, at: Place, message: Repair) {
         match message {
             Repair::Merge(key, version) => self.merge(at, key, version),
-            Repair::Pull { session } => {
+            Repair::Pull { session, is_refill } => {
                 let replica = &self.home(at).replica;
+                if replica.standing == Standing::Lost
+                    && !is_refill
+                    && !self.mutated(Mutation::FillFromLostHome)
+                {
+                    return;
+                }
                 let pulled = Repair::Pulled {
                     session,
                     promised: replica.promised,

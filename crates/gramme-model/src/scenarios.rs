@@ -219,3 +219,26 @@ fn a_steady_flow_of_sloppy_writes_starves_no_run() {
         assert!(world.history.calls.iter().all(|call| call.answer.is_some()));
     });
 }
+
+#[test]
+fn both_holders_of_a_sloppy_write_lose_their_disks_during_a_fill() {
+    assert_needed(&[Mutation::FillFromLostHome], |world| {
+        world.write_sloppily(Set::from_iter([1, 2]), 0);
+        world.run_without(|it| it.crosses(&[0]));
+        // Nodes 0 and 3 ask each holder just while it is empty. In between, node 1 is refilled and rejoins.
+        world.commit_layout();
+        world.learn_view(&[0, 3]);
+        world.lose_disk(1);
+        world.run_without(|it| !it.is_repair() || it.crosses(&[2]));
+        world.run_without(|it| !it.is_repair() || it.is_pulled_from(2) && it.to.node != 1);
+        world.lead(1, 0);
+        world.run_without(|it| it.is_repair());
+        world.lose_disk(2);
+        world.run_without(|it| it.is_pulled_from(1) && it.to.node == 2);
+        // They are a majority of the new layout.
+        world.learn_view(&[0, 3]);
+        world.lead(0, 0);
+        world.read(0, 0);
+        world.run_without(|it| it.crosses(&[0, 3]));
+    });
+}
