@@ -101,6 +101,7 @@ COMPUTE = [
     compute("repeat", 1, "simulator", f"{SIM} meta --first {{first}} --seeds 50"),
     compute("overload", 2, "simulator", f"{SIM} overload"),
     Part("instructions", Lane.COMPUTE, ["scripts/instructions.py"], minutes=1, after=["simulator"], needs=["valgrind"]),
+    Part("model", Lane.COMPUTE, ["cargo run --locked --release -p gramme-model -- --first {first} --seeds 20000"], minutes=1),
     Part("tests", Lane.COMPUTE, [BUILD_TESTS], minutes=6),
     compute("properties", 5, "tests", f"PROPTEST_RNG_SEED={{first}} PROPTEST_CASES=2000 {TEST} --test all -- {property_tests()}"),
     compute("orders", 1, "tests", f"GRAMME_EXPLORE_EVENTS=6 {TEST} --test all exhaustive::"),
