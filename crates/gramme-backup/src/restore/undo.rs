@@ -16,8 +16,8 @@ use gramme_core::{Key, Record};
 use std::collections::HashMap;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Returns what has happened to the keys that had a value before the window, and to those that had none. `clock` has the buckets' modes
-/// and the cluster's time, which decide whether a record has a value.
+/// Returns what has happened to the keys that had a value before the window, and to those that had none. The buckets' modes and the
+/// cluster's time decide whether a record has a value.
 pub(super) async fn undo(
     [before, after]: [&SavedState; 2],
     selection: &Selection,
