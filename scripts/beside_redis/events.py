@@ -33,6 +33,12 @@ def comparable(events: Events, with_misses: bool) -> Events:
     return {key: names for key, names in kept.items() if names and not (key == b"0__:" and names == ["keymiss"])}
 
 
+def has_extra_consumer(expected: Events, found: Events, with_misses: bool) -> bool:
+    """Whether the events are the same, except that Gramme has also created a consumer."""
+    rest = {key: [name for name in names if name != "xgroup-createconsumer" or name in expected.get(key, [])] for key, names in found.items()}
+    return comparable(expected, with_misses) == comparable(rest, with_misses)
+
+
 def compare_events(ports: tuple[int, int], lines: dict[str, Any], count: int, dice: random.Random, shows: int) -> bool:
     """Returns whether all events are the same."""
     pair, subscribers = Pair(ports), [Client(port) for port in ports]
@@ -74,7 +80,7 @@ def compare_events(ports: tuple[int, int], lines: dict[str, Any], count: int, di
             left = 0
         elif comparable(expected, with_misses) == comparable(found, with_misses):
             seen.update(name for names in found.values() for name in names)
-        elif is_before_7_2 and not expected and set(names) == {"xgroup-createconsumer"} and "XREADGROUP" in repr(asked):
+        elif is_before_7_2 and "XREADGROUP" in repr(asked) and has_extra_consumer(expected, found, with_misses):
             # Before 7.2, a read that finds no entry creates no consumer either.
             left = 0
         else:
