@@ -65,13 +65,16 @@ pub(crate) fn set(args: &[Bytes]) -> Result<Action, Reply> {
     }
     Ok(Action::change(move |draft| {
         let current = draft.current(0);
+        let is_expected =
+            expect.is_none_or(|expect| current.sibling().is_some() == (expect == Expect::Present));
+        let condition = condition.as_ref().filter(|_| is_expected);
         if (get || condition.is_some()) && current.kind().is_some() {
             return Reply::Error(WRONG_TYPE.into());
         }
-        let is_allowed = match condition.as_ref().map(|condition| condition.holds(current.value())) {
+        let is_allowed = match condition.map(|condition| condition.holds(current.value())) {
             Some(Ok(holds)) => holds,
             Some(Err(error)) => return error,
-            None => expect.is_none_or(|expect| current.sibling().is_some() == (expect == Expect::Present)),
+            None => is_expected,
         };
         let reply = match (get, is_allowed) {
             (true, _) => value_reply(current),
@@ -348,16 +351,18 @@ impl<'a> Options<'a> {
                             && !options.persists
                             && before.is_none_or(|(before, _)| before == option)
                     }
-                    (None, Some(operand)) => Condition::new(other, operand).is_some_and(|condition| {
-                        options
-                            .condition
-                            .replace(condition.clone())
-                            .is_none_or(|before| before.is_same_kind(&condition))
-                    }),
+                    // As in Redis, NX or XX may follow a condition, but not precede it.
+                    (None, Some(operand)) if options.expect.is_none() => Condition::new(other, operand)
+                        .is_some_and(|condition| {
+                            options
+                                .condition
+                                .replace(condition.clone())
+                                .is_none_or(|before| before.is_same_kind(&condition))
+                        }),
                     _ => false,
                 },
             };
-            if !fits || options.expect.is_some() && options.condition.is_some() {
+            if !fits {
                 return Err(Reply::err("syntax error"));
             }
         }
