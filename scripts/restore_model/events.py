@@ -52,9 +52,14 @@ def lose_all(model: Model, dice: random.Random) -> None:
 
 
 def lose_some(model: Model, dice: random.Random) -> None:
-    """Three of five disks have all copies of some partitions. One of three has the only copy of nothing."""
-    ports = model.site.ports
-    lose_disks(model, dice.sample(ports, 3) if len(ports) == 5 else [dice.choice(ports)], model.states[-1])
+    """Of five disks, the three homes of a key lose all its copies. One of three has the only copy of nothing."""
+    lost = [dice.choice(model.site.ports)]
+    if len(model.site.ports) == 5:
+        while not model.live:
+            write(model, dice)
+        ring = json.loads(model.site.run("ring", *dice.choice(sorted(model.live)), "--json"))
+        lost = [int(home["name"].removeprefix("n")) for home in ring["homes"]]
+    lose_disks(model, lost, model.states[-1])
     model.await_states()
 
 
