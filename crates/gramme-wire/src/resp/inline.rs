@@ -5,7 +5,8 @@ use bytes::Bytes;
 
 /// Returns the words of a line, or `None` if a quote is not closed, or is closed in the middle of a word.
 pub(super) fn split(line: &[u8]) -> Option<Vec<Bytes>> {
-    let mut words = Vec::new();
+    // Room for four words would take 64 times the size of the shortest command.
+    let mut words = Vec::with_capacity(1);
     let end = line.iter().position(|&byte| byte == 0).unwrap_or(line.len());
     let mut line = Line(&line[..end]);
     loop {

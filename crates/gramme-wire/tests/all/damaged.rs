@@ -133,6 +133,8 @@ fn damaged_redis_commands_read_the_same_in_pieces_as_whole() {
         b"*1\r\n$4\r\nPING\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\n",
         b"SET \"a\\x41 b\" 'c\\'d'\r\nPING\r\n",
         b"*0\r\n\r\n\r\nGET k\n",
+        // The shortest commands take the most memory for each byte.
+        &b"l\n".repeat(1030),
     ]
     .map(<[u8]>::to_vec);
     let words: [&[u8]; 14] = [
