@@ -156,10 +156,12 @@ impl Round {
             if self.is_coalesced && self.owner.attempt > 0 {
                 return self.dissolve();
             }
-            self.await_slot().await;
             if self.is_large && large_turn.is_none() && !self.jobs.is_empty() {
+                // The round whose turn it is may be waiting for this slot.
+                self.slot = None;
                 large_turn = node.executor.large_rounds.acquire().await.ok();
             }
+            self.await_slot().await;
             if node.barrier.is_holding() && self.jobs.iter().any(|job| job.program.writes()) {
                 Box::pin(node.barrier.wait(self.deadline())).await;
             }
