@@ -350,6 +350,8 @@ RARE = {"FLUSHDB", "FLUSHALL", "SELECT", "KEYS", "MULTI", "EXEC", "DISCARD", "QU
 FIXED = {"SPOP", "BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP"}
 BLOCKING = FIXED - {"SPOP"}
 NOT_IN_SCRIPTS = {"PFCOUNT", "SCAN", "HSCAN", "SSCAN", "ZSCAN", "WATCH"}
+# With one more word, these have a form that only one of the servers knows.
+NO_EXTRA_WORD = set()
 
 
 class Command(NamedTuple):
@@ -421,7 +423,7 @@ class Writer:
             words += self.words(self.dice.choice(choices))
         words += self.shuffled(options)
         if name not in FIXED:
-            self.spoil(words)
+            self.spoil(words, name not in NO_EXTRA_WORD)
         return Command([word for word, _ in words], frozenset(at for at, (_, is_key) in enumerate(words) if is_key))
 
     def shuffled(self, options):
@@ -455,12 +457,12 @@ class Writer:
             return self.dice.choice(foreign if is_wrong else POOLS[kind]), True
         return self.dice.choice(WRONG.get(kind, WRONG_ANYWHERE) if is_wrong else POOLS[kind]), False
 
-    def spoil(self, words):
+    def spoil(self, words, may_add):
         """Leaves out a word, or adds one, now and then."""
         chance = self.dice.random()
         if chance < 0.02 and len(words) > 1:
             words.pop(self.dice.randrange(1, len(words)))
-        elif chance < 0.04:
+        elif chance < 0.04 and may_add:
             words.insert(self.dice.randint(1, len(words)), (self.dice.choice(POOLS["word"] + POOLS["count"]), False))
 
     def script(self):

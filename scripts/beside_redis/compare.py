@@ -6,7 +6,7 @@ import time
 from collections import Counter
 
 from .answers import SCANS, Error, NoList, alike, is_rounded, is_told
-from .commands import LINES, NOT_IN_SCRIPTS, TEXT, Writer
+from .commands import LINES, NO_EXTRA_WORD, NOT_IN_SCRIPTS, TEXT, Writer
 from .servers import Client, packed
 
 ADDS = {"SADD", "SMOVE", "ZADD", "SETBIT", "BITFIELD", "PFADD", "XGROUP", "XSETID", "XREADGROUP", "XACK", "XCLAIM", "XAUTOCLAIM", "GEOADD"}
@@ -119,6 +119,8 @@ def choose(ports, only):
             # Redis 7.2 has given options to commands that took none before.
             fitting = [line for line in lines[name] if not 0 < entry[1] < 1 + sum(not is_optional for is_optional, _ in line)]
             missing += [f"{name} with {line[-1][1][0][0]}" for line in lines[name] if line not in fitting]
+            if fitting != lines[name]:
+                NO_EXTRA_WORD.add(name)
             lines[name] = fitting
         if missing:
             print(f"left out, since {server} does not have them: {', '.join(missing)}")
