@@ -73,6 +73,7 @@ class Trial:
                 return
 
     def http(self, method: str, keys: Sequence[str], body: bytes, connections: int = CONNECTIONS) -> None:
+        maybe_applied = set()
         for _ in self.attempts():
             failed = []
             for first in range(0, len(keys), connections):
@@ -81,9 +82,13 @@ class Trial:
                 for line, key in zip(lines, part, strict=True):
                     line.request(method, f"/v1/kv/default/{key}", body, {"Content-Type": "text/plain"})
                 for line, key in zip(lines, part, strict=True):
-                    if (response := line.getresponse()).status >= http.HTTPStatus.BAD_REQUEST:
+                    status = (response := line.getresponse()).status
+                    is_deleted_already = method == "DELETE" and status == http.HTTPStatus.NOT_FOUND and key in maybe_applied
+                    if status >= http.HTTPStatus.BAD_REQUEST and not is_deleted_already:
                         self.retries.append(response.read().decode())
                         failed.append(key)
+                        if json.loads(self.retries[-1])["outcome"] == "maybe_applied":
+                            maybe_applied.add(key)
                     line.close()
             if not (keys := failed):
                 return
