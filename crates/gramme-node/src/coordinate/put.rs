@@ -7,6 +7,7 @@
 //!
 //! Invariant: once the record is appended, the coordinator does not abandon the put, and a failure is `maybe_applied`.
 
+mod origin;
 mod pending;
 mod writing;
 
@@ -27,6 +28,7 @@ use gramme_core::{
     Context, Frontier, Key, Layout, NodeId, Outcome, PartitionId, Record, RequestId, collection,
 };
 use gramme_wire::{Done, Failure, Op, Put, Reason};
+pub(crate) use origin::Origin;
 pub(super) use pending::{Client, PendingPut, Results};
 use std::rc::Rc;
 pub(super) use writing::Writing;
@@ -47,35 +49,6 @@ pub(crate) async fn put_here(
     let elapsed = node.env.now().since(began);
     node.coordinated(Operation::Put, elapsed, result.is_ok());
     (result, remainder)
-}
-
-/// Where a put comes from.
-#[derive(Clone, Copy)]
-pub(crate) enum Origin {
-    Client(Arrival),
-    /// A client, and the key's first home has just found that no home has a record of the key.
-    NewKey(Arrival),
-    /// A round that holds the key's lock, and has read the key.
-    Round(CommitInfo),
-}
-
-impl Origin {
-    pub(super) fn decided(self) -> Option<CommitInfo> {
-        if let Origin::Round(decided) = self { Some(decided) } else { None }
-    }
-
-    pub(super) fn settings(self, node: &Coordinator, put: &Put) -> BucketSettings {
-        let current = node.settings(put.key.bucket());
-        if self.decided().is_some() { CommitInfo::settings(current, &put.op) } else { current }
-    }
-
-    /// See [`in_time`]. A round's change already has its stamp, so it cannot hide a newer write however late it is.
-    pub(super) fn in_time(self, node: &Coordinator, deadline: Mono) -> Result<(), Reason> {
-        match self {
-            Origin::Client(arrival) | Origin::NewKey(arrival) => in_time(node, arrival, deadline),
-            Origin::Round(_) => Ok(()),
-        }
-    }
 }
 
 /// The work that remains of a put after the client has its reply.

@@ -5,15 +5,13 @@ mod compare;
 pub(in crate::transact) mod queue;
 
 use super::apply::{begin, check_quorum, decided};
-use super::refusals::is_merely_full;
-use super::takeover::Role;
-use super::{change_id, takeover};
+use super::change_id;
+use super::takeover::become_primary;
 use crate::coordinate::{self, PendingWrite, within};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::replica::CommitInfo;
 use crate::transact::Transactor;
-use crate::transact::failover::deadlines::TICK;
 use bytes::Bytes;
 use compare::{Comparison, commutes, compare};
 use gramme_core::{Context, Key, Outcome, PartitionId, Record, Stamp};
@@ -131,23 +129,6 @@ async fn read_all_homes(
     let (record, _) =
         result.map_err(|failure| Failure { outcome: Outcome::NotApplied, needed: 0, ..failure })?;
     Ok(record)
-}
-
-async fn become_primary(
-    node: &Transactor,
-    partition: PartitionId,
-    insist: TakeoverPolicy,
-    deadline: Mono,
-) -> Result<(), Reason> {
-    while node.env.now() < deadline {
-        match takeover::resolve_role(node, partition, insist, true, node.is_fit() || is_merely_full(node)) {
-            Role::Primary => return Ok(()),
-            Role::Moved(None) => return Err(Reason::WrongNode),
-            Role::Moved(Some(_)) => return Err(Reason::Locked),
-            Role::TakingOver => takeover::await_takeover(node, TICK).await,
-        }
-    }
-    Err(Reason::Unavailable)
 }
 
 /// Returns the name of the lock that serializes one step of a key's changes. It cannot collide with a row key.

@@ -5,13 +5,17 @@
 //! not ready does not reply, and the candidate asks again.
 
 use super::grant::wound;
+use super::refusals::is_merely_full;
+use crate::env::Mono;
 use crate::probe::Probe;
 use crate::transact::Transactor;
+use crate::transact::failover::deadlines::TICK;
 use crate::transact::failover::deposed;
 use crate::transact::send::{send, send_local, send_to_partition, split_by_shard};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::terms::Term;
 use gramme_core::{NodeId, PartitionId, Seen, Stamp};
+use gramme_wire::Reason;
 use gramme_wire::transact::{Recover, TakeoverPolicy, Transact};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -48,6 +52,24 @@ pub(super) fn resolve_role(
         start_terms(node, partition, is_fit);
     }
     if node.is_primary(partition) { Role::Primary } else { Role::TakingOver }
+}
+
+/// Waits until this node is the primary of a partition, for a write that is under way.
+pub(in crate::transact) async fn become_primary(
+    node: &Transactor,
+    partition: PartitionId,
+    insist: TakeoverPolicy,
+    deadline: Mono,
+) -> Result<(), Reason> {
+    while node.env.now() < deadline {
+        match resolve_role(node, partition, insist, true, node.is_fit() || is_merely_full(node)) {
+            Role::Primary => return Ok(()),
+            Role::Moved(None) => return Err(Reason::WrongNode),
+            Role::Moved(Some(_)) => return Err(Reason::Locked),
+            Role::TakingOver => await_takeover(node, TICK).await,
+        }
+    }
+    Err(Reason::Unavailable)
 }
 
 /// Returns another node that should be the primary: one that has started a term under a newer layout, or the first reachable home.
