@@ -50,13 +50,13 @@ impl Program {
         &self.run
     }
 
-    /// Returns the first half of a pipeline, or `None` if the run cannot be split. The door will resend the rest.
-    pub fn first_half(&self) -> Option<Program> {
+    /// Returns the first of so many equal parts of a pipeline, or `None` if the run cannot be split. The door will resend the rest.
+    pub fn first_part(&self, parts: usize) -> Option<Program> {
         let commands = self
             .run
             .commands
-            .get(..self.steps.len() / 2)
-            .filter(|half| !half.is_empty() && !self.run.is_multi)?;
+            .get(..self.steps.len() / parts)
+            .filter(|part| !part.is_empty() && !self.run.is_multi)?;
         let run = Run { commands: commands.to_vec(), watched: Vec::new(), ..*self.run };
         Some(Program { is_truncated: true, ..Program::new(Arc::new(run)) })
     }

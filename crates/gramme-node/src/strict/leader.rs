@@ -145,7 +145,7 @@ impl<'l> Leader<'l> {
             // The door resends the rest of a pipeline that is too large.
             Err(Reason::Invalid(_))
                 if let [Job { task: Task::Run(program), .. }] = &mut jobs[..]
-                    && let Some(half) = program.first_half() =>
+                    && let Some(half) = program.first_part(2) =>
             {
                 *program = half;
                 Draft { replies: vec![None], ..Draft::default() }

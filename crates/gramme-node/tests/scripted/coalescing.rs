@@ -4,8 +4,8 @@ use crate::batches::redis_key;
 use crate::rounds::{accept_term, exchange, find, request_lock, round};
 use crate::world::*;
 use gramme_core::locks::Owner;
-use gramme_core::{Dot, Incarnation, NodeId, Outcome, Stamp};
-use gramme_node::request::{Request, Response};
+use gramme_core::{Dot, Incarnation, NodeId, Outcome, Record, Stamp};
+use gramme_node::request::{Call, Request, Response};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Command, DoorCopy, FirstAttempt, Latest, Read, Run, Transact, Wanted};
 use gramme_wire::{Body, PeerReply, PeerRequest, Reason};
@@ -99,6 +99,28 @@ fn a_locked_key_holds_up_the_other_commands_only_briefly() {
     assert_eq!(checked(&sent), [[redis_key("b")]]);
     confirm_absence(&harness, &sent).iter().for_each(|merge| harness.reply(merge, PeerReply::Merge));
     assert!(has_appended(&b) && a.is_pending());
+}
+
+/// Regression test: a pipeline that deleted 450 MiB from a busy node missed its deadline, at every retry.
+#[test]
+fn a_pipeline_whose_keys_take_too_long_to_read_runs_in_parts() {
+    let harness = primary();
+    let commands = (0..16).flat_map(|number| append(&format!("k{number:02}")).commands).collect();
+    let pipeline = harness.call(Call::new(10_000, Request::Run(Box::new(Run::pipeline(commands)))));
+    assert_eq!(checked(&harness.take_sent())[0].len(), 16);
+    harness.pass_ms(2600);
+    while pipeline.is_pending() {
+        for one in harness.take_sent() {
+            match kind_of(&one.body) {
+                "read" => harness.reply(&one, read_reply(&Record::new())),
+                _ => harness.reply(&one, PeerReply::Merge),
+            }
+        }
+        harness.pass_ms(1);
+    }
+    assert!(
+        matches!(pipeline.response(), Response::Ran(ran) if ran.replies == [Reply::Integer(1), Reply::Integer(1)])
+    );
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod execute;
 mod lock;
 mod propose;
 mod reply;
+mod slow;
 mod thread;
 
 pub(in crate::transact) use execute::Guesses;
@@ -76,6 +77,7 @@ enum Placement {
 /// The state that a round discards when it restarts.
 #[derive(Default)]
 struct Attempt {
+    began: Mono,
     is_exclusive: bool,
     locks: Locks,
     requests: BTreeMap<Key, Request>,
@@ -103,6 +105,8 @@ enum Abort {
     Retry,
     /// The values are too large to read at once.
     TooLarge,
+    /// The keys of a pipeline take too long to read, so that a retry of all of it would fail too.
+    TooSlow,
     /// Other rounds hold too many values.
     Crowded,
     /// A command would fail for a transient reason.
@@ -195,6 +199,10 @@ impl Round {
                     self.restart();
                     self.divide();
                 }
+                Err(Abort::TooSlow) => {
+                    self.restart();
+                    self.shorten_pipelines();
+                }
                 Err(abort @ (Abort::Crowded | Abort::Unavailable)) => {
                     self.is_large |= matches!(abort, Abort::Crowded);
                     self.restart();
@@ -206,6 +214,7 @@ impl Round {
 
     /// Locks keys and executes the commands until the result depends only on locked values. Returns it, and the time at which it is valid.
     async fn prepare(&mut self) -> Result<(Executed, u64), Abort> {
+        self.attempt.began = self.node.env.now();
         self.attempt.is_exclusive = self.jobs.iter().any(|job| job.program.writes());
         self.request_claims();
         self.lock(self.declared_keys()).await?;
@@ -356,7 +365,7 @@ impl Round {
             return self.split_off(half, self.placement);
         }
         let Some(mut job) = self.jobs.pop() else { return };
-        match job.program.first_half() {
+        match job.program.first_part(2) {
             Some(half) => {
                 job.program = half;
                 self.jobs.push(job);

@@ -98,6 +98,7 @@ impl Round {
             Mail::Tick if self.jobs.iter().any(|job| is_for_strict_bucket(&self.node, job)) => {
                 return Err(Abort::Retry);
             }
+            Mail::Tick if self.is_too_slow() => return Err(Abort::TooSlow),
             Mail::Tick => self.watch_requests(),
         }
         Ok(())
