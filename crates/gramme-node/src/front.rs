@@ -80,6 +80,7 @@ impl Node {
                 if node.options.directory == DataState::Refilling {
                     votes::forget(&node);
                 }
+                transact::load_copies(&node).await?;
                 steps::update_runtime(&node);
                 users::update_runtime(&node);
                 notifications::update_runtime(&node);

@@ -19,7 +19,9 @@ mod primary;
 mod send;
 
 pub use door::delivery::{Delivery, Popped};
-pub(crate) use door::delivery::{finish_deliveries, pop_received, put_back_loop, submit_guarded};
+pub(crate) use door::delivery::{
+    finish_deliveries, has_stored_copies, load_copies, pop_received, put_back_loop, submit_guarded,
+};
 pub(crate) use door::forward::set_for_peer;
 pub(crate) use door::reads::{get, get_in_run};
 pub(crate) use door::strings::{set, set_in_run};

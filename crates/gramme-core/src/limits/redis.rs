@@ -87,7 +87,7 @@ pub const PUBSUB_QUEUE_BYTES_MAX: usize = PEER_QUEUE_BYTES_MAX / 4;
 pub const PUBSUB_QUEUE_FRAMES_MAX: usize = PEER_QUEUE_MESSAGES_MAX / 2;
 /// How long PUBLISH waits for other nodes to report their numbers of receivers, in milliseconds.
 pub const PUBSUB_REPLY_MS: u64 = 100;
-/// How long a node must be unreachable before another puts back the elements that it popped for blocked clients, in milliseconds.
+/// How long a node must be known to be gone before another puts back the elements that it popped for blocked clients, in milliseconds.
 pub const DELIVERY_MS: u64 = 3 * REQUEST_MS;
 /// Bytes of popped but undelivered elements of which a shard keeps a backup copy for other nodes. Beyond this limit, it keeps no further
 /// copies.

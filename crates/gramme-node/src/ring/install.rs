@@ -145,7 +145,10 @@ pub(crate) fn report(node: &Membership) {
     let filled = node.homes().into_iter().all(holds_all) && strict::has_joined_all(node);
     // A damaged hint outlives its store, and needs the other members for its repair.
     let has_hints = !node.hints.is_empty() || node.store.has_damaged_hints();
-    let empty = node.former_homes.borrow().is_empty() && !has_hints && strict::has_left_all(node);
+    let empty = node.former_homes.borrow().is_empty()
+        && !has_hints
+        && strict::has_left_all(node)
+        && !crate::transact::has_stored_copies(node);
     let Some(report) = switch.report(node.options.shard, filled, empty) else { return };
     if node.options.shard == 0 {
         super::steps::on_report(node, report);

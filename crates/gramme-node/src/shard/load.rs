@@ -78,9 +78,8 @@ pub(crate) fn all_progress(known: &Gossip, me: NodeId) -> BTreeMap<NodeId, Progr
     known.entries().filter_map(parse).collect()
 }
 
-/// Reads the stored entries of one kind of gossip. It skips damaged entries, because peers have them too and will
-/// send them again.
-async fn load_entries<T>(
+/// Reads the node-wide rows of one kind. It skips damaged ones. If they are gossip, peers have them too and will send them again.
+pub(crate) async fn load_entries<T>(
     env: &Env,
     kind: u8,
     decode: fn(&[u8]) -> Result<T, BadBytes>,

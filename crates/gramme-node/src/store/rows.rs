@@ -3,8 +3,10 @@
 //! Every row key is `partition u16 big-endian, kind u8, rest`. A partition's rows are contiguous in key order, so the partition can be
 //! scanned, moved and dropped as a unit (the paper, 6.2 strategy 3).
 
+mod deliveries;
 mod journals;
 
+pub(crate) use deliveries::*;
 pub(crate) use journals::*;
 
 use crate::data_state::{DataState, HomeCopy};
@@ -86,6 +88,8 @@ pub const KIND_TREE_JOURNAL: u8 = 0x2b;
 pub const KIND_MISSED: u8 = 0x2c;
 /// The value that a row had in a snapshot; node-wide. `rest` = the shard as u16 and the snapshot's id as u64, both big-endian, and that row.
 pub const KIND_PRESERVED: u8 = 0x2d;
+/// A keeper's copy of what a silent door has popped; node-wide. `rest` = the door's boot and the copy's number, each as u64 big-endian.
+pub const KIND_DELIVERY: u8 = 0x2e;
 
 // The partition of a strict bucket has the kinds below, and also `KIND_DATA`, `KIND_ELEMENT`, `KIND_DUE` and `KIND_LOSS_NOTED`.
 

@@ -6,7 +6,7 @@ use crate::world::*;
 use gramme_core::collection::Kind;
 use gramme_core::limits::DELIVERY_MS;
 use gramme_core::{Key, NodeId, Outcome};
-use gramme_node::{Memory, Popped, Pressure, Probe};
+use gramme_node::{Event, Fact, Memory, Popped, Pressure, Probe, rows};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{DeliveryMessage, Run, Taken, Transact};
 use gramme_wire::{PeerReply, Reason};
@@ -24,19 +24,32 @@ fn keeper() -> (Harness, NodeId) {
     (harness, door)
 }
 
+/// Regression test: a pause of 3 s put back the jobs that the door then delivered.
 #[test]
-fn a_keeper_takes_over_only_if_a_majority_answers_and_nobody_reaches_the_door() {
-    for (reports, takeovers) in
-        [(&[][..], 0), (&[false], 0), (&[false, true, false], 0), (&[false, false], 1)]
-    {
+fn a_keeper_takes_over_from_a_door_that_has_stopped_but_not_from_a_silent_one() {
+    let (harness, door) = keeper();
+    let takeovers = || {
+        (0..2 * DELIVERY_MS / 100).for_each(|_| harness.pass_ms(100));
+        harness.world.probed(Probe::DeliveryTakenOver)
+    };
+    assert_eq!(takeovers(), 0, "silent");
+    harness.lose(&[door]);
+    assert_eq!(takeovers(), 0, "disconnected");
+    harness.post(Event::Fact(Fact::Stopped(door)));
+    assert_eq!(takeovers(), 1);
+}
+
+#[test]
+fn the_copy_of_a_silent_door_survives_a_restart_of_its_keeper() {
+    let restarted = DeliveryMessage::Restarted { boot: BOOT };
+    let delivered = DeliveryMessage::Needed { boot: BOOT, below: 2, numbers: vec![] };
+    for (reply, jobs) in [(restarted, 1), (delivered, 0)] {
         let (harness, door) = keeper();
-        for _ in 0..2 * DELIVERY_MS / 100 {
-            harness.pass_ms(100);
-            for (&witness, &is_reachable) in harness.list[1..].iter().zip(reports) {
-                exchange(&harness, witness, DeliveryMessage::Witnessed { door, is_reachable }.into());
-            }
-        }
-        assert_eq!(harness.world.probed(Probe::DeliveryTakenOver), takeovers, "{reports:?}");
+        (0..6).for_each(|_| harness.pass_ms(100));
+        let harness = harness.restarted();
+        play_peers(&harness, exchange(&harness, door, reply.into()), &PeerReply::Merge);
+        assert_eq!(transact(&harness, &["LLEN jobs"]), Ok(Reply::Integer(jobs)));
+        assert_eq!(harness.world.disk.rows(&rows::node_row(rows::KIND_DELIVERY, &[])), []);
     }
 }
 

@@ -129,7 +129,7 @@ pub const ALL: &[Planted] = &[
     within(Bug::SiblingsCollapsed, "jobs-siblings", 20),
     within(Bug::ReadOfAnother, "jobs-siblings", 20),
     within(Bug::DeadDoorIgnored, "jobs-death", 100),
-    within(Bug::KeeperActsAlone, "jobs-keeper", 200),
+    within(Bug::SilenceTakenForDeath, "jobs-keeper", 200),
     within(Bug::HandoverUnconfirmed, "jobs-regions", 200),
     within(Bug::EvictsWithoutTtl, "cache-healthy", 50),
     within(Bug::EvictsUnlocked, "cache-healthy", 500),

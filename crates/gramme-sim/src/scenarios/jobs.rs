@@ -2,6 +2,7 @@
 
 use super::faults::Script;
 use super::{Scenario, redis, regions, scenario};
+use crate::workload::admin::AdminCommand;
 use crate::workload::jobs::JobOptions;
 use crate::workload::jobs::blocking::{BlockingOptions, Fate};
 use crate::workload::jobs::capped::{self, CappedOptions};
@@ -33,7 +34,11 @@ pub(super) const CAPS: Scenario = Scenario {
 };
 
 pub(super) const DEATH: Scenario = Scenario {
-    set: |options, rng| with_workers(options, rng, Fate::Dies),
+    set: |options, rng| {
+        with_workers(options, rng, Fate::Dies);
+        options.spares = 1;
+        options.grow_machines(rng);
+    },
     must_cover: &["put_back", "delivery_taken_over"],
     ..scenario("jobs-death", "a node is killed or dies silently during blocking pops", kill)
 };
@@ -134,7 +139,14 @@ pub(super) const SIBLINGS: Scenario = Scenario {
 fn kill(s: &mut Script) {
     let (host, span) = victim_and_span(s);
     match s.rng.below(3) {
-        0 => s.at(span.start, Fault::Destroy { host }),
+        0 => {
+            s.at(span.start, Fault::Destroy { host });
+            // Nothing else tells a keeper that the door is not just paused.
+            if s.options.spares > 0 {
+                let replace = AdminCommand::Replace { old: host, new: s.options.hosts, force: false };
+                s.change(span.start + 2_500, (host + 1) % s.options.hosts, &[replace]);
+            }
+        }
         1 => s.down(span, host),
         _ => {
             let (to, down_ms) = ((host + 1 + s.rng.index(s.hosts - 1)) % s.hosts, s.rng.between(100, 2_000));

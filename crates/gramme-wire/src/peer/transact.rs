@@ -87,8 +87,6 @@ enums! {
         4 => Inquire { boot },
         5 => Needed { boot, below, numbers },
         6 => Restarted { boot },
-        7 => AskWitness { door },
-        8 => Witnessed { door, is_reachable },
     }
     Latest { 0 => Nothing, 1 => Write(dot), 2 => Unknown, }
 }

@@ -4,49 +4,22 @@
 //! A door's shard draws a random `boot` when it starts, and numbers the copies that it sends from 0.
 
 use super::{Taken, Transact};
-use gramme_core::NodeId;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum DeliveryMessage {
     /// A door sends numbered copies of the elements that are about to be popped. If the keeper is the executor, `claimed` is the door's
     /// reply to its claims, which therefore cannot arrive without the copies. Any other keeper replies `Acknowledged`.
-    Keep {
-        boot: u64,
-        copies: Vec<(u64, Taken)>,
-        claimed: Option<ClaimReply>,
-    },
+    Keep { boot: u64, copies: Vec<(u64, Taken)>, claimed: Option<ClaimReply> },
     /// The reply to `Keep`, with the number of its first copy, and to `Needed`, with its `below`.
-    Acknowledged {
-        boot: u64,
-        number: u64,
-    },
+    Acknowledged { boot: u64, number: u64 },
     /// The door no longer needs this copy.
-    Discard {
-        boot: u64,
-        number: u64,
-    },
+    Discard { boot: u64, number: u64 },
     /// A keeper asks which copies the door still needs. The reply is `Needed` or `Restarted`.
-    Inquire {
-        boot: u64,
-    },
+    Inquire { boot: u64 },
     /// Of the copies with a number under `below`, the door needs only these.
-    Needed {
-        boot: u64,
-        below: u64,
-        numbers: Vec<u64>,
-    },
+    Needed { boot: u64, below: u64, numbers: Vec<u64> },
     /// The process that sent the copies has ended.
-    Restarted {
-        boot: u64,
-    },
-    /// A keeper whose door is silent asks a third node whether it reaches the door.
-    AskWitness {
-        door: NodeId,
-    },
-    Witnessed {
-        door: NodeId,
-        is_reachable: bool,
-    },
+    Restarted { boot: u64 },
 }
 
 /// The message by which a door grants claims. It is never itself a [`Transact::Delivery`].

@@ -41,8 +41,6 @@ fn between_members() -> Vec<(&'static str, Message)> {
         ("inquire", DeliveryMessage::Inquire { boot }.into()),
         ("needed", DeliveryMessage::Needed { boot, below: 301, numbers: vec![4, 300] }.into()),
         ("restarted", DeliveryMessage::Restarted { boot }.into()),
-        ("ask_witness", DeliveryMessage::AskWitness { door }.into()),
-        ("witnessed", DeliveryMessage::Witnessed { door, is_reachable: true }.into()),
     ];
     let (record, sender_frontier, changes) = ("record".into(), Frontier::none(), "changes".into());
     let merge = PeerRequest::MergeCommitted {

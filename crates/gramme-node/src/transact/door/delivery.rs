@@ -17,6 +17,7 @@ pub(in crate::transact) mod state;
 
 pub(crate) use copies::finish_deliveries;
 pub(in crate::transact) use copies::reply_to_claim;
+pub(crate) use keeper::{has_stored_copies, load_copies};
 pub(crate) use put_back::put_back_loop;
 pub(crate) use regions::pop_received;
 pub(in crate::transact) use regions::{hand_over, take_from_region};
@@ -44,7 +45,7 @@ pub struct Delivery {
 impl Delivery {
     pub(crate) fn begin(node: &Transactor, taken: Taken) -> Delivery {
         let number = node.door.deliveries.next_number();
-        node.door.deliveries.open.borrow_mut().insert(number, OpenDelivery { taken, copy: None });
+        node.door.deliveries.open.borrow_mut().insert(number, OpenDelivery { taken, copy: None, row: None });
         Delivery { node: node.clone(), number, guard: None }
     }
 
@@ -122,9 +123,7 @@ pub(in crate::transact) fn receive(node: &Transactor, from: Address, message: De
             }
         }
         DeliveryMessage::Acknowledged { boot, number } => copies::acknowledged(node, boot, number),
-        DeliveryMessage::Discard { boot, number } => {
-            node.door.deliveries.kept.borrow_mut().remove((from, boot), number)
-        }
+        DeliveryMessage::Discard { boot, number } => keeper::discard(node, (from, boot), number),
         DeliveryMessage::Inquire { boot } if boot != copies::boot(node) => {
             reply(DeliveryMessage::Restarted { boot })
         }
@@ -136,12 +135,5 @@ pub(in crate::transact) fn receive(node: &Transactor, from: Address, message: De
             reply(DeliveryMessage::Acknowledged { boot, number: below });
         }
         DeliveryMessage::Restarted { boot } => keeper::door_restarted(node, from.node, boot),
-        DeliveryMessage::AskWitness { door } => {
-            node.probe(door);
-            reply(DeliveryMessage::Witnessed { door, is_reachable: node.reaches(door) });
-        }
-        DeliveryMessage::Witnessed { door, is_reachable } => {
-            keeper::witnessed(node, from.node, door, is_reachable)
-        }
     }
 }

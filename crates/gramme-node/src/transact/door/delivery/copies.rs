@@ -2,7 +2,8 @@
 //!
 //! Invariant: an executor gets the claim for a pop only once a second node has a copy of the elements, unless no other node is reachable.
 
-use super::state::RemoteCopy;
+use super::keeper::remove_rows;
+use super::state::{OpenDelivery, RemoteCopy};
 use crate::shard::now_or_later;
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::TICK;
@@ -109,7 +110,9 @@ pub(super) fn acknowledged(node: &Transactor, door_boot: u64, number: u64) {
 /// Ends a delivery whose elements are with their client, or in their collection.
 pub(super) fn close(node: &Transactor, delivery: u64) {
     let closed = node.door.deliveries.open.borrow_mut().remove(&delivery);
-    discard(node, closed.and_then(|delivery| delivery.copy));
+    let Some(OpenDelivery { copy, row, .. }) = closed else { return };
+    discard(node, copy);
+    remove_rows(node, row);
 }
 
 /// If the message is lost, the keeper inquires.

@@ -1,27 +1,51 @@
-//! Keeps copies of the elements that other doors are delivering, and takes them over if their door dies.
+//! Keeps copies of the elements that other doors are delivering, and takes them over if their door has lost them.
 //!
-//! A door counts as dead once its successor says so, or once a majority of the members has been unable to reach it for [`DELIVERY_MS`] and
-//! no member could. That time is counted in polls, so a keeper that was paused or cut off does not blame the door.
+//! That is so once the door's successor says so, or once its process has been known to be gone, or its node has been no member, for
+//! [`DELIVERY_MS`]. Silence proves nothing, since a paused door still delivers what it has. It can last for days, so the copies of a silent
+//! door go to the disk.
 
 use super::Delivery;
-use super::state::{DoorId, WatchedDoor};
+use super::state::KeptCopy;
 use crate::probe::Probe;
 use crate::shard::Layer;
+use crate::shard::load::load_entries;
+use crate::store::rows::{self, DoorId, KIND_DELIVERY};
 use crate::transact::Transactor;
 use crate::transact::send::send;
+use bytes::Bytes;
 use gramme_core::NodeId;
 use gramme_core::limits::DELIVERY_MS;
-use gramme_core::locks::Address;
+use gramme_storage::EngineError;
 use gramme_wire::transact::{DeliveryMessage, Taken};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub(super) fn keep(node: &Transactor, door: DoorId, copies: Vec<(u64, Taken)>) {
+    copies.into_iter().for_each(|(number, taken)| insert(node, door, number, KeptCopy { taken, row: None }));
+}
+
+/// Resumes watching the doors whose copies this node has stored before its start.
+pub(crate) async fn load_copies(node: &Transactor) -> Result<(), EngineError> {
+    for (door, number, taken) in load_entries(&node.env, KIND_DELIVERY, rows::decode_delivery).await? {
+        insert(node, door, number, KeptCopy { taken, row: Some(rows::delivery_row(door, number)) });
+    }
+    Ok(())
+}
+
+/// Whether this shard may have the only copy of an element. Its node must not be decommissioned then.
+pub(crate) fn has_stored_copies(node: &Transactor) -> bool {
+    let deliveries = &node.door.deliveries;
+    let kept = deliveries.kept.borrow();
+    kept.doors.values().flat_map(|watched| watched.copies.values()).any(|copy| copy.row.is_some())
+        || deliveries.open.borrow().values().any(|delivery| delivery.row.is_some())
+}
+
+fn insert(node: &Transactor, door: DoorId, number: u64, copy: KeptCopy) {
     let mut kept = node.door.deliveries.kept.borrow_mut();
-    if !copies.is_empty() && !kept.doors.contains_key(&door) {
+    if !kept.doors.contains_key(&door) {
         node.spawn("watch a door", async move |node| watch(&node, door).await);
     }
-    copies.into_iter().for_each(|(number, taken)| kept.insert(door, number, taken));
+    kept.insert(door, number, copy);
 }
 
 /// Polls a door for as long as this shard has copies for it.
@@ -34,45 +58,50 @@ async fn watch(node: &Transactor, door: DoorId) {
             kept.doors.remove(&door);
             return;
         }
-        poll(node, door, watched);
+        if std::mem::replace(&mut watched.is_asked, true) {
+            watched.copies.iter_mut().for_each(|(&number, copy)| store(node, door, number, copy));
+        }
+        send(node, door.0, DeliveryMessage::Inquire { boot: door.1 }.into());
+        watched.absent_polls = if is_gone(node, door.0.node) { watched.absent_polls + 1 } else { 0 };
         if u64::from(watched.absent_polls) >= DELIVERY_MS / POLL_MS {
             take_over(node, kept.extract(door, |_| true));
         }
     }
 }
 
-/// Counts the result of the last poll, and starts the next.
-fn poll(node: &Transactor, (door, boot): DoorId, watched: &mut WatchedDoor) {
-    let others: Vec<NodeId> = node.peers().filter(|&peer| peer != door.node).collect();
-    let witnesses = std::mem::take(&mut watched.witnesses).len();
-    // With two members, there is nobody to ask.
-    let is_majority = 2 * (witnesses + 1) > node.live().members().len() || others.is_empty();
-    watched.absent_polls += u32::from(is_majority);
-    send(node, door, DeliveryMessage::Inquire { boot }.into());
-    watched.unanswered_polls = watched.unanswered_polls.saturating_add(1);
-    for peer in others.into_iter().filter(|_| watched.unanswered_polls > 1) {
-        let question = DeliveryMessage::AskWitness { door: door.node };
-        send(node, Address { node: peer, ..node.address() }, question.into());
+/// Whether a node's process has exited, or the node was removed or declared lost.
+fn is_gone(node: &Transactor, door: NodeId) -> bool {
+    !node.reaches(door)
+        && (node.reach.borrow().has_stopped(door) || !node.live().participants().contains(&door))
+}
+
+/// If the store refuses the row, the next poll tries again.
+fn store(node: &Transactor, door: DoorId, number: u64, copy: &mut KeptCopy) {
+    if copy.row.is_none() {
+        let row = rows::delivery_row(door, number);
+        let appended =
+            node.store.append_raw([(row.clone(), rows::encode_delivery(door, number, &copy.taken))]);
+        copy.row = appended.ok().map(|_| row);
     }
 }
 
-pub(super) fn witnessed(node: &Transactor, witness: NodeId, door: NodeId, is_reachable: bool) {
-    let mut kept = node.door.deliveries.kept.borrow_mut();
-    for (_, watched) in kept.doors.iter_mut().filter(|((address, _), _)| address.node == door) {
-        match is_reachable {
-            true => watched.mark_alive(),
-            false => _ = watched.witnesses.insert(witness),
-        }
-    }
+/// If the store refuses this, the door is asked about the copies again after this node's next start.
+pub(super) fn remove_rows(node: &Transactor, rows: impl IntoIterator<Item = Bytes>) {
+    rows.into_iter().for_each(|row| _ = node.store.change_raw([(row, None)]));
+}
+
+pub(super) fn discard(node: &Transactor, door: DoorId, number: u64) {
+    let removed = node.door.deliveries.kept.borrow_mut().remove(door, number);
+    remove_rows(node, removed.and_then(|copy| copy.row));
 }
 
 /// Handles a door's list of the copies that it still needs.
 pub(super) fn retain(node: &Transactor, door: DoorId, below: u64, needed: BTreeSet<u64>) {
     let mut kept = node.door.deliveries.kept.borrow_mut();
-    kept.extract(door, |number| number < below && !needed.contains(&number));
+    let removed = kept.extract(door, |number| number < below && !needed.contains(&number));
+    remove_rows(node, removed.into_iter().filter_map(|copy| copy.row));
     if let Some(watched) = kept.doors.get_mut(&door) {
-        watched.unanswered_polls = 0;
-        watched.mark_alive();
+        (watched.is_asked, watched.absent_polls) = (false, 0);
     }
 }
 
@@ -85,10 +114,11 @@ pub(super) fn door_restarted(node: &Transactor, peer: NodeId, boot: u64) {
 }
 
 /// Turns a dead door's copies into failed deliveries of this shard.
-fn take_over(node: &Transactor, copies: Vec<Taken>) {
-    for taken in copies {
+fn take_over(node: &Transactor, copies: Vec<KeptCopy>) {
+    for KeptCopy { taken, row } in copies {
         node.env.probe(Probe::DeliveryTakenOver);
-        drop(Delivery::begin(node, taken));
+        let delivery = Delivery::begin(node, taken);
+        node.door.deliveries.open.borrow_mut().entry(delivery.number).and_modify(|open| open.row = row);
     }
 }
 

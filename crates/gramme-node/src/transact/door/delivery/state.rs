@@ -1,7 +1,8 @@
 //! The elements that blocking pops are delivering: this shard's own, and the copies that it keeps for other doors.
 
 use crate::signal::Signal;
-use gramme_core::NodeId;
+use crate::store::rows::DoorId;
+use bytes::Bytes;
 use gramme_core::limits::DELIVERIES_BYTES_MAX;
 use gramme_core::locks::Address;
 use gramme_wire::transact::Taken;
@@ -40,6 +41,8 @@ impl Deliveries {
 pub(crate) struct OpenDelivery {
     pub(crate) taken: Taken,
     pub(crate) copy: Option<RemoteCopy>,
+    /// The row in which this node has stored the elements as their keeper.
+    pub(crate) row: Option<Bytes>,
 }
 
 #[derive(Clone, Copy)]
@@ -47,9 +50,6 @@ pub(crate) struct RemoteCopy {
     pub(crate) keeper: Address,
     pub(crate) number: u64,
 }
-
-/// A door's shard, and its boot.
-pub(crate) type DoorId = (Address, u64);
 
 /// The copies that this shard keeps for other doors.
 #[derive(Default)]
@@ -60,41 +60,39 @@ pub(crate) struct KeptCopies {
 
 #[derive(Default)]
 pub(crate) struct WatchedDoor {
-    pub(crate) copies: BTreeMap<u64, Taken>,
-    /// The polls since the door last replied.
-    pub(crate) unanswered_polls: u32,
-    /// The polls in which a majority could not reach the door, since any node last could.
+    pub(crate) copies: BTreeMap<u64, KeptCopy>,
+    /// Whether the door has yet to answer the last poll.
+    pub(crate) is_asked: bool,
+    /// The polls for which the door has been known to be gone.
     pub(crate) absent_polls: u32,
-    /// The witnesses of the current poll that cannot reach the door.
-    pub(crate) witnesses: BTreeSet<NodeId>,
 }
 
-impl WatchedDoor {
-    pub(crate) fn mark_alive(&mut self) {
-        self.absent_polls = 0;
-        self.witnesses.clear();
-    }
+pub(crate) struct KeptCopy {
+    pub(crate) taken: Taken,
+    /// The row that has the copy, if it is stored.
+    pub(crate) row: Option<Bytes>,
 }
 
 impl KeptCopies {
-    /// Keeps a copy, unless the limit is reached.
-    pub(crate) fn insert(&mut self, door: DoorId, number: u64, taken: Taken) {
+    /// Keeps a copy, unless the limit is reached. One that is stored already is kept in any case.
+    pub(crate) fn insert(&mut self, door: DoorId, number: u64, KeptCopy { taken, row }: KeptCopy) {
         let (copies, bytes) = (&mut self.doors.entry(door).or_default().copies, taken.bytes());
-        if self.bytes + bytes <= DELIVERIES_BYTES_MAX && !copies.contains_key(&number) {
+        if (self.bytes + bytes <= DELIVERIES_BYTES_MAX || row.is_some()) && !copies.contains_key(&number) {
             self.bytes += bytes;
-            copies.insert(number, taken.detached());
+            copies.insert(number, KeptCopy { taken: taken.detached(), row });
         }
     }
 
-    pub(crate) fn remove(&mut self, door: DoorId, number: u64) {
-        let removed = self.doors.get_mut(&door).and_then(|door| door.copies.remove(&number));
-        self.bytes -= removed.map_or(0, |taken| taken.bytes());
+    pub(crate) fn remove(&mut self, door: DoorId, number: u64) -> Option<KeptCopy> {
+        let removed = self.doors.get_mut(&door)?.copies.remove(&number)?;
+        self.bytes -= removed.taken.bytes();
+        Some(removed)
     }
 
     /// Removes the copies of a door whose numbers are selected, and returns them.
-    pub(crate) fn extract(&mut self, door: DoorId, is_selected: impl Fn(u64) -> bool) -> Vec<Taken> {
+    pub(crate) fn extract(&mut self, door: DoorId, is_selected: impl Fn(u64) -> bool) -> Vec<KeptCopy> {
         let Some(door) = self.doors.get_mut(&door) else { return Vec::new() };
         let copies = door.copies.extract_if(.., |number, _| is_selected(*number));
-        copies.map(|(_, taken)| taken).inspect(|taken| self.bytes -= taken.bytes()).collect()
+        copies.map(|(_, copy)| copy).inspect(|copy| self.bytes -= copy.taken.bytes()).collect()
     }
 }
