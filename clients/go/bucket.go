@@ -165,11 +165,15 @@ func (b *Bucket[T]) Add(ctx context.Context, key string, by int64, options ...Ad
 	ask.path += "?add=" + strconv.FormatInt(by, 10)
 	ask.once = given.name == ""
 	return send(ctx, b.exchange, ask, nil, func(answer *answer) (int64, error) {
-		if answer.status != http.StatusOK {
+		if answer.status != http.StatusOK && answer.status != http.StatusAccepted {
 			return 0, answer.failure()
 		}
 		if _, err := b.note(path, answer); err != nil {
 			return 0, err
+		}
+		if answer.status == http.StatusAccepted {
+			text := "the addition counts, but its sum is unknown until a majority of the key's nodes is back: do not repeat it"
+			return 0, &Error{Kind: Refused, Outcome: Applied, Status: answer.status, text: text}
 		}
 		sum, err := strconv.ParseInt(strings.TrimSpace(string(answer.body)), 10, 64)
 		if err != nil {

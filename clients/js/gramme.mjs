@@ -460,8 +460,12 @@ class Bucket {
     ask.once = name === '';
     if (ttl !== undefined) ask.headers['Gramme-TTL'] = `${ttl}`;
     return this.#send(ask, signal, (answer) => {
-      if (answer.status !== 200) throw Problem.of(answer).error(answer);
+      if (answer.status !== 200 && answer.status !== 202) throw Problem.of(answer).error(answer);
       this.#note(path, answer);
+      if (answer.status === 202) {
+        const text = "the addition counts, but its sum is unknown until a majority of the key's nodes is back: do not repeat it";
+        throw new GrammeError(text, { kind: 'refused', outcome: 'applied', status: 202 });
+      }
       const sum = readJson(answer, Number);
       if (Number.isSafeInteger(sum)) return sum;
       const text = `${this.#place(key)} is now ${answer.body}, which a number of JavaScript cannot hold`;

@@ -157,7 +157,7 @@ class Cluster:
         self.home.run("bucket", "set", bucket, *settings)
         stored = json.loads(self.home.query("bucket", "get", bucket, "--json"))
         for name, _, value in (setting.partition("=") for setting in settings):
-            if str(stored.get(name, "eventual")) != value:
+            if str(stored.get(name, "safe")) != value:
                 raise Finding(f"after `bucket set {bucket} {name}={value}`, the settings are {stored}")
         self.model.configuration.buckets[bucket] = stored
         if was_strict != self.model.configuration.is_strict(bucket):

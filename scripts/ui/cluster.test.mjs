@@ -52,7 +52,7 @@ test('a zone that is down is one problem, and failing requests are another', asy
   kill(4);
   await see(page, '#ring', 'have no quorum');
   const lost = await page.locator('#copies [data-copies="few"] dd').textContent();
-  await see(page, '#sentence', `no quorum of homes in ${lost} of 256 partitions`);
+  await see(page, '#sentence', `lack a majority of their homes (${lost} of 256 partitions)`);
   assert.deepEqual(troubles, []);
 });
 

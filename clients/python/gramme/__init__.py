@@ -426,6 +426,10 @@ class Bucket(Generic[V]):
             ask.headers["Gramme-TTL"] = _seconds(ttl)
 
         def finish(answer: _Answer) -> int:
+            if answer.status == 202:
+                self._note(ask, answer)
+                text = "the addition counts, but its sum is unknown until a majority of the key's nodes is back: do not repeat it"
+                raise Error(text, "refused", "applied", 202)
             if answer.status != 200:
                 raise _Problem.of(answer).error(answer)
             self._note(ask, answer)

@@ -132,7 +132,7 @@ pub struct BucketChange {
     /// The bucket's weight when a node is overloaded, from 1 to 1000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shares: Option<u64>,
-    /// `strict` or `eventual`.
+    /// `safe`, `eventual` or `strict`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<String>,
 }

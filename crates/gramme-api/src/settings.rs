@@ -73,7 +73,7 @@ pub struct Bucket {
     /// The bucket's weight when a node is overloaded. Omitted for 1, the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shares: Option<u64>,
-    /// `strict`. Omitted for `eventual`, the default.
+    /// `eventual` or `strict`. Omitted for `safe`, the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<String>,
 }

@@ -2,7 +2,7 @@
 
 use crate::builder::Builder;
 use crate::current::unchanged;
-use crate::error::Error;
+use crate::error::{Error, Kind};
 use crate::exchange::Exchange;
 use crate::list::{List, Listing};
 use crate::problem::refusal;
@@ -12,6 +12,7 @@ use crate::session::Session;
 use crate::value::{self, Got, Sibling, Siblings, Via, Written, context_of, parse_read};
 use bytes::Bytes;
 use gramme_api::requests::{Commit, PauseTransfers};
+use gramme_core::Outcome;
 use hyper::header::HeaderValue;
 use hyper::{Method, StatusCode};
 use serde_json::{Value as Json, json};
@@ -202,6 +203,10 @@ impl Client {
         write: &Write,
     ) -> Result<i64, Error> {
         let response = self.write(NodeRequest::add(bucket, key.as_ref(), by, write)?).await?;
+        if response.status == StatusCode::ACCEPTED {
+            let detail = "the addition counts, but its sum is unknown until a majority of the key's nodes is back: do not repeat it";
+            return Err(Error::new(Kind::Refused, detail, Outcome::Applied, Some(response.status)));
+        }
         let number = std::str::from_utf8(&response.body).ok().and_then(|text| text.parse().ok());
         number.ok_or_else(|| Error::not_understood(&response.node, "it is no number"))
     }

@@ -210,7 +210,8 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         positions: Range<usize>,
         Ran { replies, has_taken, .. }: &mut Ran,
     ) -> Result<bool, Stop> {
-        if self.output_bytes > ROUND_OUTPUT_BYTES {
+        if self.output_bytes > ROUND_OUTPUT_BYTES || !self.values.begin(program.is_blind_set(positions.start))
+        {
             return Err(Stop::Deferred);
         }
         let (run, replied) = (program.run(), replies.len());

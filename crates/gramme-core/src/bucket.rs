@@ -157,6 +157,16 @@ impl Mode {
     }
 }
 
+/// What a side of a network partition may do with a key if it lacks a majority of the key's homes. Strict buckets are not set here, but in
+/// the layout. Of two concurrent changes, `Safe` wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Consistency {
+    /// It also reads and decides, from the nodes that it has.
+    Eventual,
+    /// It accepts only writes that need no old value.
+    Safe,
+}
+
 /// Which keys of a bucket a node may evict when its memory or disk runs short (`docs/caches.md`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Evict {
@@ -238,6 +248,7 @@ pub struct BucketSettings {
     pub keys_max: u64,
     /// The bucket's weight when a shard is overloaded; from 1 to [`SHARES_MAX`].
     pub shares: u16,
+    pub consistency: Consistency,
 }
 
 /// The value of [`BucketSettings::regions`] with which every linked region must confirm a write.
@@ -265,6 +276,7 @@ impl BucketSettings {
             bytes_max: 0,
             keys_max: 0,
             shares: 1,
+            consistency: Consistency::Safe,
         }
     }
 

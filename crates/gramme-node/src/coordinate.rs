@@ -16,6 +16,7 @@ mod fast_path;
 mod flush;
 mod forward;
 mod get;
+mod holders;
 mod latest;
 mod list;
 mod locate;
@@ -41,22 +42,24 @@ pub(crate) use latest::{ask_latest, latest, latest_in};
 pub(crate) use list::{MergedPages, RecordPage, list};
 pub(crate) use locate::locate;
 pub(crate) use primary::{
-    PendingWrite, begin_as_primary, can_reach_w, read_into_own_copy, responsive_homes,
+    PendingWrite, begin_as_primary, can_reach_w, put_in_term, read_into_own_copy, responsive_homes,
     tombstone_expired_as_primary,
 };
-pub(crate) use put::{Origin, check as check_put, merge_siblings, put_here, tombstone_expired};
+pub(crate) use put::{Origin, Remainder, check as check_put, merge_siblings, put_here, tombstone_expired};
 pub(crate) use restore::{restore, restore_batch, restore_new, restore_saved};
 pub(crate) use watch::{watch, watch_here};
 
 use crate::env::Mono;
 use crate::peers::Arrival;
+use crate::request::{Get, Got};
 use crate::shard::{Layer, Shard, layer};
 use barrier::Barrier;
 use fast_path::OpenBatch;
 use fast_path::state::FastPath;
+use gramme_core::bucket::Mode;
 use gramme_core::limits::FALLBACK_AFTER_MS_MAX;
 use gramme_core::{PartitionId, Quorum};
-use gramme_wire::{Acks, Done, Failure, Put};
+use gramme_wire::{Acks, Done, Failure, Put, Reason};
 use put::Results;
 use repair::budget::Repairs;
 use std::cell::{Cell, RefCell};
@@ -72,6 +75,7 @@ layer! {
         open_batch: RefCell<OpenBatch>,
         /// The budget for hedged reads.
         hedges: Cell<u64>,
+        holders: holders::Holders,
         repairs: RefCell<Repairs>,
         sent_replies: RefCell<VecDeque<lost_replies::SentReply>>,
         pub(crate) barrier: Rc<Barrier>,
@@ -87,6 +91,7 @@ impl Coordinator {
             fast_path,
             open_batch: RefCell::default(),
             hedges: Cell::new(0),
+            holders: Default::default(),
             repairs: RefCell::default(),
             sent_replies: RefCell::default(),
         }))
@@ -99,6 +104,27 @@ const OVERDUE: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MAX);
 /// Converts a quorum's counts into those reported to clients.
 fn acks(quorum: &Quorum) -> Acks {
     Acks { homes: quorum.homes() as u8, fallbacks: quorum.fallbacks() as u8 }
+}
+
+/// Runs a client's get. In a safe `lww` bucket, only a majority of the homes can answer it.
+pub(crate) async fn get_for_client(
+    node: &Coordinator,
+    partition: PartitionId,
+    mut get: Get,
+    read: impl AsyncFnOnce(Get) -> Result<Got, Failure>,
+) -> Result<Got, Failure> {
+    let settings = node.settings(get.key.bucket());
+    if settings.mode == Mode::Siblings || !node.needs_majority(&settings, get.r.unwrap_or(settings.r)) {
+        return read(get).await;
+    }
+    let majority = node.majority(partition) as u8;
+    get.pr = get.pr.max(majority);
+    read(get).await.map_err(|failure| match failure.reason {
+        Reason::Unavailable if failure.acks.homes < majority => {
+            Failure { reason: Reason::Minority, ..failure }
+        }
+        _ => failure,
+    })
 }
 
 /// Writes a key. The put finishes even if the caller drops the future.

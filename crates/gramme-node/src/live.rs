@@ -209,6 +209,26 @@ impl LiveLayouts {
         self.is_stable().then(|| self.reads().homes(partition))
     }
 
+    /// Whether some member is no home of some partition. Otherwise every quorum consists of homes.
+    pub(crate) fn has_fallbacks(&self) -> bool {
+        self.layouts.iter().any(|(_, layout)| layout.n() < self.members.len())
+    }
+
+    /// How many of a partition's homes in a layout are a majority. If fewer are left that were not declared lost, all of those are.
+    pub(crate) fn majority(&self, layout: &Layout, partition: PartitionId) -> usize {
+        let left = layout.homes(partition).iter().filter(|&&home| !self.is_lost(home)).count();
+        left.min(layout.n() / 2 + 1)
+    }
+
+    /// Whether the selected nodes include a majority of a partition's homes, in every live layout.
+    pub(crate) fn is_majority(&self, partition: PartitionId, is_selected: impl Fn(NodeId) -> bool) -> bool {
+        self.layouts.iter().all(|(_, layout)| {
+            let selected =
+                layout.homes(partition).iter().filter(|&&home| !self.is_lost(home) && is_selected(home));
+            selected.count() >= self.majority(layout, partition)
+        })
+    }
+
     /// The homes of a partition in any live layout, without lost nodes. The homes that reads use come first.
     pub(crate) fn homes(&self, partition: PartitionId) -> Vec<NodeId> {
         let mut homes = self.reads().homes(partition).to_vec();

@@ -9,6 +9,7 @@
 //! former     scans and removes the data of partitions of which this node is no longer a home
 //! eviction   records the use of keys, and delays writes that have outrun eviction
 //! primary    determines the primary of a partition
+//! majority   says which requests need a majority of the homes, and whether one is in reach
 //! relays     searches for a path around a broken link
 //! remote     sends requests to other regions
 //! strict_buckets  says which buckets are strict
@@ -32,6 +33,7 @@ mod intake;
 mod layer;
 pub(crate) mod load;
 pub(crate) mod local;
+mod majority;
 pub(crate) mod merge_batch;
 mod monitor;
 mod open;

@@ -115,6 +115,7 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
         upkeep,
         exchange: true,
         mixes_paths: false,
+        is_eventual: false,
     };
     let node = match Node::open(Env::new(env), options).await {
         Ok(node) => node,

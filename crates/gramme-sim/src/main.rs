@@ -183,7 +183,7 @@ struct Run {
 
 #[derive(Args)]
 struct Scenarios {
-    /// Ids such as D5, families such as `redis`, or `all` for all but the families `huge` and `safe`; without any, the command lists them
+    /// Ids such as D5, families such as `redis`, or `all` for all but the family `huge` and some of `safe`; without any, the command lists them
     ids: Vec<String>,
     /// How many seeds to run of each scenario; 50 if you give neither this nor a time. More follow, up to 20, until its required events
     /// have occurred

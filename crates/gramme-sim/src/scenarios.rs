@@ -126,11 +126,11 @@ const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)
 
 /// Returns the scenarios of [`ALL`], and then those that are too slow for it, or that the nodes do not pass yet.
 pub fn every() -> impl Iterator<Item = Scenario> {
-    ALL.into_iter().chain(huge::ALL).chain(redis::safe::ALL)
+    ALL.into_iter().chain(huge::ALL).chain(redis::safe::INTERRUPTED)
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 185] = [
+pub const ALL: [Scenario; 188] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -489,6 +489,9 @@ pub const ALL: [Scenario; 185] = [
     feed::REGIONS,
     feed::STRICT,
     feed::CONVERT,
+    redis::safe::READS,
+    redis::safe::RESTART_TWO,
+    redis::safe::SPLIT,
     snapshots::HEALTHY,
     snapshots::STRINGS,
     snapshots::RING,

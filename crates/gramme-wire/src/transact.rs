@@ -220,6 +220,8 @@ pub struct Grant {
     pub refusal: Option<Box<(Refused, Reason)>>,
     /// The id of the round's change to this key, should it make one.
     pub id: Option<ChangeId>,
+    /// Whether the key's bucket is safe, and no majority of its homes has confirmed this state. Only a blind SET may then use the key.
+    pub lacks_majority: bool,
 }
 
 /// Makes a change idempotent: every primary that stores it on the same base produces the same increments and elements, so two copies merge
@@ -273,6 +275,8 @@ pub struct Change {
     pub primary: Address,
     /// Whether the change belongs to a transaction over several keys, which other nodes finish if its executor is lost.
     pub is_kept: bool,
+    /// Whether a reply or another change depends on the key's old value. In a safe bucket, fallbacks then do not count towards W.
+    pub needs_majority: bool,
     /// The id from the key's `Grant`.
     pub id: Option<ChangeId>,
 }

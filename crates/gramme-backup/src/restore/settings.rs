@@ -249,7 +249,7 @@ fn differences(saved: &Json, current: &Json) -> Vec<SkippedSetting> {
 /// The value of a setting that the API leaves out.
 fn omitted(setting: &str) -> Json {
     match setting {
-        "consistency" => json!("eventual"),
+        "consistency" => json!("safe"),
         "evict" => json!("none"),
         "feed" | "regions" | "bytes_max" | "keys_max" => json!(0),
         "shares" => json!(1),

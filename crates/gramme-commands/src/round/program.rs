@@ -82,6 +82,17 @@ impl Program {
         self.commands().any(KeyCommand::may_use_any_key)
     }
 
+    /// Whether the command at a position overwrites one key, whatever its value, outside any transaction.
+    pub(super) fn is_blind_set(&self, position: usize) -> bool {
+        let is_blind = |step: &Step| step.read() == Read::Nothing && step.keys().nth(1).is_none();
+        !self.run.is_multi && self.run.watched.is_empty() && self.steps.get(position).is_some_and(is_blind)
+    }
+
+    /// Whether every command that reads nothing is a blind SET. Otherwise some are MSETs, or part of a transaction.
+    pub fn overwrites_only_singly(&self) -> bool {
+        (0..self.steps.len()).all(|at| self.steps[at].read() != Read::Nothing || self.is_blind_set(at))
+    }
+
     fn commands(&self) -> impl Iterator<Item = &KeyCommand> {
         self.steps.iter().filter_map(|step| if let Step::Keys(command) = step { Some(command) } else { None })
     }

@@ -52,6 +52,7 @@ pub(super) fn execute(programs: &[&Program], locks: &Locks, conditions: &Conditi
                     output_bytes += value.len();
                     Reply::Ok
                 }
+                _ if grant.lacks_majority => return None,
                 (_, Some(last)) => Reply::Value(last.value.clone()),
                 (_, None) => get_reply(Current::new(grant.value.as_ref(), now_ms)),
             };

@@ -104,6 +104,7 @@ fn grant(value: Option<Sibling>) -> Grant {
         clock: Clock::new(),
         refusal: None,
         id: None,
+        lacks_majority: false,
     }
 }
 
@@ -190,6 +191,29 @@ fn a_transaction_changes_nothing_if_a_primary_would_refuse_a_part_of_it() {
         assert_eq!(changed(&executed), expected);
         assert_eq!(Vec::from_iter(executed.transaction_keys), expected);
     }
+}
+
+#[test]
+fn only_a_blind_set_may_use_a_key_that_lacks_a_majority() {
+    let run = |runs: Vec<Run>| {
+        Executor::after(&["SET b 10"]).run_with_locks(runs, |locks| {
+            locks.get_mut(&key("b")).unwrap().grant.as_mut().unwrap().lacks_majority = true
+        })
+    };
+    let refusal = Box::new(Failure::not_applied(Reason::Minority));
+    let script = "EVAL 'redis.call(\"SET\", KEYS[1], 1)' 1 b";
+    for command in
+        ["GET b", "SET b 1 NX", "SET b 1 KEEPTTL", "INCR b", "DEL b", "MSET a 1 b 1", "WATCH b", script]
+    {
+        let executed = run(vec![pipeline(&[command, "SET c 1"])]);
+        assert_eq!(ran(&executed, 0).replies, [Reply::Failed(refusal.clone()), Reply::Ok], "{command}");
+        assert_eq!(changed(&executed), [key("c")]);
+    }
+    assert_eq!(finished(&run(vec![multi(&["SET b 1"])]), 0).result, Err(refusal));
+
+    let executed = run(vec![pipeline(&["SET b 1"]), pipeline(&["GET b"]), pipeline(&["SETEX b 9 2"])]);
+    assert_eq!([0, 2].map(|run| ran(&executed, run).replies.clone()), [[Reply::Ok], [Reply::Ok]]);
+    assert!(matches!(executed.outcomes[1], Outcome::Deferred), "the GET must not see the draft");
 }
 
 #[test]

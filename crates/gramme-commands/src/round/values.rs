@@ -6,9 +6,9 @@ use bytes::Bytes;
 use gramme_core::collection::Elements;
 use gramme_core::locks::Address;
 use gramme_core::{Key, PartitionId, Sibling, watch};
-use gramme_wire::Failure;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::{Grant, Watched};
+use gramme_wire::{Failure, Reason};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
@@ -40,17 +40,40 @@ pub(super) struct Values<'v> {
     has_new_keys: Cell<bool>,
     /// Why a key of the running command could not be read.
     failure: RefCell<Option<Box<Failure>>>,
+    /// Whether the running command is a blind SET, which may use a key that lacks a majority.
+    is_blind: Cell<bool>,
+    /// Whether one has done so. The draft then has a value that no other command may see.
+    has_used_minority: Cell<bool>,
 }
 
 impl<'v> Values<'v> {
     pub(super) fn new(locks: &'v Locks, outside: &'v mut dyn Outside) -> Values<'v> {
-        let (looked_up, has_new_keys, failure) = Default::default();
-        Values { locks, outside: RefCell::new(outside), looked_up, has_new_keys, failure }
+        let (looked_up, has_new_keys, failure, is_blind, has_used_minority) = Default::default();
+        let outside = RefCell::new(outside);
+        Values { locks, outside, looked_up, has_new_keys, failure, is_blind, has_used_minority }
+    }
+
+    /// Says whether the commands that run next are a blind SET. Returns whether they may run in this round.
+    pub(super) fn begin(&self, is_blind: bool) -> bool {
+        self.is_blind.set(is_blind);
+        is_blind || !self.has_used_minority.get()
+    }
+
+    /// Returns a key's grant, if the running command may use it.
+    fn grant<'l>(&self, locked: &'l Locked) -> Result<&'l Grant, Box<Failure>> {
+        let grant = locked.grant.as_ref().map_err(Clone::clone)?;
+        if grant.lacks_majority {
+            if !self.is_blind.get() {
+                return Err(Box::new(Failure::not_applied(Reason::Minority)));
+            }
+            self.has_used_minority.set(true);
+        }
+        Ok(grant)
     }
 
     /// Returns a key's state for WATCH. The round must have locked the key before its first command.
     pub(super) fn watched(&self, key: &Key, now_ms: u64) -> Result<Watched, Box<Failure>> {
-        let grant = self.locks[key].grant.as_ref().map_err(Clone::clone)?;
+        let grant = self.grant(&self.locks[key])?;
         let has_value = grant.value.as_ref().is_some_and(|value| value.is_live(now_ms));
         let tag = grant.tag.map(|tag| watch::tag(tag, grant.value.as_ref()));
         Ok(Watched { key: key.clone(), has_value, tag })
@@ -60,7 +83,7 @@ impl<'v> Values<'v> {
     pub(super) fn lock_for_change(&self, key: &Key) -> Result<Option<&Locked>, Box<Failure>> {
         let locked = self.locks.get(key);
         self.has_new_keys.set(self.has_new_keys.get() || locked.is_none());
-        locked.map(|locked| locked.grant.as_ref().map(|_| locked).map_err(Clone::clone)).transpose()
+        locked.map(|locked| self.grant(locked).map(|_| locked)).transpose()
     }
 
     /// Returns the value that a locked key had before the round.
@@ -85,7 +108,7 @@ impl<'v> Values<'v> {
 impl Source for &Values<'_> {
     fn load(&mut self, key: &Key) -> Option<Option<Sibling>> {
         let value = match self.locks.get(key) {
-            Some(locked) => locked.grant.as_ref().map(|grant| grant.value.clone()).map_err(Clone::clone),
+            Some(locked) => self.grant(locked).map(|grant| grant.value.clone()),
             None if let Some(guess) = self.looked_up.borrow().get(key) => Ok(guess.value.clone()),
             None => self.outside.borrow_mut().look_up(key).map(|grant| {
                 self.has_new_keys.set(true);

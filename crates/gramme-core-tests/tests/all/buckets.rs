@@ -2,7 +2,8 @@
 
 use crate::common::cases;
 use gramme_core::bucket::{
-    BucketFact, BucketSettings, Buckets, Evict, Level, Mode, SETTINGS, read_bucket_fact, write_bucket_fact,
+    BucketFact, BucketSettings, Buckets, Consistency, Evict, Level, Mode, SETTINGS, read_bucket_fact,
+    write_bucket_fact,
 };
 use gramme_core::codec::{BadBytes, Reader, Writer};
 use gramme_core::limits::{SIBLINGS_MAX, VALUE_BYTES_MAX};
@@ -21,7 +22,7 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
     // Few stamps and authors, so that ties happen.
     (
         ("[ab]", 0..3u64, 1..3u64, proptest::sample::subsequence(SETTINGS.to_vec(), 0..=SETTINGS.len())),
-        (level.clone(), level, mode),
+        (level.clone(), level, mode, prop_oneof![Just(Consistency::Safe), Just(Consistency::Eventual)]),
         (any::<u64>(), (any::<bool>(), any::<bool>(), 0..Evict::ALL.len()), 1..9u64, 1..9u64),
         (
             prop_oneof![Just(0), any::<u8>()],
@@ -33,7 +34,7 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
         .prop_map(
             |(
                 (name, stamp, author, names),
-                (r, w, mode),
+                (r, w, mode, consistency),
                 (ttl_ms, flags, value_bytes_max, siblings_max),
                 (regions, commands_in, feed_s, (bytes_max, keys_max, shares)),
             )| {
@@ -54,6 +55,7 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
                     bytes_max,
                     keys_max,
                     shares,
+                    consistency,
                 };
                 let before =
                     BucketFact::new(BucketSettings::default_for(&name), Stamp(stamp), NodeId(author));
@@ -206,7 +208,7 @@ fn bytes_that_mean_no_setting_are_refused() {
     let valid = w.into_vec();
     // Name (2), stamp (8), author (8), then r, w, mode, ttl, flags.
     for (at, byte, field) in
-        [(18, 0, "r"), (19, 0, "w"), (20, 2, "mode"), (22, 12, "flags"), (1, b'/', "name")]
+        [(18, 0, "r"), (19, 0, "w"), (20, 4, "mode"), (22, 12, "flags"), (1, b'/', "name")]
     {
         let mut bytes = valid.clone();
         bytes[at] = byte;

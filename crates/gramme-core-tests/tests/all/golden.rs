@@ -162,6 +162,7 @@ fn bucket_fact() -> (&'static str, BucketFact) {
         bytes_max: 0,
         keys_max: 0,
         shares: 1,
+        consistency: gramme_core::bucket::Consistency::Safe,
     };
     let stamp = Stamp(Stamp::from_ms(1_760_000_000_000).0 + 3);
     ("carts.v2", BucketFact::new(settings, stamp, NodeId(0x9999_9999_9999_9999)))

@@ -1,14 +1,15 @@
 //! Conditional writes: the coordinator reads the homes, checks the condition, and then overwrites what it read.
 //!
-//! All conditional writes of a key go to its first reachable home. That home checks them one at a time, so only one of several writes with
-//! the same condition is applied. While nodes disagree about which home that is (during a failure or a network partition), the condition
-//! may hold for two writers at two coordinators. Both writes are then kept, as siblings.
+//! All conditional writes of a key go to its first reachable home, which checks them one at a time. In a safe bucket it does so in its term
+//! as the primary. In an eventual bucket, the condition may hold for two writers at two coordinators while nodes disagree about which home
+//! is the first. Both writes are then kept, as siblings.
 
+use crate::coordinate::get::get_as_primary;
 use crate::coordinate::{Coordinator, get, within};
 use crate::env::Mono;
 use crate::request::{Get, Got};
 use gramme_core::bucket::Level;
-use gramme_core::{NodeId, Outcome, PartitionId};
+use gramme_core::{NodeId, Outcome, PartitionId, Record};
 use gramme_wire::{Expect, Failure, Put, Reason};
 use std::pin::pin;
 
@@ -18,6 +19,7 @@ pub(crate) async fn check(
     node: &Coordinator,
     partition: PartitionId,
     put: &Put,
+    is_in_term: bool,
     deadline: Mono,
 ) -> Result<Got, Failure> {
     let settings = node.settings(put.key.bucket());
@@ -25,14 +27,23 @@ pub(crate) async fn check(
     let n = live.reads().n();
     let homes = live.reads().homes(partition).iter().filter(|&&home| node.is_reachable(home)).count();
     let r = settings.r.resolve(n).unwrap_or(n).max(n / 2 + 1);
+    let needs_majority = is_in_term && live.has_fallbacks();
     let read = Get {
         key: put.key.clone(),
         r: Some(Level::Count(r as u8)),
-        pr: r.min(homes) as u8,
+        pr: r.min(homes).max(if needs_majority { node.majority(partition) } else { 0 }) as u8,
         min: None,
         explain: put.explain,
     };
-    let mut reading = pin!(get(node, partition, read, deadline));
+    let reading = async {
+        match is_in_term && !node.members_ahead(partition).is_empty() {
+            true => Box::pin(get_as_primary(node, partition, read, deadline)).await,
+            false => get(node, partition, read, deadline).await,
+        }
+    };
+    let mut reading = pin!(async {
+        if needs_majority { Box::pin(node.unless_minority(partition, reading)).await } else { reading.await }
+    });
     let is_isolated = || {
         let is_unheard = |&home: &NodeId| home == node.id() || node.is_silent(home);
         n > 1 && live.reads().homes(partition).iter().all(is_unheard)
@@ -45,8 +56,18 @@ pub(crate) async fn check(
         None => reading.await,
     };
     let got = result.map_err(|failure| Failure { outcome: Outcome::NotApplied, ..failure })?;
+    if is_in_term && put.expect.is_some() && has_rival(put, &got.record) {
+        return Err(Failure::maybe_applied(Reason::ConditionFailed));
+    }
     let holds = put.find_in(&got.record).is_some() || is_met(put, &got);
     if holds { Ok(got) } else { Err(Failure::not_applied(Reason::ConditionFailed)) }
+}
+
+/// Whether a record has an earlier attempt at a put, beside a write that has not seen it. A deposed primary may have stored that attempt,
+/// and its successor the other write, with the same condition.
+fn has_rival(put: &Put, record: &Record) -> bool {
+    record.sibling_of(put.request).is_some()
+        && record.siblings().iter().any(|sibling| sibling.request != put.request)
 }
 
 /// Whether what was read satisfies the put's condition, if it has one.
@@ -67,7 +88,7 @@ mod tests {
     use bytes::Bytes;
     use gramme_core::bucket::Mode;
     use gramme_core::record::checksum;
-    use gramme_core::{Content, Context, Dot, Incarnation, Key, Record, RequestId, Sibling, Stamp};
+    use gramme_core::{Content, Context, Dot, Incarnation, Key, RequestId, Sibling, Stamp};
 
     fn expecting(expect: Expect) -> Put {
         let put = Put::new(Key::new("b", b"k").expect("a sound key"), Content::Tombstone, RequestId(9));

@@ -68,8 +68,10 @@ struct Reading {
     get: Get,
     partition: PartitionId,
     primary: Option<Primary>,
-    /// The members whose replies this node still needs, because it is a primary and they are ahead of it.
+    /// The members whose replies this node still needs, because they may have writes that a quorum lacks.
     ahead: Vec<NodeId>,
+    /// From this time on, a read that has no primary does without them.
+    ahead_until: Mono,
     /// How the bucket shows siblings.
     mode: Mode,
     /// The record whose mark this node sent with its requests, so that homes could reply `Same`; empty if it sent none.
@@ -126,6 +128,9 @@ impl Reading {
         for _ in 0..reading.quorum.need() {
             reading.ask_next();
         }
+        if primary.is_none() {
+            reading.ask_holders();
+        }
         Ok(reading)
     }
 
@@ -157,6 +162,7 @@ impl Reading {
             partition,
             primary: None,
             ahead: Vec::new(),
+            ahead_until: now + deadline.since(now) / 2,
             mode: settings.mode,
             have: Bytes::new(),
             row,

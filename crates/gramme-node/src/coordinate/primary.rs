@@ -2,10 +2,11 @@
 
 use super::fast_path::begin_put;
 use super::get::get_as_primary;
-use super::put::{self, Origin, PendingPut, Results, Writing, check_reachable};
+use super::put::{self, Origin, PendingPut, Remainder, Results, Writing, check_reachable};
 use super::within;
 use crate::coordinate::Coordinator;
 use crate::env::Mono;
+use crate::peers::Arrival;
 use crate::request::{Get, Health};
 use crate::shard::state::Unconfirmed;
 use crate::store::LimitCheck::Requested;
@@ -71,6 +72,27 @@ pub(crate) async fn begin_as_primary(
     Ok(PendingWrite::spawn(node, writing, began, unconfirmed))
 }
 
+/// Coordinates a conditional put or an addition in this node's term. The next primary waits until it has finished. Also returns the work
+/// that remains after the reply.
+pub(crate) async fn put_in_term(
+    node: &Coordinator,
+    partition: PartitionId,
+    put: &Put,
+    arrival: Arrival,
+    deadline: Mono,
+) -> (Result<Done, Failure>, Remainder) {
+    let unconfirmed = node.locks.count_write(partition);
+    let origin = Origin::Term { arrival, resignations: node.locks.resignations.get() };
+    let (result, remainder) = put::coordinate(node, partition, put, origin, deadline).await;
+    let result = result.and_then(|done| match unconfirmed.check_term() {
+        Ok(()) => Ok(done),
+        Err(_) if put.expect.is_some() => Err(Failure::maybe_applied(Reason::Unavailable)),
+        // The addition counts, but the next primary may have returned the same sum.
+        Err(_) => Ok(done.without_majority()),
+    });
+    (result, remainder)
+}
+
 /// Appends a tombstone in place of the expired values of a locked key, and sends it to the other homes. Returns `None` if no value has
 /// expired.
 pub(crate) async fn tombstone_expired_as_primary(
@@ -105,26 +127,26 @@ pub(crate) fn responsive_homes(node: &Coordinator, partition: PartitionId) -> us
     node.live().reads().homes(partition).iter().filter(is_responsive).count()
 }
 
-/// Reads a key from `need` nodes, including this one, and from the members that are ahead of it. Merges the result into the local
-/// replica, and also returns the batch that has the merged record.
+/// Reads a key from `need` nodes, including this one and at least `homes_min` homes, and from the members that are ahead of it. Merges the
+/// result into the local replica, and also returns the batch that has the merged record.
 pub(crate) async fn read_into_own_copy(
     node: &Coordinator,
     partition: PartitionId,
     key: &Key,
-    need: usize,
+    (need, homes_min): (usize, usize),
     deadline: Mono,
 ) -> Result<(Record, BatchId), Failure> {
     // Hold the layouts, so that a ring change cannot advance during this read.
     let _live = node.live();
-    let homes = responsive_homes(node, partition);
+    let homes = need.min(responsive_homes(node, partition)).max(homes_min);
     // N may have shrunk since the caller computed `need`.
     let within_n = |count: usize| count.min(node.layout().n()) as u8;
     let read =
         |pr: usize| Get { r: Some(Level::Count(within_n(need))), pr: within_n(pr), ..Get::new(key.clone()) };
-    let mut got = get_as_primary(node, partition, read(need.min(homes)), deadline).await;
-    // An incomplete home is responsive, but its reply does not count towards `pr`. So retry without `pr`.
+    let mut got = get_as_primary(node, partition, read(homes), deadline).await;
+    // An incomplete home is responsive, but its reply does not count towards `pr`. So retry with fewer.
     if got.as_ref().is_err_and(|failure| matches!(failure.reason, Reason::Unproven(_))) {
-        got = get_as_primary(node, partition, read(0), deadline).await;
+        got = get_as_primary(node, partition, read(homes_min), deadline).await;
     }
     let record = got?.record;
     let Some(home) = node.home(partition).filter(|home| !record.is_empty() && !home.has(key, &record)) else {

@@ -41,8 +41,18 @@ pub(crate) async fn put_here(
     arrival: Arrival,
     deadline: Mono,
 ) -> (Result<Done, Failure>, Remainder) {
+    coordinate(node, partition, put, Origin::Client(arrival), deadline).await
+}
+
+pub(super) async fn coordinate(
+    node: &Coordinator,
+    partition: PartitionId,
+    put: &Put,
+    origin: Origin,
+    deadline: Mono,
+) -> (Result<Done, Failure>, Remainder) {
     let began = node.env.now();
-    let (result, remainder) = match begin(node, partition, put, Origin::Client(arrival), deadline).await {
+    let (result, remainder) = match begin(node, partition, put, origin, deadline).await {
         Ok(mut writing) => (writing.until_reached().await, Remainder(Some(writing))),
         Err(failure) => (Err(failure), Remainder::default()),
     };
@@ -100,7 +110,7 @@ pub(super) async fn begin(
         OwnCopy::open(node, partition, put, CommitInfo::standing(origin.decided())).await.map_err(refuse)?;
     let mut explain = Explain::new(node, put.explain);
     let found = match put.reads_first() && is_from_client {
-        true => Some(read_and_check(node, &own, put, deadline, &mut explain).await?),
+        true => Some(read_and_check(node, &own, put, origin, deadline, &mut explain).await?),
         false => prepare(node, &own, put, settings.mode, deadline, &mut explain).await?,
     };
     let minting = async {
@@ -124,7 +134,8 @@ pub(super) async fn begin(
     let need = Need { nodes: put.w.unwrap_or(settings.w), homes: put.pw as usize };
     // If a fallback coordinates, the record is a hint, and no node acknowledges a hint before it is durable.
     let buffered = put.buffered.unwrap_or(settings.buffered) && own.hint_for.is_empty();
-    Ok(Writing::start(node, put.key.clone(), partition, minted, need, buffered, deadline, explain))
+    let writing = Writing::start(node, put.key.clone(), partition, minted, need, buffered, deadline, explain);
+    Ok(writing.with_majority(origin.majority(node, put, &settings)))
 }
 
 /// The replica in which this coordinator stores the put: its home data, or, if it is a fallback, its hint store.
@@ -363,10 +374,12 @@ async fn read_and_check(
     node: &Coordinator,
     own: &OwnCopy,
     put: &Put,
+    origin: Origin,
     deadline: Mono,
     explain: &mut Explain,
 ) -> Result<Context, Failure> {
-    let got = condition::check(node, own.replica.partition(), put, deadline).await?;
+    let is_in_term = matches!(origin, Origin::Term { .. });
+    let got = condition::check(node, own.replica.partition(), put, is_in_term, deadline).await?;
     explain.line(|| format!("the key is as expected: {} sibling(s)", got.record.siblings().len()));
     if !got.record.is_empty() && !own.replica.has(&put.key, &got.record) {
         own.merge(node, put, &got.record, deadline).await?;

@@ -32,6 +32,17 @@ pub(super) struct Need {
     pub(super) homes: usize,
 }
 
+/// What a write does if W nodes have it, but no majority of the homes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Majority {
+    /// It succeeds.
+    Unneeded,
+    /// It waits for the homes that are in reach, and then succeeds. Other sides do not see it until it has reached a majority.
+    Preferred,
+    /// It waits for the homes, or fails. The other side may have built on the same old value.
+    Required,
+}
+
 struct Count {
     layout: Arc<Layout>,
     quorum: Quorum,
@@ -151,6 +162,17 @@ impl Quorums {
             Verdict::Reached
         } else {
             Verdict::Pending
+        }
+    }
+
+    /// Whether a majority of the homes has the write, or still may get it, in each of these live layouts.
+    pub(super) fn majority(&self, live: &LiveLayouts) -> Verdict {
+        if live.is_majority(self.partition, |home| self.has_acked(home)) {
+            Verdict::Reached
+        } else if live.is_majority(self.partition, |home| self.has_acked(home) || self.is_pending(home)) {
+            Verdict::Pending
+        } else {
+            Verdict::Impossible
         }
     }
 

@@ -29,13 +29,13 @@ use std::time::Duration;
 /// The replication of one record to the homes of its partition.
 pub(super) struct Spread {
     pub(super) node: Coordinator,
-    partition: PartitionId,
+    pub(super) partition: PartitionId,
     key: Key,
     sent: Sent,
     /// About how many bytes of elements a fallback would have to fetch and store.
     pub(super) element_bytes: usize,
     /// The layouts in which replies are counted.
-    live: Rc<LiveLayouts>,
+    pub(super) live: Rc<LiveLayouts>,
     /// The frontier that is sent with the record, by which receivers tell whether the record is a late copy.
     sender_frontier: Frontier,
     /// Nodes that refused the record because they use other layouts. They are asked again.

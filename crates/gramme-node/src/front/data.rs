@@ -8,6 +8,7 @@ use crate::peers::Arrival;
 use crate::request::{Call, Request, Response};
 use crate::shard::Layer;
 use crate::transact;
+use crate::transact::door::conditions;
 use gramme_core::Key;
 use gramme_wire::Failure;
 
@@ -26,15 +27,23 @@ impl Node {
             Request::Get(get) => {
                 let _counted = self.track_in_flight();
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&get.key));
-                Response::Got(Box::new(match self.has_regions() {
-                    true => Box::pin(requests::get(self, partition, get, deadline)).await?,
-                    false => coordinate::get(self, partition, get, deadline).await?,
-                }))
+                let read = async |get| match self.has_regions() {
+                    true => Box::pin(requests::get(self, partition, get, deadline)).await,
+                    false => coordinate::get(self, partition, get, deadline).await,
+                };
+                Response::Got(Box::new(coordinate::get_for_client(self, partition, get, read).await?))
             }
             Request::Put(put) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));
                 let key = self.has_regions().then(|| put.key.clone());
-                let mut done = coordinate::put(self, partition, *put, arrival, deadline).await?;
+                let mut done = if conditions::needs_primary(self, &put) {
+                    let put = async move |node: &Node| {
+                        conditions::put(node, partition, *put, arrival, deadline).await
+                    };
+                    self.task("put", put).await?
+                } else {
+                    coordinate::put(self, partition, *put, arrival, deadline).await?
+                };
                 if let Some(key) = key.filter(|key| self.regions_needed(key, call.regions) > 0) {
                     done.regions =
                         Box::pin(requests::replicate(self, key, done.dot, call.regions, deadline)).await?;

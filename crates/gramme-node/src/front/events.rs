@@ -106,6 +106,9 @@ impl Node {
         self.heard_time(from, connection, &message);
         let Message { correlation, partition, remaining_us, sent_ns, body } = message;
         let now = self.env.now();
+        if self.detector.borrow().has_ignored(from, self.timeouts().silence(), now) {
+            self.reach.borrow_mut().count_return();
+        }
         match body {
             Body::Reply(PeerReply::Digests { compared }) => {
                 self.detector.borrow_mut().heard(from, now);

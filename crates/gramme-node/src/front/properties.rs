@@ -170,6 +170,7 @@ impl<'r> Properties<'r> {
             | PeerRequest::Share { .. }
             | PeerRequest::LastUsed { .. }
             | PeerRequest::Seen
+            | PeerRequest::Held
             | PeerRequest::Ping
             | PeerRequest::BucketsDigest { .. }
             | PeerRequest::Buckets { .. }

@@ -15,6 +15,7 @@ use crate::shard::local::{acknowledge_merge, holds, merge_here, read, rows_here,
 use crate::shard::merge_batch::merge_batch;
 use crate::shard::{Layer, fetch, now_or_later};
 use crate::store::Holding;
+use crate::transact::door::conditions;
 use crate::{strict, transact};
 use gramme_core::limits::SERVED_MAX;
 use gramme_core::locks::Address;
@@ -106,6 +107,7 @@ pub(crate) fn serve(
         PeerRequest::Evict { keys, cutoff_ms } => serve_async(node, "evict", respond, async move |node| {
             transact::evict(node, partition, &keys, cutoff_ms).await.map(|()| PeerReply::Evicted)
         }),
+        PeerRequest::Held => respond(PeerReply::Held { writes: node.held_writes(partition) }),
         PeerRequest::Seen | PeerRequest::Flush { .. } => {
             serve_async(node, "flush", respond, async move |node| flush_here(node, partition, request).await)
         }
@@ -318,7 +320,12 @@ fn forward(
     }
     node.enter();
     node.spawn("forwarded put", async move |node| {
-        let (result, remainder) = put_here(&node, partition, &put, arrival, deadline).await;
+        let (result, remainder) = if conditions::needs_primary(&node, &put) {
+            transact::requested(&node, from);
+            Box::pin(conditions::put_as_primary(&node, partition, &put, arrival, deadline)).await
+        } else {
+            put_here(&node, partition, &put, arrival, deadline).await
+        };
         let body = PeerReply::Forward { result: result.map(Box::new).map_err(Box::new) };
         // Without this reply, the peer would apply the edit again elsewhere, perhaps after its mark is gone.
         let spare = matches!(put.op, Op::Edit { .. }).then(|| body.clone());

@@ -327,6 +327,11 @@ impl Detector {
         self.peers.get(&peer).map_or(Duration::ZERO, |state| now.since(state.heard_at))
     }
 
+    /// Whether a peer has owed a reply for this long, without sending anything.
+    pub(crate) fn has_ignored(&self, peer: NodeId, span: Duration, now: Mono) -> bool {
+        self.peers.get(&peer).and_then(|state| state.asked_at).is_some_and(|at| now.since(at) >= span)
+    }
+
     /// Whether this process has heard from a peer within this span.
     pub(crate) fn was_heard_within(&self, peer: NodeId, span: Duration, now: Mono) -> bool {
         self.peers

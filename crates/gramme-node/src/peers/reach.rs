@@ -25,6 +25,8 @@ pub(crate) struct Reach {
     lossy_until: Mono,
     /// When each peer last became reachable.
     returned_at: BTreeMap<NodeId, Mono>,
+    /// How often any peer has become reachable, or has broken a long silence.
+    returns: u64,
     /// When each peer was last lost.
     lost_at: BTreeMap<NodeId, Mono>,
     /// The end of the grace period after startup, in which peers may still be connecting.
@@ -128,6 +130,16 @@ impl Reach {
 
     pub(crate) fn note_return(&mut self, peer: NodeId, now: Mono) {
         self.returned_at.insert(peer, now);
+        self.count_return();
+    }
+
+    /// Counts the return of a peer that this shard may not have treated as lost.
+    pub(crate) fn count_return(&mut self) {
+        self.returns += 1;
+    }
+
+    pub(crate) fn returns(&self) -> u64 {
+        self.returns
     }
 
     /// Whether a peer has returned so recently that other nodes may not have noticed.

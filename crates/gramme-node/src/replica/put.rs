@@ -66,11 +66,21 @@ pub(crate) struct CommitInfo {
     pub(crate) dropped_id: Option<Dot>,
     /// Whether the write has passed the fence, so another primary may have stored it too.
     pub(crate) is_fenced: bool,
+    /// See [`Change::needs_majority`](gramme_wire::transact::Change::needs_majority).
+    pub(crate) needs_majority: bool,
 }
 
 impl CommitInfo {
     pub(crate) fn new(stamp: Stamp, now_ms: u64) -> CommitInfo {
-        CommitInfo { stamp, now_ms, is_stored: false, id: None, dropped_id: None, is_fenced: false }
+        CommitInfo {
+            stamp,
+            now_ms,
+            is_stored: false,
+            id: None,
+            dropped_id: None,
+            is_fenced: false,
+            needs_majority: false,
+        }
     }
 }
 

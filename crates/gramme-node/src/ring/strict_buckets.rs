@@ -74,7 +74,7 @@ pub(crate) async fn make_ordinary(node: &Membership, name: &str) -> Result<(), S
     strict::close(node, name).await.map_err(|failure| failure.to_string())?;
     let removed = match bucket.region() {
         Some(region) => Err(format!(
-            "the bucket {name} is closed, and becomes eventual here once it has in region {}: try again",
+            "the bucket {name} is closed, and becomes ordinary here once it has in region {}: try again",
             node.region_name(region)
         )),
         // The group's leader may be doing the same.

@@ -7,7 +7,7 @@ use crate::replica::{Replica, StoredWrite};
 use crate::request::{Health, NodeKnown};
 use crate::shard::Shard;
 use gramme_core::bucket::BucketSettings;
-use gramme_core::{Frontier, Key, Layout, NodeId, PartitionId, ring};
+use gramme_core::{Frontier, Key, Layout, NodeId, PartitionId, Seen, ring};
 use gramme_wire::Generation;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -59,6 +59,19 @@ impl Shard {
         let mut homes = self.live().homes(partition);
         homes.retain(|&home| home != self.id());
         homes
+    }
+
+    /// Returns the writes of a partition that this node has, as a home, or as a former home and in hints.
+    pub(crate) fn held_writes(&self, partition: PartitionId) -> Option<Seen> {
+        if let Some(home) = self.home(partition) {
+            return Some(home.seen().clone());
+        }
+        let hints = self.hints.get(partition).map(|hints| hints.replica().clone());
+        let all = hints.into_iter().chain(self.former_home(partition)).map(|replica| replica.seen().clone());
+        all.reduce(|mut seen, other| {
+            seen.join(&other);
+            seen
+        })
     }
 
     /// Whether a local home replica is complete and verified, so that its "not found" counts toward a quorum ([`crate::data_state`]).

@@ -42,6 +42,8 @@ pub struct Options {
     /// Whether to randomly force requests off the fast path, at their start or at any later point, and to coalesce rounds as
     /// if the shard were busy. Only the simulator sets this.
     pub mixes_paths: bool,
+    /// Whether to treat every safe bucket as eventual. Only tests set this, so that a whole run has one consistency.
+    pub is_eventual: bool,
 }
 
 impl Options {

@@ -139,6 +139,7 @@ pub(crate) async fn put(
         coordinator: node.id(),
         explain,
         number: sum,
+        lacks_majority: false,
         regions,
     })
 }

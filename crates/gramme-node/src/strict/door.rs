@@ -176,7 +176,7 @@ impl Sender<'_> {
         let name = &self.group.bucket.name;
         Reason::Strict(match self.group.bucket.region() {
             _ if self.group.is_retired.get() => {
-                format!("the strict bucket {name} has just been recovered, or made eventual: try again")
+                format!("the strict bucket {name} has just been recovered, or made ordinary: try again")
             }
             Some(region) => format!(
                 "the strict bucket {name} runs in region {}, which has not answered in time: see `gramme status`",

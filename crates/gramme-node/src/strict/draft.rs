@@ -143,7 +143,7 @@ impl Base<'_> {
             Task::Convert(step) if (step.term, &step.from) == (self.term, stage) => Ok(step.changes()),
             Task::Convert(_) => Err(Reason::Stale),
             Task::Direct(Work::Close) if stage.is_open() && *keys > 0 => Err(Reason::Invalid(format!(
-                "only an empty strict bucket can become eventual again, and {name} has {keys} keys: export them, delete them, convert the bucket and import them"
+                "only an empty strict bucket can become ordinary again, and {name} has {keys} keys: export them, delete them, convert the bucket and import them"
             ))),
             Task::Direct(Work::Close) if matches!(stage, Stage::Cleaning(_)) => Err(Reason::Strict(format!(
                 "the conversion of {name} is still removing its former records: try again once `gramme status` shows it as open"
@@ -255,7 +255,7 @@ fn check_size(jobs: &[Job], draft: &Draft) -> Result<(), Reason> {
 /// Why a bucket at this stage serves no clients.
 pub(super) fn not_open(name: &str, state: &BucketRow) -> Reason {
     match state.stage {
-        Stage::Closed => Reason::Strict(format!("the bucket {name} is becoming eventual again: try again")),
+        Stage::Closed => Reason::Strict(format!("the bucket {name} is becoming ordinary again: try again")),
         _ => being_converted(name),
     }
 }

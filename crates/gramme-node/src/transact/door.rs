@@ -9,10 +9,12 @@
 //! reads     reads of one key, which need a round only if it is locked
 //! strings   the same for SET
 //! forward   passes a SET to its primary
+//! conditions  passes a conditional put or an addition to its primary
 //! regions   sends a run to the region that runs its database's commands
 //! delivery  puts back the elements of blocking pops that miss their client
 //! ```
 
+pub(crate) mod conditions;
 pub(super) mod delivery;
 pub(super) mod finish;
 pub(super) mod forward;

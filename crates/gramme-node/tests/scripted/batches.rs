@@ -35,6 +35,7 @@ pub(crate) fn sets(harness: &Harness, names: &[&str]) -> Commit {
             put,
             primary: Address { node: harness.list[0], shard: 0 },
             is_kept: false,
+            needs_majority: false,
             id: None,
         })
     };

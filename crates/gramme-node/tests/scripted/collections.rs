@@ -161,6 +161,7 @@ fn a_change_of_a_large_collection_writes_and_sends_only_what_has_changed() {
 /// While a change is in flight, homes have different states. Their summaries are then enough for a reader.
 #[test]
 fn a_reader_knows_the_state_that_a_change_replaces() {
+    use_eventual_buckets();
     let first = Harness::at_home();
     let second = Harness::at_second_home();
     replicate(&first, &[&second], edit(0..500, Some("old"), 1));
@@ -223,6 +224,7 @@ fn the_reply_to_a_forwarded_edit_outlasts_a_full_queue() {
 
 #[test]
 fn a_removal_without_a_context_takes_what_a_read_finds() {
+    use_eventual_buckets();
     let (first, second) = (Harness::at_home(), Harness::at_second_home());
     replicate(&first, &[], edit(0..4, Some("old"), 1));
     let Request::Put(put) = edit(3..4, None, 2) else { panic!("a put") };
@@ -345,6 +347,7 @@ fn elements_can_be_removed_from_a_collection_that_two_sides_have_made_too_large(
 /// Regression test: a pop restarted after each push, so busy producers starved a queue's workers.
 #[test]
 fn a_write_that_expects_its_elements_fails_only_if_these_change_before_it() {
+    use_eventual_buckets();
     for (meanwhile, is_applied) in [(9, true), (3, false)] {
         let (first, second) = (Harness::at_home(), Harness::at_second_home());
         replicate(&first, &[&second], edit(0..4, Some("old"), 1));

@@ -28,6 +28,7 @@ fn reply_as_homes(harness: &Harness, record: &Record) {
 
 #[test]
 fn a_condition_is_held_against_what_the_other_homes_hold() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let existing = foreign(77, 5, "theirs");
     let put = harness.request(write(expecting("k", "mine", 1, Expect::Absent)));
@@ -42,6 +43,7 @@ fn a_condition_is_held_against_what_the_other_homes_hold() {
 
 #[test]
 fn of_two_who_expect_the_same_of_one_home_one_wins() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let nothing = Record::new();
     let puts = [1, 2].map(|n| harness.request(write(expecting("k", "first", n, Expect::Absent))));
@@ -52,6 +54,7 @@ fn of_two_who_expect_the_same_of_one_home_one_wins() {
 
 #[test]
 fn a_retry_of_a_conditional_write_finds_its_first_attempt_and_not_a_failed_condition() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let first = harness.request(write(expecting("k", "v", 1, Expect::Absent)));
     reply_as_homes(&harness, &Record::new());
@@ -64,6 +67,7 @@ fn a_retry_of_a_conditional_write_finds_its_first_attempt_and_not_a_failed_condi
 /// Regression test: the home stores the whole list and the retry carries only its edits, so a retried LPOP popped a second item.
 #[test]
 fn a_retry_of_a_conditional_edit_finds_its_first_attempt_also_under_another_write() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let push = |name: &'static str, request| {
         let to = EditOp::Value(Bytes::from_static(b"item"));
@@ -102,6 +106,7 @@ fn a_condition_that_cannot_be_checked_leaves_nothing_behind() {
 
 #[test]
 fn a_conditional_delete_covers_what_it_was_checked_against() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let existing = foreign(77, 5, "theirs");
     let gone = Put { expect: Some(Expect::Tag(existing.tag())), ..delete("k", 1) };
@@ -225,6 +230,7 @@ fn the_places_of_silent_homes_are_asked_for_durable_hints() {
 /// Regression test: for some seconds after a delete, the coordinator mistook its own tombstone for a write that came after its read.
 #[test]
 fn a_key_is_absent_if_another_home_has_reclaimed_the_tombstone_that_is_still_here() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let delete = harness.request(write(Put { op: Op::Delete { collection: None }, ..put("k", "", 1) }));
     reply_as_homes(&harness, &Record::new());

@@ -121,6 +121,7 @@ fn a_full_disk_refuses_writes_while_reads_go_on_and_takes_them_again_when_there_
 /// Regression test: a full cluster refused deletes too, so only an administrator could free space.
 #[test]
 fn a_nearly_full_disk_takes_what_makes_room_and_nothing_else() {
+    use_eventual_buckets();
     let harness = Harness::at_only_home();
     for name in ["k", "l", "m"] {
         harness.request(write(put(name, "old", 1))).done();
@@ -236,6 +237,7 @@ fn a_damaged_row_is_refused_until_all_other_homes_were_read_and_then_holds_what_
 
 #[test]
 fn the_only_copy_of_a_key_is_refused_until_it_is_written_again() {
+    use_eventual_buckets();
     let harness = Harness::at_only_home();
     harness.request(write(put("k", "old", 1))).done();
     let old = harness.request(read_one("k")).got().context;

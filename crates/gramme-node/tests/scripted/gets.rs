@@ -20,6 +20,7 @@ fn settle(harness: &Harness, name: &str, value: &'static str) -> gramme_core::Re
 
 #[test]
 fn a_hundred_reads_of_a_settled_key_cause_no_write() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let record = settle(&harness, "k", "v");
     let commits = harness.world.disk.commits();
@@ -38,6 +39,7 @@ fn a_hundred_reads_of_a_settled_key_cause_no_write() {
 
 #[test]
 fn a_stale_home_is_sent_what_it_lacks_after_the_answer() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let record = settle(&harness, "k", "v");
     let get = harness.request(read("k"));
@@ -75,6 +77,7 @@ fn what_only_a_clock_knows_is_no_reason_to_repair_unless_a_session_waits_for_it(
 
 #[test]
 fn this_home_repairs_itself_from_what_others_hold() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let existing = foreign(77, 5, "v");
     harness.request(read("k"));
@@ -101,6 +104,7 @@ fn not_found_needs_a_home_with_a_complete_copy() {
 
 #[test]
 fn a_session_waits_for_a_replica_that_has_seen_what_it_has_seen() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let existing = foreign(77, 5, "mine");
     let min = Some(Context::from_record(&existing, None));
@@ -130,6 +134,7 @@ fn a_read_error_here_is_no_empty_key() {
 /// Regression test: a hedged read ended with two old hints, a millisecond before the only intact home replied.
 #[test]
 fn fallbacks_complete_a_read_only_once_no_home_is_likely_to_reply() {
+    use_eventual_buckets();
     let values_if_home_takes = |ms| {
         let harness = Harness::at_home();
         harness.world.disk.corrupt("k");
@@ -174,6 +179,7 @@ fn a_reader_of_a_key_that_is_written_all_the_time_is_answered() {
 
 #[test]
 fn a_disk_that_hangs_here_does_not_hold_up_a_read() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     harness.world.disk.hold_reads(true);
     let get = harness.request(read("k"));
@@ -192,6 +198,7 @@ fn a_disk_that_hangs_here_does_not_hold_up_a_read() {
 
 #[test]
 fn reads_find_another_replica_even_when_the_budget_for_hedges_is_spent() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let record = settle(&harness, "k", "v");
     let gets: Vec<Pending> = (0..50).map(|_| harness.request(read("k"))).collect();
@@ -207,6 +214,7 @@ fn reads_find_another_replica_even_when_the_budget_for_hedges_is_spent() {
 
 #[test]
 fn hedges_that_need_not_be_stay_within_their_budget() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let record = settle(&harness, "k", "v");
     let mut hedges = 0;
@@ -238,6 +246,7 @@ fn late_answers_of_gets_are_not_waited_for_without_bound() {
 
 #[test]
 fn what_two_homes_have_lost_and_the_third_holds_comes_back_with_the_read_that_did_not_find_it() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     harness.pass_ms(1);
     let full = foreign(77, 5, "v");
@@ -265,6 +274,7 @@ fn what_two_homes_have_lost_and_the_third_holds_comes_back_with_the_read_that_di
 
 #[test]
 fn a_hundred_readers_of_a_stale_key_cause_one_repair() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let record = settle(&harness, "k", "v");
     let gets: Vec<Pending> = (0..100).map(|_| harness.request(read("k"))).collect();

@@ -42,6 +42,7 @@ mod regions;
 mod restores;
 mod ring;
 mod rounds;
+mod safe;
 mod sets;
 mod sharing;
 mod silence;

@@ -130,6 +130,7 @@ fn full_memory_lets_a_restarted_node_remove_an_element() {
 
 #[test]
 fn a_collection_grows_and_loads_only_while_it_fits_into_memory() {
+    use_eventual_buckets();
     let harness = Harness::at_only_home();
     set_pressure(&harness, Pressure::Normal);
     let value = EditOp::Value(vec![b'x'; 1000].into());

@@ -236,6 +236,7 @@ fn a_replica_that_misses_every_other_write_keeps_a_small_seen_clock() {
 
 #[test]
 fn a_get_counts_a_peer_that_answers_twice_once() {
+    use_eventual_buckets();
     let harness = Harness::at_fallback();
     let get = harness.request(Request::Get(Get { r: Some(Level::Quorum), ..get("k") }));
     let asked = harness.take_sent();

@@ -78,6 +78,7 @@ fn more_copies_than_the_cluster_keeps_are_refused_by_name() {
 
 #[test]
 fn a_delete_without_a_context_covers_what_a_read_at_r_sees() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let existing = foreign(77, 5, "unseen here");
     let delete = harness.request(write(delete("k", 1)));
@@ -244,6 +245,7 @@ fn a_read_error_of_the_disk_is_no_empty_key_and_surely_wrote_nothing() {
 
 #[test]
 fn a_retry_adopts_what_its_first_attempt_left_at_another_home() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let first = foreign(77, 5, "v");
     let retry = Put { retry: true, ..put("k", "v", first.siblings()[0].request.0) };
@@ -260,6 +262,7 @@ fn a_retry_adopts_what_its_first_attempt_left_at_another_home() {
 /// not delete it.
 #[test]
 fn a_delete_whose_other_attempt_was_overwritten_meanwhile_does_not_overwrite_what_came_after_it() {
+    use_eventual_buckets();
     for retry in [false, true] {
         let harness = Harness::at_home();
         let delete = harness.request(write(Put { retry, ..delete("k", 1) }));
@@ -281,6 +284,7 @@ fn a_delete_whose_other_attempt_was_overwritten_meanwhile_does_not_overwrite_wha
 /// The same when the first attempt has not been overwritten: a concurrent write stays.
 #[test]
 fn a_delete_whose_other_attempt_is_there_adopts_it_and_covers_nothing_more() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let delete = harness.request(write(delete("k", 1)));
     let asked = harness.take_sent();

@@ -228,6 +228,7 @@ fn after_a_write_that_a_fallback_has_coordinated_a_tombstone_waits_for_all_fallb
 
 #[test]
 fn a_read_does_not_show_what_one_home_has_reclaimed_and_another_replica_still_has() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let (value, _) = deleted(&harness);
     everyone_agrees(&harness);
@@ -295,6 +296,7 @@ fn a_put_with_the_context_of_a_stale_read_neither_loses_nor_brings_back_anything
 
 #[test]
 fn a_long_clock_that_everyone_has_seen_shrinks_with_the_next_write_and_reads_repair_nothing() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let mut record = Record::new();
     for life in 0..2 * CLOCK_INTERVALS_KEPT as u64 {

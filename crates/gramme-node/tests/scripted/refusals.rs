@@ -236,6 +236,7 @@ fn a_move_into_a_list_at_its_cap_keeps_the_job() {
 
 #[test]
 fn a_fallback_refuses_a_whole_transaction_that_it_cannot_keep() {
+    use_eventual_buckets();
     let harness = Harness::at_fallback();
     harness.lose(&harness.list[..3]);
     harness.pass_ms(400);
@@ -269,7 +270,14 @@ fn commit_after(
     let op = Op::edit(Edits { kind: Kind::List, clears: false, list });
     let put = Put { context: Some(Context::blind()), ..Put::with_op(key, op, RequestId(77)) };
     let primary = Address { node: harness.list[0], shard: 0 };
-    let changes = vec![Arc::new(Change { partition: PARTITION, put, primary, is_kept: true, id: None })];
+    let changes = vec![Arc::new(Change {
+        partition: PARTITION,
+        put,
+        primary,
+        is_kept: true,
+        needs_majority: true,
+        id: None,
+    })];
     let (stamp, now_ms) = (Stamp::from_ms(wall_ms(harness)), wall_ms(harness));
     let commit =
         Commit { owner, stamp, now_ms, changes, again: None, is_last: true, batch: 0, ended_below: 0 };

@@ -123,6 +123,7 @@ fn a_write_goes_to_the_homes_by_both_layouts_and_is_done_by_each() {
 
 #[test]
 fn reads_go_by_the_old_layout_until_everyone_has_filled_the_new_one() {
+    use_eventual_buckets();
     let (_, leaving_home, new_home) = second();
     let harness = changing(0);
     harness.request(Request::Get(Get { r: Some(Level::All), ..get("k") }));

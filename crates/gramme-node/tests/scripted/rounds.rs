@@ -105,6 +105,7 @@ pub(crate) fn commit(harness: &Harness, primary: NodeId, stamp: Stamp) -> Transa
         put: put("k", "v", 1),
         primary: Address { node: primary, shard: 0 },
         is_kept: true,
+        needs_majority: true,
         id: None,
     };
     let (owner, changes) = (round(harness), vec![Arc::new(change)]);
@@ -208,6 +209,7 @@ fn a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock() {
             clock: Clock::default(),
             refusal: None,
             id: None,
+            lacks_majority: false,
         };
         let (now_ms, grants) = (wall_ms(&harness), vec![(lock.keys[0].key.clone(), Ok(grant))]);
         let granted =
@@ -280,7 +282,7 @@ fn a_commit_that_was_lost_on_its_way_goes_to_the_same_primary_again() {
     let _reply = harness.request(Request::Run(Box::new(run(&["MSET", "a", "1", "b", "2"]))));
     let lock = lock_in(&harness.take_sent());
     let (value, changes, tag, clock, refusal, id) = Default::default();
-    let grant = Grant { read: Read::Nothing, value, changes, tag, clock, refusal, id };
+    let grant = Grant { read: Read::Nothing, value, changes, tag, clock, refusal, id, lacks_majority: false };
     let grants = lock.keys.iter().map(|wanted| (wanted.key.clone(), Ok(grant.clone()))).collect();
     let now_ms = wall_ms(&harness);
     let granted =

@@ -38,6 +38,7 @@ fn read_all(name: &str) -> Request {
 
 #[test]
 fn a_frozen_home_costs_the_first_readers_one_bounded_wait_and_those_after_them_none() {
+    use_eventual_buckets();
     let harness = Harness::at_home();
     let frozen = harness.list[1];
     freeze(&harness, frozen);
@@ -194,6 +195,7 @@ fn a_door_that_cannot_write_waits_for_its_last_silent_candidate() {
 /// Regression test: two nodes sent their clients' conditional writes to different homes, and both popped the same list item.
 #[test]
 fn nodes_agree_who_decides_a_condition_while_a_home_is_silent_for_a_moment() {
+    use_eventual_buckets();
     let harness = Harness::at_fallback();
     harness.pass_ms(300);
     harness.take_sent();

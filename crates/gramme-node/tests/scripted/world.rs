@@ -33,6 +33,15 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::task::{Context as Cx, Poll, Wake, Waker};
 
+thread_local! {
+    static IS_EVENTUAL: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Makes all buckets of this test's nodes eventual. A read then asks only its quorum, and a condition needs no term (`safe.rs` tests both).
+pub fn use_eventual_buckets() {
+    IS_EVENTUAL.set(true);
+}
+
 /// The only partition in these tests.
 pub const PARTITION: PartitionId = PartitionId(0);
 
@@ -208,6 +217,7 @@ impl Harness {
             upkeep: Upkeep::default(),
             exchange: true,
             mixes_paths: false,
+            is_eventual: IS_EVENTUAL.get(),
         }
     }
 

@@ -7,6 +7,7 @@ pub(crate) mod keyspace;
 mod network;
 pub(crate) mod notifications;
 mod partitions;
+mod safe;
 pub(crate) mod scripts;
 pub(crate) mod transactions;
 mod users;

@@ -116,6 +116,8 @@ pub struct Claims {
     pub freeze_ms: u64,
     /// When the first fault or ring change began, in nanoseconds. Until then all nodes agree on each key's first home.
     pub healthy_until: u64,
+    /// The buckets are safe, and no node has forgotten a write that it acknowledged.
+    pub has_safe_conditions: bool,
 }
 
 impl Claims {

@@ -64,7 +64,8 @@ exemptions! {
     ChangeStoredTwice => "change stored twice",
     /// The clocks were so wrong that a counter forgot a request id.
     ForgottenRequestId => "request id forgotten",
-    /// Two coordinators have each checked a condition, during a fault or in different regions.
+    /// Two coordinators have each checked a condition: in different regions, after a data loss, or during a fault if the bucket is
+    /// eventual or the quorum below a majority.
     ConditionAtTwoNodes => "condition at two nodes",
     /// A replaced tombstone is stored again, because its clock covers a write that its successor did not know.
     ReturnedTombstone => "tombstone returned",

@@ -109,6 +109,8 @@ pub struct PutOp {
     pub content: Content,
     /// The condition of the write.
     pub expect: Option<Expect>,
+    /// Whether it asked for a majority of the nodes that store its key.
+    pub is_at_quorum: bool,
     /// The clock of the context that the client sent, if it sent one.
     pub sent: Option<Clock>,
     /// The clock of what the client had read before. It equals `sent` if the nodes are correct.

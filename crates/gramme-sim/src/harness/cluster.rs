@@ -237,6 +237,7 @@ impl Cluster {
                 },
                 exchange: self.0.options.healer == Healer::Exchange,
                 mixes_paths: !self.0.options.usual_paths,
+                is_eventual: !self.0.options.is_safe,
             };
             let cluster = self.clone();
             world.spawn(env.owner(), "shard", async move {

@@ -147,6 +147,8 @@ pub const ALL: &[Planted] = &[
     within(Bug::TargetTakenLate, "feed-single", 200),
     within(Bug::HorizonIgnored, "feed-away", 200),
     within(Bug::HorizonOnlyAtStart, "feed-away", 2000),
+    within(Bug::MinorityDecides, "safe-split", 50),
+    within(Bug::HoldersIgnored, "safe-reads", 100),
     within(Bug::HorizonNotCopied, "feed-away", 2000),
     within(Bug::ReplyNotStored, "strict-healthy", 50),
     within(Bug::NoOpNotStored, "strict-elections", 1000),

@@ -203,6 +203,7 @@ impl Client {
         let lww = put.key.bucket() == LWW;
         let mut history = self.history.borrow_mut();
         history.puts.push(PutOp {
+            is_at_quorum: put.w.is_none_or(|w| matches!(w, Level::Quorum | Level::All)),
             client: self.number,
             request: put.request,
             key: put.key.clone(),

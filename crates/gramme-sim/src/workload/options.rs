@@ -42,6 +42,9 @@ pub struct RunOptions {
     /// The nodes' `server.timeout_factor`. It also stretches `request_ms`.
     #[serde(default = "timeout_factor_usual")]
     pub timeout_factor: u32,
+    /// Whether the buckets are safe. Otherwise they are eventual.
+    #[serde(default)]
+    pub is_safe: bool,
     /// Whether the log of recent writes and the journal of Merkle trees fill up within a run.
     #[serde(default)]
     pub has_short_journals: bool,
@@ -278,6 +281,7 @@ impl RunOptions {
             hot_percent: rng.pick(&[0, 30, 60]),
             request_ms: rng.pick(&[300, 600, 1000, 1000]),
             timeout_factor: 1,
+            is_safe: Rng::stream(seed, "consistency", 0).chance(SAFE_PERMILLE),
             attempt_ms: rng.pick(&[150, 300, 300]),
             think_ms: rng.pick(&[20, 40, 80]),
             cache_bytes: rng.pick(&[0, 4096, 1 << 20]),
@@ -489,6 +493,8 @@ fn never_buried() -> u64 {
 
 /// In how many runs per thousand N is 4 to 7 instead of 3.
 const MANY_COPIES_PERMILLE: u32 = 150;
+/// In how many runs per thousand the buckets are safe.
+const SAFE_PERMILLE: u32 = 750;
 /// In how many runs per thousand the timeouts are stretched.
 const TIMEOUT_FACTOR_PERMILLE: u32 = 80;
 /// In how many runs per thousand the ring changes.

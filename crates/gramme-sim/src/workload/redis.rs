@@ -49,6 +49,9 @@ pub struct RedisOptions {
     /// Whether the tracers' elements are so long that their sets and lists soon become large collections.
     #[serde(default)]
     pub has_long_elements: bool,
+    /// Whether the tracers read their strings as HTTP clients do, without a primary.
+    #[serde(default)]
+    pub traces_over_http: bool,
     /// The hosts at which no client connects during the faults.
     #[serde(default)]
     pub avoided_hosts: Vec<usize>,
@@ -95,7 +98,7 @@ pub enum Promise {
     NoErrors,
     /// No transaction stays partly applied.
     Atomic,
-    /// A side with W nodes and a home of the key accepts writes.
+    /// A side with W nodes and a home of the key accepts writes. In a safe bucket, those that read need a majority of the homes.
     Writeable,
     /// Clients that pause for `think_us` between requests regain most of their throughput after the fault.
     Throughput { fault_ms: u64, think_us: u64 },
@@ -126,6 +129,7 @@ impl RedisOptions {
             tracers: 4,
             traced_keys: rng.pick(&[1, 1, 2]),
             has_long_elements: false,
+            traces_over_http: false,
             avoided_hosts: Vec::new(),
             notifies: false,
             strict: None,
@@ -157,6 +161,8 @@ pub struct Phase {
 /// Everything that the checker knows of the Redis clients of a run.
 #[derive(Debug, Default)]
 pub struct RedisHistory {
+    /// Whether the clients' bucket is safe.
+    pub is_safe: bool,
     pub is_healthy: bool,
     pub promises: Vec<Promise>,
     pub hosts: usize,

@@ -188,8 +188,16 @@ pub struct Done {
     pub explain: Vec<String>,
     /// The counter's value after an addition.
     pub number: Option<i64>,
+    /// Whether a safe bucket has accepted the write without a majority of the key's homes. An addition then has no `number`.
+    pub lacks_majority: bool,
     /// How many other regions have confirmed the write. The node that the client called waits for them, so this is never sent to a peer.
     pub regions: u8,
+}
+
+impl Done {
+    pub fn without_majority(self) -> Done {
+        Done { lacks_majority: true, number: None, ..self }
+    }
 }
 
 /// Why a request failed, and whether it may have been applied anyway.
@@ -324,6 +332,8 @@ pub enum Reason {
     NoMajority,
     /// An administrator has lost access since this node admitted the request.
     AdminsChanged,
+    /// The request reads or decides in a safe bucket, and no majority of the key's homes is in reach.
+    Minority,
 }
 
 impl Reason {
@@ -346,6 +356,7 @@ impl Reason {
             | Reason::Strict(_)
             | Reason::NoMajority
             | Reason::AdminsChanged
+            | Reason::Minority
             | Reason::Unproven(_) => true,
             Reason::TooManySiblings(_)
             | Reason::SiblingsTooLarge(_)
@@ -369,6 +380,7 @@ impl Reason {
             | Reason::Locked
             | Reason::NoMajority
             | Reason::AdminsChanged
+            | Reason::Minority
             | Reason::Region(_)
             | Reason::Strict(_) => "unavailable",
             Reason::Stale => "stale",
@@ -407,6 +419,10 @@ impl fmt::Display for Reason {
                 "users and settings need a majority of the members, and too few have confirmed in time: see `gramme status`, and try again"
             ),
             Reason::AdminsChanged => write!(f, "the administrators have just changed: try again"),
+            Reason::Minority => write!(
+                f,
+                "too few of the nodes that store this key can be reached, and a request that depends on its value needs a majority of them: try again, and see `gramme status`"
+            ),
             Reason::Locked => write!(f, "the key stayed locked by other commands: try again"),
             Reason::Stale => {
                 write!(f, "no responding replica has seen what this session has seen: try again")

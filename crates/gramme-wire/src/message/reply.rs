@@ -61,6 +61,10 @@ pub enum PeerReply {
     },
     /// Reply to `Evict`: W nodes have the tombstones of all keys that the primary did not skip.
     Evicted,
+    /// Reply to `Held`: the writes that the node has as a home, as a former home or in hints; `None` if it is none of these.
+    Held {
+        writes: Option<Seen>,
+    },
     /// Reply to `Seen`, from a home whose replica is complete.
     Seen {
         writes: Frontier,

@@ -93,6 +93,8 @@ pub enum PeerRequest {
     /// A home that is short of memory or disk space asks the partition's primary to evict these keys. The primary skips those that are
     /// locked, or that it has seen used after `cutoff_ms`.
     Evict { keys: Vec<Key>, cutoff_ms: u64 },
+    /// After a member has returned, a coordinator asks the homes and fallbacks of a partition which of its writes they hold.
+    Held,
     /// Before a flush, its coordinator asks each home which writes it has seen.
     Seen,
     /// A coordinator has a home remove one page of a bucket's records, without tombstones (`docs/protocol/deletes.md#flushes`).

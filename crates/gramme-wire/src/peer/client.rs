@@ -54,14 +54,27 @@ impl Field for Spent {
 impl Field for Done {
     fn write(&self, w: &mut FrameWriter<'_>) {
         ((self.dot, self.acks, self.buffered), (self.siblings, self.coordinator, self.number)).write(w);
+        self.lacks_majority.write(w);
         self.context.write(w);
         Lines::write(&self.explain, w);
     }
 
     fn read(r: &mut Source<'_>) -> Result<Done, WireError> {
-        let ((dot, acks, buffered), (siblings, coordinator, number), context) = Field::read(r)?;
+        let ((dot, acks, buffered), (siblings, coordinator, number)) = Field::read(r)?;
+        let (lacks_majority, context) = Field::read(r)?;
         let explain = Lines::read(r)?;
-        Ok(Done { dot, context, acks, buffered, siblings, coordinator, explain, number, regions: 0 })
+        Ok(Done {
+            dot,
+            context,
+            acks,
+            buffered,
+            siblings,
+            coordinator,
+            explain,
+            number,
+            lacks_majority,
+            regions: 0,
+        })
     }
 }
 
@@ -120,6 +133,7 @@ fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
         Reason::SiblingsTooLarge(count) => tagged(24, &count.to_le_bytes()),
         Reason::NoMajority => tagged(25, &[]),
         Reason::AdminsChanged => tagged(26, &[]),
+        Reason::Minority => tagged(27, &[]),
     }
 }
 
@@ -157,6 +171,7 @@ fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
         24 => Reason::SiblingsTooLarge(detail.u32()?),
         25 => Reason::NoMajority,
         26 => Reason::AdminsChanged,
+        27 => Reason::Minority,
         _ => Reason::Unavailable,
     })
 }

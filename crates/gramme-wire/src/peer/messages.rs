@@ -62,6 +62,7 @@ enums! {
         92 => Feed(request),
         94 => Acceptor,
         96 => Snapshot(request),
+        99 => Held,
     }
     PeerReply {
         2 => Read { complete, record, frontier },
@@ -99,6 +100,7 @@ enums! {
         95 => Acceptor(acceptor),
         97 => Snapshot(reply),
         98 => Shared(versions),
+        100 => Held { writes },
     }
     Reconcile {
         1 => Digest { digest },

@@ -31,8 +31,8 @@ structs! {
     Wanted { partition, key, read, base, latest }
     Granted { owner, clock, now_ms, batch, is_too_large, grants }
     Lock { owner, returned_doors, exclusive, is_slow, insist, r, w, bytes_max, keys }
-    Grant { id, read, value, changes, tag, clock, refusal }
-    Change { partition, put, primary, id, is_kept }
+    Grant { id, read, value, changes, tag, clock, refusal, lacks_majority }
+    Change { partition, put, primary, id, is_kept, needs_majority }
     Receipt { partition, incarnation, first, last, copies, durable }
     DoorCopy { 0 }
     FirstAttempt { 0 }

@@ -75,6 +75,8 @@ fn messages() -> Vec<(&'static str, Body)> {
         ("flushed", PeerReply::Flushed { keys: 300, next: Some(key) }.into()),
         ("create", PeerRequest::Create { puts: vec![put] }.into()),
         ("created", PeerReply::Created { outcomes }.into()),
+        ("held", PeerRequest::Held.into()),
+        ("held_reply", PeerReply::Held { writes: Some(crate::common::seen_of([(9, (1, 300))])) }.into()),
     ]
 }
 

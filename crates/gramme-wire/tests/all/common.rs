@@ -7,7 +7,7 @@ mod golden;
 mod rounds;
 
 pub(crate) use any::message;
-pub(crate) use each::{one_of_each, one_of_each_op};
+pub(crate) use each::{one_of_each, one_of_each_op, seen_of};
 pub(crate) use golden::{golden, golden_names};
 pub(crate) use rounds::{commit, one_of_each_for_failover, one_of_each_for_rounds, ran};
 

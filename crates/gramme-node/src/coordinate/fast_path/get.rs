@@ -130,6 +130,9 @@ fn begin_get<'n>(
     if get.explain || get.min.is_some() || node.fast_path.len() >= IN_FLIGHT_MAX || forces_slow_path(node) {
         return None;
     }
+    if primary.is_none() && !node.awaited_holders(partition, get).is_empty() {
+        return None;
+    }
     let live = node.live();
     let homes = live.fast_path_homes(partition)?;
     let need = get.r.unwrap_or(node.settings(get.key.bucket()).r).resolve(homes.len()).ok()?;

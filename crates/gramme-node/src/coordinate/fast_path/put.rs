@@ -5,6 +5,7 @@ use super::write_batch::replicate;
 use super::{forces_slow_path, other_homes};
 use crate::coordinate::Coordinator;
 use crate::coordinate::put::{Origin, PendingPut, builds_on, check};
+use crate::coordinate::quorums::Majority;
 use crate::env::Mono;
 use crate::live::LiveLayouts;
 use crate::replica::{Replica, StoredWrite};
@@ -47,6 +48,7 @@ pub(in crate::coordinate) struct LocalPut {
     pub need: usize,
     /// How many of them must be homes.
     pub pw: usize,
+    pub majority: Majority,
     pub buffered: bool,
     pub deadline: Mono,
     pub is_primary: bool,
@@ -102,6 +104,7 @@ fn store(
         w: put.w.unwrap_or(settings.w),
         need,
         pw: put.pw.into(),
+        majority: origin.majority(node, put, &settings),
         buffered,
         deadline,
         is_primary: false,

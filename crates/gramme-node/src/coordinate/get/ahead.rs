@@ -1,4 +1,4 @@
-//! Makes a primary's read wait for every reachable member that is ahead of it, in addition to its quorum.
+//! Makes a read wait for every reachable member that may be ahead of its quorum.
 
 use super::Reading;
 use crate::coordinate::Coordinator;
@@ -28,6 +28,11 @@ impl Reading {
         self.ask_awaited();
     }
 
+    pub(super) fn ask_holders(&mut self) {
+        self.ahead = self.node.awaited_holders(self.partition, &self.get);
+        self.ask_awaited();
+    }
+
     /// A primary that cannot read its own copy may be the only home with the latest write. Any other copy of that is a hint.
     pub(super) fn ask_all(&mut self) {
         let others = self.gather.awaited().into_iter().chain(self.not_asked.iter().copied());
@@ -48,7 +53,8 @@ impl Reading {
         }
     }
 
-    /// Stops waiting for a member that has replied, or cannot read its record. If it is merely busy, the read fails, and is repeated.
+    /// Stops waiting for a member that has replied, or cannot read its record. If it is merely busy, a primary's read fails, and is
+    /// repeated.
     pub(super) fn note_member_ahead(&mut self, from: NodeId, outcome: &PeerOutcome) {
         let is_busy = match outcome {
             PeerOutcome::Replied(PeerReply::Refused { failure }) => {
@@ -57,12 +63,13 @@ impl Reading {
             PeerOutcome::Replied(_) => false,
             PeerOutcome::Lost | PeerOutcome::Unsent => self.node.reaches(from),
         };
-        self.ahead.retain(|&member| member != from || is_busy);
+        self.ahead.retain(|&member| member != from || is_busy && self.primary.is_some());
     }
 
     /// Stops waiting for the members that are lost.
     pub(super) fn watch_members_ahead(&mut self) {
-        self.ahead.retain(|&member| self.node.reaches(member));
+        let may_wait = self.primary.is_some() || self.node.env.now() < self.ahead_until;
+        self.ahead.retain(|&member| may_wait && self.node.reaches(member));
         for &member in &self.ahead {
             self.node.probe(member);
             self.listen_at =

@@ -2,10 +2,11 @@
 
 use super::in_time;
 use crate::coordinate::Coordinator;
+use crate::coordinate::quorums::Majority;
 use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::replica::CommitInfo;
-use gramme_core::bucket::BucketSettings;
+use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_wire::{Put, Reason};
 
 #[derive(Clone, Copy)]
@@ -13,6 +14,11 @@ pub(crate) enum Origin {
     Client(Arrival),
     /// A client, and the key's first home has just found that no home has a record of the key.
     NewKey(Arrival),
+    /// A client whose put depends on the old value, at the key's primary. The shard had resigned this often when the put began.
+    Term {
+        arrival: Arrival,
+        resignations: u64,
+    },
     /// A round that holds the key's lock, and has read the key.
     Round(CommitInfo),
 }
@@ -30,8 +36,29 @@ impl Origin {
     /// See [`in_time`]. A round's change already has its stamp, so it cannot hide a newer write however late it is.
     pub(in crate::coordinate) fn in_time(self, node: &Coordinator, deadline: Mono) -> Result<(), Reason> {
         match self {
-            Origin::Client(arrival) | Origin::NewKey(arrival) => in_time(node, arrival, deadline),
+            // Another primary may have changed the key since this one has read it.
+            Origin::Term { resignations, .. } if node.locks.resignations.get() != resignations => {
+                Err(Reason::Locked)
+            }
+            Origin::Client(arrival) | Origin::NewKey(arrival) | Origin::Term { arrival, .. } => {
+                in_time(node, arrival, deadline)
+            }
             Origin::Round(_) => Ok(()),
+        }
+    }
+
+    pub(in crate::coordinate) fn majority(
+        self,
+        node: &Coordinator,
+        put: &Put,
+        settings: &BucketSettings,
+    ) -> Majority {
+        match self {
+            _ if !node.needs_majority(settings, put.w.unwrap_or(settings.w)) => Majority::Unneeded,
+            Origin::Round(decided) if decided.needs_majority => Majority::Required,
+            Origin::Term { .. } if put.expect.is_some() => Majority::Required,
+            _ if settings.mode == Mode::Siblings => Majority::Unneeded,
+            _ => Majority::Preferred,
         }
     }
 }

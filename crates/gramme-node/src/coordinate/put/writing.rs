@@ -3,7 +3,7 @@
 use crate::coordinate::Coordinator;
 use crate::coordinate::explain::Explain;
 use crate::coordinate::fast_path::LocalPut;
-use crate::coordinate::quorums::{Need, Quorums};
+use crate::coordinate::quorums::{Majority, Need, Quorums};
 use crate::coordinate::spread::{FILL_SEATS, Spread};
 use crate::env::Mono;
 use crate::peers::{PendingReplies, merge_reply};
@@ -20,6 +20,7 @@ pub(in crate::coordinate) struct Writing {
     /// When the client's request times out. Hints may still be sent for a little longer.
     deadline: Mono,
     needs_own_sync: bool,
+    majority: Majority,
 }
 
 impl Writing {
@@ -51,7 +52,7 @@ impl Writing {
         spread.element_bytes = minted.element_bytes;
         spread.ask_homes(true, &stamp);
         spread.fill_seats();
-        Writing { minted, spread, deadline, needs_own_sync: true }
+        Writing { minted, spread, deadline, needs_own_sync: true, majority: Majority::Unneeded }
     }
 
     /// Takes over a put that the fast path sent at `began`. It asks again the homes whose replies it lacks and `gather` does not expect.
@@ -78,7 +79,7 @@ impl Writing {
         spread.element_bytes = minted.element_bytes;
         spread.resume(asked.into_iter().flatten(), began, sender_frontier);
         to_ask.into_iter().for_each(|home| spread.send_to_home(home));
-        Writing { minted, spread, deadline, needs_own_sync: !put.is_primary }
+        Writing { minted, spread, deadline, needs_own_sync: !put.is_primary, majority: put.majority }
     }
 
     /// Lets W other homes suffice. A primary has no substitute, so its clients would otherwise depend on one disk.
@@ -86,23 +87,54 @@ impl Writing {
         Writing { needs_own_sync: false, ..self }
     }
 
-    /// Waits until W nodes have the record, normally this one among them, or until that has become impossible.
+    pub(super) fn with_majority(self, majority: Majority) -> Writing {
+        Writing { majority, ..self }
+    }
+
+    /// Waits until W nodes have the record, with as many homes among them as the write needs, or until that has become impossible.
     pub(super) async fn until_reached(&mut self) -> Result<Done, Failure> {
+        loop {
+            self.until_w().await?;
+            let (node, partition) = (self.spread.node.clone(), self.spread.partition);
+            let verdict = match self.majority {
+                Majority::Unneeded => Verdict::Reached,
+                _ => self.spread.quorum.majority(&self.spread.live),
+            };
+            // A home whose disk has stalled still replies to pings.
+            let margin = node.timeouts().silence();
+            let may_wait = verdict == Verdict::Pending
+                && match self.majority {
+                    Majority::Preferred => {
+                        node.reaches_majority(partition) && node.env.now() + margin < self.deadline
+                    }
+                    _ => node.env.now() < self.deadline,
+                };
+            match (verdict, self.majority) {
+                (Verdict::Reached, _) => return Ok(self.done()),
+                _ if may_wait => _ = self.spread.step(node.probe_homes(partition).min(self.deadline)).await,
+                (_, Majority::Preferred) => return Ok(self.done().without_majority()),
+                _ => return Err(Failure { reason: Reason::Minority, ..self.failure() }),
+            }
+        }
+    }
+
+    /// Waits until W nodes have the record, normally this one among them, or until that has become impossible.
+    async fn until_w(&mut self) -> Result<(), Failure> {
         loop {
             self.spread.fill_seats();
             if self.minted.standing == LimitCheck::Committed {
-                self.spread.ask_for_reserves();
+                self.spread.ask_for_reserves(self.majority);
             }
             let own = self.spread.quorum.has_acked(self.spread.node.id());
             match self.spread.quorum.verdict() {
-                Verdict::Reached if own => return Ok(self.done()),
+                Verdict::Reached if own => return Ok(()),
                 _ if self.spread.own_failed => return Err(self.failure()),
                 Verdict::Reached
                     if !self.needs_own_sync
                         && usize::from(self.spread.quorum.acks().homes)
                             >= self.spread.quorum.need().max(2) =>
                 {
-                    return Ok(self.done());
+                    return Ok(());
                 }
                 // Wait for this node's own result before failing, since the failure reports how many nodes have the record.
                 Verdict::Impossible if !self.spread.quorum.is_pending(self.spread.node.id()) => {
@@ -179,6 +211,17 @@ impl StoredWrite {
         self.announcement = None;
         let (dot, siblings, number) = (self.dot, self.siblings as u32, self.number);
         let (context, explain) = (std::mem::take(&mut self.context), Vec::new());
-        Done { dot, context, acks, buffered, siblings, coordinator, explain, number, regions: 0 }
+        Done {
+            dot,
+            context,
+            acks,
+            buffered,
+            siblings,
+            coordinator,
+            explain,
+            number,
+            lacks_majority: false,
+            regions: 0,
+        }
     }
 }

@@ -2,6 +2,7 @@
 //! only just filled up, or it drains a queue. They are asked only if the quorum needs them, which keeps their reserve from being used up.
 
 use super::Spread;
+use crate::coordinate::quorums::Majority;
 use crate::probe::Probe;
 use crate::replica::Sent;
 use gramme_core::{NodeId, Verdict};
@@ -15,9 +16,19 @@ impl Spread {
         }
     }
 
-    pub(in crate::coordinate) fn ask_for_reserves(&mut self) {
-        while !self.short_of_space.is_empty() && !self.has_enough_candidates() {
-            let peer = self.short_of_space.remove(0);
+    /// Returns the position of the next node whose reserve the write needs: for W, or for a majority of the homes.
+    fn next_reserve(&self, majority: Majority) -> Option<usize> {
+        let lacks_homes =
+            || majority == Majority::Required && self.quorum.majority(&self.live) == Verdict::Impossible;
+        let is_needed = |&peer: &NodeId| {
+            !self.has_enough_candidates() || lacks_homes() && self.live.homes(self.partition).contains(&peer)
+        };
+        self.short_of_space.iter().position(is_needed)
+    }
+
+    pub(in crate::coordinate) fn ask_for_reserves(&mut self, majority: Majority) {
+        while let Some(at) = self.next_reserve(majority) {
+            let peer = self.short_of_space.remove(at);
             let homes = self.live.homes(self.partition);
             let missing = homes.iter().copied().find(|&home| !self.quorum.has_acked(home));
             let hint_for = missing.filter(|_| !homes.contains(&peer));

@@ -34,7 +34,7 @@ fn strict_buckets(before: &Layout, after: &Layout) -> Vec<String> {
         Some(old) => (old.group != new.group).then(|| format!("bucket {} is recovered", new.name)),
     });
     let removed = before.all().iter().filter(|old| after.get(&old.name).is_none());
-    changed.chain(removed.map(|old| format!("bucket {} becomes eventual", old.name))).collect()
+    changed.chain(removed.map(|old| format!("bucket {} is no longer strict", old.name))).collect()
 }
 
 fn regions(before: &Layout, after: &Layout) -> Vec<String> {
@@ -75,7 +75,7 @@ mod tests {
         };
         assert_eq!(between(&plain, &with_bank(1)), ["bucket bank becomes strict"]);
         assert_eq!(between(&with_bank(1), &with_bank(2)), ["bucket bank is recovered"]);
-        assert_eq!(between(&with_bank(2), &plain), ["bucket bank becomes eventual"]);
+        assert_eq!(between(&with_bank(2), &plain), ["bucket bank is no longer strict"]);
         assert_eq!(between(&plain, &heavy), ["n1 has weight 2"]);
         assert_eq!(between(&plain, &plain), ["no change; members that have lost data vote again"]);
     }

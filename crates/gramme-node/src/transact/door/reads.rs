@@ -27,7 +27,7 @@ use std::sync::Arc;
 pub(crate) async fn get(
     node: &Transactor,
     partition: PartitionId,
-    get: Get,
+    mut get: Get,
     deadline: Mono,
 ) -> Result<Reply, Failure> {
     let (key, r) = (get.key.clone(), get.r);
@@ -36,10 +36,16 @@ pub(crate) async fn get(
     // A client whose quorums do not overlap has chosen speed over consistency.
     let quorums_overlap = count(r.unwrap_or(settings.r)) + count(settings.w) > n;
     let primary = node.first_reachable(partition, &[]).filter(|_| quorums_overlap);
-    let skips_round = primary.is_none_or(|primary| may_skip_round(node, partition, &key, primary));
+    let needs_majority = node.needs_majority(&settings, r.unwrap_or(settings.r));
+    if needs_majority {
+        get.pr = get.pr.max(node.majority(partition) as u8);
+    }
+    let skips_round = primary.is_none_or(|primary| may_skip_round(node, partition, &key, primary))
+        && (!needs_majority || node.reaches_majority(partition));
     if skips_round && node.commands_region(key.bucket()).is_none() {
         let (_in_flight, resignations) = (node.track_in_flight(), node.locks.resignations.get());
         match coordinate::get_string(node, partition, get, primary, deadline).await {
+            Err(_) if needs_majority && !node.reaches_majority(partition) => {}
             Ok(_) if primary == Some(node.id()) && node.locks.resignations.get() != resignations => {}
             Ok(reply) => return Ok(reply),
             Err(failure) if Next::get_needs_round(&failure, primary.is_some()) => {}

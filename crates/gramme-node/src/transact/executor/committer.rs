@@ -342,7 +342,7 @@ impl Retry {
             Reason::Unavailable if failure.needed > 0 && failure.acks.total() >= failure.needed => {
                 Retry::AvoidPrimary
             }
-            Reason::Unavailable if failure.outcome != Outcome::NotApplied => Retry::Never,
+            Reason::Unavailable | Reason::Minority if failure.outcome != Outcome::NotApplied => Retry::Never,
             Reason::Unavailable | Reason::Locked | Reason::Stale => Retry::Resend,
             reason if reason.retryable() => Retry::AvoidPrimary,
             _ => Retry::Never,

@@ -33,7 +33,7 @@ use gramme_core::limits::{BULK_FROM, BULK_STEP_KEYS, LOCK_KEYS_MAX};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{Key, Stamp};
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{Proposal, Read, Transact};
+use gramme_wire::transact::{Grant, Proposal, Read, Transact};
 use gramme_wire::{Failure, Reason};
 use lock::Request;
 use propose::Decision;
@@ -260,7 +260,15 @@ impl Round {
     fn declared_keys(&self) -> Vec<(Key, Read)> {
         // A script may read any key that another command only overwrites.
         let has_scripts = self.jobs.iter().any(|job| job.program.may_use_any_key());
-        let declared = self.jobs.iter().flat_map(|job| job.program.keys());
+        let (node, has_fallbacks) = (&self.node, self.node.live.borrow().has_fallbacks());
+        let declared = self.jobs.iter().flat_map(|Job { program, .. }| {
+            // A primary that is cut off notices that only by reading. It would otherwise store its part of a transaction on the wrong side.
+            let may_tear = has_fallbacks && !program.overwrites_only_singly();
+            program.keys().map(move |(key, read)| {
+                let is_confirmed = may_tear && node.writes_need_majority(key.bucket(), program.run().w);
+                (key, if is_confirmed { read.max(Read::Presence) } else { read })
+            })
+        });
         let mut keys: Vec<(&Key, Read)> =
             declared.map(|(key, read)| (key, if has_scripts { Read::Value } else { read })).collect();
         keys.sort_unstable_by(|one, other| one.0.cmp(other.0).then(other.1.cmp(&one.1)));
@@ -272,9 +280,8 @@ impl Round {
     fn is_current(&self, executed: &Executed, new: &BTreeSet<Key>, time: std::ops::Range<u64>) -> bool {
         let locks = &self.attempt.locks;
         let is_as_guessed = |key: &Key| {
-            let Some(grant) = locks[key].grant.as_ref().ok().filter(|grant| grant.refusal.is_none()) else {
-                return false;
-            };
+            let is_usable = |grant: &&Grant| grant.refusal.is_none() && !grant.lacks_majority;
+            let Some(grant) = locks[key].grant.as_ref().ok().filter(is_usable) else { return false };
             executed.looked_up.get(key).is_none_or(|guess| match (&guess.value, &grant.value) {
                 (Some(_), Some(value)) => {
                     guess.tag == grant.tag
@@ -294,7 +301,8 @@ impl Round {
     /// Whether a command has failed as unavailable although no node is down, so that a retry may succeed. A fetch has failed, links
     /// have stalled, or the homes' disks have stalled and the primary is a fallback, which accepts no increments.
     fn is_briefly_unavailable(&self, executed: &Executed) -> bool {
-        let is_unavailable = |failure: &Failure| failure.reason == Reason::Unavailable;
+        let is_unavailable =
+            |failure: &Failure| matches!(failure.reason, Reason::Unavailable | Reason::Minority);
         let has_failed = |outcome: &Outcome| match outcome {
             Outcome::Finished(Finished { result: Ok(ran), .. }) => ran
                 .replies

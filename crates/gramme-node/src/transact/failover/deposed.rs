@@ -18,12 +18,14 @@ type Terms = Vec<(PartitionId, Term)>;
 /// Records that this node accepts a term which leaves out the `lost` members.
 pub(in crate::transact) fn accept(node: &Transactor, partition: PartitionId, term: Term, lost: &[NodeId]) {
     let previous = node.locks.primary_state(partition).last_accepted.replace(term.node);
-    // A minority must not fail the writes of the majority's primary when the network heals.
-    if 2 * lost.len() > node.live().participants().len() {
+    // A side with too few members and homes must not fail the writes of the other side's primary when the network heals.
+    let live = node.live();
+    if 2 * lost.len() > live.participants().len()
+        && !live.is_majority(partition, |home| !lost.contains(&home))
+    {
         return;
     }
-    let may_be_primary =
-        |member: &&NodeId| previous == Some(**member) || node.live().is_home(partition, **member);
+    let may_be_primary = |member: &&NodeId| previous == Some(**member) || live.is_home(partition, **member);
     for &member in lost.iter().filter(may_be_primary) {
         let mut all = node.failover.deposed.borrow_mut();
         let deposed = all.entry(member).or_default();

@@ -146,7 +146,11 @@ fn own_changes(node: &Transactor, from: Address, commit: &mut Commit, deadline: 
 }
 
 pub(super) fn decided(commit: &Commit, change: &Change) -> CommitInfo {
-    CommitInfo { id: change.id, ..CommitInfo::new(commit.stamp, commit.now_ms) }
+    CommitInfo {
+        id: change.id,
+        needs_majority: change.needs_majority,
+        ..CommitInfo::new(commit.stamp, commit.now_ms)
+    }
 }
 
 /// Appends a change, and sends it to the other homes. If the record already has the change, it is only sent. `bulk_ms` is the

@@ -185,7 +185,7 @@ pub(crate) async fn read_majority(
 ) -> Option<Record> {
     let (n, reachable) = (node.layout().n(), 1 + node.peers().filter(|&peer| node.reaches(peer)).count());
     let need = node.settings(key.bucket()).r.resolve(n).unwrap_or(n).max(reachable.min(n / 2 + 1));
-    Some(coordinate::read_into_own_copy(node, partition, key, need, deadline).await.ok()?.0)
+    Some(coordinate::read_into_own_copy(node, partition, key, (need, 0), deadline).await.ok()?.0)
 }
 
 /// Short, so that a key locked by a slow script does not delay the others.

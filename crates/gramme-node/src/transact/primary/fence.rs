@@ -48,7 +48,10 @@ pub(in crate::transact) async fn fence(
     }
     // Two nodes may send the same kept change at once, so changes that hold the round's lock are serialized too.
     let _fence_lock = node.store.lock(&lock_name(PASSING, key)).await;
-    let record = read_all_homes(node, partition, key, deadline).await?;
+    let needs_majority = change.needs_majority && node.writes_need_majority(key.bucket(), change.put.w);
+    let lacks_majority = needs_majority && !node.reaches_majority(partition);
+    let homes_min = if needs_majority && !lacks_majority { node.majority(partition) } else { 0 };
+    let record = read_all_homes(node, partition, key, homes_min, deadline).await?;
     let has_lost_lock = holds_lock && !node.locks.has(commit.owner);
     if has_lost_lock || node.locks.is_deposed(partition) {
         return Err(refuse(Reason::Locked));
@@ -100,10 +103,10 @@ pub(in crate::transact) async fn fence(
         context.clock = clock;
     }
     let begun = begin(node, partition, &put, decided, 0).await?;
-    if is_outdated {
+    if is_outdated || lacks_majority {
         // The transaction is whole, but its replies may be wrong.
         _ = begun.finish().await;
-        return Err(conflict());
+        return Err(if is_outdated { conflict() } else { Failure::maybe_applied(Reason::Minority) });
     }
     if let Some(home) = &home
         && put.context.is_some()
@@ -118,13 +121,15 @@ async fn read_all_homes(
     node: &Transactor,
     partition: PartitionId,
     key: &Key,
+    homes_min: usize,
     deadline: Mono,
 ) -> Result<Record, Failure> {
     let homes = node.layout().homes(partition).iter().filter(|&&home| node.reaches(home)).count();
     let first_deadline = deadline.min(node.env.now() + node.timeouts().silence());
-    let mut result = coordinate::read_into_own_copy(node, partition, key, homes.max(1), first_deadline).await;
+    let mut result =
+        coordinate::read_into_own_copy(node, partition, key, (homes.max(1), homes_min), first_deadline).await;
     if result.is_err() && homes > 2 {
-        result = coordinate::read_into_own_copy(node, partition, key, homes - 1, deadline).await;
+        result = coordinate::read_into_own_copy(node, partition, key, (homes - 1, homes_min), deadline).await;
     }
     let (record, _) =
         result.map_err(|failure| Failure { outcome: Outcome::NotApplied, needed: 0, ..failure })?;

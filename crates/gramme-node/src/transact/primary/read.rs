@@ -33,6 +33,8 @@ use std::time::Duration;
 pub(super) struct QuorumCheck {
     /// For each key, how many further homes must confirm this node's copy.
     missing: Vec<usize>,
+    /// The positions of the keys that need a majority of their homes, while none is in reach. Sorted.
+    in_minority: Vec<usize>,
     /// The dots of the homes' latest writes, each with the position of its key. Sorted by position.
     dots: Vec<(usize, Dot)>,
     /// Keeps a ring change from advancing while the read uses these layouts.
@@ -45,14 +47,16 @@ pub(super) async fn check(node: &Transactor, lock: &Lock, keys: &[(PartitionId, 
     let (live, now) = (node.live(), node.env.now());
     let mut missing = Vec::with_capacity(keys.len());
     let mut queries: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-    let (mut needs, mut peers, mut dots) = (None, Vec::new(), Vec::new());
+    let (mut needs, mut peers, mut dots, mut in_minority) = (None, Vec::new(), Vec::new(), Vec::new());
     let executor = lock.owner.executor.node;
     for (position, (partition, wanted)) in keys.iter().enumerate() {
         let bucket = wanted.key.bucket();
-        let need = needs
+        let quorum = needs
             .filter(|(known, _)| *known == bucket)
-            .map_or_else(|| quorum(node, lock, bucket).1, |(_, need)| need);
-        needs = Some((bucket, need));
+            .map_or_else(|| quorum(node, lock, bucket), |(_, quorum)| quorum);
+        needs = Some((bucket, quorum));
+        let ReadQuorum { need, needs_majority, .. } = quorum;
+        in_minority.extend((needs_majority && !node.reaches_majority(*partition)).then_some(position));
         let others =
             if wanted.read == Read::Nothing && node.has_caught_up(*partition) { 0 } else { need - 1 };
         missing.push(others);
@@ -69,7 +73,11 @@ pub(super) async fn check(node: &Transactor, lock: &Lock, keys: &[(PartitionId, 
         let others = others - usize::from(executor_counts);
         let ahead = node.members_ahead(*partition);
         ahead.iter().for_each(|member| queries.entry(*member).or_default().push(position));
-        let others = others.saturating_sub(ahead.len());
+        let counts = |member: &&NodeId| {
+            !needs_majority
+                || live.reads().is_home(*partition, **member) && !(**member == executor && executor_counts)
+        };
+        let others = others.saturating_sub(ahead.iter().filter(counts).count());
         missing[position] = others + ahead.len();
         if others == 0 {
             continue;
@@ -95,17 +103,29 @@ pub(super) async fn check(node: &Transactor, lock: &Lock, keys: &[(PartitionId, 
         dots.extend(if let Latest::Write(dot) = latest { Some((*position, dot)) } else { None });
     }
     dots.sort_unstable();
-    QuorumCheck { missing, dots, _live: live }
+    QuorumCheck { missing, in_minority, dots, _live: live }
 }
 
-/// Returns R, and how many nodes to read. Before a write, the latter is at least a majority, or all reachable nodes if there are fewer.
-fn quorum(node: &Transactor, lock: &Lock, bucket: &str) -> (usize, usize) {
-    let n = node.live.borrow().reads().n();
-    let r = lock.r.unwrap_or_else(|| node.settings(bucket).r).resolve(n).unwrap_or(n);
-    if !lock.exclusive || r > n / 2 {
-        return (r, r);
-    }
-    (r, r.max((n / 2 + 1).min(1 + node.peers().filter(|&peer| node.reaches(peer)).count())))
+#[derive(Clone, Copy)]
+struct ReadQuorum {
+    r: usize,
+    /// How many nodes to read. Before a write, that is at least a majority, or all reachable nodes if there are fewer.
+    need: usize,
+    /// Whether commands may depend on the value only if a majority of the homes has confirmed it.
+    needs_majority: bool,
+}
+
+fn quorum(node: &Transactor, lock: &Lock, bucket: &str) -> ReadQuorum {
+    let (n, settings) = (node.live.borrow().reads().n(), node.settings(bucket));
+    let level = lock.r.unwrap_or(settings.r);
+    let needs_majority = node.needs_majority(&settings, level)
+        || lock.exclusive && node.needs_majority(&settings, lock.w.unwrap_or(settings.w));
+    let r = level.count(n);
+    let need = match !lock.exclusive || r > n / 2 {
+        true => r,
+        false => r.max((n / 2 + 1).min(1 + node.peers().filter(|&peer| node.reaches(peer)).count())),
+    };
+    ReadQuorum { r, need, needs_majority }
 }
 
 /// Asks a home for its latest writes to some keys. Returns an empty list on a timeout. The read then takes the general path, which asks
@@ -179,7 +199,10 @@ pub(super) fn read_quickly(
         for at in positions {
             node.touch(keys[at].0, &keys[at].1.key);
             match read_from_memory(node, lock, at, &keys[at], quorum_check, now_ms) {
-                Some((grant, batch)) => results.push((keys[at].1.key.clone(), Ok(finish(at, grant, batch)))),
+                Some((grant, batch)) => {
+                    let grant = Grant { lacks_majority: quorum_check.is_in_minority(at), ..grant };
+                    results.push((keys[at].1.key.clone(), Ok(finish(at, grant, batch))))
+                }
                 None => slow.push(at),
             }
         }
@@ -201,10 +224,11 @@ pub(super) async fn read_slowly(
         let (partition, wanted) = &keys[at];
         let pin = node.store.pin(rows::key_row(*partition, KIND_DATA, &wanted.key), None);
         let result = read_with_quorum(node, lock, at, &keys[at], quorum_check, &pin, holding).await;
-        let grant = result.map(|(record, batch)| {
+        let grant = result.map(|((record, batch), lacks_majority)| {
             largest_bytes.set(largest_bytes.get().max(record.content_bytes()));
             keep_snapshot(node, lock, wanted, &record, || (Rc::new(StoredRecord::new(&record)), pin));
-            finish(at, grant_with_metadata(node, &wanted.key, &record, wanted.read, now_ms), batch)
+            let grant = grant_with_metadata(node, &wanted.key, &record, wanted.read, now_ms);
+            finish(at, Grant { lacks_majority, ..grant }, batch)
         });
         (wanted.key.clone(), grant)
     };
@@ -256,6 +280,10 @@ fn keep_snapshot(
 }
 
 impl QuorumCheck {
+    fn is_in_minority(&self, position: usize) -> bool {
+        self.in_minority.binary_search(&position).is_ok()
+    }
+
     /// Whether `record` is intact, and enough homes have confirmed that they have no write beyond it for the key at `position`.
     fn confirms(&self, position: usize, record: &Record) -> bool {
         self.covers(position, &record.clock) && record.siblings().iter().all(|sibling| sibling.verifies())
@@ -268,7 +296,7 @@ impl QuorumCheck {
     }
 }
 
-/// Reads a key from the disk, and from other nodes if they may have newer writes.
+/// Reads a key from the disk, and from other nodes if they may have newer writes. Also returns whether the read lacks a majority.
 async fn read_with_quorum(
     node: &Transactor,
     lock: &Lock,
@@ -277,7 +305,7 @@ async fn read_with_quorum(
     quorum_check: &QuorumCheck,
     pin: &RowPin,
     holding: Holding,
-) -> Result<(Record, BatchId), Box<Failure>> {
+) -> Result<((Record, BatchId), bool), Box<Failure>> {
     let (store, key) = (&node.store, &wanted.key);
     let mut own = None;
     if let Some(home) = node.home(*partition) {
@@ -286,20 +314,29 @@ async fn read_with_quorum(
         if let Some(own) = own.take_if(|(record, _)| {
             store.check().is_ok() && node.is_complete(&home) && quorum_check.confirms(position, record)
         }) {
-            return Ok(own);
+            return Ok((own, quorum_check.is_in_minority(position)));
         }
     }
-    let (r, need) = quorum(node, lock, key.bucket());
-    let read = async |need| {
+    let ReadQuorum { r, need, needs_majority } = quorum(node, lock, key.bucket());
+    let read = async |need, with_majority| {
         let timeout = node.env.now() + node.timeouts().request();
-        let result = coordinate::read_into_own_copy(node, *partition, key, need, timeout).await;
+        let read = |homes| coordinate::read_into_own_copy(node, *partition, key, (need, homes), timeout);
+        let result = match with_majority {
+            true => Box::pin(node.unless_minority(*partition, read(node.majority(*partition)))).await,
+            false => read(0).await,
+        };
         (result, node.env.now() >= timeout)
     };
     let (began, mut rereads) = (node.env.now(), 0);
     loop {
-        let (mut result, mut has_timed_out) = read(need).await;
+        let lacks_majority = needs_majority && !node.reaches_majority(*partition);
+        if lacks_majority && !lock.exclusive {
+            return Err(Box::new(Failure::not_applied(Reason::Minority)));
+        }
+        let is_blind = lacks_majority || wanted.read == Read::Nothing;
+        let (mut result, mut has_timed_out) = read(need, needs_majority && !is_blind).await;
         if result.is_err() && r < need {
-            (result, has_timed_out) = read(r).await;
+            (result, has_timed_out) = read(r, needs_majority && !is_blind).await;
         }
         match result {
             // A read that has waited for a silent home may be older than this node's own copy by now.
@@ -313,14 +350,15 @@ async fn read_with_quorum(
                 return Err(Box::new(Failure::not_applied(Reason::StaleLayout)));
             }
             // A write that replaces the whole value can do without a quorum, but must replace what the other homes do have.
-            Err(_) if wanted.read == Read::Nothing => {
+            Err(_) if is_blind => {
                 for fewer in (1..r).rev() {
-                    if let (Ok(found), _) = read(fewer).await {
-                        return Ok(found);
+                    if let (Ok(found), _) = read(fewer, false).await {
+                        return Ok((found, lacks_majority));
                     }
                 }
-                return Ok(own.unwrap_or_default());
+                return Ok((own.unwrap_or_default(), lacks_majority));
             }
+            Err(Failure { reason: Reason::Minority, .. }) => {}
             // Homes that still reply to pings are only overloaded, so retry. The round releases its locks at its deadline.
             Err(_)
                 if has_timed_out
@@ -336,7 +374,8 @@ async fn read_with_quorum(
             }
             // The first copy counts against the read budget, for as long as the round keeps its value.
             Ok((record, batch)) => {
-                return Ok((own.map(|(own, _)| own).filter(|own| *own == record).unwrap_or(record), batch));
+                let record = own.map(|(own, _)| own).filter(|own| *own == record).unwrap_or(record);
+                return Ok(((record, batch), lacks_majority));
             }
             Err(failure) => return Err(Box::new(failure)),
         }

@@ -18,7 +18,9 @@ use gramme_core::limits::{CLOCK_INTERVALS_MAX, SIBLING_BYTES_VALUES_MAX};
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, PartitionId, Record};
 use gramme_wire::Reason;
-use gramme_wire::transact::{BucketUsage, CacheRoom, Capacity, Grant, Lock, Refused, Shortage, Transact};
+use gramme_wire::transact::{
+    BucketUsage, CacheRoom, Capacity, Grant, Lock, Read, Refused, Shortage, Transact,
+};
 
 /// The state of a primary that decides the refusals of all keys in one `Lock`.
 pub(super) struct Refusals<'n> {
@@ -49,7 +51,10 @@ impl<'n> Refusals<'n> {
         if let Err(reason) = self.check_writeable(partition, key, grant, w) {
             return Some((Refused::All, reason));
         }
-        let of_quorum = if self.peers_may_be_short { quorum_shortage(node, w) } else { Shortage::None };
+        let of_quorum = match self.peers_may_be_short {
+            true => quorum_shortage(node, (partition, key), Some(grant), self.w),
+            false => Shortage::None,
+        };
         let shortage = shortage_reason(self.own.shortage.max(of_quorum));
         if let Some(reason) = shortage.or_else(|| node.check_cache_room(key).err()) {
             return Some((Refused::Growth, reason));
@@ -117,11 +122,11 @@ fn why_no_home(node: &Transactor, partition: PartitionId) -> Reason {
         .unwrap_or(Reason::Unavailable)
 }
 
-/// Returns the limits that an executor applies to a key, whose lock `primary` has granted with this `refusal`.
+/// Returns the limits that an executor applies to a key, whose lock `primary` has granted.
 pub(in crate::transact) fn store_limits(
     node: &Transactor,
     (partition, key): (PartitionId, &Key),
-    (primary, refusal): (NodeId, Option<&Reason>),
+    (primary, grant): (NodeId, Option<&Grant>),
     w: Option<Level>,
     own: Capacity,
     now: Mono,
@@ -129,12 +134,13 @@ pub(in crate::transact) fn store_limits(
     let (capacities, live) = (node.capacities.borrow(), node.live.borrow());
     let capacity = |id: NodeId| if id == node.id() { Some(own) } else { capacities.get(id, now) };
     let of_quorum = match capacities.may_have_shortage(now) {
-        true => quorum_shortage(node, w.unwrap_or_else(|| node.settings(key.bucket()).w)),
+        true => quorum_shortage(node, (partition, key), grant, w),
         false => Shortage::None,
     };
     // Any home may become the primary, and must then be able to load the collection.
     let homes = live.reads().homes(partition).iter().filter_map(|&home| capacity(home));
-    let of_primary = capacity(primary);
+    let (of_primary, refusal) =
+        (capacity(primary), grant.and_then(|grant| Some(&grant.refusal.as_deref()?.1)));
     let primary_cap = of_primary.unwrap_or(own).collection_bytes_max;
     let quotas = node.env.quotas();
     StoreLimits {
@@ -152,15 +158,37 @@ fn if_confirmed(reported: Shortage, refusal: Option<&Reason>) -> Shortage {
     if is_over { Shortage::MemoryFull } else { reported }
 }
 
-/// Returns the worst shortage among the W reachable members that have the most room. Any of them can stand in for a home that is full.
-fn quorum_shortage(node: &Transactor, w: Level) -> Shortage {
-    let (capacities, now) = (node.capacities.borrow(), node.env.now());
-    let of_peer = |peer| capacities.get(peer, now).map_or(Shortage::None, |capacity| capacity.shortage);
-    let reachable = node.peers().filter(|&peer| node.health(peer) != Health::Down);
-    let mut shortages: Vec<Shortage> =
-        reachable.map(of_peer).chain([node.store.capacity().shortage]).collect();
-    shortages.sort_unstable();
-    shortages.into_iter().take(w.count(node.layout().n())).max().unwrap_or_default()
+/// Whether a change that builds on this grant needs a majority of the homes, if its bucket is safe.
+pub(in crate::transact) fn needs_majority(grant: &Grant) -> bool {
+    !grant.lacks_majority && grant.read != Read::Nothing
+}
+
+/// Returns the worst shortage among the reachable nodes that a change needs, if it goes to those with the most room. Any member can stand
+/// in for a home that is full, but not within a majority.
+fn quorum_shortage(
+    node: &Transactor,
+    (partition, key): (PartitionId, &Key),
+    grant: Option<&Grant>,
+    w: Option<Level>,
+) -> Shortage {
+    let (capacities, now, live) = (node.capacities.borrow(), node.env.now(), node.live());
+    let shortage = |member| match member == node.id() {
+        true => node.store.capacity().shortage,
+        false => capacities.get(member, now).map_or(Shortage::None, |capacity| capacity.shortage),
+    };
+    let worst_of = |needed: usize, may_count: &dyn Fn(NodeId) -> bool| {
+        let reachable = node.peers().filter(|&peer| node.health(peer) != Health::Down).chain([node.id()]);
+        let mut shortages: Vec<Shortage> =
+            reachable.filter(|&member| may_count(member)).map(shortage).collect();
+        shortages.sort_unstable();
+        shortages.into_iter().take(needed).max().unwrap_or_default()
+    };
+    let of_w =
+        worst_of(w.unwrap_or_else(|| node.settings(key.bucket()).w).count(node.layout().n()), &|_| true);
+    match grant.is_some_and(needs_majority) && node.writes_need_majority(key.bucket(), w) {
+        true => of_w.max(worst_of(node.majority(partition), &|member| live.is_home(partition, member))),
+        false => of_w,
+    }
 }
 
 /// Sends this node's capacity to the peers that are due a report. Shard 0 does so for the whole node.

@@ -243,7 +243,7 @@ pub(in crate::transact) fn handle_recover(node: &Transactor, from: Address, mut 
         owners.extend(locks.table.borrow().owners_in(partition));
         if may_accept && locks.is_drained(partition) {
             deposed::accept(node, partition, term, &recover.lost);
-            replies.push((partition, term, seen_here(node, partition)));
+            replies.push((partition, term, node.held_writes(partition)));
         }
     }
     owners.retain(|owner| {
@@ -256,19 +256,6 @@ pub(in crate::transact) fn handle_recover(node: &Transactor, from: Address, mut 
     if !replies.is_empty() && !was_left_out {
         send(node, from, Transact::Recovered { clock: node.hlc.borrow().last(), terms: replies });
     }
-}
-
-/// Returns the writes of a partition that this node has, as a home, or as a former home and in hints.
-fn seen_here(node: &Transactor, partition: PartitionId) -> Option<Seen> {
-    if let Some(home) = node.home(partition) {
-        return Some(home.seen().clone());
-    }
-    let hints = node.hints.get(partition).map(|hints| hints.replica().clone());
-    let all = hints.into_iter().chain(node.former_home(partition)).map(|replica| replica.seen().clone());
-    all.reduce(|mut seen, other| {
-        seen.join(&other);
-        seen
-    })
 }
 
 /// Whether this node agrees that a member is lost, as a candidate reports. If not, the candidate can reach the member through this node.

@@ -79,6 +79,7 @@ pub(super) fn grant_with_metadata(
         clock: Context::clock_of(record),
         refusal: record_refusal(record, &settings),
         id: None,
+        lacks_majority: false,
     }
 }
 
@@ -97,10 +98,20 @@ pub(super) fn grant_from_string(encoded: &Bytes, read: Read, now_ms: u64) -> Opt
         clock: peek.clock(),
         refusal: None,
         id: None,
+        lacks_majority: false,
     })
 }
 
 pub(crate) fn empty_grant() -> Grant {
     let (changes, clock) = Default::default();
-    Grant { read: Read::Value, value: None, changes, tag: None, clock, refusal: None, id: None }
+    Grant {
+        read: Read::Value,
+        value: None,
+        changes,
+        tag: None,
+        clock,
+        refusal: None,
+        id: None,
+        lacks_majority: false,
+    }
 }

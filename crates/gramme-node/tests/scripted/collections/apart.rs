@@ -139,6 +139,7 @@ fn a_read_after_a_cut_fetches_and_repairs_only_what_differs() {
 
 #[test]
 fn a_read_begins_again_if_the_home_whose_elements_it_lacks_falls_silent() {
+    use_eventual_buckets();
     let (first, second) = homes();
     let other = Harness::at_fallback();
     other.lose(&other.list[2..3]);

@@ -69,6 +69,7 @@ fn text(mut record: Record, now_ms: u64) -> Option<String> {
 
 #[test]
 fn persist_at_a_home_that_missed_an_addition_keeps_the_addition() {
+    use_eventual_buckets();
     let (first, second) = homes();
     coordinate(&[&first, &second], add(1, 1));
     coordinate(&[&first], add(99, 2));
@@ -87,6 +88,7 @@ fn persist_at_a_home_that_missed_a_set_does_not_bring_the_hash_back() {
 
 #[test]
 fn a_delete_at_a_home_that_missed_an_addition_replaces_the_addition() {
+    use_eventual_buckets();
     let (first, second) = homes();
     coordinate(&[&first, &second], add(1, 1));
     coordinate(&[&first], add(99, 2));
@@ -105,6 +107,7 @@ fn a_delete_at_a_home_that_missed_an_addition_replaces_the_addition() {
 
 #[test]
 fn a_home_that_cannot_fetch_what_the_client_has_read_refuses_persist() {
+    use_eventual_buckets();
     let (first, second) = homes();
     coordinate(&[&first, &second], add(1, 1));
     coordinate(&[&first], add(99, 2));
@@ -134,6 +137,7 @@ fn merged_after_a_missed_persist(put: Put) -> Record {
 
 #[test]
 fn a_counter_survives_its_expiry_at_a_home_that_missed_persist() {
+    use_eventual_buckets();
     assert_eq!(text(merged_after_a_missed_persist(add(7, 1)), u64::MAX).as_deref(), Some("7"));
 }
 

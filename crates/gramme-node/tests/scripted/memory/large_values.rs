@@ -147,8 +147,16 @@ fn an_executor_waits_for_a_primary_that_reports_progress() {
     let lock = |message| if let Transact::Lock(lock) = message { Some(lock) } else { None };
     let (owner, keys) = (find(&harness.take_sent(), lock).unwrap().1.owner, ["a", "b"].map(redis_key));
     let (changes, clock) = (Bytes::new(), Clock::new());
-    let grant =
-        Grant { read: Read::Nothing, value: None, changes, tag: None, clock, refusal: None, id: None };
+    let grant = Grant {
+        read: Read::Nothing,
+        value: None,
+        changes,
+        tag: None,
+        clock,
+        refusal: None,
+        id: None,
+        lacks_majority: false,
+    };
     let (now_ms, grants) = (wall_ms(&harness), keys.clone().map(|key| (key, Ok(grant.clone()))).into());
     let granted = Granted { owner, clock: Stamp(0), now_ms, batch: 0, is_too_large: false, grants };
     exchange(&harness, primary, Transact::Granted(granted));
@@ -171,6 +179,7 @@ fn an_executor_waits_for_a_primary_that_reports_progress() {
 
 #[test]
 fn gets_wait_for_those_that_hold_large_values_but_not_forever() {
+    use_eventual_buckets();
     let harness = filled(Harness::at_home());
     let get_all = || harness.request_together(names().map(|name| Request::Get(Get::new(redis_key(&name)))));
     let mut waiting = Vec::from(get_all());

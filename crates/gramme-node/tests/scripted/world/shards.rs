@@ -37,6 +37,7 @@ impl TwoShards {
                 upkeep: Upkeep::default(),
                 exchange: false,
                 mixes_paths: false,
+                is_eventual: false,
             };
             let world = World::new(MemoryEngine::new(), shard as u64);
             Harness::run(world, options, (1..=nodes).map(NodeId).collect(), 3)

@@ -183,6 +183,7 @@ impl From<Failure> for Problem {
             | Reason::Strict(_)
             | Reason::NoMajority
             | Reason::AdminsChanged
+            | Reason::Minority
             | Reason::Unavailable
             | Reason::Stale
             | Reason::Overloaded

@@ -104,10 +104,10 @@ fn problem_of(name: &str, state: &StrictState, replicas: &[Replica]) -> Option<P
         ),
         StrictState::Waiting | StrictState::Copying => problem(
             "it serves no clients until it is converted, which needs all members",
-            format!("wait, or abort with `gramme bucket set {name} consistency=eventual`"),
+            format!("wait, or abort with `gramme bucket set {name} consistency=safe`"),
         ),
         StrictState::Closed => problem(
-            "it serves no clients until it is eventual again",
+            "it serves no clients until it is ordinary again",
             "wait; that needs a majority of the members",
         ),
         _ if absent.is_empty() => return None,

@@ -242,7 +242,8 @@ fn a_zone_of_three_may_fail_and_is_then_one_problem() {
 
     down.push(2);
     let expected = format!(
-        "critical 19 of 30 nodes up; zone z1 is down (10 nodes); no quorum of homes in {} of 256 partitions",
+        "critical 19 of 30 nodes up; zone z1 is down (10 nodes); {} % of the keys lack a majority of their homes ({} of 256 partitions)",
+        (100 * layout.slots_of(id(2))).div_ceil(256),
         layout.slots_of(id(2))
     );
     assert!(first_line(&without(&down)).starts_with(&expected), "{}", first_line(&without(&down)));
@@ -281,7 +282,7 @@ fn joining_nodes_count_as_homes_only_once_a_node_reads_from_them() {
     );
     assert!(first_line(&overview_without(&[3, 4], &before, &after, &after)).starts_with("critical"));
     let verdict = first_line(&overview_without(&[1, 2], &before, &after, &before));
-    assert!(verdict.contains("no quorum of homes in 256 of 256 partitions"), "{verdict}");
+    assert!(verdict.contains("100 % of the keys lack a majority of their homes"), "{verdict}");
 }
 
 #[test]

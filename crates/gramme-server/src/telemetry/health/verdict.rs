@@ -94,7 +94,8 @@ fn refused_requests(facts: &Facts<'_>, live: &Zones<'_>) -> Option<String> {
         ": too few for a quorum, so reads at quorum fail; writes go on".to_owned()
     } else {
         format!(
-            "; no quorum of homes in {without_quorum} of {} partitions: reads of their keys may fail or miss recent writes; writes go on",
+            "; {} % of the keys lack a majority of their homes ({without_quorum} of {} partitions): safe buckets refuse what depends on their values; other writes go on",
+            (100 * without_quorum).div_ceil(reads.partitions()),
             reads.partitions()
         )
     })

@@ -63,7 +63,7 @@ pub(crate) fn a_blocked_consumer_waits_for_its_own_group_until_that_is_gone() {
 
 #[test]
 fn after_a_partition_a_group_delivers_the_entries_that_lie_before_its_position() {
-    let network = Network::start();
+    let network = Network::eventual();
     let mut sides = clients(&network);
     call(&mut sides[0], "XGROUP CREATE jobs workers $ MKSTREAM; XADD jobs 1 f v");
     wait_replicated(&network, &["jobs"]);

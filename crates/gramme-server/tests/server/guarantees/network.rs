@@ -5,6 +5,7 @@ use crate::cluster::{Cluster, ClusterConfig, THREE};
 use bytes::BytesMut;
 use gramme_core::{Layout, Member, NodeId};
 use gramme_server::cluster_file::ClusterFile;
+use gramme_testing::until;
 use gramme_wire::FrameReader;
 use gramme_wire::hello::{HELLO_BYTES_MAX, Hello};
 use std::collections::BTreeMap;
@@ -54,6 +55,16 @@ impl Network {
         let cluster = prepared.run();
         cluster.wait_connected(&NODES);
         Network { cluster, blocked, _running: running }
+    }
+
+    /// Starts the cluster with `consistency=eventual` in the bucket `default`.
+    pub(super) fn eventual() -> Network {
+        let network = Network::start();
+        let (cluster, path) = (&network.cluster, "/v1/buckets/default");
+        until(|| cluster.put(0, path, br#"{"consistency": "eventual"}"#).status == 200).unwrap();
+        until(|| NODES.iter().all(|&node| cluster.get(node, path).json()["consistency"] == "eventual"))
+            .unwrap();
+        network
     }
 
     /// Separates these nodes from the others, and waits until all nodes have noticed.

@@ -1,4 +1,4 @@
-//! Both sides of a network partition keep working, and their writes merge afterwards.
+//! In an eventual bucket, both sides of a network partition keep working, and their writes merge afterwards.
 
 mod bits;
 mod merges;
@@ -31,7 +31,7 @@ pub(super) fn wait_replicated(network: &Network, keys: &[&str]) {
 
 #[test]
 fn both_sides_of_a_partition_write_and_their_writes_merge() {
-    let network = Network::start();
+    let network = Network::eventual();
     let mut sides = clients(&network);
     call(&mut sides[0], "SET name old; INCRBY visits 10; SADD tags old; HSET profile city Rome");
     wait_replicated(&network, &["name", "visits", "tags", "profile"]);
@@ -59,7 +59,7 @@ fn both_sides_of_a_partition_write_and_their_writes_merge() {
 
 #[test]
 fn both_sides_of_a_partition_can_win_the_same_race() {
-    let network = Network::start();
+    let network = Network::eventual();
     let mut sides = clients(&network);
     call(&mut sides[0], "RPUSH jobs a b c; SET token secret; SET seat free");
     wait_replicated(&network, &["jobs", "token", "seat"]);
@@ -84,7 +84,7 @@ fn both_sides_of_a_partition_can_win_the_same_race() {
 /// Regression test: the node used to send its scripts to all others when it returned.
 #[test]
 fn a_node_that_has_missed_a_script_flush_brings_no_script_back() {
-    let network = Network::start();
+    let network = Network::eventual();
     let mut sides = clients(&network);
     let exists = format!("SCRIPT EXISTS {}", call(&mut sides[0], "SCRIPT LOAD \"return 1\""));
     eventually(&mut sides[1], &exists, "[:1]");
@@ -100,7 +100,7 @@ fn a_node_that_has_missed_a_script_flush_brings_no_script_back() {
 
 #[test]
 fn transactions_of_two_sides_merge_key_by_key() {
-    let network = Network::start();
+    let network = Network::eventual();
     let mut sides = clients(&network);
     network.partition(&[0, 1]);
 
@@ -116,7 +116,7 @@ fn transactions_of_two_sides_merge_key_by_key() {
 
 #[test]
 fn messages_and_expiry_stay_on_their_side_of_a_partition() {
-    let network = Network::start();
+    let network = Network::eventual();
     let mut sides = clients(&network);
     let mut subscribers = [1, 3].map(|node| Redis::connect(network.cluster.resp(node)));
     assert_eq!(race(&mut subscribers, ["SUBSCRIBE news"; 2]), ["[subscribe news :1]"; 2]);
@@ -139,7 +139,7 @@ fn messages_and_expiry_stay_on_their_side_of_a_partition() {
 
 #[test]
 fn a_node_that_does_not_answer_cannot_block_subscribe() {
-    let network = Network::start();
+    let network = Network::eventual();
     let [mut cut_off, mut neighbour, mut subscriber] =
         [0, 1, 2].map(|node| Redis::connect(network.cluster.resp(node)));
     for (node, publisher) in [&mut cut_off, &mut neighbour].into_iter().enumerate() {
@@ -159,7 +159,7 @@ fn a_node_that_does_not_answer_cannot_block_subscribe() {
 
 #[test]
 fn commands_over_all_keys_need_a_read_quorum_for_every_key() {
-    let network = Network::start();
+    let network = Network::eventual();
     network.partition(&[0]);
     let mut majority = Redis::connect(network.cluster.resp(2));
     call(&mut majority, "SET k 1");
@@ -177,7 +177,7 @@ fn commands_over_all_keys_need_a_read_quorum_for_every_key() {
 
 #[test]
 fn a_node_without_a_quorum_reports_no_success() {
-    let network = Network::start();
+    let network = Network::eventual();
     network.partition(&[0]);
     let writes = [
         "SET a 1",
@@ -210,7 +210,7 @@ fn a_node_without_a_quorum_reports_no_success() {
 /// The network partition begins just after an SADD has reached the key's first home, so the client's node retries at another.
 #[test]
 fn a_removed_member_does_not_come_back_from_a_retried_addition() {
-    let network = Network::start();
+    let network = Network::eventual();
     let ring = network.cluster.get(0, "/v1/ring/default/set").json();
     let [first, second, third] =
         [0, 1, 2].map(|home| ring["homes"][home]["name"].as_str().unwrap()[1..].parse::<usize>().unwrap());
@@ -234,7 +234,7 @@ fn a_removed_member_does_not_come_back_from_a_retried_addition() {
 
 #[test]
 fn every_node_names_a_broken_link() {
-    let network = Network::start();
+    let network = Network::eventual();
     let await_verdict = |level: &str, words: &str| {
         for (node, form) in
             (0..4).flat_map(|node| [(node, "return=minimal"), (node, "return=representation")])

@@ -1,10 +1,10 @@
 //! Safety must not be bought with refusals. Once the nodes have noticed a fault, a node accepts a write if it can reach W nodes and one of
-//! the key's homes. And one slow disk does not slow down the clients of other nodes.
+//! the key's homes, or a majority of them if the write reads in a safe bucket. And one slow disk does not slow down the clients of other nodes.
 
 use super::missed::summary;
 use super::reach::{DISCOVERY_US, Reach, relays};
 use crate::workload::redis::RedisHistory;
-use crate::workload::redis::tracer::TracedCommand;
+use crate::workload::redis::tracer::{KeyKind, TracedCommand};
 use crate::world::{name, node_id};
 use gramme_core::Layout;
 use std::ops::Range;
@@ -25,7 +25,9 @@ pub(super) fn refused_write(history: &RedisHistory, layout: &Layout) -> Option<S
         let reach = Reach::new(&history.truth, &relays, write.door, operation.invoked)?;
         let side: Vec<usize> = (0..history.hosts).filter(|&host| reach.includes(host)).collect();
         let home = side.iter().find(|&&host| write.key.homes(layout).contains(&node_id(host)))?;
-        (is_steady && side.len() > layout.n() / 2).then(|| {
+        let homes = side.iter().filter(|&&host| write.key.homes(layout).contains(&node_id(host))).count();
+        let needs_homes = history.is_safe && write.key.kind != KeyKind::Register;
+        (is_steady && if needs_homes { homes } else { side.len() } > layout.n() / 2).then(|| {
             let side: Vec<String> = side.iter().map(|&host| name(host)).collect();
             format!(
                 "the side of {}, with the home {}, did not accept a write in time:\n  {}",

@@ -55,6 +55,8 @@ impl Simulation<'_> {
             has_rot,
             freeze_ms: self.plan.knobs.stretched_ms(FREEZE_MS),
             has_unknown_damaged_key,
+            has_safe_conditions: self.plan.knobs.is_safe
+                && !(disk_lost || node_lost || has_rot || silent_loss),
             ..Claims::default()
         };
         let first_fault_ms = self.plan.faults.iter().map(|timed| timed.at_ms).min();

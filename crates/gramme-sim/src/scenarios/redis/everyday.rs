@@ -36,6 +36,8 @@ pub(crate) const SIDES: Scenario = Scenario {
 pub(crate) const RESTART_TWO: Scenario = Scenario {
     set: |options, rng| {
         steady(options, rng, 5, 4_500, &[Promise::Serializable, Promise::NoErrors]);
+        // A safe bucket refuses what depends on a key that has two of its homes down: see `safe-restart-two`.
+        options.is_safe = false;
         with_backlog(options, rng);
         // Otherwise clients also use the two nodes, from the moment of their return.
         if rng.chance(500) {
@@ -300,7 +302,7 @@ fn stall_links(s: &mut Script) {
 }
 
 /// When the first fault begins.
-const FAULT_MS: u64 = BURST_MS;
+pub(super) const FAULT_MS: u64 = BURST_MS;
 /// The mean pause of a client between two requests.
 const THINK_US: u64 = 30_000;
 const AFTER_PAUSE_MS: u64 = 600;

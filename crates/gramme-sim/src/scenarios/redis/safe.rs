@@ -1,12 +1,13 @@
-//! An ordinary bucket under faults, judged as `gramme-model` specifies: its history must be strictly serializable, except for sloppy SETs.
-//! The nodes do not meet that yet, so `scenario all` leaves these out.
+//! A safe bucket under faults, judged as `gramme-model` specifies: its history must be strictly serializable, except for sloppy SETs. The
+//! nodes do not meet that for commits that a fault interrupts, so `scenario all` leaves out those scenarios.
 
 use super::{everyday, redis};
 use crate::scenarios::{Scenario, scenario};
 use crate::workload::options::{FaultClass, RunOptions};
 use crate::workload::redis::Promise;
+use gramme_check::redis::Mix;
 
-pub(in crate::scenarios) const ALL: [Scenario; 4] = [SIDES, PAUSE, SUCCESSION, FAULTS];
+pub(in crate::scenarios) const INTERRUPTED: [Scenario; 4] = [SIDES, PAUSE, SUCCESSION, FAULTS];
 
 const SIDES: Scenario = Scenario {
     set: |options, rng| {
@@ -14,6 +15,54 @@ const SIDES: Scenario = Scenario {
         make_safe(options);
     },
     ..scenario("safe-sides", "at most one side of a 3|2 network partition decides", everyday::SIDES.faults)
+};
+
+pub(in crate::scenarios) const RESTART_TWO: Scenario = Scenario {
+    set: |options, rng| {
+        (everyday::RESTART_TWO.set)(options, rng);
+        options.is_safe = true;
+        let redis = redis(options);
+        redis.promises = vec![Promise::Serializable];
+        // A node that is stopping refuses its own clients.
+        redis.promises.extend((!redis.avoided_hosts.is_empty()).then_some(Promise::Writeable));
+    },
+    must_cover: everyday::RESTART_TWO.must_cover,
+    ..scenario(
+        "safe-restart-two",
+        "with two of five nodes stopped, only what lacks a majority is refused",
+        everyday::RESTART_TWO.faults,
+    )
+};
+
+pub(in crate::scenarios) const SPLIT: Scenario = Scenario {
+    set: |options, rng| {
+        (SIDES.set)(options, rng);
+        let redis = redis(options);
+        // A sloppy SET keeps the increments that it has not seen, which `safe-sides` reports. So no key here gets both.
+        let mixes =
+            [Mix::Registers, Mix::Transfers, Mix::Lock, Mix::Queue, Mix::Claims, Mix::Journal, Mix::Stream];
+        redis.set_mixes(&[rng.pick(&mixes), rng.pick(&mixes)]);
+        (redis.from_ms, redis.until_ms) = (everyday::FAULT_MS + 50, everyday::FAULT_MS + 2_000);
+    },
+    ..scenario(
+        "safe-split",
+        "the same for clients that begin and end during the network partition",
+        everyday::SIDES.faults,
+    )
+};
+
+pub(in crate::scenarios) const READS: Scenario = Scenario {
+    set: |options, rng| {
+        (RESTART_TWO.set)(options, rng);
+        let redis = redis(options);
+        (redis.promises, redis.clients, redis.traces_over_http) = (Vec::new(), 0, true);
+    },
+    must_cover: &["hint_stored"],
+    ..scenario(
+        "safe-reads",
+        "HTTP reads miss no write after two homes have returned together",
+        everyday::RESTART_TWO.faults,
+    )
 };
 
 const PAUSE: Scenario = Scenario {
@@ -56,6 +105,7 @@ const FAULTS: Scenario = Scenario {
 };
 
 fn make_safe(options: &mut RunOptions) {
+    options.is_safe = true;
     let redis = redis(options);
     redis.promises = vec![Promise::Safe, Promise::Atomic];
     // They excuse a write that is out of reach, and expect any side to run commands that read.

@@ -186,6 +186,7 @@ impl<'a> Phases<'a> {
         self.pause(RELEASE_MS);
         self.record_leaked_locks();
         RedisHistory {
+            is_safe: self.plan.knobs.is_safe,
             is_healthy: self.options.is_healthy,
             promises: self.options.promises.clone(),
             hosts: self.plan.knobs.machines(),

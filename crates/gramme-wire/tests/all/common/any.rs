@@ -329,6 +329,7 @@ fn done() -> impl Strategy<Value = Done> {
             coordinator,
             explain,
             number: (n % 3 == 0).then_some(n as i64),
+            lacks_majority: n % 5 == 0,
             regions: 0,
         },
     )
@@ -352,6 +353,7 @@ fn failure() -> impl Strategy<Value = Failure> {
         Just(Reason::WrongNode),
         Just(Reason::HintsFull),
         Just(Reason::NoMajority),
+        Just(Reason::Minority),
         Just(Reason::Void),
         Just(Reason::StaleLayout),
         Just(Reason::Damaged),

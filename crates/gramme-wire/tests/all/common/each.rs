@@ -82,6 +82,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         coordinator: NodeId(2),
         explain: vec!["0 ms asked 1, 2, 3".to_owned(), "2 ms 2 answered".to_owned()],
         number: None,
+        lacks_majority: false,
         regions: 0,
     };
     let edited = Put { op: Op::Delete { collection: Some(Kind::Hash) }, ..bare_put.clone() };

@@ -232,6 +232,7 @@ fn about_locks() -> Vec<(&'static str, Transact)> {
         clock: Clock::new(),
         refusal: None,
         id: None,
+        lacks_majority: false,
     };
     let full = Grant {
         read: Read::Value,
@@ -241,8 +242,13 @@ fn about_locks() -> Vec<(&'static str, Transact)> {
         clock: clock(),
         refusal: None,
         id: None,
+        lacks_majority: false,
     };
-    let refusing = |refused, reason| Grant { refusal: Some(Box::new((refused, reason))), ..empty.clone() };
+    let refusing = |refused, reason| Grant {
+        refusal: Some(Box::new((refused, reason))),
+        lacks_majority: true,
+        ..empty.clone()
+    };
     let grants = vec![
         (key("a"), Ok(full)),
         (key("b"), Ok(refusing(Refused::All, Reason::Frozen))),
@@ -302,7 +308,14 @@ fn commit_of(puts: impl IntoIterator<Item = Put>) -> Commit {
         now_ms: 2000,
         changes: changes
             .map(|(put, is_kept)| {
-                Arc::new(Change { partition: PartitionId(9), put, primary, is_kept, id: None })
+                Arc::new(Change {
+                    partition: PartitionId(9),
+                    put,
+                    primary,
+                    is_kept,
+                    needs_majority: is_kept,
+                    id: None,
+                })
             })
             .collect(),
         again: None,

@@ -113,7 +113,7 @@ fn a_strict_backup_is_restored_whole_into_an_ordinary_bucket_and_the_restore_fai
     let (code, result) = restore(&cluster, &["--bucket", "default", "--prefix", "urgent:"]);
     let skipped = |setting, saved: Json, current: Json| json!({"bucket": "default", "setting": setting, "saved": saved, "current": current});
     let expected = json!([
-        skipped("consistency", json!("strict"), json!("eventual")),
+        skipped("consistency", json!("strict"), json!("safe")),
         skipped("feed", json!(0), json!(600)),
         skipped("ttl", json!(86400), json!(0)),
     ]);
@@ -126,7 +126,7 @@ fn a_strict_backup_is_restored_whole_into_an_ordinary_bucket_and_the_restore_fai
     for expected in [
         "302 of 602 keys changed",
         "1 key skipped, deleted since the backup: default/urgent:7",
-        "settings of default skipped: consistency=strict feed=0 ttl=86400 (here: consistency=eventual feed=600 ttl=0)",
+        "settings of default skipped: consistency=strict feed=0 ttl=86400 (here: consistency=safe feed=600 ttl=0)",
         "`gramme bucket set default consistency=strict`",
     ] {
         assert!(!rest.status.success() && output_text(&rest).contains(expected), "{}", output_text(&rest));

@@ -9,6 +9,7 @@ use crate::transact::executor::queue;
 use crate::transact::executor::state::ClaimState;
 use crate::transact::next::Next;
 use crate::transact::primary::apply::bulk_ms;
+use crate::transact::primary::refusals::needs_majority;
 use crate::transact::send::is_long_work;
 use gramme_commands::Replaces;
 use gramme_commands::round::{Executed, Outcome as Ending};
@@ -145,6 +146,7 @@ impl Round {
                 put,
                 primary: locked.primary,
                 is_kept,
+                needs_majority: needs_majority(grant),
                 id: grant.id,
             }));
         }

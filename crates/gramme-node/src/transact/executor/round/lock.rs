@@ -289,9 +289,14 @@ impl Round {
             {
                 self.attempt.value_bytes += bytes.len();
             }
-            let refusal = grant.as_ref().ok().and_then(|grant| Some(&grant.refusal.as_deref()?.1));
-            let limits =
-                store_limits(&self.node, (request.partition, &key), (from.node, refusal), w, own, now);
+            let limits = store_limits(
+                &self.node,
+                (request.partition, &key),
+                (from.node, grant.as_ref().ok()),
+                w,
+                own,
+                now,
+            );
             self.attempt
                 .locks
                 .insert(key, Locked { partition: request.partition, primary: from, grant, limits });

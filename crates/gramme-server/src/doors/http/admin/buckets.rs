@@ -13,7 +13,7 @@ use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use gramme_api::settings::{Bucket, BucketNames, Buckets, Quorum, RemovedKeys};
-use gramme_core::bucket::{BucketSettings, Evict, Level, Mode, SETTINGS, SHARES_MAX};
+use gramme_core::bucket::{BucketSettings, Consistency, Evict, Level, Mode, SETTINGS, SHARES_MAX};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Layout, RegionId};
 use gramme_node::request;
@@ -100,17 +100,21 @@ pub(crate) async fn put(
     majority::catch_up(&service, Topic::Bucket(bucket.clone())).await?;
     // This may read every key, so the settings are read after it.
     mode::settle(&service, &bucket, &mut wanted, is_restore).await?;
-    let consistency = wanted.remove("consistency").as_ref().map(strict::Consistency::parse).transpose()?;
+    let (names_consistency, is_strict) = (
+        wanted.contains_key("consistency"),
+        wanted.get("consistency").is_some_and(|value| value == "strict"),
+    );
     let before = request_settings(&service, request::Request::Bucket(bucket.clone())).await?;
     let settings = changed(before, &bucket, &wanted, &service.layout(), service.region_id())?;
     // A strict bucket overrules these, and keeps the values that it has shown when it is converted back.
-    let overruled = consistency.as_ref().map_or(&[][..], |_| &["mode", "buffered", "evict", "commands_in"]);
+    let converts = is_strict || names_consistency && service.is_strict(&bucket);
+    let overruled = if converts { &["mode", "buffered", "evict", "commands_in"][..] } else { &[] };
     let names =
         SETTINGS.into_iter().filter(|name| wanted.contains_key(*name) || overruled.contains(name)).collect();
-    match consistency {
-        Some(strict::Consistency::Strict) => strict::convert(&service, &bucket, &settings).await?,
-        Some(strict::Consistency::Eventual) => strict::convert_back(&service, &bucket).await?,
-        None => {}
+    if is_strict {
+        strict::convert(&service, &bucket, &settings).await?;
+    } else if names_consistency {
+        strict::convert_back(&service, &bucket).await?;
     }
     let settings =
         request_settings(&service, AdminRequest::ChangeBucket(bucket.clone(), settings, names).into())
@@ -159,6 +163,18 @@ fn set(
             settings.mode = mode.ok_or_else(|| {
                 Problem::bad_request(format!("mode is {value}: use \"siblings\" or \"lww\""))
             })?;
+        }
+        "consistency" => {
+            settings.consistency = match value.as_str() {
+                // Strictness is in the layout. This setting applies until the conversion has begun.
+                Some("safe" | "strict") => Consistency::Safe,
+                Some("eventual") => Consistency::Eventual,
+                _ => {
+                    return Err(Problem::bad_request(format!(
+                        "consistency is {value}: use \"safe\", \"strict\" or \"eventual\""
+                    )));
+                }
+            };
         }
         "require_context" => {
             settings.require_context = value.as_bool().ok_or_else(|| {
@@ -232,8 +248,12 @@ async fn request_settings(service: &Service, request: request::Request) -> Resul
 }
 
 fn describe_with_consistency(service: &Service, bucket: &str, settings: &BucketSettings) -> Bucket {
-    let consistency = service.is_strict(bucket).then(|| "strict".to_owned());
-    Bucket { consistency, ..describe(&service.layout(), service.region_id(), bucket, settings) }
+    let described = describe(&service.layout(), service.region_id(), bucket, settings);
+    if service.is_strict(bucket) {
+        Bucket { consistency: Some("strict".to_owned()), ..described }
+    } else {
+        described
+    }
 }
 
 fn describe(layout: &Layout, own_region: RegionId, bucket: &str, settings: &BucketSettings) -> Bucket {
@@ -258,7 +278,7 @@ fn describe(layout: &Layout, own_region: RegionId, bucket: &str, settings: &Buck
         bytes_max: (settings.bytes_max > 0).then_some(settings.bytes_max),
         keys_max: (settings.keys_max > 0).then_some(settings.keys_max),
         shares: (settings.shares != 1).then_some(settings.shares.into()),
-        consistency: None,
+        consistency: (settings.consistency == Consistency::Eventual).then(|| "eventual".to_owned()),
     }
 }
 
@@ -312,7 +332,7 @@ mod tests {
             consistency: Some("strict".to_owned())
         });
         assert!(body.as_object().unwrap().keys().eq(OPTIONS));
-        assert!(OPTIONS.iter().all(|option| SETTINGS.contains(option) || *option == "consistency"));
+        assert!(OPTIONS.iter().all(|option| SETTINGS.contains(option)));
     }
 
     #[test]
@@ -322,7 +342,7 @@ mod tests {
         let region = layout.region_id();
         let valid = [
             r#"{"r": "one", "w": 2, "mode": "lww", "ttl": 3600, "buffered": true, "evict": "lru", "keys_max": 9, "shares": 2}"#,
-            r#"{"bucket": "b", "require_context": false, "value_bytes_max": 1024, "siblings_max": 8, "regions": "all"}"#,
+            r#"{"bucket": "b", "require_context": false, "value_bytes_max": 1024, "siblings_max": 8, "regions": "all", "consistency": "eventual"}"#,
         ];
         let words: [&[u8]; 7] = [b"null", b"\"", b"-1", b"0", b"18446744073709551615", b"1e400", b"\"all\""];
         samples(&valid.map(|body| body.as_bytes().to_vec()), &words).damage(|input| {

@@ -244,7 +244,11 @@ pub(super) async fn read(
 
 pub(crate) async fn execute(service: &Service, write: &Write, put: Put) -> Result<Response<Body>, Problem> {
     if write.conditions.is_empty() || put.expect.is_some() {
+        let builds_on_value = matches!(put.op, Op::Add { .. } | Op::Edit { .. });
         return match write.send(service, put).await? {
+            Some(done) if builds_on_value && done.lacks_majority => {
+                Ok((StatusCode::ACCEPTED, write_response(service, write, &done)).into_response())
+            }
             Some(done) => Ok(write_response(service, write, &done)),
             None => Ok(precondition_failed(service, write).await),
         };

@@ -25,7 +25,7 @@ fn only_one_client_finds_a_bit_or_an_element_new_and_none_is_lost() {
 
 #[test]
 fn both_sides_of_a_partition_add_to_a_hyperloglog_and_every_reader_gets_the_union() {
-    let network = Network::start();
+    let network = Network::eventual();
     let mut sides = clients(&network);
     let keys = ["new", "old", "renamed", "expiring", "extended", "former_set", "former_number"];
     call(&mut sides[0], "PFADD old v0; SADD former_set x; INCR former_number; DEL former_set former_number");
@@ -54,7 +54,7 @@ fn both_sides_of_a_partition_add_to_a_hyperloglog_and_every_reader_gets_the_unio
 
 #[test]
 fn of_a_replacement_and_the_other_sides_change_the_later_one_holds() {
-    let network = Network::start();
+    let network = Network::eventual();
     let [mut left, mut right] = clients(&network);
     let keys = ["deleted", "replaced", "revived", "expiring", "bits"];
     call(&mut left, "PFADD deleted v0; PFADD replaced v0; PFADD revived v0; PFADD expiring v0");

@@ -18,7 +18,7 @@ const WRITES: [(&str, &str); 8] = [
 
 #[test]
 fn the_later_ttl_change_wins_after_a_partition() {
-    let (network, keys) = (Network::start(), WRITES.map(|(key, _)| key));
+    let (network, keys) = (Network::eventual(), WRITES.map(|(key, _)| key));
     let [mut left, mut right] = clients(&network);
     WRITES.iter().for_each(|(_, write)| _ = call(&mut left, write));
     wait_replicated(&network, &keys);
@@ -39,7 +39,7 @@ fn the_later_ttl_change_wins_after_a_partition() {
 
 #[test]
 fn an_expiry_on_one_side_spares_later_writes_on_the_other() {
-    let network = Network::start();
+    let network = Network::eventual();
     let [mut left, mut right] = clients(&network);
     call(&mut right, "SADD cart apple; HINCRBY usage ann 1000");
     wait_replicated(&network, &["cart", "usage"]);
@@ -61,7 +61,7 @@ fn an_expiry_on_one_side_spares_later_writes_on_the_other() {
 
 #[test]
 fn a_total_that_one_side_removes_does_not_return_with_the_others_increment() {
-    let (network, keys) = (Network::start(), ["deleted", "field", "reset", "board"]);
+    let (network, keys) = (Network::eventual(), ["deleted", "field", "reset", "board"]);
     let [mut left, mut right] = clients(&network);
     let add = |by| {
         format!(

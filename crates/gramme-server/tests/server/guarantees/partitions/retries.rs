@@ -7,7 +7,7 @@ use crate::guarantees::network::Network;
 /// Regression test: when an import retried a list on a slow cluster, the list had every item twice.
 #[test]
 fn a_list_write_that_two_coordinators_store_adds_each_item_once() {
-    let network = Network::start();
+    let network = Network::eventual();
     let [mut client, _] = clients(&network);
     assert_eq!(call(&mut client, "RPUSH pushed a"), ":1");
     wait_replicated(&network, &["pushed"]);

@@ -17,6 +17,7 @@ pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
         clock: clock(),
         refusal: None,
         id,
+        lacks_majority: false,
     };
     let granted = Granted {
         owner: OWNER,

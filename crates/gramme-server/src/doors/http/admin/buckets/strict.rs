@@ -1,4 +1,4 @@
-//! Handles the bucket option `consistency`, and the routes for strict buckets.
+//! Converts buckets to strict ones and back, and handles the routes for strict buckets.
 
 use super::RemovedKeys;
 use crate::doors::http::problem::Problem;
@@ -13,24 +13,8 @@ use gramme_api::strict::{Recovered, StrictBuckets};
 use gramme_core::bucket::BucketSettings;
 use gramme_core::limits::{REQUEST_MS, REQUEST_MS_MAX};
 use gramme_node::request::{AdminRequest, Request, Response};
-use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
-
-pub(super) enum Consistency {
-    Eventual,
-    Strict,
-}
-
-impl Consistency {
-    pub(super) fn parse(value: &Value) -> Result<Consistency, Problem> {
-        match value.as_str() {
-            Some("eventual") => Ok(Consistency::Eventual),
-            Some("strict") => Ok(Consistency::Strict),
-            _ => Err(Problem::bad_request(format!("consistency is {value}: use \"strict\" or \"eventual\""))),
-        }
-    }
-}
 
 /// Begins a bucket's conversion, and waits a little for it, which is enough for a small bucket.
 pub(super) async fn convert(
