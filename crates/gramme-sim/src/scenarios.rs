@@ -130,7 +130,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 188] = [
+pub const ALL: [Scenario; 187] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -489,7 +489,6 @@ pub const ALL: [Scenario; 188] = [
     feed::REGIONS,
     feed::STRICT,
     feed::CONVERT,
-    redis::safe::READS,
     redis::safe::RESTART_TWO,
     redis::safe::SPLIT,
     snapshots::HEALTHY,

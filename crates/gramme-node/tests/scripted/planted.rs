@@ -139,6 +139,7 @@ const FOUND_BY: &[(Bug, &str)] = &[
     (Bug::FormerHomeHidden, "ring::moves::a_former_home_that_keeps_hints_too_shows_both"),
     (Bug::StampAtHome, "rounds::a_change_has_the_stamp_of_its_round_however_late_it_is_stored"),
     (Bug::CommitsNotKept, "rounds::a_node_that_has_a_commit_finishes_it_when_its_executor_is_lost"),
+    (Bug::HoldersIgnored, "safe::a_read_waits_for_a_fallback_that_has_a_write_which_the_homes_lack"),
     (Bug::CopyOnlyInMemory, "deliveries::the_copy_of_a_silent_door_survives_a_restart_of_its_keeper"),
     (Bug::ClaimedBeforeKept, "deliveries::a_pop_waits_for_its_keeper_and_is_put_back_even_at_a_full_door"),
     (Bug::PeerCapacityIgnored, "refusals::every_limit_refuses_a_whole_transaction_before_its_commit"),

@@ -49,9 +49,6 @@ pub struct RedisOptions {
     /// Whether the tracers' elements are so long that their sets and lists soon become large collections.
     #[serde(default)]
     pub has_long_elements: bool,
-    /// Whether the tracers read their strings as HTTP clients do, without a primary.
-    #[serde(default)]
-    pub traces_over_http: bool,
     /// The hosts at which no client connects during the faults.
     #[serde(default)]
     pub avoided_hosts: Vec<usize>,
@@ -129,7 +126,6 @@ impl RedisOptions {
             tracers: 4,
             traced_keys: rng.pick(&[1, 1, 2]),
             has_long_elements: false,
-            traces_over_http: false,
             avoided_hosts: Vec::new(),
             notifies: false,
             strict: None,

@@ -51,20 +51,6 @@ pub(in crate::scenarios) const SPLIT: Scenario = Scenario {
     )
 };
 
-pub(in crate::scenarios) const READS: Scenario = Scenario {
-    set: |options, rng| {
-        (RESTART_TWO.set)(options, rng);
-        let redis = redis(options);
-        (redis.promises, redis.clients, redis.traces_over_http) = (Vec::new(), 0, true);
-    },
-    must_cover: &["hint_stored"],
-    ..scenario(
-        "safe-reads",
-        "HTTP reads miss no write after two homes have returned together",
-        everyday::RESTART_TWO.faults,
-    )
-};
-
 const PAUSE: Scenario = Scenario {
     set: |options, rng| {
         (everyday::PAUSE.set)(options, rng);

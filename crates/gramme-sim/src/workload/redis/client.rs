@@ -50,13 +50,11 @@ pub(super) struct RedisClient {
     /// The host and the shard of the connection.
     door: (usize, usize),
     watched: Vec<Watched>,
-    pub(super) reads_over_http: bool,
 }
 
 impl RedisClient {
     pub(super) fn new(number: usize, shared: Rc<Shared>, rng: Rng) -> RedisClient {
-        let mut client =
-            RedisClient { number, shared, rng, door: (0, 0), watched: Vec::new(), reads_over_http: false };
+        let mut client = RedisClient { number, shared, rng, door: (0, 0), watched: Vec::new() };
         client.reconnect();
         client
     }
@@ -175,9 +173,6 @@ impl RedisClient {
     /// In a strict bucket, HTTP requests have the same guarantees as commands. So they stand in for some of those.
     fn as_http_request(&mut self, request: &RedisRequest) -> Option<Request> {
         let RedisRequest::Command(words) = request else { return None };
-        if self.reads_over_http && words[0] == "GET" {
-            return Some(Request::Get(Get::new(self.key(&words[1]))));
-        }
         let is_strict = !self.shared.cluster.first_layout(0).strict_buckets().is_empty();
         if !is_strict || !self.rng.chance(HTTP_PERMILLE) {
             return None;
@@ -221,8 +216,8 @@ impl RedisClient {
             Response::Got(got) => {
                 return vec![
                     got.record
-                        .last_written()
-                        .and_then(|value| value.live_value(got.now_ms))
+                        .values(got.now_ms)
+                        .find_map(|value| value.live_value(got.now_ms))
                         .map_or(Reply::Nil, |value| Reply::Text(String::from_utf8_lossy(value).into_owned())),
                 ];
             }

@@ -91,7 +91,6 @@ pub(super) struct Tracers {
     registers: Vec<TracedKey>,
     /// What follows the token in an element of a set or list.
     padding: String,
-    reads_over_http: bool,
     tokens: Cell<u32>,
     pub(super) commands: RefCell<Vec<TracedCommand>>,
 }
@@ -118,7 +117,6 @@ impl Tracers {
             .concat(),
             registers: keys(KeyKind::Register, options.tracers),
             padding: ".".repeat(if options.has_long_elements { LONG_ELEMENT_BYTES } else { 0 }),
-            reads_over_http: options.traces_over_http,
             tokens: Cell::new(0),
             commands: RefCell::default(),
         }
@@ -138,10 +136,7 @@ impl Tracers {
     }
 
     fn connect(&self, number: usize, shared: Rc<Shared>) -> RedisClient {
-        let rng = Rng::stream(self.seed, "tracer", number as u64);
-        let mut client = RedisClient::new(FIRST_CLIENT + number, shared, rng);
-        client.reads_over_http = self.reads_over_http;
-        client
+        RedisClient::new(FIRST_CLIENT + number, shared, Rng::stream(self.seed, "tracer", number as u64))
     }
 
     async fn work(self: Rc<Self>, number: usize, shared: Rc<Shared>) {
