@@ -226,7 +226,10 @@ impl Batch {
     }
 }
 
-/// Runs consecutive commands of a pipeline in order, in as few rounds as the size of their replies allows.
+/// Runs consecutive commands of a pipeline in order, in as few rounds as the size of their replies and writes allows.
+///
+/// A round reads the keys of its whole run, even if it has room for only the first commands. So the next run is at most twice as long as
+/// what has fitted. Sending all the rest each time would take quadratic time.
 async fn run_in_rounds(
     shard: &RespShard,
     session: &Session,
@@ -234,9 +237,11 @@ async fn run_in_rounds(
     mut remaining: &[(Command, RunningCommand)],
 ) {
     remaining.iter().for_each(|(command, _)| command.count_load(&shard.service));
+    let mut commands_max = remaining.len();
     while let Some((first, _)) = remaining.first() {
-        let mut commands = Vec::with_capacity(remaining.len());
-        commands.extend(remaining.iter().filter_map(|(command, _)| command.for_round().cloned()));
+        let sent = &remaining[..commands_max.min(remaining.len())];
+        let mut commands = Vec::with_capacity(sent.len());
+        commands.extend(sent.iter().filter_map(|(command, _)| command.for_round().cloned()));
         let replies =
             match rounds::run(shard, first.scope, rounds::pipeline(shard, first.scope, commands)).await {
                 Ok(ran) => ran.replies,
@@ -247,7 +252,7 @@ async fn run_in_rounds(
                     let failed = |command| {
                         Reply::Failed(Box::new(Failure { outcome: outcome(command), ..(*failure).clone() }))
                     };
-                    remaining.iter().map(|(command, _)| failed(command)).collect()
+                    sent.iter().map(|(command, _)| failed(command)).collect()
                 }
             };
         for ((command, running), result) in remaining.iter().zip(&replies) {
@@ -263,6 +268,7 @@ async fn run_in_rounds(
             );
         }
         remaining = remaining.get(replies.len()..).unwrap_or_default();
+        commands_max = 2 * replies.len().max(1);
     }
 }
 
