@@ -95,6 +95,27 @@ fn a_long_pipeline_keeps_its_order_and_all_its_replies() {
     });
 }
 
+/// A round has room for only a few of these writes, so the door sends the pipeline in parts of changing length.
+#[test]
+fn a_pipeline_that_rewrites_large_values_runs_each_command_once() {
+    const KEYS: usize = 14;
+    const BYTES: usize = 1_000_000;
+    let cluster = Cluster::start(&THREE);
+    let mut client = Redis::connect(cluster.resp(0));
+    for key in 0..KEYS {
+        assert_eq!(call(&mut client, &format!("SETRANGE page{key} {} x", BYTES - 1)), format!(":{BYTES}"));
+    }
+    let appends = (0..KEYS).map(|key| format!("APPEND page{key} y; INCR total"));
+    let commands: Vec<String> = appends.chain((0..100).map(|_| "INCR total".to_owned())).collect();
+    super::send(&mut client, &commands.join("; "));
+    for total in 1..=KEYS + 100 {
+        if total <= KEYS {
+            assert_eq!(client.read_reply(), format!(":{}", BYTES + 1));
+        }
+        assert_eq!(client.read_reply(), format!(":{total}"));
+    }
+}
+
 #[test]
 fn http_keeps_concurrent_writes_and_replaces_what_was_read_also_with_a_node_down() {
     let mut cluster = Cluster::start(&THREE);
