@@ -9,9 +9,9 @@ impl Round {
     /// Whether this attempt has waited for its locks for a quarter of its time, and a shorter one is possible.
     pub(super) fn is_too_slow(&self) -> bool {
         let began = self.attempt.began;
-        let patience = (self.deadline().since(began) / 4).max(self.node.timeouts().request());
+        let wait_max = (self.deadline().since(began) / 4).max(self.node.timeouts().request());
         !self.attempt.requests.is_empty()
-            && self.node.env.now().since(began) >= patience
+            && self.node.env.now().since(began) >= wait_max
             && self.jobs.iter().any(|job| job.program.first_part(PARTS).is_some())
     }
 
