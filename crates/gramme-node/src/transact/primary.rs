@@ -1,16 +1,17 @@
 //! A partition's primary grants the locks of its keys, and stores their changes.
 //!
 //! ```text
-//! grant      grants locks, with the values under them
-//! read       reads these values, and checks them with other homes
-//! value      builds a grant from a record
-//! change_id  gives the changes their ids
-//! refusals   finds out what storing a change would refuse
-//! apply      stores the changes of a commit
-//! fence      stores those whose locks are gone
-//! expire     sends the event `expired`
-//! evict      evicts keys for a home that is short of space
-//! takeover   becomes the primary of partitions, and hands them over
+//! grant           grants locks, with the values under them
+//! read            reads these values, and checks them with other homes
+//! value           builds a grant from a record
+//! change_id       gives the changes their ids
+//! refusals        finds out what storing a change would refuse
+//! apply           stores the changes of a commit
+//! fence           stores those whose locks are gone
+//! expire          sends the event `expired`
+//! evict           evicts keys for a home that is short of space
+//! removal_budget  limits the values that these two read at once
+//! takeover        becomes the primary of partitions, and hands them over
 //! ```
 
 pub(super) mod apply;
@@ -21,12 +22,14 @@ pub(super) mod fence;
 pub(super) mod grant;
 pub(super) mod read;
 pub(super) mod refusals;
+mod removal_budget;
 pub(super) mod takeover;
 pub(super) mod value;
 
 use expire::Expiring;
 use fence::queue::Fences;
 use gramme_core::{NodeId, PartitionId};
+use removal_budget::RemovalBudget;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -39,4 +42,5 @@ pub(super) struct Primary {
     /// The members that these terms leave out.
     left_out: RefCell<Vec<NodeId>>,
     expiring: Expiring,
+    removals: RemovalBudget,
 }

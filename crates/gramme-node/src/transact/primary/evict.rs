@@ -7,7 +7,7 @@ use super::apply::quorum_timeout;
 use super::expire::read_majority;
 use super::takeover;
 use super::takeover::Role;
-use crate::coordinate::{self, Origin};
+use crate::coordinate::{self, Origin, within};
 use crate::probe::Probe;
 use crate::replica::{CommitInfo, Replica};
 use crate::store::StoredRecord;
@@ -67,10 +67,13 @@ fn check_primary(node: &Transactor, partition: PartitionId) -> Result<(), Reason
 /// Returns a key's record or its outline, with all acknowledged writes, or `None` if it cannot be read. A primary that has just restarted
 /// or is being refilled must ask the other homes: if it waited until it has caught up, its partitions would crowd out all others.
 async fn load(node: &Transactor, home: &Replica, key: &Key) -> Option<Rc<StoredRecord>> {
+    let own = async || node.store.latest(&home.row(key)).await.ok().map(StoredRecord::without_large_value);
     if !node.has_caught_up(home.partition()) {
-        read_majority(node, home.partition(), key, node.env.now() + READ_WAIT).await?;
+        let (deadline, before) = (node.env.now() + READ_WAIT, own().await.unwrap_or_default());
+        let _share = within(node, deadline, node.primary.removals.share_for(&before)).await?;
+        read_majority(node, home.partition(), key, deadline).await?;
     }
-    node.store.latest(&home.row(key)).await.ok().map(StoredRecord::without_large_value)
+    own().await
 }
 
 /// Returns the write that evicts a record, or `None` if the key must stay.

@@ -155,6 +155,7 @@ async fn expire(node: &Transactor, home: &Replica, key: &Key, now_ms: u64) -> Op
         }
         return Some(());
     }
+    let _share = node.primary.removals.share_for(&own).await;
     if takeover::resolve_role(node, partition, TakeoverPolicy::No, true, node.is_fit()) != Role::Primary {
         return None;
     }

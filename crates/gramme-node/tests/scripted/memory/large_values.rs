@@ -2,14 +2,17 @@
 
 use crate::batches::{redis_key, sets, stored_count};
 use crate::coalescing::primary;
-use crate::rounds::{exchange, find, granted_in, request_lock, round, run, wall_ms};
+use crate::rounds::{accept_term, exchange, find, granted_in, request_lock, round, run, wall_ms};
 use crate::strict::{call, command, execute_and_store, rows, started};
 use crate::world::*;
 use bytes::Bytes;
 use gramme_core::codec::encode_record;
+use gramme_core::notifications::Flags;
 use gramme_core::record::checksum;
-use gramme_core::{Clock, Content, Context, Frontier, Incarnation, Key, Record, RequestId, Sibling, Stamp};
-use gramme_node::request::{CopyPage, Get, Request, Response, SnapshotCall};
+use gramme_core::{
+    Clock, Content, Context, Frontier, Incarnation, Key, NodeId, Record, RequestId, Sibling, Stamp,
+};
+use gramme_node::request::{AdminRequest, CopyPage, Get, Request, Response, SnapshotCall};
 use gramme_node::rows::KIND_STRICT_BUCKET;
 use gramme_node::{Memory, MemoryLimits};
 use gramme_storage::memory::MemoryEngine;
@@ -137,6 +140,30 @@ fn a_primary_keeps_no_old_values_and_replaces_them_in_steps() {
         assert_eq!(stored_count(&sent), Some(8));
     }
     assert!(harness.world.disk.take_peaks().0 <= 4);
+}
+
+/// Regression test: the other homes sent all their values at once, and the node ran out of memory.
+#[test]
+fn a_primary_reads_few_values_at_once_when_many_expire_together() {
+    let harness = primary();
+    let _setting = harness.request(AdminRequest::SetNotifications(Flags::parse(b"Ex").unwrap()).into());
+    let expires_ms = wall_ms(&harness) + 2_000;
+    merge_all(&harness, |number| {
+        let value = large_record(number).siblings()[0].clone();
+        Record::with_only(Sibling { ttl_ms: expires_ms - value.stamp.ms(), ..value })
+    });
+    let mut most_reads = 0;
+    for _ in 0..300 {
+        harness.pass_ms(10);
+        let sent = accept_term(&harness, Stamp(0));
+        let of_kind = |kind| sent.iter().filter(move |one| kind_of(&one.body) == kind);
+        let reads_at = |&home: &NodeId| of_kind("read").filter(|read| read.to == home).count();
+        most_reads = harness.others().iter().map(reads_at).fold(most_reads, usize::max);
+        of_kind("read").for_each(|read| harness.reply(read, read_reply(&Record::new())));
+        of_kind("merge").for_each(|merge| harness.reply(merge, PeerReply::Merge));
+    }
+    assert_eq!(harness.world.messages.take().len(), KEYS, "each key has sent its event");
+    assert!((1..=8).contains(&most_reads), "{most_reads} values were requested from one home at once");
 }
 
 #[test]
