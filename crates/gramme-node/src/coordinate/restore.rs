@@ -6,6 +6,7 @@
 //! [same new dot](crate::saved) in every restore.
 
 use crate::coordinate::batch::{send_records, split_for_peers};
+use crate::coordinate::evicted::{counts_as_evicted, without_evicted};
 use crate::coordinate::explain::Explain;
 use crate::coordinate::fast_path::forces_slow_path;
 use crate::coordinate::latest::are_absent;
@@ -84,6 +85,9 @@ pub(crate) async fn restore_saved(
     deadline: Mono,
 ) -> Result<Acks, Failure> {
     let partition = node.partition_of(&saved.key);
+    if counts_as_evicted(node, &saved.key, &saved.record).await {
+        return Ok(Acks::default());
+    }
     if let Some(ended) = node.ended.get(&partition).filter(|ended| ended.has_void_sibling(&saved.record)) {
         let read = Get { r: Some(Level::Quorum), ..Get::new(saved.key.clone()) };
         let got = get(node, partition, read, deadline).await?;
@@ -176,7 +180,7 @@ pub(crate) async fn restore_batch<'r>(
 /// are not `Applied` one by one. `MaybeApplied` means that the key was new, but some homes may have its record by now.
 pub(crate) async fn restore_new(node: &Coordinator, records: Vec<Pulled>, deadline: Mono) -> Vec<Outcome> {
     let records: Vec<Pulled> = records.into_iter().map(|pulled| with_lost_writes(node, pulled)).collect();
-    let new: Vec<Pulled> = with_absence(node, &records)
+    let new: Vec<Pulled> = with_absence(node, without_evicted(node, &records).await)
         .await
         .filter_map(|(pulled, is_absent)| is_absent.then_some(pulled))
         .cloned()
@@ -185,7 +189,7 @@ pub(crate) async fn restore_new(node: &Coordinator, records: Vec<Pulled>, deadli
     let singles: BTreeSet<&Key> = singles.into_iter().map(|pulled| &pulled.key).collect();
     let sent: Vec<Pulled> = new.iter().filter(|pulled| !singles.contains(&pulled.key)).cloned().collect();
     // A home acknowledges a late copy too, without storing it.
-    let stored: BTreeSet<(&Key, &Bytes)> = with_absence(node, &sent)
+    let stored: BTreeSet<(&Key, &Bytes)> = with_absence(node, sent.iter().collect())
         .await
         .filter_map(|(pulled, is_absent)| (!is_absent).then_some((&pulled.key, &pulled.record)))
         .collect();
@@ -210,8 +214,9 @@ fn with_lost_writes(node: &Coordinator, pulled: Pulled) -> Pulled {
 /// Pairs each record with whether all homes say that they have no record of its key.
 async fn with_absence<'r>(
     node: &Coordinator,
-    records: &'r [Pulled],
+    records: Vec<&'r Pulled>,
 ) -> impl Iterator<Item = (&'r Pulled, bool)> {
     let keys: Vec<_> = records.iter().map(|pulled| (node.partition_of(&pulled.key), &pulled.key)).collect();
-    records.iter().zip(are_absent(node, &keys, |partition| node.live().homes(partition)).await)
+    let are_absent = are_absent(node, &keys, |partition| node.live().homes(partition)).await;
+    records.into_iter().zip(are_absent)
 }

@@ -171,6 +171,7 @@ impl<'r> Properties<'r> {
             | PeerRequest::LastUsed { .. }
             | PeerRequest::Seen
             | PeerRequest::Held
+            | PeerRequest::NewestEvicted { .. }
             | PeerRequest::Ping
             | PeerRequest::BucketsDigest { .. }
             | PeerRequest::Buckets { .. }

@@ -2,7 +2,9 @@
 //! that it does not delay the others.
 
 use super::properties::{EXPIRES, FOR_CLIENT, FOR_PRIMARY, ONCE, Properties, READS, SHED};
-use crate::coordinate::{confirm_here, create_here, flush_here, latest, put_here, watch_here};
+use crate::coordinate::{
+    confirm_here, create_here, flush_here, latest, newest_evicted_here, put_here, watch_here,
+};
 use crate::env::{Fact, Mono};
 use crate::front::Node;
 use crate::heal::regions::{fill, overwritten};
@@ -107,6 +109,9 @@ pub(crate) fn serve(
         PeerRequest::Evict { keys, cutoff_ms } => serve_async(node, "evict", respond, async move |node| {
             transact::evict(node, partition, &keys, cutoff_ms).await.map(|()| PeerReply::Evicted)
         }),
+        PeerRequest::NewestEvicted { bucket } => {
+            respond(PeerReply::NewestEvicted { written_ms: newest_evicted_here(node, partition, &bucket) })
+        }
         PeerRequest::Held => respond(PeerReply::Held { writes: node.held_writes(partition) }),
         PeerRequest::Seen | PeerRequest::Flush { .. } => {
             serve_async(node, "flush", respond, async move |node| flush_here(node, partition, request).await)

@@ -37,7 +37,14 @@ impl Replica {
 
     /// Updates the index for a changed record. `encoded` is `after` as it will be stored.
     pub(super) fn index_change(&self, key: &Key, before: &Record, after: &Record, encoded: &[u8]) {
-        self.with_lru(|lru| lru.count_tombstone(key, is_dead(before, 0), is_dead(after, 0)));
+        self.with_lru(|lru| {
+            let is_tombstone = is_dead(after, 0);
+            lru.count_tombstone(key, is_dead(before, 0), is_tombstone);
+            let is_removal = after.last_written().is_some_and(|last| last.request.removed_ms().is_some());
+            if is_tombstone && is_removal && before.values(0).next().is_some() {
+                lru.note_eviction(key.bucket(), before.changed_ms());
+            }
+        });
         if before.large_collections().next().is_some() && after.large_collections().next().is_none() {
             self.forget_if_idle(key);
         }

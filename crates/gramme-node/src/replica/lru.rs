@@ -26,6 +26,8 @@ pub(crate) struct Lru {
     tombstones: Rows,
     /// Those of them that are in caches.
     cache_tombstones: Rows,
+    /// For each cache: when the newest of its evicted values was written, in milliseconds since 1970.
+    newest_evicted_ms: BTreeMap<String, u64>,
     /// The buckets whose older keys a scan has yet to add.
     unscanned: Vec<String>,
     /// The position at which the next search for old keys begins.
@@ -99,6 +101,7 @@ impl Lru {
             volatile,
             tombstones,
             cache_tombstones,
+            newest_evicted_ms: BTreeMap::new(),
             unscanned: Vec::new(),
             hand: 0,
         }
@@ -116,6 +119,7 @@ impl Lru {
         self.keys.retain(|key, _| is_unchanged(key.bucket()));
         self.keys.shrink_to_fit();
         self.volatile.retain(|bucket, _| is_unchanged(bucket));
+        self.newest_evicted_ms.retain(|bucket, _| policies.contains_key(bucket));
         for (bucket, _) in policies.iter().filter(|(_, evict)| **evict == Evict::VolatileLru) {
             self.volatile.entry(bucket.clone()).or_default();
         }
@@ -200,6 +204,18 @@ impl Lru {
                 self.cache_tombstones.count(key, is_tombstone);
             }
         }
+    }
+
+    pub(crate) fn note_eviction(&mut self, bucket: &str, written_ms: u64) {
+        if let Some(newest_ms) = self.newest_evicted_ms.get_mut(bucket) {
+            *newest_ms = written_ms.max(*newest_ms);
+        } else if self.policies.contains_key(bucket) {
+            self.newest_evicted_ms.insert(bucket.to_owned(), written_ms);
+        }
+    }
+
+    pub(crate) fn newest_evicted_ms(&self, bucket: &str) -> Option<u64> {
+        self.newest_evicted_ms.get(bucket).copied()
     }
 
     pub(crate) fn tombstones(&self) -> Rows {

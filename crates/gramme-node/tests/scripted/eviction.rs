@@ -6,12 +6,13 @@ use gramme_core::bucket::{BucketFact, BucketSettings, Evict, Mode};
 use gramme_core::cache::{CacheFrontier, CacheFrontiers};
 use gramme_core::codec::encode_record;
 use gramme_core::{Content, Frontier, Incarnation, Key, Record, Sibling, Stamp};
+use gramme_node::request::{Request, Response, Restore};
 use gramme_node::rows::{self, KIND_CACHE_FRONTIERS, KIND_DUE};
 use gramme_node::{DataState, Memory, MemoryLimits, Probe};
 use gramme_storage::memory::MemoryEngine;
 use gramme_storage::{Batch, Engine};
 use gramme_wire::transact::{CacheRoom, Capacity, Latest, Read, Shortage, Transact};
-use gramme_wire::{Body, PeerReply, PeerRequest, Put};
+use gramme_wire::{Body, PeerReply, PeerRequest, Pulled, Put};
 
 /// Gives the bucket a policy, as gossip does. The node has not acted on it yet.
 fn receive_policy(harness: &Harness, evict: Evict) {
@@ -92,6 +93,70 @@ fn a_newer_write_that_the_primary_has_missed_survives_an_eviction() {
     let visible = |record: Record| record.last_written().map(|last| last.content.clone());
     assert_eq!(visible(evicted.join(&foreign(7, 1, "old"))), Some(Content::Tombstone));
     assert_eq!(visible(evicted.join(&foreign(8, 2, "new"))), Some(Content::Value("new".into())));
+}
+
+/// Replies to the questions before a restore. Only one home has evicted anything.
+fn report_newest_evicted(harness: &Harness, written_ms: Option<u64>) {
+    for (question, written_ms) in take(harness, "newest evicted").iter().zip([None, written_ms]) {
+        harness.reply(question, PeerReply::NewestEvicted { written_ms });
+    }
+}
+
+/// Regression test: a client's write since the loss was evicted, and then a restore brought back the value before it.
+#[test]
+fn a_restore_skips_the_values_that_are_no_newer_than_an_evicted_one() {
+    let written_ms = |n| foreign(7, n, "").changed_ms();
+    let is_restored = |policy, n, at_other_home: Option<u64>| {
+        let harness = primary(Evict::Lru);
+        store(&harness, "k", &foreign(7, 5, "since the loss"));
+        evict(&harness, "k", u64::MAX).expect("the key is evicted");
+        set_policy(&harness, policy);
+        let saved = Restore { key: key("saved"), record: foreign(8, n, "saved") };
+        let _pending = harness.request(Request::Restore(Box::new(saved)));
+        if policy == Evict::Lru {
+            report_newest_evicted(&harness, at_other_home.map(written_ms));
+        }
+        !take(&harness, "merge").is_empty()
+    };
+    assert_eq!([4, 5, 6].map(|n| is_restored(Evict::Lru, n, None)), [false, false, true]);
+    assert_eq!([6, 8].map(|n| is_restored(Evict::Lru, n, Some(7))), [false, true]);
+    assert!(is_restored(Evict::VolatileLru, 4, None), "the policy protects a value without a TTL");
+}
+
+#[test]
+fn a_batch_of_a_restore_skips_them_too() {
+    let harness = primary(Evict::Lru);
+    let pulled = |(name, n)| Pulled { key: key(name), record: encode_record(&foreign(8, n, "saved")) };
+    let pending = harness.request(Request::RestoreNew([("old", 4), ("new", 6)].map(pulled).into()));
+    report_newest_evicted(&harness, Some(foreign(7, 5, "").changed_ms()));
+    let checks = take(&harness, "check");
+    assert_eq!(checks[0].body, Body::Request(PeerRequest::Check { keys: vec![key("new")] }));
+    harness.pass_ms(2_000);
+    let Response::RestoredNew(outcomes) = pending.response() else { panic!("it should list the results") };
+    assert_eq!(outcomes[0], gramme_core::Outcome::NotApplied);
+}
+
+#[test]
+fn a_tombstone_from_a_backup_counts_as_no_eviction() {
+    let harness = primary(Evict::Lru);
+    let newest_evicted = |correlation| {
+        harness.receive(
+            harness.list[1],
+            correlation,
+            500_000,
+            PeerRequest::NewestEvicted { bucket: "b".into() },
+        );
+        take(&harness, "newest evicted").remove(0).body
+    };
+    let other = primary(Evict::Lru);
+    store(&other, "k", &foreign(7, 5, "value"));
+    let tombstone = evict(&other, "k", u64::MAX).unwrap();
+    store(&harness, "never had", &tombstone);
+    assert_eq!(newest_evicted(20), Body::Reply(PeerReply::NewestEvicted { written_ms: None }));
+    store(&harness, "k", &foreign(7, 5, "value"));
+    store(&harness, "k", &tombstone);
+    let written_ms = Some(foreign(7, 5, "").changed_ms());
+    assert_eq!(newest_evicted(21), Body::Reply(PeerReply::NewestEvicted { written_ms }));
 }
 
 #[test]

@@ -61,6 +61,10 @@ pub enum PeerReply {
     },
     /// Reply to `Evict`: W nodes have the tombstones of all keys that the primary did not skip.
     Evicted,
+    /// Reply to `NewestEvicted`, in milliseconds since 1970; `None` if the home has evicted nothing since it started.
+    NewestEvicted {
+        written_ms: Option<u64>,
+    },
     /// Reply to `Held`: the writes that the node has as a home, as a former home or in hints; `None` if it is none of these.
     Held {
         writes: Option<Seen>,

@@ -95,6 +95,8 @@ pub enum PeerRequest {
     Evict { keys: Vec<Key>, cutoff_ms: u64 },
     /// After a member has returned, a coordinator asks the homes and fallbacks of a partition which of its writes they hold.
     Held,
+    /// Before a restore: asks a home how new the values of the partition were that it has evicted from a cache.
+    NewestEvicted { bucket: String },
     /// Before a flush, its coordinator asks each home which writes it has seen.
     Seen,
     /// A coordinator has a home remove one page of a bucket's records, without tombstones (`docs/protocol/deletes.md#flushes`).

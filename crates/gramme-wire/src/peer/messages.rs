@@ -63,6 +63,7 @@ enums! {
         94 => Acceptor,
         96 => Snapshot(request),
         99 => Held,
+        101 => NewestEvicted { bucket },
     }
     PeerReply {
         2 => Read { complete, record, frontier },
@@ -101,6 +102,7 @@ enums! {
         97 => Snapshot(reply),
         98 => Shared(versions),
         100 => Held { writes },
+        102 => NewestEvicted { written_ms },
     }
     Reconcile {
         1 => Digest { digest },

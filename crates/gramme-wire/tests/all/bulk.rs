@@ -77,6 +77,8 @@ fn messages() -> Vec<(&'static str, Body)> {
         ("created", PeerReply::Created { outcomes }.into()),
         ("held", PeerRequest::Held.into()),
         ("held_reply", PeerReply::Held { writes: Some(crate::common::seen_of([(9, (1, 300))])) }.into()),
+        ("newest_evicted", PeerRequest::NewestEvicted { bucket: "pages".to_owned() }.into()),
+        ("newest_evicted_reply", PeerReply::NewestEvicted { written_ms: Some(1_760_000_000_000) }.into()),
     ]
 }
 

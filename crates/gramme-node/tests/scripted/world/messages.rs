@@ -37,6 +37,9 @@ pub fn kind_of(body: &Body) -> &'static str {
         Body::Request(PeerRequest::MergeCommitted { .. }) => "committed merge",
         Body::Request(PeerRequest::Evict { .. }) => "evict",
         Body::Reply(PeerReply::Evicted) => "evicted reply",
+        Body::Request(PeerRequest::NewestEvicted { .. }) | Body::Reply(PeerReply::NewestEvicted { .. }) => {
+            "newest evicted"
+        }
         Body::Request(PeerRequest::Held) | Body::Reply(PeerReply::Held { .. }) => "held",
         Body::Request(PeerRequest::Seen) => "seen",
         Body::Reply(PeerReply::Seen { .. }) => "seen reply",
