@@ -33,7 +33,7 @@ test('a zone that is down is one problem, and failing requests are another', asy
   [2, 3].forEach(kill);
   await see(page, '#sentence', 'zone az-2 is down (2 nodes)');
   await see(page, '#ring', '256lack a copy');
-  assert.deepEqual(await page.locator('#problems b').allTextContents(), ['zone az-2']);
+  assert.deepEqual(await page.locator('#problems b').allTextContents(), ['zone az-2'], await page.locator('#problems').textContent());
   const { y, height } = await page.locator('#problems').boundingBox();
   assert.ok(y + height < page.viewportSize().height, 'the problem is on the first screen');
   assert.deepEqual(await page.locator('.zone-row').allTextContents(), ['Zone az-1: 2 of 2 up', 'Zone az-2: 0 of 2 up', 'Zone az-10: 2 of 2 up']);
