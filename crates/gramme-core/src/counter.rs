@@ -9,6 +9,7 @@
 //!   it keeps the value's stamp, so that it does not hide a concurrent SET.
 //! - Every other write keeps the runs too, marked as replaced.
 //! - Readers take the value that was written last, and add the increments that only its siblings' runs contain.
+//! - A [sloppy SET](sloppy_mark) replaces even the increments that it has not seen.
 
 pub(crate) mod expiry;
 mod runs;
@@ -96,7 +97,8 @@ impl Counter {
         };
         let start = number.map(|number| if exists { number - own.live() } else { 0 });
         let increments_only = !exists || own.increments_only;
-        let mut runs = Runs { increments_only, ..own };
+        let is_sloppy = own.is_sloppy && !increments_only;
+        let (mut runs, mut earlier) = (Runs { increments_only, is_sloppy, ..own }, Runs::default());
         // With lifetimes, all values agree on the TTL, and increments keep it even if they survive a later DEL.
         let (mut expiry, is_aligned) = ((0, 0), lifetime::is_stored_in(record));
         for sibling in record.siblings() {
@@ -104,8 +106,9 @@ impl Counter {
             if (is_aligned || sibling.stamp == last.stamp) && sibling.content != Content::Tombstone {
                 expiry = expiry.max((theirs.ttl_version, sibling.expires_ms().unwrap_or(0)));
             }
-            runs.join(&theirs);
+            if is_sloppy && sibling.stamp != last.stamp { earlier.join(&theirs) } else { runs.join(&theirs) }
         }
+        runs.join_as_replaced(earlier);
         runs.ttl_version = expiry.0;
         let mut counter = Counter { value: Value::None, runs, stamp: last.stamp, expiry: expiry.1 };
         if counter.expiry > 0 && counter.expiry <= now_ms {
@@ -135,6 +138,13 @@ impl Counter {
             self.stamp = Stamp(self.stamp.0 + 1);
         }
     }
+}
+
+/// Returns the metadata entry for a value that is set without a majority of its homes, unless it is no number. Such a SET takes effect
+/// when it reaches them. The increments that they have answered until then came before it, and must not be added to it.
+pub fn sloppy_mark(value: &[u8]) -> Option<(Bytes, Bytes)> {
+    let runs = Runs { is_sloppy: true, ..Runs::default() };
+    parse_integer(value).map(|_| (Bytes::from_static(NAME), runs.write()))
 }
 
 /// Whether a record has counter runs.
@@ -169,6 +179,8 @@ pub fn write(
 ) -> Result<bool, IncrementError> {
     let mut counter = Counter::from_record(record, now_ms);
     if let Some(kept) = kept.filter(|_| !matches!(change, Change::Extend(..))) {
+        // All homes have the SET, and this one has what they stored before it.
+        counter.runs.is_sloppy = false;
         counter.prune(kept, now_ms);
     }
     match change {
@@ -204,6 +216,7 @@ pub fn write(
         Change::Replace => {
             counter.runs.mark_replaced();
             (counter.runs.increments_only, counter.runs.ttl_version) = (false, 0);
+            counter.runs.is_sloppy = Runs::from_sibling(sibling).is_some_and(|own| own.is_sloppy);
         }
     }
     store_runs(sibling, &counter.runs);
@@ -230,7 +243,7 @@ pub fn already_applied(record: &Record, name: RequestId, now_ms: u64) -> Option<
 }
 
 fn store_runs(sibling: &mut Sibling, runs: &Runs) {
-    sibling.set_meta(NAME, Some(runs).filter(|runs| !runs.all.is_empty()).map(Runs::write));
+    sibling.set_meta(NAME, Some(runs).filter(|runs| !runs.all.is_empty() || runs.is_sloppy).map(Runs::write));
 }
 
 fn set(sibling: &mut Sibling, value: Value, stamp: Stamp) {

@@ -11,11 +11,12 @@ struct Home {
     n: u64,
     record: Record,
     now_ms: u64,
+    lacks_majority: bool,
 }
 
 impl Home {
     fn new(incarnation: u64) -> Home {
-        Home { incarnation, n: 0, record: Record::new(), now_ms: 1000 }
+        Home { incarnation, n: 0, record: Record::new(), now_ms: 1000, lacks_majority: false }
     }
 
     fn write(
@@ -31,6 +32,8 @@ impl Home {
         let request = u128::from(self.incarnation) << 64 | u128::from(self.n);
         let written = with_content(dot, request, content);
         let mut sibling = Sibling { stamp: Stamp::from_ms(self.now_ms), ..written };
+        let set = value.filter(|_| self.lacks_majority && change == Change::Replace);
+        sibling.meta.extend(set.and_then(|text| counter::sloppy_mark(text.as_bytes())));
         assert!(counter::write(&self.record, &mut sibling, change, kept, self.now_ms)?);
         self.record = self.record.put(&Context::from_record(&self.record, None), sibling);
         Ok(())
@@ -111,6 +114,75 @@ fn a_set_or_del_replaces_what_it_has_seen() {
     assert_eq!(sync(&mut one, &mut other).as_deref(), Some("text"));
     let refused = one.write(None, Change::Add { by: 1, first: 0, expiry: None, name: None }, None);
     assert_eq!(refused, Err(IncrementError::NotAnInteger));
+}
+
+/// Regression test: INCR replied 6 and 7 on one side, the other set 100, and the merge gave 102, which no order of these explains.
+#[test]
+fn a_sloppy_set_replaces_the_increments_that_it_has_not_seen() {
+    for knows_the_counter in [false, true] {
+        let (mut majority, mut minority) = homes();
+        majority.add(5);
+        if knows_the_counter {
+            sync(&mut majority, &mut minority);
+        }
+        minority.lacks_majority = true;
+        minority.set("100");
+        majority.add(1);
+        let mut behind = Home { record: majority.record.clone(), ..Home::new(3) };
+        majority.add(1);
+        assert_eq!(sync(&mut behind, &mut minority).as_deref(), Some("100"));
+        minority.add(10);
+        assert_eq!(
+            sync(&mut majority, &mut minority).as_deref(),
+            Some("110"),
+            "what builds on the SET counts"
+        );
+        majority.add(1);
+        minority.add(20);
+        assert_eq!(sync(&mut majority, &mut minority).as_deref(), Some("131"));
+    }
+}
+
+#[test]
+fn a_late_ttl_change_of_the_older_value_takes_no_increment_from_a_sloppy_set() {
+    let (mut home, _) = homes();
+    home.set("5");
+    let mut late = Sibling { dot: dot(2, 1), ..home.record.siblings()[0].clone() };
+    home.lacks_majority = true;
+    home.set("100");
+    home.add(1);
+    let extend = Change::Extend(late.stamp, 60_000);
+    assert_eq!(counter::write(&home.record, &mut late, extend, None, home.now_ms), Ok(false));
+    home.record = home.record.put(&Context::blind(), late);
+    assert_eq!(home.value().as_deref(), Some("101"));
+}
+
+/// A backup may then have the counter, and a restore merges it with the increments since a loss.
+#[test]
+fn a_sloppy_set_is_an_ordinary_one_after_the_next_set_or_once_all_homes_have_it() {
+    let endings: [fn(&mut Home); 2] = [
+        |home| home.set("101"),
+        |home| {
+            let increment = Change::Add { by: 1, first: 0, expiry: None, name: None };
+            home.write(None, increment, Some(RUNS_KEPT)).unwrap()
+        },
+    ];
+    for end in endings {
+        let (mut one, mut other) = homes();
+        one.lacks_majority = true;
+        one.set("100");
+        one.lacks_majority = false;
+        end(&mut one);
+        other.add(10);
+        assert_eq!(sync(&mut one, &mut other).as_deref(), Some("111"));
+    }
+}
+
+#[test]
+fn the_mark_of_a_sloppy_set_keeps_its_bytes_and_is_only_for_numbers() {
+    let (name, bytes) = counter::sloppy_mark(b"-7").unwrap();
+    assert_eq!((&name[..], &bytes[..4], bytes.len()), (&b"\0runs"[..], &[1, 2, 0, 0][..], 8));
+    assert_eq!(counter::sloppy_mark(b"seven"), None);
 }
 
 /// A rate limiter counts with INCR, and sets the TTL after the first increment. If a concurrent increment removed the TTL, the limiter

@@ -36,6 +36,8 @@ pub(super) struct Runs {
     pub(super) all: BTreeMap<Dot, Run>,
     /// Whether the counter was created by increments alone. If so, it disappears once a DEL has replaced all of its increments.
     pub(super) increments_only: bool,
+    /// Whether the value was set without a majority of its homes: see [`super::sloppy_mark`].
+    pub(super) is_sloppy: bool,
     /// How often the TTL was changed. In a record without lifetimes, the higher version decides the TTL of two siblings with the same stamp.
     pub(super) ttl_version: u64,
 }
@@ -48,20 +50,28 @@ impl Runs {
 
     pub(super) fn read(bytes: &[u8]) -> Result<Runs, BadBytes> {
         let mut r = unseal(bytes, VERSION)?;
-        let (increments_only, ttl_version, count) = (r.flag()?, r.varint()?, r.count_of(RUN_BYTES_MIN)?);
+        let (origin, ttl_version, count) = (r.u8()?, r.varint()?, r.count_of(RUN_BYTES_MIN)?);
+        let (increments_only, is_sloppy) = match origin {
+            0..=SLOPPY => (origin == INCREMENTS_ONLY, origin == SLOPPY),
+            _ => return Err(BadBytes::Malformed),
+        };
         let all = r.list(count, |r| {
             let id = Dot::new(Incarnation(r.u64()?), r.varint()?);
             let (n, total, replaced_n, replaced) = (r.varint()?, r.signed()?, r.varint()?, r.signed()?);
             Ok((id, Run { n, total, replaced_n, replaced, named_s: r.varint()? }))
         })?;
         r.end()?;
-        Ok(Runs { all: all.into_iter().collect(), increments_only, ttl_version })
+        Ok(Runs { all: all.into_iter().collect(), increments_only, is_sloppy, ttl_version })
     }
 
     pub(super) fn write(&self) -> Bytes {
         let mut w = Writer::new();
         w.u8(VERSION);
-        w.u8(self.increments_only.into());
+        w.u8(match (self.increments_only, self.is_sloppy) {
+            (true, _) => INCREMENTS_ONLY,
+            (false, true) => SLOPPY,
+            (false, false) => 0,
+        });
         w.varint(self.ttl_version);
         w.varint(self.all.len() as u64);
         for (id, run) in &self.all {
@@ -88,6 +98,13 @@ impl Runs {
             }
             mine.named_s = mine.named_s.max(theirs.named_s);
         }
+    }
+
+    /// Like [`Runs::join`], for increments that came before this value. A run that also adds to this value is not one of them.
+    pub(super) fn join_as_replaced(&mut self, mut earlier: Runs) {
+        earlier.all.retain(|id, _| !self.all.get(id).is_some_and(|run| self.is_live(id, run)));
+        earlier.mark_replaced();
+        self.join(&earlier);
     }
 
     /// Whether a run has increments that no SET or DEL has replaced. Each increment has seen all earlier ones of its coordinator, so a SET
@@ -167,6 +184,9 @@ pub(super) fn id_of(name: RequestId) -> Dot {
 }
 
 const VERSION: u8 = 1;
+/// The values of the byte that says where a counter's value comes from.
+const INCREMENTS_ONLY: u8 = 1;
+const SLOPPY: u8 = 2;
 /// The fewest bytes that a run can take.
 const RUN_BYTES_MIN: usize = 14;
 /// With more runs than this, no further coordinator can add to a key until all homes have seen its record.

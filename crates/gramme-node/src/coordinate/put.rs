@@ -125,6 +125,11 @@ pub(super) async fn begin(
         };
         // A round has passed the barrier at its executor.
         let _write = if is_from_client { Some(node.barrier.enter(deadline).await) } else { None };
+        let is_sloppy = settings.mode == Mode::Lww
+            && node.needs_majority(&settings, put.w.unwrap_or(settings.w))
+            && !node.reaches_majority(partition);
+        let sloppy = is_sloppy.then(|| put.as_sloppy()).flatten();
+        let put = sloppy.as_ref().unwrap_or(put);
         own.replica
             .put(put, found, &settings, &own.hint_for, origin.decided(), || origin.in_time(node, deadline))
             .await

@@ -4,6 +4,7 @@ use super::Op;
 use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::collection::{self, Edit, EditOp, Expected};
+use gramme_core::counter;
 use gramme_core::counter::IncrementError;
 use gramme_core::limits::{SIBLING_BYTES_VALUES_MAX, elements_ms};
 use gramme_core::notifications::Event;
@@ -112,6 +113,13 @@ impl Put {
     pub fn finds_elements(&self, expected: Expected, record: &Record, now_ms: u64) -> bool {
         let current = collection::visible(record, now_ms);
         self.op.edits().is_some_and(|edits| expected.holds(current.as_deref(), edits))
+    }
+
+    /// Returns this put for a side without a majority of the homes, if that differs: see [`counter::sloppy_mark`].
+    pub fn as_sloppy(&self) -> Option<Put> {
+        let Op::Set(value) = &self.op else { return None };
+        let mark = counter::sloppy_mark(value).filter(|mark| !self.meta.contains(mark))?;
+        Some(Put { meta: self.meta.iter().cloned().chain([mark]).collect(), ..self.clone() })
     }
 
     /// Looks for this write in a record and returns its dot. If the write was overwritten and the record only remembers its request id,

@@ -5,7 +5,6 @@ use super::{everyday, redis};
 use crate::scenarios::{Scenario, scenario};
 use crate::workload::options::{FaultClass, RunOptions};
 use crate::workload::redis::Promise;
-use gramme_check::redis::Mix;
 
 pub(in crate::scenarios) const INTERRUPTED: [Scenario; 4] = [SIDES, PAUSE, SUCCESSION, FAULTS];
 
@@ -38,10 +37,6 @@ pub(in crate::scenarios) const SPLIT: Scenario = Scenario {
     set: |options, rng| {
         (SIDES.set)(options, rng);
         let redis = redis(options);
-        // A sloppy SET keeps the increments that it has not seen, which `safe-sides` reports. So no key here gets both.
-        let mixes =
-            [Mix::Registers, Mix::Transfers, Mix::Lock, Mix::Queue, Mix::Claims, Mix::Journal, Mix::Stream];
-        redis.set_mixes(&[rng.pick(&mixes), rng.pick(&mixes)]);
         (redis.from_ms, redis.until_ms) = (everyday::FAULT_MS + 50, everyday::FAULT_MS + 2_000);
     },
     ..scenario(

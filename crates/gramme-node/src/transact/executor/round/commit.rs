@@ -130,6 +130,9 @@ impl Round {
             if !(is_blind && matches!(put.op, Op::Set(_))) {
                 put.request = env.new_request_id();
             }
+            if grant.lacks_majority && !self.node.keeps_siblings(put.key.bucket()) {
+                put = put.as_sloppy().unwrap_or(put);
+            }
             put.w = w;
             put.events =
                 executed.events.as_mut().map(|events| events.remove(&put.key).unwrap_or_default().into());
