@@ -135,9 +135,13 @@ impl Slots {
         } else {
             FLOOR
         };
+        let is_capped = conditions.client_timeout.is_some_and(|timeout| target == target_max(timeout));
+        let increase = if is_capped && conditions.has_queue && floor == FLOOR { INCREASE } else { 0 };
         self.limit = Some(if self.latency <= target {
-            let wanted = if conditions.has_queue { fitting } else { LIMIT_AT_REST };
+            let wanted = if conditions.has_queue { fitting + increase } else { LIMIT_AT_REST };
             wanted.clamp(limit, 2 * limit).min(LIMIT_MAX)
+        } else if increase > 0 {
+            (fitting + increase).clamp(floor.min(limit), limit + increase).min(LIMIT_MAX)
         } else if is_too_slow && limit > floor {
             // A window is as long as a request takes, so halving would need many seconds.
             fitting.clamp(floor, limit)
@@ -155,8 +159,12 @@ impl Slots {
     fn target_latency(&self, conditions: Conditions) -> Duration {
         let queueing = if conditions.is_contended { CONTENDED_QUEUEING } else { QUEUEING };
         let target = self.base_latency.max(2 * self.base_sync) * 5 / 4 + queueing;
-        conditions.client_timeout.map_or(target, |timeout| target.min(QUEUEING.max(timeout / 4)))
+        conditions.client_timeout.map_or(target, |timeout| target.min(target_max(timeout)))
     }
+}
+
+fn target_max(client_timeout: Duration) -> Duration {
+    QUEUEING.max(client_timeout / 4)
 }
 
 /// The limit at startup, and the least to which it returns when no request has to wait.
@@ -164,7 +172,10 @@ pub const LIMIT_AT_REST: usize = 128;
 const LIMIT_MAX: usize = 2048;
 /// With fewer requests, batches and coalesced rounds get small, and each request costs more.
 const FLOOR: usize = 96;
-/// Reads of the disk gain nothing from that, and clients that time out need a short latency more.
+/// Is added to the limit while the clients' timeout sets the target. Shards that wait for the same peer then have the same latency and
+/// the same target, so an uneven split of that peer would last. An additive increase evens it out, as in TCP.
+const INCREASE: usize = FLOOR / 4;
+/// Reads of the disk gain nothing from large batches, and clients that time out need a short latency more.
 const LIMIT_MIN: usize = 4;
 /// How long requests in progress may wait for each other. With more, peers look slow.
 const QUEUEING: Duration = Duration::from_millis(50);
@@ -247,6 +258,29 @@ mod tests {
             }
         }
         assert_eq!(slots.free(now), FLOOR);
+    }
+
+    /// One of them used to stay at the floor for as long as the overload lasted.
+    #[test]
+    fn shards_that_wait_for_the_same_peer_get_even_shares_while_clients_time_out() {
+        let shard = |limit| Slots { limit: Some(limit), base_latency: 100 * MS, ..Slots::default() };
+        let (mut shards, mut now, work) = ([shard(FLOOR), shard(4 * FLOOR)], Mono(0), MS / 4);
+        let conditions =
+            Conditions { has_queue: true, client_timeout: Some(480 * MS), ..Conditions::default() };
+        for _ in 0..40 {
+            let running = shards.each_mut().map(|s| Vec::from_iter((0..s.free(now)).map(|_| s.take(now))));
+            now = now + work * (running[0].len() + running[1].len()) as u32;
+            for (slots, running) in shards.iter_mut().zip(running) {
+                for slot in running {
+                    slots.release(&slot);
+                    slots.measure(&slot, now);
+                }
+                slots.adapt(now, conditions);
+            }
+        }
+        let [first, second] = shards.each_mut().map(|slots| slots.free(now));
+        assert!(first.abs_diff(second) <= INCREASE, "{first} and {second} slots");
+        assert!(shards[0].latency() <= 140 * MS, "{:?}", shards[0].latency());
     }
 
     #[test]
