@@ -1,7 +1,7 @@
 //! Decides which node is the primary of a partition (`docs/rounds.md#primaries`).
 //!
 //! A node becomes the primary by starting a term that every reachable member accepts. It needs no majority, so each side of a network
-//! partition has its own primary. Terms are kept only in memory.
+//! partition has its own primary. Only the term of its ledger needs one, and is stored.
 
 use crate::id::NodeId;
 use crate::seen::Seen;
@@ -24,6 +24,8 @@ pub struct Primacy {
     role: Role,
     /// The last term in which this node was the primary.
     served: Term,
+    /// The first of this node's latest terms, if it knows of no other node's since, and all are of one layout.
+    ledger_term: Option<Term>,
     /// The highest term that is known to have started while this node was lost.
     deposed_by: Term,
     /// What each member had seen, as a home or in its hints, when it accepted this node's term. An entry is removed once this node has
@@ -58,6 +60,18 @@ impl Primacy {
     pub fn start_term(&mut self, me: NodeId, layout: u64) {
         let term = Term { number: self.term.number + 1, node: me, layout };
         (self.term, self.role) = (term, Role::Candidate(BTreeSet::new()));
+        self.ledger_term = self.ledger_term.filter(|first| first.layout == layout).or(Some(term));
+    }
+
+    /// The term in which this node leads the partition's ledger. A primary that only succeeds itself keeps it, and so saves two syncs.
+    pub fn ledger_term(&self, layout: u64) -> Option<Term> {
+        self.ledger_term.filter(|term| term.layout == layout)
+    }
+
+    /// Stops serving, and has the next term recover the ledger anew.
+    pub fn give_up_ledger(&mut self) {
+        self.ledger_term = None;
+        self.role = Role::Other;
     }
 
     /// Whether this node is a candidate, and this member has yet to accept its term.
@@ -91,7 +105,7 @@ impl Primacy {
         let is_current = term >= self.term;
         if is_current {
             // Rounds that hold locks here may still read, so `catch_up_to` stays.
-            (self.term, self.role) = (term, Role::Other);
+            (self.term, self.role, self.ledger_term) = (term, Role::Other, None);
         }
         is_current
     }
@@ -185,6 +199,21 @@ mod tests {
         primacy.try_to_serve(&[]);
         assert!(!primacy.depose(next) && primacy.is_primary(0), "a late notice");
         assert!(primacy.is_valid(primacy.served()) && !primacy.is_valid(first));
+    }
+
+    #[test]
+    fn a_primary_keeps_its_ledger_until_another_node_or_layout_comes_between() {
+        let mut primacy = Primacy::default();
+        primacy.start_term(A, 1);
+        let first = primacy.term();
+        primacy.resign();
+        primacy.start_term(A, 1);
+        assert_eq!([1, 2].map(|layout| primacy.ledger_term(layout)), [Some(first), None]);
+        primacy.follow(Term { number: 3, node: B, layout: 1 });
+        assert_eq!(primacy.ledger_term(1), None);
+        primacy.start_term(A, 1);
+        primacy.start_term(A, 2);
+        assert_eq!(primacy.ledger_term(2), Some(primacy.term()));
     }
 
     #[test]

@@ -44,8 +44,8 @@ pub(crate) use latest::{ask_latest, latest, latest_in};
 pub(crate) use list::{MergedPages, RecordPage, list};
 pub(crate) use locate::locate;
 pub(crate) use primary::{
-    PendingWrite, begin_as_primary, can_reach_w, put_in_term, read_into_own_copy, responsive_homes,
-    tombstone_expired_as_primary,
+    PendingWrite, begin_as_primary, can_reach_w, fetch_into_own_copy, put_in_term, read_into_own_copy,
+    responsive_homes, tombstone_expired_as_primary,
 };
 pub(crate) use put::{Origin, Remainder, check as check_put, merge_siblings, put_here, tombstone_expired};
 pub(crate) use restore::{restore, restore_batch, restore_new, restore_saved};

@@ -76,6 +76,7 @@ impl Node {
             let strict = Strict::new(Transactor::new(Coordinator::new(shard)));
             let below = Membership::new(Healer::new(Snapshots::new(strict)), acceptor);
             let node = Node(Rc::new(NodeState { below, once: RefCell::default() }));
+            transact::load_ledgers(&node).await?;
             if node.options.shard == 0 {
                 if node.options.directory == DataState::Refilling {
                     votes::forget(&node);

@@ -296,8 +296,12 @@ pub enum Probe {
     OwnCopyLate,
     /// A primary has received a change from a round that no longer holds the key's lock, and checks the change against all homes.
     ChangeFenced,
-    /// The executor of a transaction was lost, and this node has sent its copy of one of the transaction's changes to that key's primary.
-    KeptChangeSent,
+    /// A new primary has found an entry that may not have been applied.
+    EntryAdopted,
+    /// A home has brought a transaction to its end in place of the executor.
+    TransactionResolved,
+    /// A transaction has lost a lock before its entry arrived there.
+    TransactionAborted,
     /// This shard has become the primary of some partitions.
     TookOver,
     /// An executor has withdrawn a proposal that a door did not accept.

@@ -29,6 +29,7 @@ mod accessors;
 mod eviction;
 pub(crate) mod fetch;
 pub(crate) mod former;
+mod held;
 mod intake;
 mod layer;
 pub(crate) mod load;

@@ -99,7 +99,7 @@ impl Timeouts {
         );
         assert!(
             REDIAL + self.settle() < self.orphan_grace(),
-            "kept changes arrive before the locks of their round end"
+            "doors finish a proposal before the locks of its round end"
         );
         assert!(
             self.down_after() < self.unavailable_retry(),
@@ -107,8 +107,8 @@ impl Timeouts {
         );
         assert!(self.unavailable_retry() <= self.round());
         assert!(
-            OVERLOAD_LENIENCY * silence + self.settle() < self.kept_commit(),
-            "a commit is kept until its executor is known to be lost"
+            self.entry_overdue() < self.held_key(),
+            "a home resolves an entry before its keys are refused"
         );
         assert!(
             request + self.reply_grace() < self.finish_after(),
@@ -195,7 +195,7 @@ impl Timeouts {
         self.silence() / 3
     }
 
-    /// How long a lost executor's locks stay, so that the nodes that keep its commits can complete them.
+    /// How long a lost executor's locks stay, so that its doors can finish its proposals.
     pub(crate) fn orphan_grace(self) -> Duration {
         self.silence() * 8 / 15
     }
@@ -205,9 +205,14 @@ impl Timeouts {
         self.request() / 4
     }
 
-    /// How long a node keeps the copy of a commit whose executor is alive.
-    pub(crate) fn kept_commit(self) -> Duration {
+    /// How long a home leaves an entry to an executor that is alive.
+    pub(crate) fn entry_overdue(self) -> Duration {
         self.request()
+    }
+
+    /// How long a write that needs no old value waits for an undecided entry on its key.
+    pub(crate) fn held_key(self) -> Duration {
+        self.request() * 3 / 2
     }
 
     /// How long a door or an executor waits for the votes on a proposal.

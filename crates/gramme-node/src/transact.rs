@@ -5,6 +5,7 @@
 //! door      sends the runs of its clients to their executors, and delivers the results
 //! executor  gathers runs into rounds, which lock keys, run commands and commit their changes
 //! primary   grants locks, and stores changes
+//! ledger    commits transactions whole or not at all
 //! failover  finishes what a lost executor or primary has begun
 //! mailbox   holds the messages for a round
 //! send      sends messages between these roles
@@ -13,6 +14,7 @@
 pub(crate) mod door;
 pub(crate) mod executor;
 mod failover;
+mod ledger;
 mod mailbox;
 mod next;
 mod primary;
@@ -32,6 +34,7 @@ pub(crate) use failover::deadlines::{
     stopped, tick_loop,
 };
 pub(crate) use failover::deposed::{attach_terms, handle_deposed};
+pub(crate) use ledger::load_ledgers;
 pub(crate) use primary::evict::evict;
 pub(crate) use primary::expire::{read_majority, remove_expired_fields, watch_expiry};
 pub(crate) use primary::refusals::{report_capacity, report_usage};
@@ -45,7 +48,7 @@ use door::state::Door;
 use door::{delivery, finish};
 use executor::queue;
 use executor::state::Executor;
-use failover::{Failover, deadlines, deposed, kept, orphans, votes};
+use failover::{Failover, deadlines, deposed, orphans, votes};
 use gramme_core::PartitionId;
 use gramme_core::locks::{Address, Owner};
 use gramme_wire::transact::Transact;
@@ -63,6 +66,7 @@ layer! {
         door: Door,
         executor: Executor,
         primary: Primary,
+        ledgers: ledger::Ledgers,
         failover: Failover,
         /// The rounds and polls that have not ended, by number.
         mailboxes: RefCell<BTreeMap<u64, Rc<Mailbox>>>,
@@ -73,8 +77,8 @@ impl Transactor {
     pub(crate) fn new(below: Coordinator) -> Transactor {
         below.locks.start_numbers(below.env.random());
         let (executor, failover) = (Executor::new(), Failover::new(below.env.now()));
-        let (door, primary, mailboxes) = Default::default();
-        Transactor(Rc::new(TransactorState { below, door, executor, primary, failover, mailboxes }))
+        let (door, primary, ledgers, mailboxes) = Default::default();
+        Transactor(Rc::new(TransactorState { below, door, executor, primary, ledgers, failover, mailboxes }))
     }
 
     /// Registers a mailbox, which gets ticks until it is removed. Also returns its number.
@@ -102,7 +106,6 @@ pub(crate) fn receive(node: &Transactor, from: Address, message: Transact, deadl
         }
         Transact::Voted { poll, .. } => _ = deliver_to_round(node, poll, None, from, message),
         Transact::Committed { owner, .. } => {
-            kept::handle_reply(node, from, owner, &message);
             match finish::mailbox_number(node, owner) {
                 Some(number) => deliver_to_round(node, number, None, from, message),
                 None => deliver_to_round(node, owner.round, Some(owner), from, message),
@@ -117,6 +120,7 @@ pub(crate) fn receive(node: &Transactor, from: Address, message: Transact, deadl
         Transact::Capacity(capacity) => refusals::record_capacity(node, from, capacity),
         Transact::Usage(usage) => _ = node.env.quotas().of_peers.insert(from.node, (usage, node.env.now())),
         Transact::Delivery(message) => delivery::receive(node, from, message),
+        Transact::Ledger(message) => ledger::receive(node, from, message),
         Transact::Release { owner } => node.locks.release(owner),
         Transact::Abandon { owner } => node.locks.abandon(owner),
         Transact::Commit(commit) => {

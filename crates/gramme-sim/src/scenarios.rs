@@ -130,7 +130,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 187] = [
+pub const ALL: [Scenario; 189] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -491,6 +491,8 @@ pub const ALL: [Scenario; 187] = [
     feed::CONVERT,
     redis::safe::RESTART_TWO,
     redis::safe::SPLIT,
+    redis::safe::TRANSACTIONS,
+    redis::safe::TRANSACTIONS_FAULTS,
     snapshots::HEALTHY,
     snapshots::STRINGS,
     snapshots::RING,

@@ -12,12 +12,16 @@
 
 mod capacity;
 mod delivery;
+mod ledger;
 mod proposal;
 mod receipt;
 mod run;
 
 pub use capacity::{BucketUsage, CacheRoom, Capacity, Shortage};
 pub use delivery::{ClaimReply, DeliveryMessage};
+pub use ledger::{
+    Applied, Confirm, Entry, EntryState, Ledger, LedgerMessage, LedgerRow, Question, Step, Transaction,
+};
 pub use proposal::{Proposal, Vote, Voter};
 pub use receipt::Receipt;
 pub use run::{Command, End, Ran, Run, Taken, Watched};
@@ -114,6 +118,8 @@ pub enum Transact {
     },
     /// The reply to `Poll`. `memory_ms` says for how far back the sender remembers all its votes.
     Voted { poll: u64, vote: Vote, memory_ms: u64 },
+    /// A message about the entries of transactions.
+    Ledger(LedgerMessage),
 }
 
 /// The latest write of the key that names a run's queue, if the door is another home of that key. This saves the primary a `Check`.
@@ -202,6 +208,8 @@ pub struct Granted {
     pub batch: u64,
     /// Whether the values exceed the round's `bytes_max`. If so, `grants` lacks some keys.
     pub is_too_large: bool,
+    /// Proves in `Prepare` that the locks have been held ever since. `None` if the primary lacks the ledger of some key.
+    pub number: Option<u64>,
     pub grants: Vec<(Key, Result<Grant, Box<Failure>>)>,
 }
 
@@ -253,17 +261,13 @@ pub struct Commit {
     /// The stamp of all changes, and the time at which their commands ran.
     pub stamp: Stamp,
     pub now_ms: u64,
-    /// The changes for the receiver to store, and those for other primaries, which it keeps in case the executor is lost.
     pub changes: Vec<Arc<Change>>,
-    /// `None` on the first attempt, when a receiver stores only the changes that name it as their primary. On a resend, the receiver stores
-    /// all the changes.
+    /// `None` on the first attempt.
     pub again: Option<TakeoverPolicy>,
     /// Whether this message also releases the round's other locks at this shard.
     pub is_last: bool,
     /// A batch of the receiver's store that the round waits for; 0 for none.
     pub batch: u64,
-    /// All of the executor's rounds with a lower number than this have ended.
-    pub ended_below: u64,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -273,8 +277,6 @@ pub struct Change {
     pub put: Put,
     /// The shard that has granted the lock.
     pub primary: Address,
-    /// Whether the change belongs to a transaction over several keys, which other nodes finish if its executor is lost.
-    pub is_kept: bool,
     /// Whether a reply or another change depends on the key's old value. In a safe bucket, fallbacks then do not count towards W.
     pub needs_majority: bool,
     /// The id from the key's `Grant`.

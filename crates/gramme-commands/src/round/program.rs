@@ -82,6 +82,12 @@ impl Program {
         self.commands().any(KeyCommand::may_use_any_key)
     }
 
+    /// Whether some reply must show several keys as they were at one moment.
+    pub fn reads_keys_together(&self) -> bool {
+        let reads_several = |step: &Step| step.read() != Read::Nothing && step.keys().nth(1).is_some();
+        self.run.is_multi || self.may_use_any_key() || self.steps.iter().any(reads_several)
+    }
+
     /// Whether the command at a position overwrites one key, whatever its value, outside any transaction.
     pub(super) fn is_blind_set(&self, position: usize) -> bool {
         let is_blind = |step: &Step| step.read() == Read::Nothing && step.keys().nth(1).is_none();

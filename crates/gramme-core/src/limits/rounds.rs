@@ -24,11 +24,14 @@ pub const LOCK_KEYS_MAX: usize = 2048;
 pub const GRANTED_BYTES: usize = 1 << 20;
 /// Bytes of changes that a commit sends before it waits for the primaries to reply (backpressure).
 pub const COMMIT_BYTES_MAX: usize = 4 << 20;
-/// If a round's transactions total at most this many bytes, other nodes keep a copy of them, so that they can finish the commit if the
-/// executor dies.
-pub const KEPT_COMMIT_BYTES_MAX: usize = 256 << 10;
-/// Copies of commits that one shard keeps.
-pub const KEPT_COMMITS_MAX: usize = 1024;
+/// Bytes of changes and replies in a proposal. The doors of a larger round get plain claims.
+pub const PROPOSAL_BYTES_MAX: usize = 256 << 10;
+/// Bytes in the entries of one transaction. A larger one is stored without entries.
+pub const ENTRIES_BYTES_MAX: usize = 2 * COMMIT_BYTES_MAX;
+/// Bytes in the entries that one shard has as a primary. It refuses further transactions, whose doors resend them.
+pub const LEDGERS_BYTES_MAX: usize = 4 * ENTRIES_BYTES_MAX;
+/// The same for the number of entries in one partition.
+pub const LEDGER_ENTRIES_MAX: usize = 512;
 /// The largest run, in bytes, that a door resends in case a message was lost.
 pub const RUN_RESENT_BYTES_MAX: usize = 128 << 10;
 /// The largest script, in bytes, that is always sent as text. A longer one is referred to by its hash.

@@ -1,7 +1,7 @@
 //! The reads and writes of a key's primary, for Redis commands ([`crate::transact`]).
 
 use super::fast_path::begin_put;
-use super::get::get_as_primary;
+use super::get::{get, get_as_primary};
 use super::put::{self, Origin, PendingPut, Remainder, Results, Writing, check_reachable};
 use super::within;
 use crate::coordinate::Coordinator;
@@ -9,10 +9,10 @@ use crate::env::Mono;
 use crate::peers::Arrival;
 use crate::request::{Get, Health};
 use crate::shard::state::Unconfirmed;
-use crate::store::LimitCheck::Requested;
+use crate::store::LimitCheck::{self, Committed, Requested};
 use crate::store::{BatchId, StoredRecord};
 use gramme_core::bucket::Level;
-use gramme_core::{Dot, Frontier, Key, NodeId, PartitionId, Record};
+use gramme_core::{Clock, Context, Dot, Frontier, Key, NodeId, PartitionId, Record};
 use gramme_wire::{Done, Failure, Put, Reason};
 
 /// A write that the primary has appended and sent to the other homes. The next primary waits until it has finished.
@@ -149,12 +149,40 @@ pub(crate) async fn read_into_own_copy(
         got = get_as_primary(node, partition, read(homes_min), deadline).await;
     }
     let record = got?.record;
-    let Some(home) = node.home(partition).filter(|home| !record.is_empty() && !home.has(key, &record)) else {
-        return Ok((record, 0));
+    // Even if this node cannot store the record, it can return it, because another node has it on disk.
+    let batch = merge_into_own_copy(node, (partition, key), &record, Requested, deadline).await;
+    Ok((record, batch.unwrap_or(0)))
+}
+
+/// Has this home fetch the writes of a key that `clock` covers, from any node that has them.
+pub(crate) async fn fetch_into_own_copy(
+    node: &Coordinator,
+    partition: PartitionId,
+    (key, clock): &(Key, Clock),
+    deadline: Mono,
+) -> Result<(), Reason> {
+    let context = Context { clock: clock.clone(), ..Context::blind() };
+    let home = node.home(partition).ok_or(Reason::WrongNode)?;
+    if within(node, deadline, home.has_seen(key, &context)).await.ok_or(Reason::TooLate)? {
+        return Ok(());
+    }
+    let read = Get { r: Some(Level::One), min: Some(context), ..Get::new(key.clone()) };
+    let got = get(node, partition, read, None, deadline).await.map_err(|failure| failure.reason)?;
+    merge_into_own_copy(node, (partition, key), &got.record, Committed, deadline).await.map(drop)
+}
+
+/// Returns the batch that has the merged record, or 0 if there was nothing to merge.
+async fn merge_into_own_copy(
+    node: &Coordinator,
+    (partition, key): (PartitionId, &Key),
+    record: &Record,
+    standing: LimitCheck,
+    deadline: Mono,
+) -> Result<BatchId, Reason> {
+    let Some(home) = node.home(partition).filter(|home| !record.is_empty() && !home.has(key, record)) else {
+        return Ok(0);
     };
     let no_frontier = Frontier::none();
-    let merging = home.merge(Requested, key, StoredRecord::new(&record), &no_frontier, &[], || Ok(()));
-    // Even if this node cannot store the record, it can return it, because another node has it on disk.
-    let batch = within(node, deadline, merging).await.and_then(Result::ok).map_or(0, |merged| merged.batch);
-    Ok((record, batch))
+    let merging = home.merge(standing, key, StoredRecord::new(record), &no_frontier, &[], || Ok(()));
+    Ok(within(node, deadline, merging).await.ok_or(Reason::TooLate)??.batch)
 }

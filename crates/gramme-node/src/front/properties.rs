@@ -5,7 +5,7 @@ use gramme_commands::script::Query;
 use gramme_core::Key;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_wire::strict::{RaftRequest, StrictRequest};
-use gramme_wire::transact::{Lock, Receipt, Run, Transact};
+use gramme_wire::transact::{LedgerMessage, Lock, Receipt, Run, Transact};
 use gramme_wire::{PeerRequest, Pulled, Put, Replicated};
 
 /// A client waits for the request, and this shard does not coordinate it.
@@ -131,6 +131,18 @@ impl<'r> Properties<'r> {
                 Transact::Lock(lock) => (FOR_PRIMARY, Scope::Lock(lock), 0),
                 Transact::Recover(_) => (FOR_PRIMARY, Scope::Nothing, 0),
                 Transact::Commit(_) => (ONCE, Scope::Nothing, 0),
+                Transact::Ledger(message) => match message {
+                    LedgerMessage::Prepare { .. } => (ONCE, Scope::Nothing, 0),
+                    LedgerMessage::Ask(_) => (FOR_PRIMARY, Scope::Nothing, 0),
+                    LedgerMessage::Append { .. } | LedgerMessage::Confirm(_) => {
+                        (FOR_CLIENT, Scope::Nothing, 0)
+                    }
+                    LedgerMessage::Answer { .. }
+                    | LedgerMessage::Collect { .. }
+                    | LedgerMessage::Confirmed { .. }
+                    | LedgerMessage::Promised { .. }
+                    | LedgerMessage::Synced { .. } => (0, Scope::Nothing, 0),
+                },
                 Transact::Claim { .. }
                 | Transact::Claimed { .. }
                 | Transact::Ran { .. }

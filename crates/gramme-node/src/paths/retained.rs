@@ -4,7 +4,7 @@
 use crate::env::Mono;
 use gramme_core::Content;
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{Commit, Ran, Transact};
+use gramme_wire::transact::{Commit, LedgerMessage, Ran, Transact};
 use gramme_wire::{Body, Message, PeerReply, PeerRequest};
 use std::collections::VecDeque;
 
@@ -103,8 +103,12 @@ fn transact_bytes(message: &Transact) -> Option<usize> {
             commit_bytes(&proposal.commit) + runs.iter().map(|(_, ran)| reply_bytes(ran)).sum::<usize>()
         }
         Transact::Committed { results, .. } => results.len() * KEY_BYTES,
+        Transact::Ledger(LedgerMessage::Prepare { entries, .. }) => {
+            entries.iter().map(|(_, entry)| entry.bytes()).sum()
+        }
         // These are repeated anyway, or would be out of date.
-        Transact::Recover(_)
+        Transact::Ledger(_)
+        | Transact::Recover(_)
         | Transact::Recovered { .. }
         | Transact::Blocked { .. }
         | Transact::Busy { .. } => return None,

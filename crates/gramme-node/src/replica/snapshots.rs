@@ -10,11 +10,17 @@ use gramme_core::{Context, Dot, Key, Record};
 use gramme_wire::{Op, Put};
 use std::rc::Rc;
 
-/// Keeps a key's snapshot, and its row pinned, until it is dropped together with the key's exclusive lock.
+/// Keeps a key's snapshot, and its row pinned, until it is dropped together with the key's exclusive lock, or its entry's hold.
 pub(crate) struct SnapshotGuard {
     replica: Rc<Replica>,
     key: Key,
     _pin: RowPin,
+}
+
+impl SnapshotGuard {
+    pub(crate) fn key(&self) -> &Key {
+        &self.key
+    }
 }
 
 impl Drop for SnapshotGuard {

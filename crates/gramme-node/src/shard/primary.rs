@@ -1,6 +1,6 @@
 //! Determines the primary of a partition, and what this shard may do without a round.
 
-use super::state::{LocalLock, LockLease};
+use super::state::{Held, LocalLock, LockLease};
 use crate::env::Mono;
 use crate::live::fence_of;
 use crate::memory::Pressure;
@@ -112,6 +112,7 @@ impl Shard {
         usize::from(partition.0) < self.live.borrow().partitions()
             && self.is_primary(partition)
             && !self.locks.table.borrow().is_locked_exclusively(partition, key)
+            && !self.is_held(partition, key, Held::Unapplied)
             && self.members_ahead(partition).is_empty()
     }
 
@@ -157,6 +158,7 @@ impl Shard {
     pub(crate) fn may_overwrite(&self, partition: PartitionId, key: &Key) -> bool {
         self.may_read_unlocked(partition, key)
             && !self.locks.table.borrow().is_locked(partition, key)
+            && !self.is_held(partition, key, Held::Unsettled)
             && self.has_caught_up(partition)
     }
 
@@ -181,6 +183,7 @@ impl Shard {
         self.locks.request(owner, true, [(partition, key)].into_iter(), lease);
         let lock = LocalLock(self.locks.clone(), owner);
         self.locks.granted(owner).await;
+        self.await_settled(partition, key).await;
         lock
     }
 }

@@ -6,6 +6,7 @@ mod cluster;
 mod eviction;
 mod fetches;
 mod former_home;
+mod holds;
 mod locks;
 mod regions;
 
@@ -15,5 +16,6 @@ pub(crate) use cluster::{ClusterGossip, row};
 pub(crate) use eviction::Eviction;
 pub(crate) use fetches::Fetches;
 pub(crate) use former_home::FormerHome;
+pub(crate) use holds::{Held, Holds, KeyHold};
 pub(crate) use locks::{LocalLock, LockLease, Locks, Unconfirmed};
 pub(crate) use regions::{Missed, PartitionLink, PendingCall, Postponed, RegionLinks, Remote, Source};

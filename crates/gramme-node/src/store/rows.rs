@@ -90,6 +90,8 @@ pub const KIND_MISSED: u8 = 0x2c;
 pub const KIND_PRESERVED: u8 = 0x2d;
 /// A keeper's copy of what a silent door has popped; node-wide. `rest` = the door's boot and the copy's number, each as u64 big-endian.
 pub const KIND_DELIVERY: u8 = 0x2e;
+/// A home's promised term and ledger; node-wide. `rest` = the partition as u16 big-endian.
+pub const KIND_LEDGER: u8 = 0x2f;
 
 // The partition of a strict bucket has the kinds below, and also `KIND_DATA`, `KIND_ELEMENT`, `KIND_DUE` and `KIND_LOSS_NOTED`.
 

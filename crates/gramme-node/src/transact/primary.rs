@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! grant           grants locks, with the values under them
+//! gate            delays a grant for the entries on its keys
 //! read            reads these values, and checks them with other homes
 //! value           builds a grant from a record
 //! change_id       gives the changes their ids
@@ -19,6 +20,7 @@ pub(super) mod change_id;
 pub(super) mod evict;
 pub(super) mod expire;
 pub(super) mod fence;
+mod gate;
 pub(super) mod grant;
 pub(super) mod read;
 pub(super) mod refusals;

@@ -34,22 +34,12 @@ pub(crate) fn sets(harness: &Harness, names: &[&str]) -> Commit {
             partition: PARTITION,
             put,
             primary: Address { node: harness.list[0], shard: 0 },
-            is_kept: false,
             needs_majority: false,
             id: None,
         })
     };
     let (owner, now_ms, changes) = (round(harness), wall_ms(harness), names.iter().map(change).collect());
-    Commit {
-        owner,
-        stamp: Stamp::from_ms(now_ms),
-        now_ms,
-        changes,
-        again: None,
-        is_last: true,
-        batch: 0,
-        ended_below: 0,
-    }
+    Commit { owner, stamp: Stamp::from_ms(now_ms), now_ms, changes, again: None, is_last: true, batch: 0 }
 }
 
 fn of_kind<'s>(sent: &'s [Sent], kind: &str) -> Vec<&'s Sent> {

@@ -1,6 +1,7 @@
 //! Tests the rules for broken links, deposed primaries and lost executors whose races are too narrow for random runs.
 
 use crate::coalescing::{confirm_absence, primary};
+use crate::ledgers::{is_about_ledgers, play_ledger};
 use crate::rounds::{commit, exchange, find, granted_in, request_lock, round, run, wall_ms, wanted};
 use crate::world::*;
 use gramme_core::codec::encode_record;
@@ -158,7 +159,13 @@ pub(crate) fn accept_proposal(harness: &Harness) -> Pending {
     let voters = [harness.list[3], other_door]
         .map(|node| Voter { address: Address { node, shard: 0 }, is_door: true })
         .into();
-    let proposal = Arc::new(Proposal { commit, voters, unsynced_reads: Vec::new(), publishers: Vec::new() });
+    let proposal = Arc::new(Proposal {
+        commit,
+        transaction: None,
+        voters,
+        unsynced_reads: Vec::new(),
+        publishers: Vec::new(),
+    });
     let runs = vec![(Claim { id, ticket: 1, taken: None }, Ran::new(vec![Reply::Integer(1)], End::Complete))];
     exchange(harness, executor, Transact::Propose { proposal, runs });
     reply
@@ -373,6 +380,8 @@ fn an_executor_proposes_nothing_to_a_door_that_it_has_lost() {
             let members = harness.others().into_iter().filter(|&member| member != door);
             members.for_each(|member| sent.extend(exchange(&harness, member, accepted.clone())));
         }
+        sent.retain(|one| one.to != door || !is_about_ledgers(one));
+        sent = play_ledger(&harness, sent);
         harness.pass_ms(20);
         sent.extend(harness.take_sent());
     }

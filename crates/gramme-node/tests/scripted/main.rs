@@ -23,6 +23,7 @@ mod gets;
 mod grants;
 mod handoff;
 mod hints;
+mod ledgers;
 mod lists;
 mod losses;
 mod memory;

@@ -1,10 +1,10 @@
-//! Tests a transaction whose executor one primary has lost, while the other nodes have not noticed yet.
+//! Tests a round whose executor one primary has lost, while the other nodes have not noticed yet.
 
 use crate::failover::{accept_proposal, has_sent};
-use crate::rounds::{commit, exchange, find, request_lock, round, wall_ms, wanted};
+use crate::rounds::{exchange, request_lock, round, wanted};
 use crate::world::*;
+use gramme_core::Stamp;
 use gramme_core::locks::Address;
-use gramme_core::{NodeId, Stamp};
 use gramme_wire::transact::{Latest, Read, Transact};
 
 #[test]
@@ -15,19 +15,6 @@ fn a_primary_reports_the_locks_of_a_lost_executor() {
     harness.lose(&[owner.executor.node]);
     harness.pass_ms(60);
     assert!(has_sent(&harness.take_sent(), |message| *message == Transact::Orphaned { owners: vec![owner] }));
-}
-
-#[test]
-fn a_kept_change_goes_to_its_primary_when_that_has_lost_the_executor() {
-    let harness = Harness::at_home();
-    let (owner, primary, bystander) = (round(&harness), harness.list[1], harness.list[2]);
-    exchange(&harness, owner.executor.node, commit(&harness, primary, Stamp::from_ms(wall_ms(&harness))));
-    let receiver_after_report_of = |reporter: NodeId| {
-        let sent = exchange(&harness, reporter, Transact::Orphaned { owners: vec![owner] });
-        find(&sent, |message| matches!(message, Transact::Commit(_)).then_some(())).map(|(to, ())| to)
-    };
-    assert_eq!(receiver_after_report_of(bystander), None);
-    assert_eq!(receiver_after_report_of(primary), Some(primary));
 }
 
 #[test]

@@ -138,7 +138,41 @@ const FOUND_BY: &[(Bug, &str)] = &[
     ),
     (Bug::FormerHomeHidden, "ring::moves::a_former_home_that_keeps_hints_too_shows_both"),
     (Bug::StampAtHome, "rounds::a_change_has_the_stamp_of_its_round_however_late_it_is_stored"),
-    (Bug::CommitsNotKept, "rounds::a_node_that_has_a_commit_finishes_it_when_its_executor_is_lost"),
+    (Bug::PromiseInMemory, "ledgers::homes::a_home_keeps_its_promise_and_its_entries_over_a_restart"),
+    (Bug::LedgerUnsynced, "ledgers::homes::a_home_replies_only_after_its_sync"),
+    (Bug::TermsWithoutLayout, "ledgers::homes::a_term_of_a_newer_layout_fences_a_higher_number"),
+    (Bug::BasesUnchecked, "ledgers::homes::a_home_accepts_an_entry_only_with_the_writes_that_it_has_read"),
+    (Bug::OneHomeChooses, "ledgers::primaries::a_change_enters_the_record_only_once_all_entries_are_chosen"),
+    (
+        Bug::AdoptOldEntries,
+        "ledgers::primaries::a_new_primary_voids_the_entries_that_a_later_term_has_left_out",
+    ),
+    (
+        Bug::DenyInAnyTerm,
+        "ledgers::primaries::a_primary_denies_an_entry_only_in_a_confirmed_term_and_then_never_accepts_it",
+    ),
+    (
+        Bug::DenyAndKeepLocks,
+        "ledgers::primaries::a_primary_denies_an_entry_only_in_a_confirmed_term_and_then_never_accepts_it",
+    ),
+    (Bug::AnyGrant, "ledgers::primaries::an_entry_needs_the_very_grant_that_its_round_has_read"),
+    (
+        Bug::ForgottenIsMissing,
+        "ledgers::primaries::a_late_question_does_not_take_a_removed_entry_for_a_missing_one",
+    ),
+    (Bug::HeldKeyGranted, "ledgers::primaries::an_entry_holds_its_key_until_it_is_decided"),
+    (
+        Bug::UnsettledKeyWritten,
+        "ledgers::primaries::a_write_without_an_entry_waits_until_a_majority_knows_that_the_last_entry_is_applied",
+    ),
+    (
+        Bug::AdoptedStoredAgain,
+        "ledgers::primaries::a_new_primary_applies_an_adopted_entry_once_and_before_any_grant",
+    ),
+    (
+        Bug::ReadsUnconfirmed,
+        "ledgers::reads::a_read_of_several_keys_needs_its_locks_and_their_terms_to_have_lasted",
+    ),
     (Bug::HoldersIgnored, "safe::a_read_waits_for_a_fallback_that_has_a_write_which_the_homes_lack"),
     (Bug::CopyOnlyInMemory, "deliveries::the_copy_of_a_silent_door_survives_a_restart_of_its_keeper"),
     (Bug::ClaimedBeforeKept, "deliveries::a_pop_waits_for_its_keeper_and_is_put_back_even_at_a_full_door"),

@@ -1,6 +1,7 @@
 //! Tests each way in which storing can refuse a change (`docs/storage.md#refused-writes`). Before the commit it fails the whole transaction,
 //! and afterwards it refuses nothing.
 
+use crate::ledgers::reply_of_home;
 use crate::rounds::{exchange, find, request_lock, round, wall_ms};
 use crate::world::*;
 use bytes::Bytes;
@@ -92,6 +93,7 @@ fn reply_to(message: &Transact) -> Option<Transact> {
         Transact::Recover(recover) => {
             Some(Transact::Recovered { clock: Stamp(0), terms: vec![(PARTITION, recover.terms[0].1, None)] })
         }
+        Transact::Ledger(message) => reply_of_home(message, Default::default()).map(Into::into),
         Transact::Lock(lock) => Some(Transact::Moved {
             owner: lock.owner,
             keys: lock.keys.iter().map(|wanted| wanted.key.clone()).collect(),
@@ -270,17 +272,10 @@ fn commit_after(
     let op = Op::edit(Edits { kind: Kind::List, clears: false, list });
     let put = Put { context: Some(Context::blind()), ..Put::with_op(key, op, RequestId(77)) };
     let primary = Address { node: harness.list[0], shard: 0 };
-    let changes = vec![Arc::new(Change {
-        partition: PARTITION,
-        put,
-        primary,
-        is_kept: true,
-        needs_majority: true,
-        id: None,
-    })];
+    let changes =
+        vec![Arc::new(Change { partition: PARTITION, put, primary, needs_majority: true, id: None })];
     let (stamp, now_ms) = (Stamp::from_ms(wall_ms(harness)), wall_ms(harness));
-    let commit =
-        Commit { owner, stamp, now_ms, changes, again: None, is_last: true, batch: 0, ended_below: 0 };
+    let commit = Commit { owner, stamp, now_ms, changes, again: None, is_last: true, batch: 0 };
     let sent = exchange(harness, owner.executor.node, Transact::Commit(commit));
     harness.world.disk.hold_commits(false);
     let result =

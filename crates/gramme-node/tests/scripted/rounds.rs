@@ -1,5 +1,6 @@
 //! Tests rules of rounds whose violation the simulator's clients rarely or never see, because a second rule usually masks it.
 
+use crate::ledgers::play_ledger;
 use crate::world::*;
 use bytes::Bytes;
 use gramme_core::locks::{Address, Owner};
@@ -88,6 +89,11 @@ pub(crate) fn request_lock(harness: &Harness, owner: Owner, keys: Vec<Wanted>, c
 /// If the node has started a term, the members accept it with `clock`. Returns what the node has sent since.
 pub(crate) fn accept_term(harness: &Harness, clock: Stamp) -> Vec<Sent> {
     let sent = harness.take_sent();
+    play_ledger(harness, accept_only_term(harness, sent, clock))
+}
+
+/// Like [`accept_term`], but no home has promised the term yet.
+pub(crate) fn accept_only_term(harness: &Harness, sent: Vec<Sent>, clock: Stamp) -> Vec<Sent> {
     let Some((_, recover)) = recover_in(&sent) else { return sent };
     let accepted = Transact::Recovered { clock, terms: vec![(PARTITION, recover.terms[0].1, None)] };
     harness.others().into_iter().flat_map(|member| exchange(harness, member, accepted.clone())).collect()
@@ -98,13 +104,12 @@ pub(crate) fn granted_in(sent: &[Sent]) -> Option<Granted> {
         .map(|(_, granted)| granted)
 }
 
-/// That round's commit of a transaction that sets `k` at this primary.
+/// That round's commit, which sets `k` at this primary.
 pub(crate) fn commit(harness: &Harness, primary: NodeId, stamp: Stamp) -> Transact {
     let change = Change {
         partition: PARTITION,
         put: put("k", "v", 1),
         primary: Address { node: primary, shard: 0 },
-        is_kept: true,
         needs_majority: true,
         id: None,
     };
@@ -117,12 +122,18 @@ pub(crate) fn commit(harness: &Harness, primary: NodeId, stamp: Stamp) -> Transa
         again: None,
         is_last: true,
         batch: 0,
-        ended_below: 0,
     })
 }
 
 pub(crate) fn run(words: &[&'static str]) -> Run {
     Run::pipeline(vec![Command::new(0, words.iter().map(|word| Bytes::from(*word)).collect())])
+}
+
+/// A pipeline on two keys, which is no transaction.
+pub(crate) fn two_sets() -> Run {
+    Run::pipeline(
+        [["SET", "a", "1"], ["SET", "b", "2"]].iter().flat_map(|words| run(words).commands).collect(),
+    )
 }
 
 #[test]
@@ -171,22 +182,6 @@ fn a_change_has_the_stamp_of_its_round_however_late_it_is_stored() {
 }
 
 #[test]
-fn a_node_that_has_a_commit_finishes_it_when_its_executor_is_lost() {
-    let harness = Harness::at_second_home();
-    let (primary, executor) = (harness.list[0], round(&harness).executor.node);
-    exchange(&harness, executor, commit(&harness, primary, Stamp::from_ms(wall_ms(&harness))));
-    harness.lose(&[executor]);
-    let resent = |message| {
-        if let Transact::Commit(commit) = message {
-            commit.again.and(Some(commit.changes[0].put.key.clone()))
-        } else {
-            None
-        }
-    };
-    assert_eq!(find(&harness.take_sent(), resent), Some((primary, key("k"))));
-}
-
-#[test]
 fn a_wounded_round_begins_again_with_its_old_age() {
     let harness = Harness::at_second_home();
     let _reply = harness.request(Request::Run(Box::new(run(&["MSET", "a", "1", "b", "2"]))));
@@ -212,8 +207,15 @@ fn a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock() {
             lacks_majority: false,
         };
         let (now_ms, grants) = (wall_ms(&harness), vec![(lock.keys[0].key.clone(), Ok(grant))]);
-        let granted =
-            Granted { owner: lock.owner, clock: Stamp(0), now_ms, batch: 0, is_too_large: false, grants };
+        let granted = Granted {
+            owner: lock.owner,
+            clock: Stamp(0),
+            now_ms,
+            batch: 0,
+            is_too_large: false,
+            number: None,
+            grants,
+        };
         exchange(&harness, primary, Transact::Granted(granted))
     };
     let script = "return redis.call('EXISTS', KEYS[1]) + redis.call('EXISTS', 'undeclared')";
@@ -279,14 +281,21 @@ fn an_executor_that_is_a_home_spares_the_primary_its_check() {
 #[test]
 fn a_commit_that_was_lost_on_its_way_goes_to_the_same_primary_again() {
     let harness = Harness::at_fallback();
-    let _reply = harness.request(Request::Run(Box::new(run(&["MSET", "a", "1", "b", "2"]))));
+    let _reply = harness.request(Request::Run(Box::new(two_sets())));
     let lock = lock_in(&harness.take_sent());
     let (value, changes, tag, clock, refusal, id) = Default::default();
     let grant = Grant { read: Read::Nothing, value, changes, tag, clock, refusal, id, lacks_majority: false };
     let grants = lock.keys.iter().map(|wanted| (wanted.key.clone(), Ok(grant.clone()))).collect();
     let now_ms = wall_ms(&harness);
-    let granted =
-        Granted { owner: lock.owner, clock: Stamp(0), now_ms, batch: 0, is_too_large: false, grants };
+    let granted = Granted {
+        owner: lock.owner,
+        clock: Stamp(0),
+        now_ms,
+        batch: 0,
+        is_too_large: false,
+        number: None,
+        grants,
+    };
     exchange(&harness, harness.list[0], Transact::Granted(granted));
     harness.pass_ms(1_400);
     let is_resent =

@@ -119,6 +119,7 @@ pub const ALL: &[Planted] = &[
     // Only an eventual bucket shows it.
     within(Bug::IdlePrimaryStays, "redis-heal", 4_000),
     within(Bug::MinorityDecides, "safe-split", 50),
+    within(Bug::CommitKeyByKey, "safe-transactions", 200),
     within(Bug::NoRelay, "redis-link", 100),
     within(Bug::SlowDiskUnreported, "redis-disk", 100),
     within(Bug::ProposalUnfinished, "redis-death", 100),

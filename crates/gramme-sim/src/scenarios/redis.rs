@@ -157,11 +157,9 @@ pub(super) const KILL: Scenario = Scenario {
         one_burst(options, rng);
         redis(options).promises = vec![Promise::NoErrors, Promise::Atomic];
     },
-    must_cover: &["change_sent_again", "kept_change_sent"],
+    must_cover: &["change_sent_again", "entry_adopted"],
     ..scenario("redis-kill", "one process is killed in the middle of Redis transactions", |s| {
         let (host, at) = (s.host(), within_burst(s));
-        // Lose the last frames to only one peer. If no peer got a commit that its executor has stored, no protocol could keep the
-        // transaction atomic.
         let to = s.host();
         s.at(at, Fault::LoseUnsent { from: host, to });
         s.at(at, Fault::Crash { host });
@@ -170,7 +168,10 @@ pub(super) const KILL: Scenario = Scenario {
 };
 
 pub(super) const POWER: Scenario = Scenario {
-    set: one_burst,
+    set: |options, rng| {
+        one_burst(options, rng);
+        redis(options).promises = vec![Promise::Atomic];
+    },
     ..scenario("redis-power", "all nodes lose power in the middle of Redis transactions", |s| {
         let at = within_burst(s);
         s.at(at, Fault::PowerLoss);

@@ -1,5 +1,6 @@
 //! Encodes and decodes the messages of rounds. Byte tables: `docs/format/wire.md#rounds`.
 
+mod ledger;
 mod reply;
 
 use super::field::{Field, List, NotNested, enums, structs};
@@ -29,16 +30,16 @@ structs! {
     Taken { key, kind, elements }
     Claim { id, ticket, taken }
     Wanted { partition, key, read, base, latest }
-    Granted { owner, clock, now_ms, batch, is_too_large, grants }
+    Granted { owner, clock, now_ms, batch, is_too_large, number, grants }
     Lock { owner, returned_doors, exclusive, is_slow, insist, r, w, bytes_max, keys }
     Grant { id, read, value, changes, tag, clock, refusal, lacks_majority }
-    Change { partition, put, primary, id, is_kept, needs_majority }
+    Change { partition, put, primary, id, needs_majority }
     Receipt { partition, incarnation, first, last, copies, durable }
     DoorCopy { 0 }
     FirstAttempt { 0 }
     ClaimReply { 0 as NotNested<DELIVERY> }
-    Commit { owner, stamp, now_ms, changes, again, is_last, batch, ended_below }
-    Proposal { commit, voters, unsynced_reads, publishers }
+    Commit { owner, stamp, now_ms, changes, again, is_last, batch }
+    Proposal { commit, transaction, voters, unsynced_reads, publishers }
     Voter { address, is_door }
     Recover { terms, lost, waits_for_lost }
 }
@@ -72,6 +73,7 @@ enums! {
         26 => Delivery(message),
         27 => Usage(buckets),
         28 => Orphaned { owners },
+        29 => Ledger(message),
     }
     End { 0 => Complete, 1 => Aborted, 2 => Paused, 3 => NeedsScripts, 4 => NeedsQuery(position, query), }
     Vote { 0 => Commit, 1 => Abort, }

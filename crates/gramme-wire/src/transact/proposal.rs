@@ -1,14 +1,17 @@
 //! What an executor shows its doors before it commits (`docs/rounds.md#exactly-once`).
 
-use super::Commit;
+use super::{Commit, Transaction};
 use gramme_core::locks::Address;
 use gramme_core::{Clock, Key};
+use std::sync::Arc;
 
 /// The result of one attempt of a round. The commit's owner identifies it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Proposal {
     /// All changes of the round.
     pub commit: Commit,
+    /// If the round commits through entries, those decide its fate. Otherwise the voters do.
+    pub transaction: Option<Arc<Transaction>>,
     pub voters: Vec<Voter>,
     /// The keys that the round has only read, from primaries that had not synced them yet.
     pub unsynced_reads: Vec<(Key, Clock)>,

@@ -9,7 +9,9 @@ mod rounds;
 pub(crate) use any::message;
 pub(crate) use each::{one_of_each, one_of_each_op, seen_of};
 pub(crate) use golden::{golden, golden_names};
-pub(crate) use rounds::{commit, one_of_each_for_failover, one_of_each_for_rounds, ran};
+pub(crate) use rounds::{
+    commit, ledger_row, one_of_each_for_failover, one_of_each_for_ledgers, one_of_each_for_rounds, ran,
+};
 
 use bytes::{Bytes, BytesMut};
 use gramme_core::PartitionId;

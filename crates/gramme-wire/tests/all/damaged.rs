@@ -2,7 +2,8 @@
 //! survives a round trip.
 
 use crate::common::{
-    damage, framed, one_of_each, one_of_each_for_failover, one_of_each_for_rounds, one_of_each_op,
+    damage, framed, one_of_each, one_of_each_for_failover, one_of_each_for_ledgers, one_of_each_for_rounds,
+    one_of_each_op,
 };
 use bytes::{Bytes, BytesMut};
 use gramme_core::codec::checksum32;
@@ -59,7 +60,7 @@ fn damaged_messages_and_their_frames() {
 
 #[test]
 fn damaged_messages_of_rounds() {
-    damage(&[one_of_each_for_rounds(), one_of_each_for_failover()].concat());
+    damage(&[one_of_each_for_rounds(), one_of_each_for_failover(), one_of_each_for_ledgers()].concat());
 }
 
 fn hello(node: u64) -> Hello {

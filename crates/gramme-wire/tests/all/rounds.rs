@@ -1,8 +1,10 @@
 //! Tests the encoding of the messages by which nodes run Redis commands in rounds.
 
 use crate::common::{
-    assert_golden, body_of, commit, framed, one_of_each_for_failover, one_of_each_for_rounds, ran, with_body,
+    assert_golden, body_of, commit, framed, golden, ledger_row, one_of_each_for_failover,
+    one_of_each_for_ledgers, one_of_each_for_rounds, ran, with_body,
 };
+use crate::strict::checked_row;
 use bytes::{Buf, Bytes};
 use gramme_core::limits::DATABASES;
 use gramme_core::{NodeId, RequestId};
@@ -78,6 +80,16 @@ fn a_command_needs_a_name_and_a_database_that_exists() {
 #[test]
 fn every_message_of_failover_keeps_its_bytes() {
     assert_golden("failover.txt", &one_of_each_for_failover());
+}
+
+#[test]
+fn every_message_about_ledgers_keeps_its_bytes() {
+    assert_golden("ledgers.txt", &one_of_each_for_ledgers());
+}
+
+#[test]
+fn the_row_of_a_ledger_keeps_its_bytes_and_is_checked() {
+    golden("ledger_row.txt", &[checked_row("ledger", &ledger_row())]);
 }
 
 #[test]

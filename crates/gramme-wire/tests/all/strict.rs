@@ -199,7 +199,7 @@ fn every_row_of_a_strict_bucket_keeps_its_bytes_and_shows_any_flipped_bit() {
     golden("strict_rows.txt", &current);
 }
 
-fn checked_row<T: RowValue + Debug + PartialEq>(name: &str, value: &T) -> (String, Vec<u8>) {
+pub(crate) fn checked_row<T: RowValue + Debug + PartialEq>(name: &str, value: &T) -> (String, Vec<u8>) {
     let bytes = value.encode();
     assert_eq!(T::decode(&bytes).as_ref(), Ok(value), "{name}");
     for bit in 0..8 * bytes.len() {

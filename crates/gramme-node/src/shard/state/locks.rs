@@ -1,5 +1,6 @@
 //! A shard's state as a primary: its locks and their waiters, its terms, and its writes that have not reached W.
 
+use super::Holds;
 use crate::env::Mono;
 use crate::live::LiveLayouts;
 use crate::replica::SnapshotGuard;
@@ -19,6 +20,7 @@ pub(crate) struct Locks {
     pub(crate) table: RefCell<LockTable>,
     /// The lease of each owner in `table`.
     pub(crate) leases: RefCell<BTreeMap<Owner, LockLease>>,
+    pub(crate) holds: Rc<Holds>,
     /// Indexed by partition. Includes the partitions of other shards.
     primaries: RefCell<Vec<PrimaryState>>,
     /// Notified when this shard has become the primary of some partitions.
@@ -39,6 +41,8 @@ pub(crate) struct Locks {
 pub(crate) struct LockLease {
     /// Notified when the owner stops waiting.
     pub(crate) granted: Rc<Signal>,
+    /// Lower than the number of any grant under this lease, and higher than that of any earlier grant.
+    number: u64,
     /// Whether the owner is a single write of this shard, which ends by itself.
     pub(crate) is_local: bool,
     /// When the primary last heard from the executor, or asked it.
@@ -64,6 +68,8 @@ pub(crate) struct PrimaryState {
     pub(crate) primacy: Primacy,
     /// When this node started its term, or last yielded to another node's.
     pub(crate) changed_at: Option<Mono>,
+    /// The last term in which this node has recovered the partition's ledger.
+    pub(crate) recovered_in: Term,
     /// The node whose term this one accepted last.
     pub(crate) last_accepted: Option<NodeId>,
     /// The writes that this node has made as the primary, and that have not reached W.
@@ -110,7 +116,7 @@ impl Locks {
         let (mut table, mut leases, mut wounded) =
             (self.table.borrow_mut(), self.leases.borrow_mut(), Vec::new());
         keys.for_each(|(partition, key)| table.request(partition, key, owner, exclusive, &mut wounded));
-        leases.entry(owner).or_insert(lease);
+        leases.entry(owner).or_insert_with(|| LockLease { number: self.next_number(), ..lease });
         wounded.sort_unstable();
         wounded.dedup();
         wounded.retain(|holder| !leases[holder].is_local);
@@ -138,6 +144,14 @@ impl Locks {
 
     pub(crate) fn has(&self, owner: Owner) -> bool {
         self.leases.borrow().contains_key(&owner)
+    }
+
+    /// Whether an owner has held its locks ever since the grant with this number.
+    pub(crate) fn has_since(&self, owner: Owner, grant: u64) -> bool {
+        self.leases
+            .borrow()
+            .get(&owner)
+            .is_some_and(|lease| (lease.number..=self.last_number.get()).contains(&grant))
     }
 
     /// Releases all locks and requests of an owner.
@@ -214,6 +228,7 @@ impl LockLease {
     pub(crate) fn new(now: Mono, ends_at: Mono, live: Rc<LiveLayouts>) -> LockLease {
         LockLease {
             granted: Rc::default(),
+            number: 0,
             is_local: false,
             heard_at: now,
             slow_from: now + Duration::from_millis(SLOW_ROUND_MS),

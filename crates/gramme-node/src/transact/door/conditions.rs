@@ -8,6 +8,7 @@ use crate::env::Mono;
 use crate::peers::{Arrival, PeerOutcome, Step};
 use crate::probe::Probe;
 use crate::shard::Layer;
+use crate::shard::state::Held;
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::unless_lost;
 use crate::transact::primary::takeover::become_primary;
@@ -112,6 +113,10 @@ pub(crate) async fn put_as_primary(
         }
         // Its client needs the rest of its time to try another node.
         if node.majority(partition) > 1 && !node.peers().any(|peer| node.reaches(peer)) {
+            return (Err(out_of_reach(put)), Remainder::default());
+        }
+        node.await_settled(partition, &put.key).await;
+        if put.expect.is_some() && node.is_held(partition, &put.key, Held::Unapplied) {
             return (Err(out_of_reach(put)), Remainder::default());
         }
         match coordinate::put_in_term(node, partition, put, arrival, deadline).await {

@@ -5,8 +5,9 @@ use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Layer;
 use crate::transact::Transactor;
-use crate::transact::executor::committer::{Committer, Receipts, add_receipt};
-use crate::transact::failover::{kept, votes};
+use crate::transact::executor::committer::{Committer, Receipts, add_receipt, is_past_horizon};
+use crate::transact::failover::votes;
+use crate::transact::ledger::Resolver;
 use crate::transact::mailbox::Mailbox;
 use crate::transact::next::Next;
 use gramme_core::Outcome;
@@ -25,7 +26,7 @@ pub(in crate::transact) fn start(node: &Transactor, run: &Submitted) -> bool {
         node.door.finishing.borrow_mut().insert(owner, number);
         node.spawn("finish a proposal", async move |node| {
             let _in_flight = node.track_in_flight();
-            let result = finish(&node, &proposal, made_after, &mailbox).await;
+            let result = finish(&node, &proposal, made_after, (number, &mailbox)).await;
             node.door.finishing.borrow_mut().remove(&owner);
             node.mailboxes.borrow_mut().remove(&number);
             conclude_runs(&node, owner, &result);
@@ -43,13 +44,19 @@ async fn finish(
     node: &Transactor,
     proposal: &Proposal,
     made_after: Mono,
-    mailbox: &Mailbox,
+    (number, mailbox): (u64, &Mailbox),
 ) -> Result<Receipts, Box<Failure>> {
     let (env, commit) = (&node.env, &proposal.commit);
-    if votes::poll(node, proposal, Vote::Commit, made_after).await.ok_or_else(in_doubt)? == Vote::Abort {
-        return Err(Next::Retry(Outcome::NotApplied).into_wire());
+    let aborted = || Err(Next::Retry(Outcome::NotApplied).into_wire());
+    if let Some(transaction) = &proposal.transaction {
+        let outcome = Resolver::new(node, transaction.clone(), number, 0).run(mailbox).await;
+        let result = outcome.into_receipts(node, &commit.changes);
+        return result.inspect(|_| env.probe(Probe::ProposalFinished)).unwrap_or_else(aborted);
     }
-    if kept::is_past_horizon(node, commit) {
+    if votes::poll(node, proposal, Vote::Commit, made_after).await.ok_or_else(in_doubt)? == Vote::Abort {
+        return aborted();
+    }
+    if is_past_horizon(node, commit) {
         return Err(in_doubt());
     }
     env.probe(Probe::ProposalFinished);

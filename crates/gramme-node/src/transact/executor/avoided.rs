@@ -6,7 +6,7 @@ use gramme_wire::transact::TakeoverPolicy;
 
 /// The nodes that cannot take a round's writes.
 #[derive(Default)]
-pub(super) struct Avoided(Vec<NodeId>);
+pub(in crate::transact) struct Avoided(Vec<NodeId>);
 
 impl Avoided {
     pub(in crate::transact) fn add(&mut self, node: NodeId) {
@@ -20,7 +20,7 @@ impl Avoided {
     }
 
     /// Returns the node to use as a partition's primary, and whether it must take over.
-    pub(super) fn choose_primary(
+    pub(in crate::transact) fn choose_primary(
         &self,
         node: &Transactor,
         partition: PartitionId,

@@ -6,10 +6,8 @@ use crate::coordinate;
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::request::Get;
-use crate::timeouts::REDIAL;
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::PROBE_AFTER;
-use crate::transact::failover::kept;
 use crate::transact::mailbox::{Mail, Mailbox};
 use crate::transact::next::Next;
 use crate::transact::primary::apply::{check_quorum, quorum_timeout};
@@ -62,8 +60,8 @@ struct Sent {
     attempts: u32,
     /// Whether it is certain that no earlier attempt stored the change.
     is_fresh: bool,
-    /// When the change's primary was lost, or refused it for lack of a quorum.
-    lost_at: Option<Mono>,
+    /// Whether the change's primary was lost.
+    is_lost: bool,
 }
 
 impl Committer {
@@ -106,9 +104,8 @@ impl Committer {
         (self.unsynced, self.began) = (unsynced, self.node.env.now());
         self.receipts.reserve(changes.len());
         for change in changes {
-            self.may_be_applied |= change.is_kept;
             let (to, at) = (change.primary.node, self.began);
-            let sent = Sent { change: change.clone(), to, at, attempts: 1, is_fresh: true, lost_at: None };
+            let sent = Sent { change: change.clone(), to, at, attempts: 1, is_fresh: true, is_lost: false };
             self.pending.insert(change.put.key.clone(), sent);
         }
     }
@@ -225,13 +222,9 @@ impl Committer {
             Mail::Message(from, Transact::Granted(_)) => _ = self.stragglers.insert(from),
             Mail::Message(..) => {}
             Mail::Lost(peer) => {
-                let now = self.node.env.now();
-                self.pending
-                    .values_mut()
-                    .filter(|sent| sent.to == peer)
-                    .for_each(|sent| _ = sent.lost_at.get_or_insert(now));
+                self.pending.values_mut().for_each(|sent| sent.is_lost |= sent.to == peer);
                 self.give_up_batches(|primary| primary == peer);
-                self.watch_changes(now);
+                self.watch_changes(self.node.env.now());
             }
             Mail::Tick => self.watch_changes(self.node.env.now()),
         }
@@ -249,15 +242,14 @@ impl Committer {
             if now.since(sent.at) >= PROBE_AFTER {
                 node.probe(sent.to);
             }
-            if !node.reaches(sent.to) {
-                sent.lost_at.get_or_insert(now);
-            }
-            if sent.lost_at.is_some_and(|at| can_replace_primary(&node, &sent.change, now.since(at))) {
+            sent.is_lost |= !node.reaches(sent.to);
+            // Without a quorum, it may be this node that is cut off.
+            if sent.is_lost && check_quorum(&node, &sent.change).is_ok() {
                 due.push((key.clone(), Retry::Resend));
             } else if now.since(sent.at) >= timeout {
                 // A primary that is still reachable has probably missed the commit, and is asked once more. It holds the round's locks, so
                 // the next home could not take over.
-                let is_asked_again = sent.attempts == 1 && sent.lost_at.is_none();
+                let is_asked_again = sent.attempts == 1 && !sent.is_lost;
                 self.stragglers.extend(is_asked_again.then_some(sent.change.primary));
                 due.push((key.clone(), if is_asked_again { Retry::Resend } else { Retry::AvoidPrimary }));
             }
@@ -285,16 +277,12 @@ impl Committer {
         if !sent.is_fresh {
             self.node.barrier.note_failover();
         }
-        let is_safe = sent.is_fresh || change_id::may_resend(&self.node, &sent.change);
-        let is_too_late = self.is_resumed && kept::is_past_horizon(&self.node, &self.template);
+        let is_safe = sent.is_fresh || change_id::may_resend(&sent.change);
+        let is_too_late = self.is_resumed && is_past_horizon(&self.node, &self.template);
         let may_retry = retry != Retry::Never && sent.attempts < ATTEMPTS_MAX && is_safe && !is_too_late;
-        if may_retry && is_refused && self.awaits_quorum(&sent.change) {
-            self.pending.insert(key.clone(), Sent { lost_at: Some(self.node.env.now()), ..sent });
-            return;
-        }
         if may_retry && self.resend(&sent.change, to, insist.max(TakeoverPolicy::IfFit)) {
             let (at, attempts) = (self.node.env.now(), sent.attempts + 1);
-            self.pending.insert(key.clone(), Sent { to, at, attempts, lost_at: None, ..sent });
+            self.pending.insert(key.clone(), Sent { to, at, attempts, is_lost: false, ..sent });
             return;
         }
         if matches!(failure.reason, Reason::WrongNode | Reason::Locked | Reason::ConditionFailed) {
@@ -302,14 +290,6 @@ impl Committer {
         }
         failure.outcome = if sent.is_fresh { Outcome::NotApplied } else { Outcome::MaybeApplied };
         self.failures.push((key.clone(), failure));
-    }
-
-    /// Whether a refused change must wait for W nodes to be reachable. Its attempts would otherwise be used up within milliseconds, and a
-    /// moment without a quorum would leave its transaction partly applied.
-    fn awaits_quorum(&self, change: &Change) -> bool {
-        change.is_kept
-            && self.node.env.now().since(self.began) < self.timeout
-            && check_quorum(&self.node, change).is_err()
     }
 
     fn resend(&self, change: &Arc<Change>, to: NodeId, insist: TakeoverPolicy) -> bool {
@@ -350,10 +330,10 @@ impl Retry {
     }
 }
 
-/// Whether there is no reason to wait any longer for a change's lost primary. There is one if it is this node that is cut off, or if the
-/// change can be resent only once that primary's process is known to have exited.
-fn can_replace_primary(node: &Transactor, change: &Change, lost_for: Duration) -> bool {
-    check_quorum(node, change).is_ok() && (lost_for >= REDIAL || change_id::may_resend(node, change))
+/// Whether a commit is too old to be resent. Its keys may since have been deleted and the tombstones reclaimed, and then the fence could
+/// not stop it. This goes by the system clock, since the monotonic clock may stop while a virtual machine is paused.
+pub(in crate::transact) fn is_past_horizon(node: &Transactor, commit: &Commit) -> bool {
+    node.env.time_ms() >= commit.stamp.ms() + node.timeouts().resend_horizon().as_millis() as u64
 }
 
 /// Whether some home has each of these states on disk.

@@ -7,12 +7,14 @@
 mod claim;
 mod coalesced;
 mod commit;
+mod confirm;
 mod execute;
 mod lock;
 mod propose;
 mod reply;
 mod slow;
 mod thread;
+mod transaction;
 
 pub(in crate::transact) use execute::Guesses;
 
@@ -85,6 +87,9 @@ struct Attempt {
     contacts: BTreeSet<Address>,
     /// For each primary that returned a record before it was durable, the batch that contains it.
     unsynced: BTreeMap<Address, u64>,
+    /// For each primary, the number of its first grant; `None` if one has had none.
+    grants: BTreeMap<Address, Option<u64>>,
+    grant_messages: usize,
     /// The latest time at which a primary read a value.
     now_ms: u64,
     value_bytes: usize,
@@ -95,7 +100,7 @@ struct Attempt {
     has_waited: bool,
     /// Whether the changes and replies are too large for a proposal, so that all doors get plain claims.
     skips_proposal: bool,
-    /// What the doors have been shown, and when.
+    /// What the doors have been shown and could commit themselves, and when.
     proposal: Option<(Arc<Proposal>, Mono)>,
 }
 
@@ -182,7 +187,16 @@ impl Round {
                     if let [(None, ..)] = self.queues[..] {
                         node.executor.contention.note(self.conflict(), node.env.now());
                     }
-                    let plan = self.plan(&mut executed, now_ms);
+                    let Some(plan) = self.plan(&mut executed, now_ms) else {
+                        self.restart();
+                        Box::pin(self.separate_transactions()).await;
+                        continue;
+                    };
+                    let releases = plan.commit.changes.is_empty();
+                    if plan.needs_confirmation && Box::pin(self.confirm(releases)).await.is_err() {
+                        self.restart();
+                        continue;
+                    }
                     match self.propose(&executed, &plan).await {
                         Decision::Commit => return self.commit(executed, plan).await,
                         Decision::Restart => self.restart(),

@@ -1,7 +1,7 @@
 //! Enforces the timeouts of runs, rounds and locks, and reacts when a peer is lost or returns. One task per shard does all this, and sleeps
 //! while there is nothing to watch.
 
-use super::{kept, orphans};
+use super::orphans;
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::request::Health;
@@ -10,6 +10,7 @@ use crate::transact::Transactor;
 use crate::transact::door::finish;
 use crate::transact::door::state::{RunUpdate, Submitted};
 use crate::transact::executor::coalesce;
+use crate::transact::ledger;
 use crate::transact::mailbox::Mail;
 use crate::transact::primary::takeover;
 use crate::transact::send::{forward_to_other_shards, send};
@@ -47,7 +48,7 @@ pub(crate) async fn tick_loop(node: Transactor) {
         watch_locks(&node, now);
         coalesce::start_overdue(&node);
         takeover::resend_terms(&node);
-        kept::expire(&node, now);
+        ledger::tick(&node);
         notify_rounds(&node, || Mail::Tick);
         locks.is_ticking.set(!is_idle(&node));
     }
@@ -69,7 +70,7 @@ fn is_idle(node: &Transactor) -> bool {
     node.door.submitted.borrow().is_empty()
         && node.mailboxes.borrow().is_empty()
         && node.primary.candidacies.borrow().is_empty()
-        && node.failover.kept.borrow().is_empty()
+        && node.ledgers.is_idle()
         && node.locks.leases.borrow().is_empty()
         && node.reach.borrow().probed().next().is_none()
 }
@@ -181,7 +182,6 @@ fn handle_lost_peer(node: &Transactor, peer: NodeId) {
         lease.ends_at = lease.ends_at.min(ends_at);
     }
     notify_rounds(node, || Mail::Lost(peer));
-    kept::finish(node, peer);
 }
 
 /// Called when a peer's process is known to have exited.
@@ -189,7 +189,6 @@ pub(crate) fn stopped(node: &Transactor, peer: NodeId) {
     let is_connected = node.is_connected(peer);
     if !is_connected && node.reach.borrow_mut().stopped(peer, node.env.now()) {
         notify_rounds(node, || Mail::Tick);
-        kept::finish(node, peer);
     }
 }
 
@@ -215,10 +214,10 @@ pub(crate) fn replied(node: &Transactor, peer: NodeId) {
     }
 }
 
-/// Gives the rounds that hold locks here time to commit before this node stops.
+/// Gives the rounds that hold keys here time to commit before this node stops.
 pub(crate) async fn finish_locks(node: &Transactor) {
     let (env, end) = (&node.env, node.env.now() + node.timeouts().request());
-    while !node.locks.leases.borrow().is_empty() && env.now() < end {
+    while !(node.locks.leases.borrow().is_empty() && node.locks.holds.is_empty()) && env.now() < end {
         env.sleep_until(env.now() + TICK).await;
     }
 }

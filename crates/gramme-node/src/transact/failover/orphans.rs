@@ -1,9 +1,8 @@
-//! Asks for the commits of rounds that hold locks here, and whose executor this shard has lost.
+//! Asks for the proposals of rounds that hold locks here, and whose executor this shard has lost.
 //!
-//! Those locks are *orphaned*, and end after a grace period. The nodes that could finish the commits may lose the executor much later, for
-//! example if only this node has seen its connections close. Their changes would then find the keys changed, and tear a transaction.
+//! Those locks are *orphaned*, and end after a grace period. The doors that could finish the proposals may lose the executor much later, for
+//! example if only this node has seen its connections close. Their changes would then find the keys changed, and fail.
 
-use super::kept;
 use crate::transact::Transactor;
 use crate::transact::door::finish;
 use crate::transact::send::{forward_to_other_shards, send};
@@ -23,11 +22,10 @@ pub(super) fn report(node: &Transactor) {
     }
 }
 
-/// Sends a primary the kept changes of these rounds, and finishes their proposals.
+/// Finishes the proposals of these rounds.
 pub(in crate::transact) fn handle_report(node: &Transactor, primary: Address, owners: Vec<Owner>) {
     forward_to_other_shards(node, primary, &Transact::Orphaned { owners: owners.clone() });
     let owners = BTreeSet::from_iter(owners);
-    kept::send_orphaned(node, primary.node, &owners);
     for run in node.door.submitted.borrow().values() {
         if run.accepted.as_ref().is_some_and(|accepted| owners.contains(&accepted.proposal.commit.owner)) {
             finish::start(node, run);

@@ -12,7 +12,6 @@ use crate::env::Mono;
 use crate::replica::CommitInfo;
 use crate::store::large::Prepared;
 use crate::transact::Transactor;
-use crate::transact::failover::kept;
 use crate::transact::send::{announce_work, send, send_local, split_by_shard};
 use futures_util::future::{join, join_all};
 use gramme_core::limits::{BULK_FROM, COMMIT_BYTES_MAX, REQUEST_MS, REQUEST_MS_MAX};
@@ -31,8 +30,11 @@ pub(in crate::transact) async fn apply(node: &Transactor, from: Address, mut com
     let changes = own_changes(node, from, &mut commit, deadline);
     let (locks, owner) = (&node.locks, commit.owner);
     let mut prepared = Vec::new();
-    for change in changes.iter().filter(|change| commit.again.is_none() && may_be_bulk(node, change)) {
-        prepared.extend(Box::pin(rehearse(node, change, &commit)).await);
+    for change in changes.iter().filter(|_| commit.again.is_none()) {
+        if !locks.holds.is_empty() {
+            node.await_settled(change.partition, &change.put.key).await;
+        }
+        prepared.extend(rehearse(node, change, decided(&commit, change)).await);
     }
     // A resent change can overtake the original, which must then pass the fence too. Otherwise an increment would count twice.
     if let Some(lease) = locks.leases.borrow_mut().get_mut(&owner) {
@@ -114,10 +116,16 @@ fn may_be_bulk(node: &Transactor, Change { partition, put, .. }: &Change) -> boo
         || node.home(*partition).is_some_and(|home| home.involves_large(&put.key, None))
 }
 
-async fn rehearse(node: &Transactor, change: &Arc<Change>, commit: &Commit) -> Option<Rc<Prepared>> {
+/// Computes the change of a large collection in advance, on another thread.
+pub(in crate::transact) async fn rehearse(
+    node: &Transactor,
+    change: &Arc<Change>,
+    decided: CommitInfo,
+) -> Option<Rc<Prepared>> {
+    may_be_bulk(node, change).then_some(())?;
     let (home, settings) = (node.home(change.partition)?, node.settings(change.put.key.bucket()));
     let settings = CommitInfo::settings(settings, &change.put.op);
-    home.rehearse_change(change.clone(), settings, decided(commit, change)).await
+    Box::pin(home.rehearse_change(change.clone(), settings, decided)).await
 }
 
 /// Returns whether the round holds the lock of a change's key, and whether the change may therefore skip the fence.
@@ -131,16 +139,10 @@ fn lock_state(node: &Transactor, change: &Change, commit: &Commit) -> (bool, boo
     )
 }
 
-/// Returns the changes that this shard must store. If this is the original commit, also keeps a copy of the changes that belong to
-/// transactions. If it is a resent one, forwards the other changes to the shards that own them.
+/// Returns the changes that this shard must store, and forwards the others to the shards that own them.
 fn own_changes(node: &Transactor, from: Address, commit: &mut Commit, deadline: Mono) -> Vec<Arc<Change>> {
-    if commit.again.is_none() {
-        kept::keep(node, commit);
-        commit.changes.retain(|change| change.primary == node.address());
-    } else {
-        for (shard, changes) in split_by_shard(node, &mut commit.changes, |change| change.partition) {
-            send_local(node, shard, from, Transact::Commit(Commit { changes, ..commit.clone() }), deadline);
-        }
+    for (shard, changes) in split_by_shard(node, &mut commit.changes, |change| change.partition) {
+        send_local(node, shard, from, Transact::Commit(Commit { changes, ..commit.clone() }), deadline);
     }
     std::mem::take(&mut commit.changes)
 }
@@ -164,6 +166,17 @@ pub(in crate::transact) async fn begin(
 ) -> Result<PendingWrite, Failure> {
     let is_locked = node.locks.table.borrow().is_locked_exclusively(partition, &put.key);
     assert!(is_locked, "a change is stored only under its key's lock");
+    begin_held(node, partition, put, decided, bulk_ms).await
+}
+
+/// Like [`begin`], for a key that is locked, or held by the change's entry.
+pub(in crate::transact) async fn begin_held(
+    node: &Transactor,
+    partition: PartitionId,
+    put: &Put,
+    decided: CommitInfo,
+    bulk_ms: u64,
+) -> Result<PendingWrite, Failure> {
     let home = node.home(partition).filter(|home| home.involves_large(&put.key, None));
     let own = home.and_then(|home| node.store.cached(&home.row(&put.key)));
     let replaces = put.op.edits().is_none_or(|edits| edits.clears);

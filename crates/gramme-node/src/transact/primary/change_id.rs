@@ -42,13 +42,7 @@ pub(in crate::transact) fn is_current(node: &Transactor, partition: PartitionId,
     series.is_some_and(|series| series <= node.locks.primary_state(partition).series)
 }
 
-/// Whether a change that its primary may have stored can be sent to another node too. Without an id, an increment would count twice. It is then
-/// resent only to complete a transaction, and only if the primary's process has exited.
-pub(in crate::transact) fn may_resend(node: &Transactor, change: &Change) -> bool {
-    change.id.is_some() || may_repeat(node, change)
-}
-
-/// Whether a change may be stored again without its id.
-pub(super) fn may_repeat(node: &Transactor, change: &Change) -> bool {
-    change.put.op.is_repeatable() || change.is_kept && node.reach.borrow().has_stopped(change.primary.node)
+/// Whether a change that its primary may have stored can be sent to another node too. Without an id, an increment would count twice.
+pub(in crate::transact) fn may_resend(change: &Change) -> bool {
+    change.id.is_some() || change.put.op.is_repeatable()
 }

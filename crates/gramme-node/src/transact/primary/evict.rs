@@ -10,6 +10,7 @@ use super::takeover::Role;
 use crate::coordinate::{self, Origin, within};
 use crate::probe::Probe;
 use crate::replica::{CommitInfo, Replica};
+use crate::shard::state::Held;
 use crate::store::StoredRecord;
 use crate::transact::{Transactor, announce_work};
 use futures_util::future::join_all;
@@ -38,12 +39,16 @@ pub(crate) async fn evict(
     {
         takeover::await_takeover(node, TAKEOVER_WAIT).await;
     }
+    let has_ledger = || (node.has_ledger(partition) || !node.is_primary(partition)).then_some(());
+    node.wait_until(node.env.now() + TAKEOVER_WAIT, &node.locks.holds.changed, has_ledger).await;
     check_primary(node, partition)?;
     let (mut victims, mut locks) = (Vec::new(), Vec::new());
     for key in keys {
         let is_idle =
             home.with_lru(|lru| lru.last_used_ms(key)).flatten().is_none_or(|used_ms| used_ms <= cutoff_ms);
-        if is_idle && !node.locks.table.borrow().is_locked(partition, key) {
+        let is_in_use = node.locks.table.borrow().is_locked(partition, key)
+            || node.is_held(partition, key, Held::Unsettled);
+        if is_idle && !is_in_use {
             locks.push(node.lock_locally(partition, key, node.next_stamp()).await);
             victims.push(key);
         }

@@ -1,22 +1,22 @@
 //! The fence for a change that has lost its lock, or is resent. The primary locks the key again and reads all reachable homes. It stores
 //! the change only if the key has no write that the round did not see.
 
-mod compare;
+pub(in crate::transact) mod compare;
 pub(in crate::transact) mod queue;
 
 use super::apply::{begin, check_quorum, decided};
-use super::change_id;
 use super::takeover::become_primary;
 use crate::coordinate::{self, PendingWrite, within};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::replica::CommitInfo;
+use crate::shard::state::Held;
 use crate::transact::Transactor;
 use bytes::Bytes;
-use compare::{Comparison, commutes, compare};
+use compare::compare;
 use gramme_core::{Context, Key, Outcome, PartitionId, Record, Stamp};
-use gramme_wire::transact::{Change, ChangeId, Commit, TakeoverPolicy};
-use gramme_wire::{Failure, Op, Reason};
+use gramme_wire::transact::{Change, Commit, TakeoverPolicy};
+use gramme_wire::{Failure, Reason};
 
 /// Stores a change only if its key is still as the round saw it. Also succeeds if the key already has the change.
 pub(in crate::transact) async fn fence(
@@ -46,7 +46,7 @@ pub(in crate::transact) async fn fence(
             place.keep_lock(locking.await.ok_or_else(too_late)?);
         }
     }
-    // Two nodes may send the same kept change at once, so changes that hold the round's lock are serialized too.
+    // Two doors may send the same change at once, so changes that hold the round's lock are serialized too.
     let _fence_lock = node.store.lock(&lock_name(PASSING, key)).await;
     let needs_majority = change.needs_majority && node.writes_need_majority(key.bucket(), change.put.w);
     let lacks_majority = needs_majority && !node.reaches_majority(partition);
@@ -56,24 +56,22 @@ pub(in crate::transact) async fn fence(
     if has_lost_lock || node.locks.is_deposed(partition) {
         return Err(refuse(Reason::Locked));
     }
-    let (mut put, mut decided) =
-        (change.put.clone(), CommitInfo { is_fenced: true, ..decided(commit, change) });
+    let decided = CommitInfo { is_fenced: true, ..decided(commit, change) };
     check_quorum(node, change).map_err(refuse)?;
-    let read = put.context.as_ref().map(|context| context.clock.clone()).unwrap_or_default();
+    let read = change.put.context.as_ref().map(|context| context.clock.clone()).unwrap_or_default();
     let home = node.home(partition);
     let has_seen = |dot| home.as_ref().is_some_and(|home| home.seen().has(dot));
-    let Comparison { is_stored, has_base, is_outdated, seen } =
-        compare(&record, change, commit.stamp, place.earlier_writes(&read), has_seen);
+    let comparison = compare(&record, change, commit.stamp, place.earlier_writes(&read), has_seen);
     // The outcome is `maybe_applied`: the writes that the round did not see may have been built on this very change.
     let conflict = || {
         place.refused();
         Failure::maybe_applied(Reason::ConditionFailed)
     };
-    if is_stored {
-        return if is_outdated {
+    if comparison.is_stored {
+        return if comparison.is_outdated {
             Err(conflict())
         } else {
-            begin(node, partition, &put, CommitInfo { is_stored, ..decided }, 0).await
+            begin(node, partition, &change.put, CommitInfo { is_stored: true, ..decided }, 0).await
         };
     }
     if node.env.now() >= deadline {
@@ -83,30 +81,15 @@ pub(in crate::transact) async fn fence(
     if home.as_ref().is_some_and(|home| home.may_have_flushed(key.bucket(), commit.stamp)) {
         return Err(conflict());
     }
-    // An id implies all earlier changes of its series.
-    decided.id = change
-        .id
-        .filter(|_| has_base)
-        .map(|id| ChangeId { may_compact: id.may_compact && !is_outdated, ..id });
-    decided.dropped_id = change.id.filter(|_| !has_base).map(|id| id.dot);
-    let completes_transaction = change.is_kept && decided.id.is_some() && commutes(&put.op);
-    let may_count_twice = change.id.is_some() && !has_base && !change_id::may_repeat(node, change);
-    if is_outdated && !completes_transaction || may_count_twice {
+    let may_count_twice = change.id.is_some() && !comparison.has_base && !change.put.op.is_repeatable();
+    if comparison.is_outdated || may_count_twice || node.is_held(partition, key, Held::Unapplied) {
         return Err(conflict());
     }
-    // The round may have seen writes that only the lost primary has. A change that builds on the value must not replace them.
-    let replaces_value = matches!(put.op, Op::Set(_) | Op::Delete { collection: None });
-    let clock = if replaces_value { seen } else { Context::clock_of(&record) };
-    // A HyperLogLog write replaces only the registers that it contains, and readers merge it with the other changes. A new sibling
-    // has no context, and replaces nothing.
-    if let Some(context) = put.context.as_mut().filter(|_| !matches!(put.op, Op::AddRegisters(_))) {
-        context.clock = clock;
-    }
+    let (put, decided) = comparison.rebase(change, decided, &record);
     let begun = begin(node, partition, &put, decided, 0).await?;
-    if is_outdated || lacks_majority {
-        // The transaction is whole, but its replies may be wrong.
+    if lacks_majority {
         _ = begun.finish().await;
-        return Err(if is_outdated { conflict() } else { Failure::maybe_applied(Reason::Minority) });
+        return Err(Failure::maybe_applied(Reason::Minority));
     }
     if let Some(home) = &home
         && put.context.is_some()

@@ -2,7 +2,7 @@
 
 use super::read::{QuorumCheck, ReadResult};
 use super::takeover::Role;
-use super::{read, takeover};
+use super::{gate, read, takeover};
 use crate::coordinate::within;
 use crate::env::Mono;
 use crate::shard::state::LockLease;
@@ -39,18 +39,26 @@ pub(in crate::transact) async fn grant(node: &Transactor, executor: Address, mut
         if !acquire(node, &lock, &keys, deadline).await {
             return;
         }
-        let reading = async { read_values(node, &lock, &keys, &read::check(node, &lock, &keys).await).await };
-        let Some(messages) = with_heartbeat(node, &lock, pin!(reading)).await else {
-            needs_disk = true;
-            continue;
+        let reading = async {
+            let gate::Passed { number, in_doubt } = gate::pass(node, &lock, &keys).await?;
+            let quorum_check = read::check(node, &lock, &keys, in_doubt).await;
+            Some((number, read_values(node, &lock, &keys, &quorum_check).await))
+        };
+        let (number, messages) = match with_heartbeat(node, &lock, pin!(reading)).await {
+            Some(Some(granted)) => granted,
+            Some(None) if node.locks.has(lock.owner) => continue,
+            Some(None) => return,
+            None => {
+                needs_disk = true;
+                continue;
+            }
         };
         // A member that became reachable meanwhile may have been acting as primary too.
         if node.locks.resignations.get() == resignations {
             let holds_locks = node.locks.has(lock.owner);
-            return messages
-                .into_iter()
-                .filter(|_| holds_locks)
-                .for_each(|granted| _ = send(node, executor, Transact::Granted(granted)));
+            return messages.into_iter().filter(|_| holds_locks).for_each(|granted| {
+                _ = send(node, executor, Transact::Granted(Granted { number, ..granted }))
+            });
         }
     }
 }
@@ -293,7 +301,7 @@ impl<'a> GrantMessages<'a> {
     fn empty_message(&self) -> Granted {
         let (now_ms, owner) = (self.node.reading_ms(), self.lock.owner);
         let clock = self.node.hlc.borrow().last();
-        Granted { owner, clock, now_ms, batch: 0, is_too_large: false, grants: Vec::new() }
+        Granted { owner, clock, now_ms, batch: 0, is_too_large: false, number: None, grants: Vec::new() }
     }
 }
 

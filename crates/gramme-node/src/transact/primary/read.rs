@@ -35,6 +35,8 @@ pub(super) struct QuorumCheck {
     missing: Vec<usize>,
     /// The positions of the keys that need a majority of their homes, while none is in reach. Sorted.
     in_minority: Vec<usize>,
+    /// Those of the keys that an undecided entry holds. Sorted.
+    in_doubt: Vec<usize>,
     /// The dots of the homes' latest writes, each with the position of its key. Sorted by position.
     dots: Vec<(usize, Dot)>,
     /// Keeps a ring change from advancing while the read uses these layouts.
@@ -43,7 +45,12 @@ pub(super) struct QuorumCheck {
 
 /// Asks other homes for their latest writes to these keys, as many homes as a quorum needs. Until this node has caught up, it also asks
 /// every member that is ahead of it.
-pub(super) async fn check(node: &Transactor, lock: &Lock, keys: &[(PartitionId, Wanted)]) -> QuorumCheck {
+pub(super) async fn check(
+    node: &Transactor,
+    lock: &Lock,
+    keys: &[(PartitionId, Wanted)],
+    in_doubt: Vec<usize>,
+) -> QuorumCheck {
     let (live, now) = (node.live(), node.env.now());
     let mut missing = Vec::with_capacity(keys.len());
     let mut queries: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
@@ -103,7 +110,7 @@ pub(super) async fn check(node: &Transactor, lock: &Lock, keys: &[(PartitionId, 
         dots.extend(if let Latest::Write(dot) = latest { Some((*position, dot)) } else { None });
     }
     dots.sort_unstable();
-    QuorumCheck { missing, in_minority, dots, _live: live }
+    QuorumCheck { missing, in_minority, in_doubt, dots, _live: live }
 }
 
 #[derive(Clone, Copy)]
@@ -281,7 +288,11 @@ fn keep_snapshot(
 
 impl QuorumCheck {
     fn is_in_minority(&self, position: usize) -> bool {
-        self.in_minority.binary_search(&position).is_ok()
+        self.in_minority.binary_search(&position).is_ok() || self.is_in_doubt(position)
+    }
+
+    fn is_in_doubt(&self, position: usize) -> bool {
+        self.in_doubt.binary_search(&position).is_ok()
     }
 
     /// Whether `record` is intact, and enough homes have confirmed that they have no write beyond it for the key at `position`.
@@ -329,7 +340,8 @@ async fn read_with_quorum(
     };
     let (began, mut rereads) = (node.env.now(), 0);
     loop {
-        let lacks_majority = needs_majority && !node.reaches_majority(*partition);
+        let lacks_majority =
+            needs_majority && !node.reaches_majority(*partition) || quorum_check.is_in_doubt(position);
         if lacks_majority && !lock.exclusive {
             return Err(Box::new(Failure::not_applied(Reason::Minority)));
         }

@@ -229,7 +229,7 @@ pub(in crate::transact) fn record_capacity(node: &Transactor, from: Address, cap
 }
 
 /// Whether this node stores a change that is already committed, although it is too full to be chosen for new ones.
-pub(super) fn is_merely_full(node: &Transactor) -> bool {
+pub(in crate::transact) fn is_merely_full(node: &Transactor) -> bool {
     let store = &node.store;
     store.capacity().shortage != Shortage::None
         && store.check().is_ok()

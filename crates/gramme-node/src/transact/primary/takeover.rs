@@ -11,6 +11,7 @@ use crate::probe::Probe;
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::TICK;
 use crate::transact::failover::deposed;
+use crate::transact::ledger;
 use crate::transact::send::{send, send_local, send_to_partition, split_by_shard};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::terms::Term;
@@ -22,7 +23,7 @@ use std::time::Duration;
 
 /// This node's role in a partition, which decides how it handles a lock request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub(in crate::transact) enum Role {
     Primary,
     TakingOver,
     /// Redirect the executor to the given node. `None` means that this node cannot take writes, so the executor must try the next one.
@@ -30,7 +31,7 @@ pub(super) enum Role {
 }
 
 /// Decides whether this node serves a partition. Starts a term if it should be the primary and is not.
-pub(super) fn resolve_role(
+pub(in crate::transact) fn resolve_role(
     node: &Transactor,
     partition: PartitionId,
     insist: TakeoverPolicy,
@@ -183,18 +184,19 @@ fn serve_accepted(node: &Transactor) {
     let (members, lost) = renew_outdated_terms(node);
     let mut candidacies = node.primary.candidacies.borrow_mut();
     let has_settled = lost.iter().all(|&peer| node.reach.borrow().has_settled(peer, node.env.now()));
-    let mut took_over = false;
+    let mut taken = Vec::new();
     candidacies.retain(|&partition| {
         let state = || node.locks.primary_state(partition);
         if has_settled && state().primacy.try_to_serve(&members) {
             let term = state().primacy.term();
             deposed::accept(node, partition, term, &lost);
-            took_over = true;
+            taken.push(partition);
         }
         state().primacy.is_candidate()
     });
     drop(candidacies);
-    if took_over {
+    if !taken.is_empty() {
+        ledger::recover(node, taken);
         node.env.probe(Probe::TookOver);
         node.locks.took_over.notify();
     }

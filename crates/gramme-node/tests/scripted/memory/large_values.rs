@@ -2,7 +2,7 @@
 
 use crate::batches::{redis_key, sets, stored_count};
 use crate::coalescing::primary;
-use crate::rounds::{accept_term, exchange, find, granted_in, request_lock, round, run, wall_ms};
+use crate::rounds::{accept_term, exchange, find, granted_in, request_lock, round, two_sets, wall_ms};
 use crate::strict::{call, command, execute_and_store, rows, started};
 use crate::world::*;
 use bytes::Bytes;
@@ -169,8 +169,7 @@ fn a_primary_reads_few_values_at_once_when_many_expire_together() {
 #[test]
 fn an_executor_waits_for_a_primary_that_reports_progress() {
     let harness = Harness::at_second_home();
-    let (primary, reply) =
-        (harness.list[0], harness.request(Request::Run(Box::new(run(&["MSET", "a", "1", "b", "2"])))));
+    let (primary, reply) = (harness.list[0], harness.request(Request::Run(Box::new(two_sets()))));
     let lock = |message| if let Transact::Lock(lock) = message { Some(lock) } else { None };
     let (owner, keys) = (find(&harness.take_sent(), lock).unwrap().1.owner, ["a", "b"].map(redis_key));
     let (changes, clock) = (Bytes::new(), Clock::new());
@@ -185,7 +184,8 @@ fn an_executor_waits_for_a_primary_that_reports_progress() {
         lacks_majority: false,
     };
     let (now_ms, grants) = (wall_ms(&harness), keys.clone().map(|key| (key, Ok(grant.clone()))).into());
-    let granted = Granted { owner, clock: Stamp(0), now_ms, batch: 0, is_too_large: false, grants };
+    let granted =
+        Granted { owner, clock: Stamp(0), now_ms, batch: 0, is_too_large: false, number: None, grants };
     exchange(&harness, primary, Transact::Granted(granted));
     for key in keys {
         harness.pass_ms(900);

@@ -141,7 +141,7 @@ pub(crate) const SLOW_DEATH: Scenario = Scenario {
 /// The other peers lose the node a whole timeout later, when the locks at the first one have ended.
 pub(crate) const RESET: Scenario = Scenario {
     set: KILL.set,
-    must_cover: &["kept_change_sent", "proposal_finished"],
+    must_cover: &["entry_adopted", "proposal_finished"],
     ..scenario("redis-reset", "like redis-death, but one peer sees its connection close at once", |s| {
         let (host, at) = (s.host(), within_burst(s));
         let peer = (host + 1 + s.rng.index(s.hosts - 1)) % s.hosts;

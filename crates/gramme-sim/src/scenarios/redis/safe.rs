@@ -1,10 +1,12 @@
 //! A safe bucket under faults, judged as `gramme-model` specifies: its history must be strictly serializable, except for sloppy SETs. The
-//! nodes do not meet that for commits that a fault interrupts, so `scenario all` leaves out those scenarios.
+//! nodes meet that for transactions, but not for a command on one key that a fault interrupts. So `scenario all` leaves out [`INTERRUPTED`].
 
-use super::{everyday, redis};
-use crate::scenarios::{Scenario, scenario};
+use super::{everyday, one_burst, redis, within_burst};
+use crate::scenarios::{Scenario, Script, scenario};
+use crate::workload::nemesis::Fault;
 use crate::workload::options::{FaultClass, RunOptions};
 use crate::workload::redis::Promise;
+use gramme_check::redis::Mix;
 
 pub(in crate::scenarios) const INTERRUPTED: [Scenario; 4] = [SIDES, PAUSE, SUCCESSION, FAULTS];
 
@@ -43,6 +45,54 @@ pub(in crate::scenarios) const SPLIT: Scenario = Scenario {
         "safe-split",
         "the same for clients that begin and end during the network partition",
         everyday::SIDES.faults,
+    )
+};
+
+pub(in crate::scenarios) const TRANSACTIONS: Scenario = Scenario {
+    set: |options, rng| {
+        one_burst(options, rng);
+        make_safe(options);
+        redis(options).set_mixes(&[Mix::Transfers]);
+    },
+    must_cover: &["entry_adopted", "transaction_resolved", "transaction_aborted"],
+    ..scenario("safe-transactions", "one or two faults in the middle of transactions tear none", |s| {
+        let at = within_burst(s);
+        let again = at + s.rng.pick(&[0, 5, 320, 400]) + s.rng.below(40);
+        let (first, second) = s.pair();
+        interrupt(s, first, at);
+        match s.rng.below(4) {
+            0 => {}
+            1 => {
+                s.at(again, Fault::PowerLoss);
+                (0..s.hosts).for_each(|host| s.at(again + 2_000, Fault::Start { host }));
+            }
+            _ => interrupt(s, second, again),
+        }
+    })
+};
+
+/// Pauses, cuts off or stops a host, for long enough that another takes over.
+fn interrupt(s: &mut Script, host: usize, at: u64) {
+    let span = at..at + s.rng.between(400, 1_500);
+    match s.rng.below(6) {
+        0 | 1 => s.frozen(span, host),
+        2 => s.cut_off(span, &[host], false),
+        3 => s.cut(span, |from, _| from == host),
+        4 => s.cut(span, |_, to| to == host),
+        _ => s.down(span, host),
+    }
+}
+
+pub(in crate::scenarios) const TRANSACTIONS_FAULTS: Scenario = Scenario {
+    set: |options, rng| {
+        (FAULTS.set)(options, rng);
+        redis(options).set_mixes(&[Mix::Transfers]);
+    },
+    must_cover: &["entry_adopted"],
+    ..scenario(
+        "safe-transactions-faults",
+        "nor do the faults and ring changes of an ordinary run",
+        super::FAULTS.faults,
     )
 };
 

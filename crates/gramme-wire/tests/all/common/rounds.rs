@@ -1,8 +1,10 @@
 //! One message of every kind that rounds use.
 
 mod failover;
+mod ledgers;
 
 pub(crate) use failover::one_of_each_for_failover;
+pub(crate) use ledgers::{ledger_row, one_of_each_for_ledgers};
 
 use super::each::seen_of;
 use bytes::Bytes;
@@ -256,9 +258,16 @@ fn about_locks() -> Vec<(&'static str, Transact)> {
         (key("d"), Ok(refusing(Refused::Additions, Reason::Unavailable))),
         (key("e"), Err(failure())),
     ];
-    let granted =
-        Granted { owner: OWNER, clock: STAMP, now_ms: 2000, batch: 41, is_too_large: false, grants };
-    let too_large = Granted { batch: 0, is_too_large: true, grants: Vec::new(), ..granted };
+    let granted = Granted {
+        owner: OWNER,
+        clock: STAMP,
+        now_ms: 2000,
+        batch: 41,
+        is_too_large: false,
+        number: Some(70),
+        grants,
+    };
+    let too_large = Granted { batch: 0, is_too_large: true, number: None, grants: Vec::new(), ..granted };
     vec![
         ("lock_shared", Transact::Lock(shared)),
         ("lock_exclusive", Transact::Lock(exclusive)),
@@ -307,21 +316,13 @@ fn commit_of(puts: impl IntoIterator<Item = Put>) -> Commit {
         stamp: STAMP,
         now_ms: 2000,
         changes: changes
-            .map(|(put, is_kept)| {
-                Arc::new(Change {
-                    partition: PartitionId(9),
-                    put,
-                    primary,
-                    is_kept,
-                    needs_majority: is_kept,
-                    id: None,
-                })
+            .map(|(put, needs_majority)| {
+                Arc::new(Change { partition: PartitionId(9), put, primary, needs_majority, id: None })
             })
             .collect(),
         again: None,
         is_last: true,
         batch: 0,
-        ended_below: 298,
     }
 }
 

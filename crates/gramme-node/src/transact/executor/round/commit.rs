@@ -1,8 +1,8 @@
 //! Commits a round: sends its changes to their primaries, and replies to the doors.
 
 use super::reply::job_result;
+use super::transaction::Path;
 use super::{Attempt, Placement, Round, keys_per_step};
-use crate::transact::announce_work;
 use crate::transact::executor::coalesce::key_of;
 use crate::transact::executor::committer::{Committer, Receipts, ResultsByKey};
 use crate::transact::executor::queue;
@@ -11,30 +11,36 @@ use crate::transact::next::Next;
 use crate::transact::primary::apply::bulk_ms;
 use crate::transact::primary::refusals::needs_majority;
 use crate::transact::send::is_long_work;
+use crate::transact::{Transactor, announce_work};
 use gramme_commands::Replaces;
 use gramme_commands::round::{Executed, Outcome as Ending};
 use gramme_core::collection::elements_of;
-use gramme_core::limits::{BULK_FROM, COMMIT_BYTES_MAX, KEPT_COMMIT_BYTES_MAX, SPENT_MAX, elements_ms};
+use gramme_core::limits::{BULK_FROM, COMMIT_BYTES_MAX, SPENT_MAX, elements_ms};
 use gramme_core::locks::Address;
 use gramme_core::record::Spent;
 use gramme_core::{Clock, Key, Outcome, RequestId, Stamp};
 use gramme_wire::Op;
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{Change, Commit, FirstAttempt};
-use std::collections::{BTreeMap, BTreeSet};
+use gramme_wire::transact::{Change, Commit, FirstAttempt, Transaction};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// The changes of an attempt, ready to be committed.
 pub(super) struct Plan {
     pub(super) commit: Commit,
+    /// Set if the changes are committed through entries.
+    pub(super) transaction: Option<Arc<Transaction>>,
+    /// Whether the round must first confirm that its locks have lasted. Entries prove that by themselves.
+    pub(super) needs_confirmation: bool,
     pub(super) unsynced_reads: Vec<(Key, Clock)>,
     /// How many milliseconds of work the changes may cause a node.
     pub(super) work_ms: u64,
 }
 
 impl Round {
-    pub(super) fn plan(&self, executed: &mut Executed, now_ms: u64) -> Plan {
+    /// Returns `None` if the round has a transaction that it cannot commit as it is.
+    pub(super) fn plan(&self, executed: &mut Executed, now_ms: u64) -> Option<Plan> {
         let Attempt { locks, unsynced, .. } = &self.attempt;
         let only_read = locks.iter().filter(|(key, locked)| {
             unsynced.contains_key(&locked.primary) && !executed.changes.contains_key(*key)
@@ -45,10 +51,18 @@ impl Round {
         let (owner, stamp) = (self.owner, self.node.next_stamp());
         let (mut changes, work_ms) = self.changes(executed);
         self.replace_first_attempts(&mut changes, stamp);
-        let ended_below = self.node.mailboxes.borrow().keys().next().copied().unwrap_or_default();
-        let commit =
-            Commit { owner, stamp, now_ms, changes, again: None, is_last: false, batch: 0, ended_below };
-        Plan { commit, unsynced_reads, work_ms }
+        let mut commit = Commit { owner, stamp, now_ms, changes, again: None, is_last: false, batch: 0 };
+        let (transaction, needs_confirmation) =
+            match self.choose_path(&commit, !executed.transaction_keys.is_empty()) {
+                Path::Entries(transaction) => (Some(transaction), false),
+                Path::Direct if !self.needs_confirmation() => (None, false),
+                Path::Direct if self.has_ledgers() => (None, true),
+                // Some key lacks a majority, so a command that is alone has been refused.
+                Path::Direct if !self.is_divisible() => (None, false),
+                Path::Direct | Path::Neither => return None,
+            };
+        choose_request_ids(&self.node, &mut commit.changes, transaction.is_some());
+        Some(Plan { commit, transaction, needs_confirmation, unsynced_reads, work_ms })
     }
 
     pub(super) async fn commit(mut self, executed: Executed, plan: Plan) {
@@ -57,7 +71,10 @@ impl Round {
             Some(bulk_ms(&plan.commit.changes)).filter(|&ms| is_long_work(&self.node, ms)).unwrap_or(0);
         announce_work(&self.node, plan.work_ms + bulk_ms).await;
         let publishing = (!executed.messages.is_empty()).then(|| self.line_up_to_publish());
-        let (mut result, mut by_key) = self.store(plan).await;
+        let (mut result, mut by_key) = match plan.transaction.clone() {
+            Some(transaction) => (Box::pin(self.commit_entries(transaction, plan)).await, None),
+            None => self.store(plan).await,
+        };
         // As long as a door can finish the proposal, the changes may yet be applied.
         if let Err(next) = &mut result
             && next.outcome() == Outcome::NotApplied
@@ -106,20 +123,16 @@ impl Round {
 
     /// Turns each change into a put. Also returns how many milliseconds of work they may cause a node.
     fn changes(&self, executed: &mut Executed) -> (Vec<Arc<Change>>, u64) {
-        let (env, mut work_ms, mut kept_bytes) = (&self.node.env, 0, 0);
+        let (env, mut work_ms) = (&self.node.env, 0);
         let w = self.jobs.first().and_then(|job| job.program.run().w);
-        // A SET in a script or after WATCH may depend on values that its change does not name.
-        let has_hidden_reads = self
-            .jobs
-            .iter()
-            .any(|job| job.program.may_use_any_key() || !job.program.run().watched.is_empty());
+        let has_hidden_reads = self.has_hidden_reads();
         let mut changes = Vec::with_capacity(executed.changes.len());
         for (key, change) in std::mem::take(&mut executed.changes) {
             let locked = &self.attempt.locks[&key];
             let grant =
                 locked.grant.as_ref().expect("a command does not change a key that could not be read");
-            let is_kept = executed.transaction_keys.contains(&key);
-            let is_blind = change.replaces == Replaces::Anything && !is_kept && !has_hidden_reads;
+            let is_alone = !has_hidden_reads && !executed.transaction_keys.contains(&key);
+            let is_blind = change.replaces == Replaces::Anything && is_alone;
             let drafted =
                 elements_of(&change.sibling).filter(|_| self.placement != Placement::Shard).cloned();
             let mut put = change.into_put(key, RequestId::for_blind_set(env.random()), grant.clock.clone());
@@ -143,24 +156,13 @@ impl Round {
                 .and_then(elements_of)
                 .filter(|_| replaces && put.op.kept_stamp().is_none());
             work_ms += put.work_ms() + replaced.map_or(0, |elements| elements_ms(elements.len(), 0));
-            kept_bytes += if is_kept { put.bytes() } else { 0 };
             changes.push(Arc::new(Change {
                 partition: locked.partition,
                 put,
                 primary: locked.primary,
-                is_kept,
                 needs_majority: needs_majority(grant),
                 id: grant.id,
             }));
-        }
-        if kept_bytes > KEPT_COMMIT_BYTES_MAX || changes.iter().filter(|change| change.is_kept).count() == 1 {
-            changes.iter_mut().for_each(|change| Arc::make_mut(change).is_kept = false);
-        }
-        // The fence may complete a transaction on a key that has changed. For that, the id alone is too weak a proof: it can be compacted.
-        for change in changes.iter_mut().filter(|change| !change.is_kept) {
-            if let (Some(id), Op::Add { .. } | Op::Edit { .. }) = (change.id, &change.put.op) {
-                Arc::make_mut(change).put.request = RequestId::for_change(id.dot);
-            }
         }
         (changes, work_ms)
     }
@@ -188,7 +190,7 @@ impl Round {
     /// failed in part, also returns the result of each change.
     async fn store(
         &mut self,
-        Plan { mut commit, unsynced_reads, work_ms }: Plan,
+        Plan { mut commit, unsynced_reads, work_ms, .. }: Plan,
     ) -> (Result<Receipts, Next>, Option<ResultsByKey>) {
         let changes = std::mem::take(&mut commit.changes);
         let parts = split_into_parts(&changes);
@@ -196,7 +198,7 @@ impl Round {
         let mut committer = Committer::new(&self.node, commit, part_ms, std::mem::take(&mut self.avoided));
         for (nth, part) in parts.iter().enumerate() {
             let is_last = nth + 1 == parts.len();
-            self.send_part(&mut committer, part, is_last).await;
+            self.send_part(&mut committer, part, is_last);
             if is_last {
                 self.leave_queue();
             }
@@ -211,15 +213,9 @@ impl Round {
         (result, (self.is_coalesced && is_partial).then(|| committer.into_results_by_key()))
     }
 
-    async fn send_part(&mut self, committer: &mut Committer, part: &[Arc<Change>], is_last: bool) {
-        let node = self.node.clone();
+    fn send_part(&mut self, committer: &mut Committer, part: &[Arc<Change>], is_last: bool) {
         let mut messages: BTreeMap<Address, Vec<Arc<Change>>> = BTreeMap::new();
         part.iter().for_each(|change| messages.entry(change.primary).or_default().push(change.clone()));
-        let keepers = self.keepers(part);
-        for &keeper in &keepers {
-            let others = part.iter().filter(|change| change.is_kept && change.primary != keeper);
-            messages.entry(keeper).or_default().extend(others.cloned());
-        }
         let unsynced = if is_last { std::mem::take(&mut self.attempt.unsynced) } else { BTreeMap::new() };
         unsynced.keys().for_each(|&primary| _ = messages.entry(primary).or_default());
         committer.expect(part, unsynced.keys().copied().collect());
@@ -227,30 +223,12 @@ impl Round {
             self.attempt.contacts.retain(|contact| !messages.contains_key(contact));
             self.release();
         }
-        let (own, remote): (Vec<_>, Vec<_>) = messages.into_iter().partition(|(to, _)| to.node == node.id());
-        let first_own = remote.len();
-        for (nth, (to, changes)) in remote.into_iter().chain(own).enumerate() {
-            // Let the remote messages go out first. If this node then dies, either another node has all changes, or none is stored.
-            if nth == first_own && !keepers.is_empty() {
-                node.env.yield_now().await;
-            }
+        // The remote messages go out first, since this shard handles its own at once.
+        let (own, remote): (Vec<_>, Vec<_>) =
+            messages.into_iter().partition(|(to, _)| to.node == self.node.id());
+        for (to, changes) in remote.into_iter().chain(own) {
             committer.send(to, changes, is_last, unsynced.get(&to).copied().unwrap_or_default());
         }
-    }
-
-    /// Returns the remote shards that keep a copy of the transactions' changes: every shard that stores one of them.
-    fn keepers(&self, changes: &[Arc<Change>]) -> BTreeSet<Address> {
-        let (node, mut keepers) = (&self.node, BTreeSet::new());
-        for change in changes.iter().filter(|change| change.is_kept) {
-            if change.primary.node != node.id() {
-                keepers.insert(change.primary);
-                continue;
-            }
-            let homes = node.co_homes(change.partition);
-            keepers.extend(homes.into_iter().map(|home| Address { node: home, ..change.primary }));
-        }
-        keepers.retain(|keeper| node.reaches(keeper.node));
-        keepers
     }
 
     /// Describes the round for GRAMME.EXPLAIN.
@@ -270,6 +248,19 @@ impl Round {
             )
         });
         std::iter::once(first).chain(locked).take(gramme_core::limits::EXPLAIN_LINES_MAX).collect()
+    }
+}
+
+/// A record need not remember the request of a change that has an id, and so stays small. The change of an entry must leave a trace that
+/// neither compaction nor another SET removes.
+fn choose_request_ids(node: &Transactor, changes: &mut [Arc<Change>], has_entries: bool) {
+    for change in changes {
+        let request = match (change.id, &change.put.op) {
+            _ if has_entries && change.put.request.is_blind_set() => node.env.new_request_id(),
+            (Some(id), Op::Add { .. } | Op::Edit { .. }) if !has_entries => RequestId::for_change(id.dot),
+            _ => continue,
+        };
+        Arc::make_mut(change).put.request = request;
     }
 }
 

@@ -263,6 +263,9 @@ impl Round {
     async fn handle_grants(&mut self, from: Address, granted: Granted) -> Result<(), Abort> {
         let attempt = &mut self.attempt;
         attempt.contacts.insert(from);
+        let first = attempt.grants.entry(from).or_insert(granted.number);
+        *first = granted.number.min(*first);
+        attempt.grant_messages += 1;
         attempt.now_ms = attempt.now_ms.max(granted.now_ms);
         self.node.observe(granted.clock);
         if granted.batch > 0 {

@@ -1,7 +1,8 @@
 //! Shows the remote doors a round's changes and replies when it requests their claims. So if the executor dies, a door has either granted
 //! no claim and can resend its run, or has all that it needs to finish the commit.
 //!
-//! Invariant: once a proposal is out, its runs are executed again only after a voter has refused it.
+//! Invariant: once a proposal is out, its runs are executed again only after a voter has refused it. A transaction needs no voters:
+//! only its executor can send its entries.
 
 use super::Round;
 use super::commit::Plan;
@@ -15,7 +16,7 @@ use crate::transact::mailbox::Mail;
 use crate::transact::next::Next;
 use crate::transact::send::send;
 use gramme_commands::round::{Executed, Finished, Outcome};
-use gramme_core::limits::KEPT_COMMIT_BYTES_MAX;
+use gramme_core::limits::PROPOSAL_BYTES_MAX;
 use gramme_core::locks::Address;
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::resp::Reply;
@@ -90,12 +91,20 @@ impl Round {
         let mut voters: Vec<Voter> =
             by_door.keys().map(|&address| Voter { address, is_door: true }).collect();
         let first = voters[0].address.node;
-        if voters.iter().all(|voter| voter.address.node == first) {
+        if plan.transaction.is_some() {
+            voters.clear();
+        } else if voters.iter().all(|voter| voter.address.node == first) {
             voters.extend(witness(&self.node, first, plan.commit.changes[0].partition));
         }
         let (commit, unsynced_reads) = (plan.commit.clone(), plan.unsynced_reads.clone());
-        let proposal = Arc::new(Proposal { commit, voters, unsynced_reads, publishers });
-        self.attempt.proposal = Some((proposal.clone(), self.node.env.now()));
+        let proposal = Arc::new(Proposal {
+            commit,
+            transaction: plan.transaction.clone(),
+            voters,
+            unsynced_reads,
+            publishers,
+        });
+        self.attempt.proposal = plan.transaction.is_none().then(|| (proposal.clone(), self.node.env.now()));
         let tickets = by_door.values().map(|runs| runs[0].0.ticket).collect();
         for (door, runs) in by_door {
             send(&self.node, door, Transact::Propose { proposal: proposal.clone(), runs });
@@ -163,7 +172,7 @@ fn fits_proposal<'e>(plan: &Plan, results: impl Iterator<Item = &'e Finished>) -
     let change_bytes = changes.iter().map(|change| change.put.bytes()).sum::<usize>()
         + (changes.len() + reads.len()) * KEY_BYTES;
     let bytes = results.map(reply_bytes).sum::<Option<usize>>();
-    !changes.is_empty() && bytes.is_some_and(|bytes| bytes + change_bytes <= KEPT_COMMIT_BYTES_MAX)
+    !changes.is_empty() && bytes.is_some_and(|bytes| bytes + change_bytes <= PROPOSAL_BYTES_MAX)
 }
 
 /// Chooses a third node as a voter, so that the executor can withdraw a proposal whose only door has died.

@@ -1,24 +1,52 @@
 //! Compares a key's record with the state on which a round has built its change.
 
-use gramme_core::collection::{EditOp, Kind};
+use crate::replica::CommitInfo;
 use gramme_core::record::Spent;
-use gramme_core::{Clock, Dot, Record, RequestId, Sibling, Stamp, lww};
-use gramme_wire::Op;
-use gramme_wire::transact::Change;
+use gramme_core::{Clock, Context, Dot, Record, RequestId, Sibling, Stamp, lww};
+use gramme_wire::transact::{Change, ChangeId};
+use gramme_wire::{Op, Put};
 
-pub(super) struct Comparison {
+pub(in crate::transact) struct Comparison {
     /// Whether the record has the change already.
-    pub(super) is_stored: bool,
+    pub(in crate::transact) is_stored: bool,
     /// Whether it has all writes that the round has read.
-    pub(super) has_base: bool,
+    pub(in crate::transact) has_base: bool,
     /// Whether it has a write that is concurrent with the change.
-    pub(super) is_outdated: bool,
+    pub(in crate::transact) is_outdated: bool,
     /// The writes that the round has read, including the new dots of those that were resent.
-    pub(super) seen: Clock,
+    pub(in crate::transact) seen: Clock,
+}
+
+impl Comparison {
+    /// Returns how to store a change on the record with which it was compared.
+    pub(in crate::transact) fn rebase(
+        self,
+        change: &Change,
+        decided: CommitInfo,
+        record: &Record,
+    ) -> (Put, CommitInfo) {
+        let Comparison { has_base, is_outdated, seen, .. } = self;
+        // An id implies all earlier changes of its series.
+        let id = change
+            .id
+            .filter(|_| has_base)
+            .map(|id| ChangeId { may_compact: id.may_compact && !is_outdated, ..id });
+        let dropped_id = change.id.filter(|_| !has_base).map(|id| id.dot);
+        let mut put = change.put.clone();
+        // The round may have seen writes that only the lost primary has. A change that builds on the value must not replace them.
+        let replaces_value = matches!(put.op, Op::Set(_) | Op::Delete { collection: None });
+        let clock = if replaces_value { seen } else { Context::clock_of(record) };
+        // A HyperLogLog write replaces only the registers that it contains, and readers merge it with the other changes. A new sibling
+        // has no context, and replaces nothing.
+        if let Some(context) = put.context.as_mut().filter(|_| !matches!(put.op, Op::AddRegisters(_))) {
+            context.clock = clock;
+        }
+        (put, CommitInfo { id, dropped_id, is_fenced: true, ..decided })
+    }
 }
 
 /// `resent` covers the writes that the round has read under other dots. `has_seen` knows the dots that were pruned from the record.
-pub(super) fn compare(
+pub(in crate::transact) fn compare(
     record: &Record,
     change: &Change,
     stamp: Stamp,
@@ -76,21 +104,4 @@ fn had_blind_set_after(record: &Record, stamp: Stamp) -> bool {
     let outlived_another =
         |set: Spent| since().any(|other| other.stamp < set.stamp && other.request != set.request);
     since().filter(|spent| spent.request.is_blind_set()).any(outlived_another)
-}
-
-/// Whether an operation undoes no write that its round has missed, so that it can still be applied after such a write.
-pub(super) fn commutes(op: &Op) -> bool {
-    match op {
-        Op::Add { sets_ttl, .. } => !sets_ttl,
-        Op::Edit { edits, sets_ttl: false } if !edits.clears => {
-            edits.list.iter().all(|edit| match edit.to {
-                // The names of a list's items are unique.
-                _ if edits.kind == Kind::List => true,
-                EditOp::Sum(_) => true,
-                EditOp::Value(_) => edits.kind == Kind::Set,
-                EditOp::Remove | EditOp::Expire(_) => false,
-            })
-        }
-        _ => false,
-    }
 }

@@ -25,6 +25,7 @@ pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
         now_ms: 2000,
         batch: 0,
         is_too_large: false,
+        number: None,
         grants: vec![(key("a"), Ok(grant))],
     };
     let voters = [(1, true), (3, false)]
@@ -32,6 +33,7 @@ pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
         .into();
     let proposal = Arc::new(Proposal {
         commit: commit.clone(),
+        transaction: None,
         voters,
         unsynced_reads: vec![(key("b"), clock())],
         publishers: vec![6],

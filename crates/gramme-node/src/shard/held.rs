@@ -1,0 +1,46 @@
+//! Says whether a primary must wait for the entries of transactions before it uses a key (`docs/rounds.md#transactions`).
+
+use super::state::Held;
+use crate::env::Mono;
+use crate::shard::Shard;
+use gramme_core::{Key, PartitionId};
+
+impl Shard {
+    /// Whether this node is a partition's primary, and knows all its entries.
+    pub(crate) fn has_ledger(&self, partition: PartitionId) -> bool {
+        let (layout, state) = (self.layout_number(), self.locks.primary_state(partition));
+        state.primacy.is_primary(layout) && state.recovered_in == state.primacy.term()
+    }
+
+    /// Returns since when an entry holds a key, or since when a ledger that may have such an entry is being recovered.
+    pub(crate) fn held_since(&self, partition: PartitionId, key: &Key, held: Held) -> Option<Mono> {
+        let is_recovering =
+            !self.has_ledger(partition) && self.is_primary(partition) && self.reaches_majority(partition);
+        let term_began = is_recovering.then(|| self.locks.primary_state(partition).changed_at).flatten();
+        term_began.or_else(|| self.locks.holds.since(key, held))
+    }
+
+    pub(crate) fn is_held(&self, partition: PartitionId, key: &Key, held: Held) -> bool {
+        self.held_since(partition, key, held).is_some()
+    }
+
+    /// Returns when a write that needs no old value stops waiting for a hold that began at `since`.
+    pub(crate) fn hold_timeout(&self, partition: PartitionId, since: Mono) -> Mono {
+        match self.reaches_majority(partition) {
+            true => since + self.timeouts().held_key() + self.extra_time(),
+            false => since,
+        }
+    }
+
+    /// Waits until a key may be written without an entry, unless it has been held for too long.
+    pub(crate) async fn await_settled(&self, partition: PartitionId, key: &Key) {
+        while let Some(since) = self.held_since(partition, key, Held::Unsettled)
+            && let until = self.hold_timeout(partition, since)
+            && self.env.now() < until
+        {
+            let has_changed =
+                || (self.held_since(partition, key, Held::Unsettled) != Some(since)).then_some(());
+            Box::pin(self.wait_until(until, &self.locks.holds.changed, has_changed)).await;
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! A primary appends the entries of transactions, and answers questions about them.
+
+use super::leader::{Asker, Leader};
+use super::replicate::{mark_busy, send_answers, send_soon};
+use super::resolve::ASK_AGAIN_AFTER;
+use super::{apply, with_leader};
+use crate::replica::SnapshotGuard;
+use crate::shard::now_or_later;
+use crate::transact::Transactor;
+use crate::transact::failover::deadlines::TICK;
+use crate::transact::primary::refusals::is_merely_full;
+use crate::transact::primary::takeover::{Role, resolve_role};
+use crate::transact::send::{send, send_local, split_by_shard};
+use gramme_core::limits::{LEDGER_ENTRIES_MAX, LEDGERS_BYTES_MAX};
+use gramme_core::locks::{Address, Owner};
+use gramme_core::{Key, PartitionId};
+use gramme_wire::transact::{Entry, EntryState, LedgerMessage, Question, Step, TakeoverPolicy};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Appends all entries or none, and releases the round's locks. From here on the entries hold the keys that they change.
+pub(super) fn handle_prepare(
+    node: &Transactor,
+    from: Address,
+    grant: u64,
+    entries: Vec<(PartitionId, Arc<Entry>)>,
+) {
+    let Some(transaction) = entries.first().map(|(_, entry)| entry.transaction.clone()) else { return };
+    let (owner, stamp, now) = (transaction.owner, transaction.stamp, node.env.now());
+    node.beat();
+    node.observe(stamp);
+    let partitions: Vec<PartitionId> = entries.iter().map(|(partition, _)| *partition).collect();
+    let Some(mut snapshots) = take_snapshots(node, owner, grant) else {
+        // This may be a duplicate, whose entries are chosen.
+        let (poll, step, insist) = (owner.round, Step::Vote, TakeoverPolicy::No);
+        return handle_question(node, from, Question { poll, owner, stamp, step, insist, partitions });
+    };
+    let bytes = node.ledgers.bytes.get() + entries.iter().map(|(_, entry)| entry.bytes()).sum::<usize>();
+    if bytes <= LEDGERS_BYTES_MAX && partitions.iter().all(|&partition| may_append(node, partition, grant)) {
+        node.ledgers.bytes.set(bytes);
+        for (partition, entry) in entries {
+            with_leader(node, partition, |leader| {
+                leader.append(entry.clone(), &mut snapshots, &node.locks.holds, now);
+                leader.answer_vote(&entry, (from, owner.round));
+            });
+            send_soon(node, partition);
+        }
+    } else {
+        let states = partitions.into_iter().map(|partition| (partition, EntryState::Missing)).collect();
+        send(node, from, LedgerMessage::Answer { poll: owner.round, states }.into());
+    }
+    drop(snapshots);
+    node.locks.release(owner);
+}
+
+/// Returns `None` unless the round has held its locks ever since this grant.
+fn take_snapshots(node: &Transactor, owner: Owner, grant: u64) -> Option<BTreeMap<Key, SnapshotGuard>> {
+    node.locks.has_since(owner, grant).then_some(())?;
+    let mut leases = node.locks.leases.borrow_mut();
+    let lease = leases.get_mut(&owner)?;
+    Some(lease.snapshots.drain(..).map(|snapshot| (snapshot.key().clone(), snapshot)).collect())
+}
+
+/// The grant must be of this term. Without a majority, an entry would only hold the keys of the transaction's other partitions.
+fn may_append(node: &Transactor, partition: PartitionId, grant: u64) -> bool {
+    let may_append =
+        |leader: &mut Leader| leader.has_granted(grant) && leader.ledger.entries.len() < LEDGER_ENTRIES_MAX;
+    node.reaches_majority(partition) && with_leader(node, partition, may_append) == Some(true)
+}
+
+pub(super) fn handle_question(node: &Transactor, from: Address, mut question: Question) {
+    for (shard, partitions) in split_by_shard(node, &mut question.partitions, |partition| *partition) {
+        let part = LedgerMessage::Ask(Question { partitions, ..question });
+        send_local(node, shard, from, part.into(), node.env.now());
+    }
+    node.beat();
+    match question.step {
+        Step::Forget | Step::Abort => remove(node, &question),
+        Step::Vote | Step::Commit => {
+            now_or_later(node, "answer", async move |node| answer(&node, from, question).await)
+        }
+    }
+}
+
+/// Answers for each partition as soon as this node has its ledger, or knows that another node should have it.
+async fn answer(node: &Transactor, from: Address, mut question: Question) {
+    let (asker, until) = ((from, question.poll), node.env.now() + ASK_AGAIN_AFTER);
+    let mut unanswered = std::mem::take(&mut question.partitions);
+    loop {
+        let (is_fit, mut moved, mut ready) = (node.is_fit() || is_merely_full(node), Vec::new(), Vec::new());
+        unanswered.retain(|&partition| {
+            // Even a node that is stopping finishes its entries.
+            if node.has_ledger(partition) && node.store.check().is_ok() && !node.store.is_stalled() {
+                ready.push(partition);
+                return false;
+            }
+            match resolve_role(node, partition, question.insist, true, is_fit) {
+                Role::Moved(to) => moved.push((partition, EntryState::Moved(to))),
+                Role::Primary if node.has_ledger(partition) => ready.push(partition),
+                Role::Primary | Role::TakingOver => return true,
+            }
+            false
+        });
+        if !moved.is_empty() {
+            send(node, from, LedgerMessage::Answer { poll: question.poll, states: moved }.into());
+        }
+        let to_apply =
+            ready.iter().copied().filter(|&partition| answer_for(node, partition, &question, asker));
+        apply::start(node, question.owner, to_apply.collect());
+        send_answers(node, ready);
+        if unanswered.is_empty() || node.env.now() >= until {
+            return;
+        }
+        let has_any = || unanswered.iter().any(|&partition| node.has_ledger(partition)).then_some(());
+        node.wait_until(node.env.now() + TICK, &node.locks.holds.changed, has_any).await;
+    }
+}
+
+/// Queues the answer about one entry. Returns whether its changes must be stored now.
+fn answer_for(node: &Transactor, partition: PartitionId, question: &Question, asker: Asker) -> bool {
+    let (owner, stamp, removed) = (question.owner, question.stamp, node.ledgers.removed.borrow());
+    let answer = |leader: &mut Leader| {
+        match (leader.entry(owner).cloned(), removed.get((stamp, owner, partition))) {
+            (Some(entry), _) if question.step == Step::Commit => return leader.answer_commit(&entry, asker),
+            (Some(entry), _) => leader.answer_vote(&entry, asker),
+            (None, remembered) => {
+                // So the entry can no longer be appended.
+                node.locks.release(owner);
+                let state = match remembered {
+                    Some(applied) => EntryState::Applied(applied.clone()),
+                    None if stamp > leader.unknown_through.max(removed.complete_after) => EntryState::Missing,
+                    None => EntryState::Forgotten,
+                };
+                leader.answer_if_current(asker, state);
+                send_soon(node, partition);
+            }
+        }
+        false
+    };
+    with_leader(node, partition, answer).unwrap_or(false)
+}
+
+/// If this node is not the primary, the homes ask again.
+fn remove(node: &Transactor, &Question { owner, stamp, step, ref partitions, .. }: &Question) {
+    node.locks.release(owner);
+    for &partition in partitions {
+        let remove = |leader: &mut Leader| leader.remove(owner, step == Step::Forget);
+        let Some(entry) = with_leader(node, partition, remove).flatten() else { continue };
+        match &entry.applied {
+            Some(applied) => {
+                node.ledgers.removed.borrow_mut().insert((stamp, owner, partition), applied.clone())
+            }
+            // Another primary may have stored its changes.
+            None if step == Step::Forget => node.locks.start_series(partition),
+            None => {}
+        }
+        mark_busy(node, partition);
+    }
+    send_answers(node, partitions.iter().copied());
+}
