@@ -29,6 +29,7 @@ mod journal;
 pub(crate) mod large;
 pub(crate) mod loss;
 mod outline;
+mod overwritten;
 mod pages;
 mod pinned;
 mod read_budget;
@@ -47,6 +48,7 @@ pub(crate) use due_entries::DueEntry;
 use large::{BulkRows, Large};
 pub use outline::outline;
 pub(crate) use outline::{Detail, open_outline};
+pub(crate) use overwritten::Overwritten;
 pub(crate) use pages::{Pages, page_cost};
 use pinned::PinnedRows;
 pub(crate) use pinned::RowPin;
@@ -88,6 +90,7 @@ pub(crate) struct Store {
     waiting: RefCell<Vec<(BatchId, CommitCallback)>>,
     disk: RefCell<DiskPulse>,
     recent: RefCell<Recent>,
+    pub(crate) overwritten: RefCell<Overwritten>,
     conflicts: RefCell<Conflicts>,
     watched: RefCell<Watched>,
     pinned: RefCell<PinnedRows>,
@@ -155,6 +158,7 @@ impl Store {
     /// Creates a store over the environment's engine, with a cache of at most `cache_bytes`, for one of `shards` shards.
     pub(crate) fn new(env: Env, cache_bytes: usize, shards: usize, admission: Rc<Admission>) -> Rc<Store> {
         let seed = env.random();
+        let overwritten = RefCell::new(Overwritten::new(env.now()));
         let recent = Recent::new(env.memory().limits.recent_rows_bytes(shards));
         let collection_bytes = COLLECTION_STATES_BYTES_MIN.max(cache_bytes as u64);
         let collection_bytes = collection_bytes.min(env.memory().limits.collection_cache_bytes(shards));
@@ -177,6 +181,7 @@ impl Store {
             waiting: RefCell::default(),
             disk: RefCell::default(),
             recent: RefCell::new(recent),
+            overwritten,
             conflicts: RefCell::default(),
             watched: RefCell::default(),
             pinned: RefCell::new(PinnedRows::new(seed)),

@@ -45,7 +45,7 @@ use crate::coordinate::Coordinator;
 use crate::env::Mono;
 use crate::shard::{layer, now_or_later};
 use door::state::Door;
-use door::{delivery, finish};
+use door::{delivery, finish, unanswered};
 use executor::queue;
 use executor::state::Executor;
 use failover::{Failover, deadlines, deposed, orphans, votes};
@@ -104,7 +104,10 @@ pub(crate) fn receive(node: &Transactor, from: Address, message: Transact, deadl
         Transact::Poll { poll, owner, wanted, is_door } => {
             votes::handle_poll(node, from, poll, owner, wanted, is_door)
         }
-        Transact::Voted { poll, .. } => _ = deliver_to_round(node, poll, None, from, message),
+        Transact::Recall { poll, request } => unanswered::handle_recall(node, from, poll, request),
+        Transact::Voted { poll, .. } | Transact::Recalled { poll, .. } => {
+            _ = deliver_to_round(node, poll, None, from, message)
+        }
         Transact::Committed { owner, .. } => {
             match finish::mailbox_number(node, owner) {
                 Some(number) => deliver_to_round(node, number, None, from, message),

@@ -118,6 +118,10 @@ pub enum Transact {
     },
     /// The reply to `Poll`. `memory_ms` says for how far back the sender remembers all its votes.
     Voted { poll: u64, vote: Vote, memory_ms: u64 },
+    /// A door that has missed the reply to a SET asks a home whether it has overwritten that write.
+    Recall { poll: u64, request: RequestId },
+    /// The reply to `Recall`. `memory_ms` says for how far back the sender would know.
+    Recalled { poll: u64, is_overwritten: bool, memory_ms: u64 },
     /// A message about the entries of transactions.
     Ledger(LedgerMessage),
 }

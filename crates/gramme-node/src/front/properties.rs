@@ -164,6 +164,8 @@ impl<'r> Properties<'r> {
                 | Transact::Abandon { .. }
                 | Transact::Orphaned { .. }
                 | Transact::Propose { .. }
+                | Transact::Recall { .. }
+                | Transact::Recalled { .. }
                 | Transact::Poll { .. }
                 | Transact::Voted { .. } => (0, Scope::Nothing, 0),
             },

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::codec::{Mark, RecordPeek, check_record, encode_overwrite, peek_verified};
 use gramme_core::limits::CLOCK_INTERVALS_KEPT;
-use gramme_core::{Context, Frontier, Key, concat_bytes};
+use gramme_core::{Context, Frontier, Key, RequestId, concat_bytes};
 use gramme_wire::{Op, Pulled, Put, Reason};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -148,6 +148,10 @@ impl Replica {
         })
     }
 
+    pub(super) fn note_overwritten(&self, request: RequestId) {
+        self.store.overwritten.borrow_mut().note(request, || self.env.now());
+    }
+
     /// Whether the store accepts larger records now, and the memory pressure is below `limit`.
     fn can_grow(&self, limit: Pressure) -> bool {
         self.check_capacity().is_ok() && !self.store.is_full() && !self.store.is_under_pressure(limit)
@@ -165,6 +169,7 @@ impl Replica {
         seen: Option<(Bytes, Bytes)>,
     ) -> BatchId {
         self.store.recent().note(new.dot, &row);
+        old.into_iter().for_each(|old| self.note_overwritten(old.request));
         let due = self.entry_after(&row, old, new);
         self.index_overwrite(key, old, new);
         let checkpoint = self.trees.get().and_then(|trees| {

@@ -9,6 +9,7 @@
 //! reads     reads of one key, which need a round only if it is locked
 //! strings   the same for SET
 //! forward   passes a SET to its primary
+//! unanswered  finds out whether a SET has taken effect, before it runs again
 //! conditions  passes a conditional put or an addition to its primary
 //! regions   sends a run to the region that runs its database's commands
 //! delivery  puts back the elements of blocking pops that miss their client
@@ -22,6 +23,7 @@ pub(super) mod reads;
 pub(crate) mod regions;
 pub(super) mod state;
 pub(super) mod strings;
+pub(super) mod unanswered;
 
 use super::announce_work;
 use super::primary::read::latest_for_primary;

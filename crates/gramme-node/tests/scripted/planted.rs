@@ -138,6 +138,7 @@ const FOUND_BY: &[(Bug, &str)] = &[
     ),
     (Bug::FormerHomeHidden, "ring::moves::a_former_home_that_keeps_hints_too_shows_both"),
     (Bug::StampAtHome, "rounds::a_change_has_the_stamp_of_its_round_however_late_it_is_stored"),
+    (Bug::OverwrittenSetForgotten, "sets::a_home_recalls_a_set_that_another_has_overwritten"),
     (Bug::PromiseInMemory, "ledgers::homes::a_home_keeps_its_promise_and_its_entries_over_a_restart"),
     (Bug::LedgerUnsynced, "ledgers::homes::a_home_replies_only_after_its_sync"),
     (Bug::TermsWithoutLayout, "ledgers::homes::a_term_of_a_newer_layout_fences_a_higher_number"),

@@ -1,10 +1,10 @@
 //! Tests a single Redis SET: its round trips between the door and the primary, and the bytes that it writes.
 
 use crate::batches::redis_key;
-use crate::rounds::{accept_term, exchange, request_lock, round, wall_ms, wanted};
+use crate::rounds::{accept_term, exchange, find, request_lock, round, wall_ms, wanted};
 use crate::world::*;
 use gramme_core::codec::{decode_record, encode_record};
-use gramme_core::{Content, Context, Frontier, Outcome, Record, Sibling, Stamp};
+use gramme_core::{Content, Context, Frontier, Outcome, Record, RequestId, Sibling, Stamp};
 use gramme_node::request::{Request, Response};
 use gramme_wire::transact::{Latest, Read, Transact};
 use gramme_wire::{Body, PeerReply, PeerRequest, Put};
@@ -86,8 +86,10 @@ fn a_door_without_its_own_copy_succeeds_only_if_two_other_homes_confirm_theirs()
 #[test]
 fn an_unanswered_set_runs_again_only_if_it_has_not_taken_effect() {
     // `at_homes` turns the primary's record into that of the homes.
-    let runs_again = |at_homes: fn(Record) -> Record| {
+    let runs_again_if = |at_homes: fn(Record) -> Record, is_overwritten: bool| {
         let harness = Harness::at_second_home();
+        harness.pass_ms(10);
+        harness.take_sent();
         let _pending = harness.request(Request::SetString(Box::new(set("k"))));
         let Body::Request(PeerRequest::Set { put: first }) = harness.take_sent().remove(0).body else {
             panic!()
@@ -99,6 +101,9 @@ fn an_unanswered_set_runs_again_only_if_it_has_not_taken_effect() {
             for one in harness.take_sent() {
                 match &one.body {
                     Body::Request(PeerRequest::Read { .. }) => harness.reply(&one, read_reply(&record)),
+                    _ if let Some(reply) = reply_to_recall(&one, is_overwritten) => {
+                        harness.receive(one.to, 1, 500_000, reply)
+                    }
                     Body::Request(PeerRequest::Transact { .. }) => return true,
                     Body::Request(PeerRequest::Merge { record: sent, .. }) => {
                         assert_eq!(
@@ -114,6 +119,7 @@ fn an_unanswered_set_runs_again_only_if_it_has_not_taken_effect() {
         }
         panic!("the door did nothing")
     };
+    let runs_again = |at_homes| runs_again_if(at_homes, false);
     fn later_write() -> Sibling {
         foreign(8, 2, "later").siblings()[0].clone()
     }
@@ -121,6 +127,48 @@ fn an_unanswered_set_runs_again_only_if_it_has_not_taken_effect() {
     assert!(!runs_again(|record| record.put(&Context::from_record(&record, None), later_write())));
     assert!(runs_again(|record| record.put(&Context::blind(), later_write())), "a concurrent write hides it");
     assert!(runs_again(|_| Record::new()));
+    assert!(runs_again_if(|_| Record::with_only(later_write()), false));
+    assert!(
+        !runs_again_if(|_| Record::with_only(later_write()), true),
+        "another SET has left no trace of it"
+    );
+}
+
+fn reply_to_recall(sent: &Sent, is_overwritten: bool) -> Option<PeerRequest> {
+    let recall = |message| if let Transact::Recall { poll, .. } = message { Some(poll) } else { None };
+    let (_, poll) = find(std::slice::from_ref(sent), recall)?;
+    let message = Box::new(Transact::Recalled { poll, is_overwritten, memory_ms: 60_000 });
+    Some(PeerRequest::Transact { shard: 0, message })
+}
+
+/// Regression test: a door that heard no peer ran its SET again, and so undid that of another client.
+#[test]
+fn a_set_does_not_run_again_while_no_majority_can_say_what_has_become_of_it() {
+    let harness = Harness::at_second_home();
+    let pending = harness.request(Request::SetString(Box::new(set("k"))));
+    harness.pass_ms(5_000);
+    let is_run = |message| matches!(message, Transact::Run { .. } | Transact::Recover(_)).then_some(());
+    assert!(find(&harness.take_sent(), is_run).is_none());
+    assert_eq!(pending.failure().outcome, Outcome::MaybeApplied);
+}
+
+#[test]
+fn a_home_recalls_a_set_that_another_has_overwritten() {
+    let harness = primary();
+    let request = |n| Put { request: RequestId::for_blind_set(n), ..set("k") };
+    (1..=2).for_each(|n| {
+        harness.receive(harness.list[1], n, 500_000, PeerRequest::Set { put: Box::new(request(n)) })
+    });
+    let recalls = |n| {
+        let sent =
+            exchange(&harness, harness.list[1], Transact::Recall { poll: 1, request: request(n).request });
+        find(&sent, |reply| {
+            if let Transact::Recalled { is_overwritten, .. } = reply { Some(is_overwritten) } else { None }
+        })
+        .unwrap()
+        .1
+    };
+    assert_eq!([1, 2].map(recalls), [true, false]);
 }
 
 /// Regression test: the first attempt returned with its paused primary, whose clock was ahead, and hid a later SET.
@@ -138,12 +186,17 @@ fn a_set_that_runs_again_replaces_its_first_attempt_for_good() {
                         stored = decode_record(record).unwrap();
                         harness.reply(one, PeerReply::Merge);
                     }
+                    _ if let Some(reply) = reply_to_recall(one, false) => {
+                        harness.receive(one.to, 1, 500_000, reply)
+                    }
                     _ => {}
                 }
             }
         }
         assert!(matches!(pending.response(), Response::Stored(_)));
     };
+    harness.pass_ms(10);
+    harness.take_sent();
     let pending = harness.request(Request::SetString(Box::new(set("k"))));
     let Body::Request(PeerRequest::Set { put: first }) = harness.take_sent().remove(0).body else { panic!() };
     harness.lose(&harness.list[..1]);

@@ -74,6 +74,8 @@ enums! {
         27 => Usage(buckets),
         28 => Orphaned { owners },
         29 => Ledger(message),
+        30 => Recall { poll, request },
+        31 => Recalled { poll, is_overwritten, memory_ms },
     }
     End { 0 => Complete, 1 => Aborted, 2 => Paused, 3 => NeedsScripts, 4 => NeedsQuery(position, query), }
     Vote { 0 => Commit, 1 => Abort, }

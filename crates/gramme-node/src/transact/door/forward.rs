@@ -4,18 +4,16 @@
 //! second. That takes one round trip instead of two.
 
 use super::strings::begin_as_primary;
-use crate::coordinate::{self, confirm, within};
+use crate::coordinate::{confirm, within};
 use crate::env::Mono;
 use crate::peers::{Arrival, PeerOutcome, Step};
 use crate::probe::Probe;
-use crate::request::{Get, Restore};
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::unless_lost;
 use crate::transact::failover::deposed;
 use crate::transact::next::Next;
-use gramme_core::bucket::Level;
 use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
-use gramme_core::{Dot, Frontier, Key, NodeId, Outcome, PartitionId};
+use gramme_core::{Dot, Key, NodeId, Outcome, PartitionId};
 use gramme_wire::transact::Receipt;
 use gramme_wire::{Failure, PeerReply, PeerRequest, Put, Reason};
 use std::cell::Cell;
@@ -63,37 +61,8 @@ pub(in crate::transact) async fn forward(
             Err(Next::after_direct_set(*failure))
         }
         Some(Step::Outcome(_, PeerOutcome::Unsent)) => Err(Next::Retry(Outcome::NotApplied)),
-        _ => {
-            drop(gather);
-            Box::pin(finish_unanswered(node, partition, put)).await
-        }
+        _ => Err(Next::Retry(Outcome::MaybeApplied)),
     }
-}
-
-/// Completes a SET whose primary has not replied, if other clients may have seen it. Running it again would undo the writes that have built
-/// on it.
-async fn finish_unanswered(node: &Transactor, partition: PartitionId, put: &Put) -> Result<Receipt, Next> {
-    let env = &node.env;
-    let get = Get { r: Some(Level::Quorum), ..Get::new(put.key.clone()) };
-    let got = coordinate::get(node, partition, get, env.now() + node.timeouts().silence()).await;
-    let run_again = || Next::Retry(Outcome::MaybeApplied);
-    let record = got.map_err(|_| run_again())?.record;
-    let is_current = |dot| record.last_written().is_some_and(|last| last.dot == dot);
-    let dot =
-        put.find_in(&record).filter(|&dot| dot == Dot::default() || is_current(dot)).ok_or_else(run_again)?;
-    let (restore, deadline) =
-        (Restore { key: put.key.clone(), record }, env.now() + node.timeouts().request());
-    let acks =
-        coordinate::restore(node, restore, put.w, (&Frontier::none(), Default::default()), deadline).await;
-    let copies = acks.map_err(|_| Failure::maybe_applied(Reason::Unavailable))?.total();
-    Ok(Receipt {
-        partition,
-        incarnation: dot.incarnation,
-        first: dot.n,
-        last: dot.n,
-        copies,
-        durable: copies,
-    })
 }
 
 /// Waits until a home other than the primary has the write on disk. That is nearly always this node. If its copy is late, asks the others.

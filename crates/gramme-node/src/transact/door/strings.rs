@@ -3,7 +3,7 @@
 //! The primary coordinates it. At another home, it could land between a script's read and its write, and be lost.
 
 use super::forward::forward;
-use super::{submit, submit_here};
+use super::{submit, submit_here, unanswered};
 use crate::coordinate::{self, Origin, PendingWrite};
 use crate::env::Mono;
 use crate::peers::Arrival;
@@ -38,12 +38,17 @@ pub(crate) async fn set(
         },
         Some(primary) => Box::pin(forward(node, partition, primary, &put, arrival, deadline)).await,
     };
-    drop(in_flight);
     let outcome = match result {
         Ok(receipt) => return Ok(Some(receipt)),
         Err(Next::Retry(outcome)) => outcome,
         Err(Next::Fail(failure)) => return Err(*failure),
     };
+    if outcome != Outcome::NotApplied
+        && let Some(receipt) = Box::pin(unanswered::finish(node, partition, &put, arrival.at)).await?
+    {
+        return Ok(Some(receipt));
+    }
+    drop(in_flight);
     // A first attempt that has not been replaced could return after a later SET, and win by its timestamp.
     let first_attempt = match (&put.op, outcome) {
         (Op::Set(value), Outcome::MaybeApplied) => {

@@ -81,6 +81,8 @@ pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
             }),
         ),
         ("orphaned", message(Transact::Orphaned { owners: vec![OWNER] })),
+        ("recall", message(Transact::Recall { poll: 9, request: RequestId::for_blind_set(7) })),
+        ("recalled", message(Transact::Recalled { poll: 9, is_overwritten: true, memory_ms: 5000 })),
     ];
     all.map(|(name, message)| (name.to_owned(), message)).into()
 }
