@@ -74,10 +74,6 @@ impl Event {
         self.forbids_errors() || matches!(self, Event::BrokenLink | Event::PacketLoss)
     }
 
-    pub(super) fn forbids_torn_transactions(self) -> bool {
-        self.forbids_anomalies() || matches!(self, Event::Kill | Event::Death)
-    }
-
     /// Whether W nodes become unreachable without warning, so that they may have the only copies of an acknowledged write.
     pub(super) fn can_hide_writes(self) -> bool {
         self == Event::PartitionTwo

@@ -49,8 +49,7 @@ impl Kind {
 
     fn is_forbidden(self, event: Event) -> bool {
         match self {
-            Kind::LostWrite | Kind::LostJob | Kind::Other | Kind::Http => true,
-            Kind::TornTransaction => event.forbids_torn_transactions(),
+            Kind::LostWrite | Kind::LostJob | Kind::TornTransaction | Kind::Other | Kind::Http => true,
             Kind::ExcusedWrite | Kind::DoubledJob | Kind::NotSerializable | Kind::Undecided => {
                 event.forbids_anomalies()
             }

@@ -101,7 +101,7 @@ exemptions! {
     LateWrite => "failed write applied late",
     /// A plain SET was accepted without a majority of its key's homes, and has taken effect only when it reached one.
     SloppySet => "sloppy SET",
-    /// A transaction that failed is partly applied.
+    /// A transaction that failed is partly applied, in a run with eventual buckets, weaker writes, regions or lost data.
     TornTransaction => "torn transaction",
     /// A conversion to a strict bucket writes every key anew, so it aborts a transaction whose WATCH came before it.
     AbortedByConversion => "aborted by conversion",

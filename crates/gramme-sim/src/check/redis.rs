@@ -54,8 +54,11 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let Verdict { anomalies, torn, excused, .. } =
         check_with_faults(&work.operations, &final_reads.operations, clock_error);
     excused.into_iter().for_each(|excuse| excuses.grant_many(exemption_for(excuse), 1));
-    if !history.promises.contains(&Promise::Atomic) {
-        excuses.grant_many(Exemption::TornTransaction, torn.len());
+    let claims = &evidence.claims;
+    let is_atomic = history.promises.contains(&Promise::Atomic)
+        || claims.has_safe_conditions && history.has_default_writes && !claims.has_regions;
+    for text in torn.into_iter().filter(|_| !excuses.grant(Exemption::TornTransaction, !is_atomic)) {
+        report("redis torn", text);
     }
     let unexplained = history.forgotten_us.as_ref().map(|forgotten_us| {
         let operations = uncertain_during(&work.operations, forgotten_us);
@@ -72,18 +75,19 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     }
     for promise in &history.promises {
         let (rule, finding) = match *promise {
-            Promise::Atomic => ("redis torn", torn.first().cloned()),
             Promise::Writeable => ("redis refused", available::refused_write(history, &evidence.layout)),
             Promise::Throughput { fault_ms, think_us } => {
                 ("redis throughput", available::lost_throughput(history, fault_ms, think_us))
             }
             Promise::Progress { after_ms } => ("redis progress", lack_of_progress(history, after_ms)),
-            Promise::Serializable | Promise::Safe | Promise::NoErrors | Promise::Events => continue,
+            Promise::Serializable | Promise::Safe | Promise::Atomic | Promise::NoErrors | Promise::Events => {
+                continue;
+            }
         };
         finding.into_iter().for_each(|text| report(rule, text));
     }
     // A client may have read a write that failed, and had only one copy.
-    let has_lost_copies = evidence.claims.disk_lost || evidence.claims.node_lost || evidence.claims.has_rot;
+    let has_lost_copies = claims.disk_lost || claims.node_lost || claims.has_rot;
     for anomaly in check_reads_durable(&work.operations, &final_reads.operations) {
         if !excuses.grant(Exemption::LostOnlyCopy, has_lost_copies) {
             report("redis loss", anomaly.to_string());

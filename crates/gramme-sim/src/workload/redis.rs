@@ -159,6 +159,8 @@ pub struct Phase {
 pub struct RedisHistory {
     /// Whether the clients' bucket is safe.
     pub is_safe: bool,
+    /// Whether writes have the default quorum, and are not buffered.
+    pub has_default_writes: bool,
     pub is_healthy: bool,
     pub promises: Vec<Promise>,
     pub hosts: usize,

@@ -187,6 +187,7 @@ impl<'a> Phases<'a> {
         self.record_leaked_locks();
         RedisHistory {
             is_safe: self.plan.knobs.is_safe,
+            has_default_writes: self.plan.knobs.w == 0 && !self.plan.knobs.buffered,
             is_healthy: self.options.is_healthy,
             promises: self.options.promises.clone(),
             hosts: self.plan.knobs.machines(),
