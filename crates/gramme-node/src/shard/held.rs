@@ -12,12 +12,16 @@ impl Shard {
         state.primacy.is_primary(layout) && state.recovered_in == state.primacy.term()
     }
 
-    /// Returns since when an entry holds a key, or since when a ledger that may have such an entry is being recovered.
-    pub(crate) fn held_since(&self, partition: PartitionId, key: &Key, held: Held) -> Option<Mono> {
+    /// Returns since when this node has been a partition's primary, if it is still recovering the ledger.
+    pub(crate) fn recovering_since(&self, partition: PartitionId) -> Option<Mono> {
         let is_recovering =
             !self.has_ledger(partition) && self.is_primary(partition) && self.reaches_majority(partition);
-        let term_began = is_recovering.then(|| self.locks.primary_state(partition).changed_at).flatten();
-        term_began.or_else(|| self.locks.holds.since(key, held))
+        is_recovering.then(|| self.locks.primary_state(partition).serving_since)
+    }
+
+    /// Returns since when an entry holds a key, or since when a ledger that may have such an entry is being recovered.
+    pub(crate) fn held_since(&self, partition: PartitionId, key: &Key, held: Held) -> Option<Mono> {
+        self.recovering_since(partition).or_else(|| self.locks.holds.since(key, held))
     }
 
     pub(crate) fn is_held(&self, partition: PartitionId, key: &Key, held: Held) -> bool {

@@ -36,7 +36,7 @@ fn lock_in(sent: &[Sent]) -> Lock {
     find(sent, |message| if let Transact::Lock(lock) = message { Some(lock) } else { None }).unwrap().1
 }
 
-fn recover_in(sent: &[Sent]) -> Option<(NodeId, Recover)> {
+pub(crate) fn recover_in(sent: &[Sent]) -> Option<(NodeId, Recover)> {
     find(sent, |message| if let Transact::Recover(recover) = message { Some(recover) } else { None })
 }
 

@@ -68,6 +68,8 @@ pub(crate) struct PrimaryState {
     pub(crate) primacy: Primacy,
     /// When this node started its term, or last yielded to another node's.
     pub(crate) changed_at: Option<Mono>,
+    /// When this node last became the primary.
+    pub(crate) serving_since: Mono,
     /// The last term in which this node has recovered the partition's ledger.
     pub(crate) recovered_in: Term,
     /// The node whose term this one accepted last.

@@ -44,9 +44,14 @@ pub(in crate::transact) async fn grant(node: &Transactor, executor: Address, mut
             let quorum_check = read::check(node, &lock, &keys, in_doubt).await;
             Some((number, read_values(node, &lock, &keys, &quorum_check).await))
         };
-        let (number, messages) = match with_heartbeat(node, &lock, pin!(reading)).await {
+        let read = with_heartbeat(node, &lock, pin!(reading)).await;
+        let (number, messages) = match read {
             Some(Some(granted)) => granted,
-            Some(None) if node.locks.has(lock.owner) => continue,
+            Some(None) if node.locks.has(lock.owner) => {
+                // Another primary may be fit by now, so the executor must insist anew.
+                lock.insist = TakeoverPolicy::No;
+                continue;
+            }
             Some(None) => return,
             None => {
                 needs_disk = true;

@@ -190,6 +190,7 @@ fn serve_accepted(node: &Transactor) {
         if has_settled && state().primacy.try_to_serve(&members) {
             let term = state().primacy.term();
             deposed::accept(node, partition, term, &lost);
+            state().serving_since = node.env.now();
             taken.push(partition);
         }
         state().primacy.is_candidate()
@@ -231,6 +232,7 @@ pub(in crate::transact) fn handle_recover(node: &Transactor, from: Address, mut 
         !recover.waits_for_lost || recover.lost.iter().filter(|&&lost| !has_lost(node, lost)).count() == 0;
     // A candidate must first give up the locks that it had granted before it was deposed.
     let may_accept = !deposed::notify(node, from.node) && agrees_on_lost && !was_left_out;
+    recover.terms.retain(|&(partition, term)| was_left_out || !delays_successor(node, partition, term));
     for (partition, term) in recover.terms {
         let mut office = locks.primary_state(partition);
         let known = office.primacy.term();
@@ -258,6 +260,16 @@ pub(in crate::transact) fn handle_recover(node: &Transactor, from: Address, mut 
     if !replies.is_empty() && !was_left_out {
         send(node, from, Transact::Recovered { clock: node.hlc.borrow().last(), terms: replies });
     }
+}
+
+/// Whether rounds wait for this primary to recover its ledger. It serves them first. Two nodes that executors insist on would otherwise
+/// keep replacing each other before either has granted a lock.
+fn delays_successor(node: &Transactor, partition: PartitionId, successor: Term) -> bool {
+    node.recovering_since(partition)
+        .is_some_and(|since| node.env.now().since(since) < node.timeouts().request())
+        && node.locks.table.borrow().owners_in(partition).next().is_some()
+        && successor.layout == node.layout_number()
+        && node.is_fit()
 }
 
 /// Whether this node agrees that a member is lost, as a candidate reports. If not, the candidate can reach the member through this node.
