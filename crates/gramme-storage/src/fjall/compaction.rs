@@ -339,7 +339,7 @@ pub const COMPACTION_DEFERRED: &str = "compaction is postponed";
 pub(crate) const COMPACTION_THREAD: &str = "gramme-merge";
 /// The number of level 0 tables at which our thread compacts them.
 pub(crate) const L0_THRESHOLD: u8 = 4;
-/// The number of level 0 tables at which the database compacts them itself. At this number it throttles writes anyway.
+/// The number of level 0 tables at which the database compacts them itself. At this number writes halt anyway.
 pub(crate) const DATABASE_L0_THRESHOLD: u8 = 30;
 /// While compaction waits for space, the engine refuses writes at this number of level 0 tables.
 const L0_TABLES_MAX: usize = 20;

@@ -61,6 +61,8 @@ fn open_with_workers(
             .cache_size(options.cache_bytes)
             .max_cached_files(Some(options.open_tables_max))
             .worker_threads_unchecked(workers)
+            // `Rows::commit` halts writes instead.
+            .disable_write_stalls(true)
             .max_journaling_size(JOURNAL_BYTES)
             .with_compaction_filter_factories(Arc::new(move |_| Some(guard.clone())))
             .open()?;

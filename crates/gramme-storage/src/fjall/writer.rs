@@ -124,7 +124,7 @@ impl Log for Writer {
             }
         }
         // After a write that ran out of space, the database accepts no more: half a group may be in its journal.
-        let appended = rows.commit().and_then(|()| self.bound_memtable());
+        let appended = self.rows.commit(rows).and_then(|()| self.bound_memtable());
         appended.map_err(|e| NotAppended::Fault(write_fault(&e)))
     }
 

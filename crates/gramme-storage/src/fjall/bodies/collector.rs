@@ -213,7 +213,7 @@ impl Collector {
         }
         // The check of the journal relies on each batch being synced before the next is written.
         self.sync_journal()?;
-        batch.commit().map_err(|e| Failure::Fatal(write_fault(&e)))?;
+        rows.commit(batch).map_err(|e| Failure::Fatal(write_fault(&e)))?;
         self.sync_journal()?;
         if is_complete { Ok(()) } else { Err(Failure::Postponed) }
     }

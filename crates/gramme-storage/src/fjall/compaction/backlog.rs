@@ -1,8 +1,8 @@
-//! Keeps level 0 from growing to the size at which fjall stops all writes until a compaction ends.
+//! Slows writes down while flushes or compactions are behind, and halts them if that is not enough.
 
 use super::{COMPACTION_THREAD, L0_THRESHOLD};
 use crate::fjall::rows::Rows;
-use ::fjall::LsmError;
+use ::fjall::{AbstractTree, LsmError, OwnedWriteBatch, PersistMode};
 use std::thread;
 use std::time::Duration;
 
@@ -13,6 +13,24 @@ const DELAYED_BYTES_PER_SECOND: f64 = 32e6;
 /// The longest delay of one group, well below the timeouts of requests.
 const DELAY_MAX: Duration = Duration::from_millis(400);
 const DRAIN_INTERVAL: Duration = Duration::from_millis(20);
+/// Writes halt at this number of level 0 runs, or of memtables that wait for their flush.
+const HALTED_FROM_RUNS: usize = 30;
+const HALTED_FROM_MEMTABLES: usize = 4;
+
+impl Rows {
+    /// Commits a batch, and waits while writes are halted. fjall's own halt would never end once its flushing thread has failed.
+    pub(crate) fn commit(&self, batch: OwnedWriteBatch) -> Result<(), ::fjall::Error> {
+        batch.commit()?;
+        let tree = &self.keyspace.tree;
+        while tree.l0_run_count() >= HALTED_FROM_RUNS || tree.sealed_memtable_count() >= HALTED_FROM_MEMTABLES
+        {
+            thread::sleep(DRAIN_INTERVAL);
+            // This fails after a failure in the background.
+            self.database.persist(PersistMode::Buffer)?;
+        }
+        Ok(())
+    }
+}
 
 /// Returns how long a group of this size should wait, so that writes slow down to the pace of compaction.
 pub(crate) fn write_delay(l0_tables: usize, bytes: usize) -> Duration {

@@ -21,6 +21,23 @@ fn store(path: &Path, space: Space, tables: u8) -> Compactor {
     Compactor::new(compaction, rows)
 }
 
+/// Regression test: the node neither wrote nor exited, not even on SIGTERM.
+#[test]
+fn a_halted_write_fails_when_the_flush_that_it_waits_for_fails() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = FjallOptions { memtable_bytes: 1_000, ..FjallOptions::new(dir.path()) };
+    let compaction = Arc::new(Compaction::new(Space::new(dir.path(), 0), u64::MAX));
+    let rows = open_rows(&options, &dir.path().join("fjall"), &compaction).unwrap();
+    std::fs::remove_dir_all(dir.path().join("fjall/keyspaces/1/tables")).unwrap();
+    for key in 0..4u8 {
+        rows.keyspace.insert([0, 1, key], "v").unwrap();
+        rows.keyspace.tree.rotate_memtable().unwrap();
+    }
+    let mut batch = rows.database.batch();
+    batch.insert(&rows.keyspace, "k", [0; 2_000]);
+    assert!(matches!(rows.commit(batch), Err(::fjall::Error::Poisoned)));
+}
+
 /// Runs `work` on a thread with the name that identifies our own compactions.
 fn on_compaction_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     thread::Builder::new().name(COMPACTION_THREAD.to_owned()).spawn(work).unwrap().join().unwrap()
