@@ -1,5 +1,6 @@
 //! The sync latencies that nodes with slow disks have reported, this one included. A primary syncs every write, so a home whose disk is
-//! much slower than another home's is passed over. The comparison is relative: if all disks are slow, nothing moves.
+//! much slower than most homes' is passed over. If most disks are slow, nothing moves: every write waits for one of them anyway, and a new
+//! term would add two such syncs.
 
 use crate::env::Mono;
 use gramme_core::NodeId;
@@ -32,10 +33,11 @@ impl SlowDisks {
         self.reports.contains_key(&node)
     }
 
-    /// Whether one of `others` has a much faster disk than this node.
-    pub(crate) fn is_slower(&self, node: NodeId, mut others: impl Iterator<Item = NodeId>) -> bool {
+    /// Whether at least half of `homes` have a much faster disk than this one of them.
+    pub(crate) fn is_slower(&self, node: NodeId, homes: impl Iterator<Item = NodeId> + Clone) -> bool {
         let latency = |node| self.reports.get(&node).map_or(REPORTED_ABOVE, |(_, latency)| *latency);
-        self.has_reported(node) && others.any(|other| latency(node) >= TIMES_SLOWER * latency(other))
+        let is_faster = |other: &NodeId| latency(node) >= TIMES_SLOWER * latency(*other);
+        self.has_reported(node) && 2 * homes.clone().filter(is_faster).count() >= homes.count()
     }
 }
 
@@ -53,11 +55,12 @@ mod tests {
     const SLOW: Duration = Duration::from_millis(100);
 
     #[test]
-    fn a_slow_disk_is_passed_over_only_while_another_is_much_faster() {
+    fn a_slow_disk_is_passed_over_only_while_most_are_much_faster() {
         let mut disks = SlowDisks::default();
         disks.record(HOMES[0], SLOW, Mono(0));
         assert_eq!(HOMES.map(|home| disks.is_slower(home, HOMES.into_iter())), [true, false, false]);
-        HOMES[1..].iter().for_each(|&home| disks.record(home, SLOW / 2, Mono(0)));
+        assert!(disks.is_slower(HOMES[0], HOMES[..2].iter().copied()));
+        disks.record(HOMES[1], SLOW / 2, Mono(0));
         assert_eq!(HOMES.map(|home| disks.is_slower(home, HOMES.into_iter())), [false; 3]);
     }
 

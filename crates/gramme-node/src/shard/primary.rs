@@ -57,7 +57,7 @@ impl Shard {
     }
 
     /// Returns the node that should be a partition's primary: its first reachable home, or else its first reachable fallback. Skips the
-    /// nodes in `avoided`, and homes whose disks are much slower than another's.
+    /// nodes in `avoided`, and homes whose disks are much slower than most others'.
     pub(crate) fn first_reachable(&self, partition: PartitionId, avoided: &[NodeId]) -> Option<NodeId> {
         let live = self.live.borrow();
         let is_eligible =
