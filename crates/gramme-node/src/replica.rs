@@ -339,9 +339,7 @@ impl Replica {
         if before.record().siblings().len() > 1 || after.siblings().len() > 1 {
             self.store.conflicts().note(row, after);
         }
-        let replaced =
-            before.record().siblings().iter().filter(|old| after.sibling_of(old.request).is_none());
-        replaced.for_each(|old| self.note_overwritten(old.request));
+        self.note_replaced(before.record(), after);
         let mut others: Vec<(Bytes, Bytes)> = changed.into_iter().map(|i| self.seen_row(i)).collect();
         others.extend(self.entry_for(row, before.record(), after));
         let mut moved = Vec::new();

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::codec::{Mark, RecordPeek, check_record, encode_overwrite, peek_verified};
 use gramme_core::limits::CLOCK_INTERVALS_KEPT;
-use gramme_core::{Context, Frontier, Key, RequestId, concat_bytes};
+use gramme_core::{Context, Frontier, Key, Record, RequestId, concat_bytes};
 use gramme_wire::{Op, Pulled, Put, Reason};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -148,7 +148,17 @@ impl Replica {
         })
     }
 
-    pub(super) fn note_overwritten(&self, request: RequestId) {
+    /// Notes the SETs that a new value has replaced. A write that never becomes the key's value, such as one from a deposed primary, does
+    /// not count: the SET's door would take it for the reason why nobody reads that SET.
+    pub(super) fn note_replaced(&self, before: &Record, after: &Record) {
+        let value = |record: &Record| record.last_written().map(|last| last.dot);
+        if value(before) != value(after) {
+            let replaced = before.siblings().iter().filter(|old| after.sibling_of(old.request).is_none());
+            replaced.for_each(|old| self.note_overwritten(old.request));
+        }
+    }
+
+    fn note_overwritten(&self, request: RequestId) {
         self.store.overwritten.borrow_mut().note(request, || self.env.now());
     }
 

@@ -159,16 +159,60 @@ fn a_home_recalls_a_set_that_another_has_overwritten() {
     (1..=2).for_each(|n| {
         harness.receive(harness.list[1], n, 500_000, PeerRequest::Set { put: Box::new(request(n)) })
     });
-    let recalls = |n| {
-        let sent =
-            exchange(&harness, harness.list[1], Transact::Recall { poll: 1, request: request(n).request });
-        find(&sent, |reply| {
-            if let Transact::Recalled { is_overwritten, .. } = reply { Some(is_overwritten) } else { None }
-        })
-        .unwrap()
-        .1
+    assert_eq!([1, 2].map(|n| recalls(&harness, request(n).request)), [true, false]);
+}
+
+fn recalls(harness: &Harness, request: RequestId) -> bool {
+    let sent = exchange(harness, harness.list[3], Transact::Recall { poll: 1, request });
+    let answer = |reply| {
+        if let Transact::Recalled { is_overwritten, .. } = reply { Some(is_overwritten) } else { None }
     };
-    assert_eq!([1, 2].map(recalls), [true, false]);
+    find(&sent, answer).unwrap().1
+}
+
+/// Regression test: a primary that had been paused stored a SET, and replaced it with one that its successor had long since repeated. The
+/// door took that for a later write, and acknowledged a SET that nobody could read.
+#[test]
+fn a_write_that_does_not_become_the_value_overwrites_no_set() {
+    let harness = Harness::at_second_home();
+    let request = RequestId::for_blind_set(1);
+    let sibling = |incarnation, n, ms| Sibling {
+        stamp: Stamp::from_ms(ms),
+        ..foreign(incarnation, n, VALUE).siblings()[0].clone()
+    };
+    let first = Record::with_only(Sibling { request, ..sibling(7, 1, 1) });
+    let second = first.put(&Context::from_record(&first, None), sibling(7, 2, 2));
+    for (correlation, record) in (1..).zip([Record::with_only(sibling(8, 1, 3)), first, second]) {
+        let merge = PeerRequest::merge(redis_key("k"), encode_record(&record), None, Frontier::none());
+        harness.receive(harness.list[0], correlation, 500_000, merge);
+    }
+    assert!(!recalls(&harness, request));
+}
+
+#[test]
+fn a_set_that_only_its_primary_has_overwritten_runs_again() {
+    let harness = Harness::at_second_home();
+    harness.pass_ms(10);
+    let _pending = harness.request(Request::SetString(Box::new(set("k"))));
+    let older = Record::with_only(Sibling {
+        author: harness.list[2],
+        ..foreign(8, 2, "older").siblings()[0].clone()
+    });
+    for _ in 0..300 {
+        harness.pass_ms(10);
+        for one in harness.take_sent() {
+            match &one.body {
+                Body::Request(PeerRequest::Read { .. }) => harness.reply(&one, read_reply(&older)),
+                _ if let Some(reply) = reply_to_recall(&one, one.to == harness.list[0]) => {
+                    harness.receive(one.to, 1, 500_000, reply)
+                }
+                Body::Request(PeerRequest::Transact { .. }) => return,
+                Body::Request(PeerRequest::Merge { .. }) => panic!("the door takes the SET for done"),
+                _ => {}
+            }
+        }
+    }
+    panic!("the door did nothing")
 }
 
 /// Regression test: the first attempt returned with its paused primary, whose clock was ahead, and hid a later SET.

@@ -26,9 +26,10 @@ pub(crate) async fn set(
 ) -> Result<Option<Receipt>, Failure> {
     put.request = RequestId::for_blind_set(node.env.random());
     let in_flight = node.track_in_flight();
-    let result = match node.first_reachable(partition, &[]).filter(|&primary| primary != node.id()) {
+    let primary = node.first_reachable(partition, &[]).unwrap_or(node.id());
+    let result = match primary == node.id() {
         _ if node.commands_region(put.key.bucket()).is_some() => Err(Next::Retry(Outcome::NotApplied)),
-        None => match begin_as_primary(node, partition, &put, arrival, deadline).await {
+        true => match begin_as_primary(node, partition, &put, arrival, deadline).await {
             Ok(write) => write
                 .finish()
                 .await
@@ -36,15 +37,16 @@ pub(crate) async fn set(
                 .map_err(Next::after_direct_set),
             Err(next) => Err(next),
         },
-        Some(primary) => Box::pin(forward(node, partition, primary, &put, arrival, deadline)).await,
+        false => Box::pin(forward(node, partition, primary, &put, arrival, deadline)).await,
     };
     let outcome = match result {
         Ok(receipt) => return Ok(Some(receipt)),
         Err(Next::Retry(outcome)) => outcome,
         Err(Next::Fail(failure)) => return Err(*failure),
     };
+    let attempt = unanswered::Attempt { primary, sent_at: arrival.at };
     if outcome != Outcome::NotApplied
-        && let Some(receipt) = Box::pin(unanswered::finish(node, partition, &put, arrival.at)).await?
+        && let Some(receipt) = Box::pin(unanswered::finish(node, partition, &put, attempt)).await?
     {
         return Ok(Some(receipt));
     }

@@ -24,19 +24,26 @@ enum Finding {
     Unseen,
 }
 
-/// Completes a SET that was sent at `sent_at`, if it has taken effect. Returns `None` if it must run again.
+/// Where and when a SET was sent.
+#[derive(Clone, Copy)]
+pub(super) struct Attempt {
+    pub(super) primary: NodeId,
+    pub(super) sent_at: Mono,
+}
+
+/// Completes a SET, if it has taken effect. Returns `None` if it must run again.
 pub(super) async fn finish(
     node: &Transactor,
     partition: PartitionId,
     put: &Put,
-    sent_at: Mono,
+    attempt: Attempt,
 ) -> Result<Option<Receipt>, Failure> {
     let (env, settings, in_doubt) =
         (&node.env, node.settings(put.key.bucket()), Failure::maybe_applied(Reason::Unavailable));
     let (is_safe, until) =
         (node.is_safe(&settings, put.w.unwrap_or(settings.w)), env.now() + node.timeouts().vote());
     let (record, dot) = loop {
-        match look_for(node, partition, put, (sent_at, is_safe)).await {
+        match look_for(node, partition, put, (attempt, is_safe)).await {
             Some(Finding::Stored(record, dot)) => break (record, dot),
             None if is_safe && env.now() >= until => return Err(in_doubt),
             None if is_safe => env.sleep_until(env.now() + TICK).await,
@@ -56,7 +63,7 @@ async fn look_for(
     node: &Transactor,
     partition: PartitionId,
     put: &Put,
-    (sent_at, is_safe): (Mono, bool),
+    (attempt, is_safe): (Attempt, bool),
 ) -> Option<Finding> {
     let read = async |r: Level| {
         let pr = if is_safe { node.majority(partition) as u8 } else { 0 };
@@ -71,7 +78,7 @@ async fn look_for(
         }
         // A concurrent write hides it.
         Some(_) => Some(Finding::Unseen),
-        None if !is_safe || !is_overwritten(node, partition, put.request, sent_at).await? => {
+        None if !is_safe || !is_overwritten(node, partition, put.request, attempt, &record).await? => {
             Some(Finding::Unseen)
         }
         None => {
@@ -82,22 +89,32 @@ async fn look_for(
     }
 }
 
-/// Asks the homes whether they have overwritten a SET. Returns `None` unless one has, or a majority is certain that it has not.
+/// Asks the homes whether they have overwritten a SET, and returns `None` if their answers leave that open.
+///
+/// The primary's word alone counts only if `record` has a value that it has written. If it was deposed, what has replaced the SET there may
+/// lose to a value that is older than the SET. No such value can have been acknowledged if a majority has seen the SET replaced.
 async fn is_overwritten(
     node: &Transactor,
     partition: PartitionId,
     request: RequestId,
-    sent_at: Mono,
+    Attempt { primary, sent_at }: Attempt,
+    record: &Record,
 ) -> Option<bool> {
     let (env, live, (poll, mailbox)) = (&node.env, node.live(), node.open_mailbox());
-    let (began, mut certain) = (env.now(), BTreeSet::<NodeId>::new());
+    let (began, mut certain, mut witnesses) = (env.now(), BTreeSet::<NodeId>::new(), BTreeSet::new());
+    let is_by_primary = record.last_written().is_some_and(|last| last.author == primary);
     let until = began + node.timeouts().silence();
     for home in live.homes(partition) {
         send_to_partition(node, home, partition, Transact::Recall { poll, request }, until);
     }
     let answer = loop {
         match mailbox.next().await {
-            Mail::Message(_, Transact::Recalled { is_overwritten: true, .. }) => break Some(true),
+            Mail::Message(from, Transact::Recalled { is_overwritten: true, .. }) => {
+                witnesses.extend([from.node, primary]);
+                if is_by_primary || live.is_majority(partition, |home| witnesses.contains(&home)) {
+                    break Some(true);
+                }
+            }
             Mail::Message(from, Transact::Recalled { memory_ms, .. }) => certain
                 .extend((Duration::from_millis(memory_ms) > env.now().since(sent_at)).then_some(from.node)),
             _ if env.now() >= until => break None,
