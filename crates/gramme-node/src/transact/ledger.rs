@@ -24,12 +24,14 @@ mod removed;
 mod replicate;
 mod resolve;
 
+pub(super) use answer::owes_answer;
 pub(crate) use home::load_ledgers;
 pub(super) use recover::start as recover;
 pub(super) use replicate::send_soon;
 pub(super) use resolve::Resolver;
 
 use super::{Transactor, deliver_to_round};
+use crate::env::Mono;
 use gramme_core::PartitionId;
 use gramme_core::locks::{Address, Owner};
 use gramme_core::terms::Term;
@@ -46,6 +48,8 @@ pub(super) struct Ledgers {
     /// The transactions that this shard is resolving as a home.
     resolving: RefCell<BTreeSet<Owner>>,
     recoveries: RefCell<BTreeMap<PartitionId, recover::Recovery>>,
+    /// Until when the latest question waits for a partition's recovery.
+    awaited_until: RefCell<BTreeMap<PartitionId, Mono>>,
     /// Some may be of terms that have ended.
     leaders: RefCell<BTreeMap<PartitionId, Leader>>,
     /// The leaders that have entries, or a version that is not chosen.

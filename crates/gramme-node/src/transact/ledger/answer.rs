@@ -8,7 +8,6 @@ use crate::replica::SnapshotGuard;
 use crate::shard::now_or_later;
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::TICK;
-use crate::transact::primary::refusals::is_merely_full;
 use crate::transact::primary::takeover::{Role, resolve_role};
 use crate::transact::send::{send, send_local, split_by_shard};
 use gramme_core::limits::{LEDGER_ENTRIES_MAX, LEDGERS_BYTES_MAX};
@@ -82,12 +81,13 @@ pub(super) fn handle_question(node: &Transactor, from: Address, mut question: Qu
     }
 }
 
-/// Answers for each partition as soon as this node has its ledger, or knows that another node should have it.
+/// Answers for each partition as soon as this node has its ledger, or knows that another node should have it. It takes over by the same
+/// rule as for a lock, or questions and locks would move the partition back and forth.
 async fn answer(node: &Transactor, from: Address, mut question: Question) {
     let (asker, until) = ((from, question.poll), node.env.now() + ASK_AGAIN_AFTER);
     let mut unanswered = std::mem::take(&mut question.partitions);
     loop {
-        let (is_fit, mut moved, mut ready) = (node.is_fit() || is_merely_full(node), Vec::new(), Vec::new());
+        let (is_fit, mut moved, mut ready) = (node.is_fit(), Vec::new(), Vec::new());
         unanswered.retain(|&partition| {
             // Even a node that is stopping finishes its entries.
             if node.has_ledger(partition) && node.store.check().is_ok() && !node.store.is_stalled() {
@@ -97,7 +97,10 @@ async fn answer(node: &Transactor, from: Address, mut question: Question) {
             match resolve_role(node, partition, question.insist, true, is_fit) {
                 Role::Moved(to) => moved.push((partition, EntryState::Moved(to))),
                 Role::Primary if node.has_ledger(partition) => ready.push(partition),
-                Role::Primary | Role::TakingOver => return true,
+                Role::Primary | Role::TakingOver => {
+                    node.ledgers.awaited_until.borrow_mut().insert(partition, until);
+                    return true;
+                }
             }
             false
         });
@@ -114,6 +117,13 @@ async fn answer(node: &Transactor, from: Address, mut question: Question) {
         let has_any = || unanswered.iter().any(|&partition| node.has_ledger(partition)).then_some(());
         node.wait_until(node.env.now() + TICK, &node.locks.holds.changed, has_any).await;
     }
+}
+
+/// Whether some node waits for this one to answer a question about a partition.
+pub(in crate::transact) fn owes_answer(node: &Transactor, partition: PartitionId) -> bool {
+    let is_awaited = || node.ledgers.awaited_until.borrow().get(&partition) > Some(&node.env.now());
+    !node.has_ledger(partition) && is_awaited()
+        || with_leader(node, partition, |leader| leader.has_askers()) == Some(true)
 }
 
 /// Queues the answer about one entry. Returns whether its changes must be stored now.

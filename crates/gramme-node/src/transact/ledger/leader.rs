@@ -143,7 +143,7 @@ impl Leader {
         self.answers.push(Answer { version: self.ledger.version, is_eventual: false, asker, state });
     }
 
-    /// Asks whoever waits for an entry to turn to another node.
+    /// Redirects the nodes that wait for an entry, because this node cannot apply it.
     pub(super) fn decline(&mut self, owner: Owner) {
         let waiting = self.open.get_mut(&owner).map(|open| std::mem::take(&mut open.waiting));
         waiting.into_iter().flatten().for_each(|asker| self.answer(asker, EntryState::Moved(None)));
@@ -213,6 +213,10 @@ impl Leader {
         let is_due =
             move |answer: &mut Answer| answer.version <= chosen || answer.is_eventual && !reaches_majority();
         self.answers.extract_if(.., is_due).map(|answer| (answer.asker, answer.state))
+    }
+
+    pub(super) fn has_askers(&self) -> bool {
+        !self.answers.is_empty() || self.open.values().any(|open| !open.waiting.is_empty())
     }
 
     /// Returns who waits for an answer.

@@ -46,7 +46,7 @@ pub(super) fn watch(node: &Transactor, partition: PartitionId, before: &[Arc<Ent
 }
 
 pub(super) fn tick(node: &Transactor) {
-    let (now, patience) = (node.env.now(), node.timeouts().entry_overdue() + node.extra_time());
+    let (now, timeout) = (node.env.now(), node.timeouts().entry_overdue() + node.extra_time());
     let mut left = BTreeSet::new();
     for (&(owner, partition), watched) in node.ledgers.watched.borrow_mut().iter_mut() {
         let (executor, waited) = (owner.executor.node, now.since(watched.since));
@@ -59,7 +59,7 @@ pub(super) fn tick(node: &Transactor) {
             (watched.since, watched.was_tried) = (now, true);
         } else if node.home(partition).is_none() {
             left.insert(partition);
-        } else if (is_orphaned || waited >= patience) && !is_running(node, owner) {
+        } else if (is_orphaned || waited >= timeout) && !is_running(node, owner) {
             (watched.since, watched.was_tried) = (now, true);
             resolve(node, &watched.transaction);
         }

@@ -47,6 +47,8 @@ struct Part {
     insist: TakeoverPolicy,
     /// `None` if the question has yet to be sent.
     asked_at: Option<Mono>,
+    /// When the search for the primary last began at the first home.
+    searched_at: Mono,
     /// How often it has been redirected since the last tick.
     redirects: u32,
 }
@@ -61,7 +63,17 @@ impl Resolver {
         let avoided = Avoided::default();
         let part = |&partition: &PartitionId| {
             let (primary, insist) = avoided.choose_primary(node, partition);
-            (partition, Part { state: None, primary, insist, asked_at: None, redirects: 0 })
+            (
+                partition,
+                Part {
+                    state: None,
+                    primary,
+                    insist,
+                    asked_at: None,
+                    searched_at: node.env.now(),
+                    redirects: 0,
+                },
+            )
         };
         let is_known = |partition: &&PartitionId| usize::from(partition.0) < node.live().partitions();
         let parts = transaction.partitions.iter().filter(is_known).map(part).collect();
@@ -214,9 +226,15 @@ impl Resolver {
             }
             if !node.reaches(part.primary) || waited >= ASK_AGAIN_AFTER && node.may_resend([part.primary]) {
                 node.barrier.note_failover();
-                self.avoided = Avoided::default();
-                (part.primary, part.insist) = self.avoided.choose_primary(node, partition);
                 part.asked_at = None;
+                // A takeover can outlast a question. If the search began anew meanwhile, another node would take over in turn.
+                let is_taking_over = part.insist != TakeoverPolicy::No
+                    && node.reaches(part.primary)
+                    && now.since(part.searched_at) < node.timeouts().request();
+                if !is_taking_over {
+                    (self.avoided, part.searched_at) = (Avoided::default(), now);
+                    (part.primary, part.insist) = self.avoided.choose_primary(node, partition);
+                }
             }
             part.redirects = 0;
         }

@@ -168,7 +168,7 @@ fn propose_terms(node: &Transactor, partitions: &BTreeSet<PartitionId>) {
                 }
             }
         } else if !waits_for_lost {
-            // The member runs a release without rounds, so it cannot be a primary.
+            // Nothing can be sent to the member, so it counts as lost.
             terms.into_iter().for_each(|(partition, term)| {
                 locks.primary_state(partition).primacy.accepted_by(member, term, None)
             });
@@ -262,14 +262,18 @@ pub(in crate::transact) fn handle_recover(node: &Transactor, from: Address, mut 
     }
 }
 
-/// Whether rounds wait for this primary to recover its ledger. It serves them first. Two nodes that executors insist on would otherwise
-/// keep replacing each other before either has granted a lock.
+/// Whether this node has only just become the primary, and first serves those for whom it has done so. Two nodes that others insist on
+/// would otherwise keep replacing each other before either has granted a lock, or applied an entry.
 fn delays_successor(node: &Transactor, partition: PartitionId, successor: Term) -> bool {
-    node.recovering_since(partition)
-        .is_some_and(|since| node.env.now().since(since) < node.timeouts().request())
-        && node.locks.table.borrow().owners_in(partition).next().is_some()
+    let since = node.locks.primary_state(partition).serving_since;
+    let is_new = node.is_primary(partition) && node.env.now().since(since) < node.timeouts().request();
+    let has_rounds = || node.locks.table.borrow().owners_in(partition).next().is_some();
+    is_new
         && successor.layout == node.layout_number()
-        && node.is_fit()
+        && match node.is_fit() {
+            true => node.recovering_since(partition).is_some() && has_rounds(),
+            false => is_merely_full(node) && ledger::owes_answer(node, partition),
+        }
 }
 
 /// Whether this node agrees that a member is lost, as a candidate reports. If not, the candidate can reach the member through this node.
