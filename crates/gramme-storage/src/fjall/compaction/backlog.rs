@@ -1,6 +1,6 @@
 //! Slows writes down while flushes or compactions are behind, and halts them if that is not enough.
 
-use super::{COMPACTION_THREAD, L0_THRESHOLD};
+use super::{COMPACTION_THREAD, DATABASE_L0_THRESHOLD, L0_THRESHOLD};
 use crate::fjall::rows::Rows;
 use ::fjall::{AbstractTree, LsmError, OwnedWriteBatch, PersistMode};
 use std::thread;
@@ -14,7 +14,7 @@ const DELAYED_BYTES_PER_SECOND: f64 = 32e6;
 const DELAY_MAX: Duration = Duration::from_millis(400);
 const DRAIN_INTERVAL: Duration = Duration::from_millis(20);
 /// Writes halt at this number of level 0 runs, or of memtables that wait for their flush.
-const HALTED_FROM_RUNS: usize = 30;
+const HALTED_FROM_RUNS: usize = DATABASE_L0_THRESHOLD as usize;
 const HALTED_FROM_MEMTABLES: usize = 4;
 
 impl Rows {
