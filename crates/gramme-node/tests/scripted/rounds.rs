@@ -5,7 +5,7 @@ use crate::world::*;
 use bytes::Bytes;
 use gramme_core::locks::{Address, Owner};
 use gramme_core::terms::Term;
-use gramme_core::{Clock, NodeId, Sibling, Stamp};
+use gramme_core::{Clock, Key, NodeId, Sibling, Stamp};
 use gramme_node::Event;
 use gramme_node::request::Request;
 use gramme_wire::resp::Reply;
@@ -52,6 +52,17 @@ pub(crate) fn round(harness: &Harness) -> Owner {
         round: 1,
         attempt: 0,
     }
+}
+
+/// Returns a primary's message that grants all these keys alike.
+pub(crate) fn granted(
+    harness: &Harness,
+    owner: Owner,
+    keys: impl IntoIterator<Item = Key>,
+    grant: &Grant,
+) -> Granted {
+    let (now_ms, grants) = (wall_ms(harness), keys.into_iter().map(|key| (key, Ok(grant.clone()))).collect());
+    Granted { owner, clock: Stamp(0), now_ms, batch: 0, is_too_large: false, number: None, grants }
 }
 
 /// Makes that round lock `k`, for which the node must become the primary. The members accept its term with `clock`.
@@ -206,16 +217,7 @@ fn a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock() {
             id: None,
             lacks_majority: false,
         };
-        let (now_ms, grants) = (wall_ms(&harness), vec![(lock.keys[0].key.clone(), Ok(grant))]);
-        let granted = Granted {
-            owner: lock.owner,
-            clock: Stamp(0),
-            now_ms,
-            batch: 0,
-            is_too_large: false,
-            number: None,
-            grants,
-        };
+        let granted = granted(&harness, lock.owner, [lock.keys[0].key.clone()], &grant);
         exchange(&harness, primary, Transact::Granted(granted))
     };
     let script = "return redis.call('EXISTS', KEYS[1]) + redis.call('EXISTS', 'undeclared')";
@@ -285,17 +287,7 @@ fn a_commit_that_was_lost_on_its_way_goes_to_the_same_primary_again() {
     let lock = lock_in(&harness.take_sent());
     let (value, changes, tag, clock, refusal, id) = Default::default();
     let grant = Grant { read: Read::Nothing, value, changes, tag, clock, refusal, id, lacks_majority: false };
-    let grants = lock.keys.iter().map(|wanted| (wanted.key.clone(), Ok(grant.clone()))).collect();
-    let now_ms = wall_ms(&harness);
-    let granted = Granted {
-        owner: lock.owner,
-        clock: Stamp(0),
-        now_ms,
-        batch: 0,
-        is_too_large: false,
-        number: None,
-        grants,
-    };
+    let granted = granted(&harness, lock.owner, lock.keys.iter().map(|wanted| wanted.key.clone()), &grant);
     exchange(&harness, harness.list[0], Transact::Granted(granted));
     harness.pass_ms(1_400);
     let is_resent =

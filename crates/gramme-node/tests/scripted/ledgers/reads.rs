@@ -1,7 +1,7 @@
 //! Reads of several keys, which have no entries.
 
 use super::*;
-use crate::rounds::{find, run};
+use crate::rounds::{find, granted, run};
 use gramme_core::terms::Term;
 use gramme_node::request::Request;
 use gramme_wire::transact::{Grant, Granted, Read};
@@ -17,16 +17,7 @@ fn is_answered(has_locks: bool, number_at_home: u64) -> bool {
         let (value, changes, tag, clock, refusal, id) = Default::default();
         let grant =
             Grant { read: Read::Value, value, changes, tag, clock, refusal, id, lacks_majority: false };
-        let (owner, now_ms, grants) = (lock.owner, wall_ms(&harness), vec![(wanted.key, Ok(grant))]);
-        let granted = Granted {
-            owner,
-            clock: Stamp(0),
-            now_ms,
-            batch: 0,
-            is_too_large: false,
-            number: Some(7),
-            grants,
-        };
+        let granted = Granted { number: Some(7), ..granted(&harness, lock.owner, [wanted.key], &grant) };
         exchange(&harness, primary, Transact::Granted(granted));
     }
     for (home, number, has_locks) in [(primary, 3, has_locks), (harness.list[1], number_at_home, true)] {

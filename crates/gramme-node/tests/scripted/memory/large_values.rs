@@ -2,7 +2,9 @@
 
 use crate::batches::{redis_key, sets, stored_count};
 use crate::coalescing::primary;
-use crate::rounds::{accept_term, exchange, find, granted_in, request_lock, round, two_sets, wall_ms};
+use crate::rounds::{
+    accept_term, exchange, find, granted, granted_in, request_lock, round, two_sets, wall_ms,
+};
 use crate::strict::{call, command, execute_and_store, rows, started};
 use crate::world::*;
 use bytes::Bytes;
@@ -18,7 +20,7 @@ use gramme_node::{Memory, MemoryLimits};
 use gramme_storage::memory::MemoryEngine;
 use gramme_wire::resp::Reply;
 use gramme_wire::strict::{BucketRow, RowValue};
-use gramme_wire::transact::{End, Grant, Granted, Latest, Read, Receipt, Run, Transact, Wanted};
+use gramme_wire::transact::{End, Grant, Latest, Read, Receipt, Run, Transact, Wanted};
 use gramme_wire::{Body, PeerReply, PeerRequest, Put, Reason};
 
 /// Too large for the cache. The read budget is reached with two, and a step of a commit has eight.
@@ -183,9 +185,7 @@ fn an_executor_waits_for_a_primary_that_reports_progress() {
         id: None,
         lacks_majority: false,
     };
-    let (now_ms, grants) = (wall_ms(&harness), keys.clone().map(|key| (key, Ok(grant.clone()))).into());
-    let granted =
-        Granted { owner, clock: Stamp(0), now_ms, batch: 0, is_too_large: false, number: None, grants };
+    let granted = granted(&harness, owner, keys.clone(), &grant);
     exchange(&harness, primary, Transact::Granted(granted));
     for key in keys {
         harness.pass_ms(900);
