@@ -205,20 +205,21 @@ pub fn write(
         Change::Extend(_) | Change::Replace => Default::default(),
     };
     let may_have_totals = retention.rehearsal.is_none_or(|rehearsal| rehearsal.has_removed_totals);
+    let mut totals = RemovedTotals::default();
     if let Some(horizon) = retention.timed {
+        let has_expired_fields = !has_fields_left || edited.is_some_and(|own| list.len() > own.list.len());
         let edits = match change {
             _ if merged.has_expired() || !has_fields_left => None,
             _ if edited.is_some() => Some(&list[..]),
             Change::Extend(_) if !merged.is_string => Some(&[][..]),
             _ => None,
         };
-        let mut totals = RemovedTotals::unsettled(record, horizon);
+        totals = RemovedTotals::unsettled(record, horizon);
         if may_have_totals {
-            removed::remember(&mut totals, (record, sibling), edits, horizon, retention.runs);
+            let is_expiry = merged.has_expired() || has_expired_fields;
+            removed::remember(&mut totals, (record, sibling), (edits, is_expiry), horizon, retention.runs);
         }
         if merged.history.kind == Some(Kind::Hash) {
-            let has_expired_fields =
-                !has_fields_left || edited.is_some_and(|own| list.len() > own.list.len());
             mark_removals(&mut totals, change, current.as_deref(), has_expired_fields, horizon.dot);
         }
         totals.store_in(sibling);
@@ -254,7 +255,8 @@ pub fn write(
                     let elements = current.map_or_else(|| Elements::new(kind), Arc::unwrap_or_clone);
                     let guard = (kind == Kind::Stream && !clears).then(RaceGuard::default);
                     Arc::new(
-                        apply_edits(elements, &list, guard, sibling, retention).map_err(EditError::NoSum)?,
+                        apply_edits(elements, &list, guard, sibling, (retention, &totals))
+                            .map_err(EditError::NoSum)?,
                     )
                 }
             })
@@ -302,14 +304,14 @@ fn apply_edits(
     edits: &[Edit],
     mut guard: Option<RaceGuard>,
     &Sibling { dot, stamp, .. }: &Sibling,
-    retention: Retention<'_>,
+    kept: (Retention<'_>, &RemovedTotals),
 ) -> Result<Elements, IncrementError> {
     for edit in edits {
         let replacement = guard.as_mut().and_then(|guard| guard.check(&elements, edit));
-        elements.apply(&replacement.unwrap_or_else(|| edit.detached()), dot, stamp, retention)?;
+        elements.apply(&replacement.unwrap_or_else(|| edit.detached()), dot, stamp, kept)?;
     }
     for mark in guard.into_iter().flat_map(RaceGuard::finish) {
-        elements.apply(&mark, dot, stamp, retention)?;
+        elements.apply(&mark, dot, stamp, kept)?;
     }
     Ok(elements)
 }
@@ -324,7 +326,7 @@ pub(crate) fn tombstone_expired(record: &Record, tombstone: &mut Sibling, timed:
     }
     if let Some(horizon) = timed {
         let mut totals = RemovedTotals::unsettled(record, horizon);
-        removed::remember(&mut totals, (record, tombstone), None, horizon, None);
+        removed::remember(&mut totals, (record, tombstone), (None, true), horizon, None);
         totals.store_in(tombstone);
         let mut attempts = Attempts::from_siblings(record.siblings());
         attempts.advance(horizon);

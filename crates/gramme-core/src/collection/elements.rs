@@ -11,6 +11,7 @@ pub(super) use run::{Checkpoint, Run};
 pub(super) use sums::{is_fold_of, subtract_removed};
 
 use super::groups::{self, Assignment};
+use super::removed::RemovedTotals;
 use super::sorted::{Sorted, Summed};
 use super::{Edit, EditOp, Kind, Retention};
 use crate::counter::IncrementError;
@@ -319,7 +320,12 @@ impl Elements {
         stamp: Stamp,
         kept: Option<usize>,
     ) -> Result<(), IncrementError> {
-        self.apply(edit, dot, stamp, Retention { runs: kept, ..Retention::default() })
+        self.apply(
+            edit,
+            dot,
+            stamp,
+            (Retention { runs: kept, ..Retention::default() }, &RemovedTotals::default()),
+        )
     }
 
     pub(super) fn apply(
@@ -327,14 +333,14 @@ impl Elements {
         edit: &Edit,
         dot: Dot,
         stamp: Stamp,
-        retention: Retention<'_>,
+        kept: (Retention<'_>, &RemovedTotals),
     ) -> Result<(), IncrementError> {
         let versions = match &edit.to {
             EditOp::Remove => Vec::new(),
             EditOp::Value(value) => Vec::from([Version { dot, stamp, adds: false, value: value.clone() }]),
             EditOp::Sum(by) => {
                 let (ttls, values) = ttl::split(self.versions_of(&edit.name));
-                let mut versions = increment(values, *by, dot, retention)?;
+                let mut versions = increment((&edit.name, values), *by, dot, kept)?;
                 versions.extend_from_slice(ttls);
                 versions
             }

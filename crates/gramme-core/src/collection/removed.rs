@@ -124,15 +124,18 @@ impl RemovedTotals {
 }
 
 /// Adds the totals that a new sibling removes or folds. `edits` is `None` if the write removes all elements. The coordinator's own totals
-/// are left out, since it adds nothing concurrently with itself.
+/// are left out, since it adds nothing concurrently with itself. Its first expiry that some home has not seen is an exception: that home
+/// may undo it.
 pub(super) fn remember(
     totals: &mut RemovedTotals,
     (record, sibling): (&Record, &Sibling),
-    edits: Option<&[Edit]>,
+    (edits, is_expiry): (Option<&[Edit]>, bool),
     horizon: Horizon<'_>,
     runs_kept: Option<usize>,
 ) {
-    let own = Some(sibling.dot.incarnation);
+    let is_own =
+        |total: &RemovedTotal| !total.is_mark() && total.removed_by.incarnation == horizon.dot.incarnation;
+    let own = (!is_expiry || totals.0.iter().any(is_own)).then_some(sibling.dot.incarnation);
     for earlier in record.siblings() {
         let Some(elements) = elements_of(earlier).filter(|elements| may_have_totals(elements)) else {
             continue;

@@ -163,6 +163,28 @@ fn what_has_expired_does_not_return_with_a_later_write() {
     }
 }
 
+/// Regression test: a coordinator continued the beginning of its run, and a third site then subtracted increments that this lacked.
+#[test]
+fn increments_that_return_only_in_part_are_not_subtracted_in_full() {
+    for (kind, [buries, recreates]) in variants([Type::Counter, Type::Totals(Kind::Hash)]) {
+        let [mut us, mut eu, mut asia] = Site::sharing(kind, |site| site.write(10, 0));
+        us.set_ttl(20, Some(100));
+        us.write(30, 1);
+        eu.receive(&us);
+        after_expiry(&mut us, 110, buries, recreates.then_some(2));
+        asia.set_ttl(120, None);
+        us.receive(&asia);
+        asia.set_ttl(130, Some(140));
+        us.write(150, 3);
+        eu.write(160, 4);
+        let items = merged(&[us, eu, asia]).items(170);
+        assert!(
+            items.is_sorted_by(|one, next| one < next) && items.ends_with(&[3, 4]),
+            "{kind:?}: {items:?}"
+        );
+    }
+}
+
 #[test]
 fn the_ttl_of_a_new_key_does_not_revive_an_expired_one() {
     for (kind, [is_swapped, buries]) in variants(TYPES) {

@@ -41,10 +41,10 @@ fn latest(versions: &[Version]) -> (Option<&Version>, i128) {
 /// Returns an element's versions after an increment. Each coordinator changes only a version that it wrote itself, so concurrent increments
 /// do not overwrite each other.
 pub(super) fn increment(
-    versions: &[Version],
+    (name, versions): (&[u8], &[Version]),
     by: i64,
     dot: Dot,
-    Retention { runs: kept, timed, .. }: Retention<'_>,
+    (Retention { runs: kept, timed, .. }, removed): (Retention<'_>, &RemovedTotals),
 ) -> Result<Vec<Version>, IncrementError> {
     let (set, sum) = latest(versions);
     let before =
@@ -64,7 +64,12 @@ pub(super) fn increment(
     let is_own = |version: &&mut Version| {
         version.dot.incarnation == dot.incarnation && (version.adds || version.dot == dot || timed.is_none())
     };
-    let own = result.iter_mut().filter(is_own).find_map(|version| {
+    // Undoing an expiry may have brought back only the beginning of a run. Others may have the rest, so it must not go on differently.
+    let is_whole = |version: &&mut Version| {
+        let has_rest = |run: Run| removed.checkpoints(run.id(name)).any(|later| later.n > run.last().n);
+        !(removed.has_totals() && Run::from_version(version).is_some_and(has_rest))
+    };
+    let own = result.iter_mut().rev().filter(is_own).filter(is_whole).find_map(|version| {
         let sum = counter::parse_integer(text_of(version))?.checked_add(by)?;
         Some((version, sum))
     });
