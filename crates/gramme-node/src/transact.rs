@@ -31,7 +31,7 @@ pub(crate) use door::{allowed_ms, submit, submit_here};
 pub(crate) use executor::execute::{GUESSING_EXECUTIONS_MAX, conditions, execute_on_shard};
 pub(crate) use failover::deadlines::{
     connected, disconnected, finish_locks, give_up_on_down_peers, replied, report_slow_disk, requested,
-    stopped, tick_loop,
+    stopped, tick_loop, unless_lost,
 };
 pub(crate) use failover::deposed::{attach_terms, handle_deposed};
 pub(crate) use ledger::load_ledgers;

@@ -2,12 +2,13 @@
 //! That is quicker than an election, which a leader with a working network would not even let begin. It happens between two rounds, so no
 //! round loses its messages.
 
-use super::describe;
 use super::replica::Replica;
+use super::{describe, is_responsive};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::strict::Strict;
-use futures_util::future::join_all;
+use crate::transact::unless_lost;
+use futures_util::future::{join_all, pending};
 use gramme_core::NodeId;
 use gramme_wire::strict::{Description, ReplicaId};
 use std::time::Duration;
@@ -93,11 +94,20 @@ pub(super) async fn hand_over(node: &Strict, replica: &Replica) {
     }
 }
 
-async fn transfer(node: &Strict, Replica { consensus, .. }: &Replica, successor: ReplicaId) {
-    consensus.transfer_leadership(successor).await;
-    let timeout = node.env.sleep_until(node.env.now() + node.timeouts().scale(ELECTION_TIMEOUT));
-    if consensus.leading_term().is_none() || consensus.while_leader_stays(timeout).await.is_none() {
-        node.env.probe(Probe::StrictHandedOver);
+/// A leader cannot take its offer back, and refuses other candidates. So if the successor is lost meanwhile, it names another.
+async fn transfer(node: &Strict, replica: &Replica, successor: ReplicaId) {
+    let (consensus, mut next) = (&replica.consensus, Some(successor));
+    for _ in 0..consensus.voter_count() {
+        let Some(successor) = next else { return };
+        consensus.transfer_leadership(successor).await;
+        let deadline = node.env.now() + node.timeouts().scale(ELECTION_TIMEOUT);
+        let timeout = unless_lost(node, successor.node, deadline, pending::<()>());
+        if consensus.leading_term().is_none() || consensus.while_leader_stays(timeout).await.is_none() {
+            return node.env.probe(Probe::StrictHandedOver);
+        }
+        let is_stand_in =
+            |voter: &ReplicaId| !node.reaches(successor.node) && is_responsive(node, voter.node);
+        next = replica.other_voters().into_iter().find(is_stand_in);
     }
 }
 

@@ -223,7 +223,7 @@ pub(crate) async fn finish_locks(node: &Transactor) {
 }
 
 /// Waits for work that depends on a peer. Returns `None` if the peer is lost or the deadline passes first.
-pub(in crate::transact) async fn unless_lost<T>(
+pub(crate) async fn unless_lost<T>(
     node: &Transactor,
     peer: NodeId,
     deadline: Mono,
