@@ -17,7 +17,7 @@ use gramme_core::locks::Owner;
 use gramme_core::terms::Term;
 use gramme_core::{Clock, Incarnation, PartitionId, Record, Sibling, Stamp};
 use gramme_wire::transact::{Applied, Change, Entry, Receipt};
-use gramme_wire::{Failure, Reason};
+use gramme_wire::{Failure, Op, Reason};
 use std::sync::Arc;
 
 /// One attempt to apply an entry.
@@ -107,7 +107,8 @@ impl Attempt {
         };
         let is_unapplied = || self.is_unapplied(node, change).ok_or(Failure::not_applied(Reason::Locked));
         is_unapplied()?;
-        let write = if node.is_strict(key.bucket()) {
+        // A conversion that has only begun waits for the entry, and then copies its changes.
+        let write = if node.live().is_strict_everywhere(key.bucket()) {
             Err(Failure::invalid("the bucket has become strict"))
         } else if self.is_untouched && change.id.is_none_or(|id| change_id::is_current(node, partition, id)) {
             let _prepared = rehearse(node, change, decided).await;
@@ -185,9 +186,12 @@ async fn begin_again(
     let (partition, home) = (change.partition, node.home(change.partition));
     let has_seen = |dot| home.as_ref().is_some_and(|home| home.seen().has(dot));
     let comparison = compare(record, change, decided.stamp, Clock::default(), has_seen);
-    let is_lww = !node.keeps_siblings(change.put.key.bucket());
-    let is_stored =
-        is_stored || comparison.is_stored || is_lww && is_replaced(record, &comparison.seen, decided.stamp);
+    // Registers merge with later ones, although a record with only those looks like a plain string.
+    let may_be_replaced =
+        !node.keeps_siblings(change.put.key.bucket()) && !matches!(change.put.op, Op::AddRegisters(_));
+    let is_stored = is_stored
+        || comparison.is_stored
+        || may_be_replaced && is_replaced(record, &comparison.seen, decided.stamp);
     let is_flushed =
         || home.as_ref().is_some_and(|home| home.may_have_flushed(change.put.key.bucket(), decided.stamp));
     if is_stored && record.siblings().is_empty() || !is_stored && is_flushed() {
