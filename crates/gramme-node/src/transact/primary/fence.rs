@@ -51,7 +51,12 @@ pub(in crate::transact) async fn fence(
     let needs_majority = change.needs_majority && node.writes_need_majority(key.bucket(), change.put.w);
     let lacks_majority = needs_majority && !node.reaches_majority(partition);
     let homes_min = if needs_majority && !lacks_majority { node.majority(partition) } else { 0 };
-    let record = read_all_homes(node, partition, key, homes_min, deadline).await?;
+    let mut record = read_all_homes(node, partition, key, homes_min, deadline).await?;
+    // A term that has begun during the read holds every key until it has its ledger, which is no conflict.
+    if node.recovering_since(partition).is_some() {
+        within(node, deadline, node.await_settled(partition, key)).await.ok_or_else(too_late)?;
+        record = read_all_homes(node, partition, key, homes_min, deadline).await?;
+    }
     let has_lost_lock = holds_lock && !node.locks.has(commit.owner);
     if has_lost_lock || node.locks.is_deposed(partition) {
         return Err(refuse(Reason::Locked));
