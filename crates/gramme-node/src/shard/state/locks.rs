@@ -72,6 +72,8 @@ pub(crate) struct PrimaryState {
     pub(crate) serving_since: Mono,
     /// The last term in which this node has recovered the partition's ledger.
     pub(crate) recovered_in: Term,
+    /// When this node last started a series of change ids in order to grant a key that an entry holds.
+    hold_passed_at: Mono,
     /// The node whose term this one accepted last.
     pub(crate) last_accepted: Option<NodeId>,
     /// The writes that this node has made as the primary, and that have not reached W.
@@ -177,6 +179,14 @@ impl Locks {
         self.primary_state(partition).series += 1;
     }
 
+    /// The same, if this node grants a key in spite of an entry that has held it `since` then. One series serves all later grants.
+    pub(crate) fn start_series_after(&self, partition: PartitionId, since: Mono, now: Mono) {
+        let mut state = self.primary_state(partition);
+        if state.hold_passed_at <= since {
+            (state.series, state.hold_passed_at) = (state.series + 1, now);
+        }
+    }
+
     /// Whether the next primary of a partition may begin: no lock is left, and all writes have reached W or have failed.
     pub(crate) fn is_drained(&self, partition: PartitionId) -> bool {
         self.primary_state(partition).writes == 0 && self.table.borrow().owners_in(partition).next().is_none()
@@ -198,6 +208,14 @@ impl Locks {
             .zip(0..)
             .filter_map(|(state, number)| state.primacy.resign().then_some(number));
         served.map(PartitionId).collect()
+    }
+
+    /// Stops serving a partition, because a home has promised this term. The writes in flight stay valid: that home may be alone.
+    pub(crate) fn yield_ledger(&self, partition: PartitionId, promised: Term) {
+        self.resignations.set(self.resignations.get() + 1);
+        let primacy = &mut self.primary_state(partition).primacy;
+        primacy.follow(promised);
+        primacy.give_up_ledger();
     }
 
     /// Records that a term has started without this node. Returns whether it had been the primary.

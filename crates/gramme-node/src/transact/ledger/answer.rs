@@ -97,6 +97,13 @@ async fn answer(node: &Transactor, from: Address, mut question: Question) {
             match resolve_role(node, partition, question.insist, true, is_fit) {
                 Role::Moved(to) => moved.push((partition, EntryState::Moved(to))),
                 Role::Primary if node.has_ledger(partition) => ready.push(partition),
+                // It has succeeded itself, and cannot have that confirmed. Its entries in eventual buckets go on all the same.
+                Role::Primary
+                    if !node.reaches_majority(partition)
+                        && with_leader(node, partition, |_| ()).is_some() =>
+                {
+                    ready.push(partition)
+                }
                 Role::Primary | Role::TakingOver => {
                     node.ledgers.awaited_until.borrow_mut().insert(partition, until);
                     return true;

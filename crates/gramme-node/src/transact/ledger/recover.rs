@@ -86,8 +86,7 @@ pub(super) fn handle_promised(node: &Transactor, home: NodeId, rows: Vec<LedgerR
         // A ledger in its own term that this node does not lead is from before it lost its disk.
         let is_reused = ledger.term == own && with_leader(node, partition, |_| ()).is_none();
         if rank(promised) > rank(own) || is_reused {
-            node.locks.depose(partition, promised);
-            node.locks.primary_state(partition).primacy.give_up_ledger();
+            node.locks.yield_ledger(partition, promised);
             continue;
         }
         let mut recoveries = node.ledgers.recoveries.borrow_mut();

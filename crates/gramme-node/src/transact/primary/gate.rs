@@ -29,8 +29,11 @@ pub(super) async fn pass(node: &Transactor, lock: &Lock, keys: &[(PartitionId, W
             let may_give_up = wanted.read == Read::Nothing
                 || !is_safe && !node.has_ledger(partition)
                 || node.peers().any(|peer| !node.reaches(peer));
+            // In an eventual bucket, an entry is applied even without a majority.
             let now = node.env.now();
-            if may_give_up && now >= node.hold_timeout(partition, since) {
+            let is_on_its_way = !is_safe && now.since(since) < node.timeouts().silence();
+            if may_give_up && !is_on_its_way && now >= node.hold_timeout(partition, since) {
+                node.locks.start_series_after(partition, since, now);
                 in_doubt.push((position, is_safe));
                 break;
             }

@@ -1,13 +1,15 @@
 //! A primary's entries, the keys that they hold, and the ledger that it adopts.
 
 use super::*;
-use crate::rounds::{accept_only_term, commit, exclusive_lock, granted_in, recover_in, request_lock, wanted};
+use crate::rounds::{
+    accept_only_term, commit, exclusive_lock, find, granted_in, recover_in, request_lock, wanted,
+};
 use gramme_core::locks::Owner;
 use gramme_core::terms::Term;
 use gramme_core::{Record, RequestId, Sibling};
 use gramme_node::Event;
 use gramme_wire::PeerReply;
-use gramme_wire::transact::{EntryState, Latest, Question, Read, Recover, Step, TakeoverPolicy};
+use gramme_wire::transact::{EntryState, Granted, Latest, Question, Read, Recover, Step, TakeoverPolicy};
 
 /// Has [`round`] lock `k`. Returns the number of its grant.
 fn lock(harness: &Harness) -> u64 {
@@ -91,6 +93,42 @@ fn an_undecided_entry_does_not_keep_a_key_from_being_overwritten() {
     let sent = request_lock(&harness, owner, wanted(Read::Nothing, Latest::Unknown), Stamp(0));
     let mut granted = granted_in(&sent).unwrap();
     assert_eq!((granted.number, granted.grants.remove(0).1.unwrap().lacks_majority), (None, true));
+}
+
+/// Regression test: the other side applied the entry, and its increment was lost when a later one of the same series arrived.
+#[test]
+fn a_grant_in_spite_of_an_entry_starts_one_new_series_of_change_ids() {
+    let harness = Harness::at_home();
+    let grant_to = |number| {
+        let owner = Owner { round: number, ..round(&harness) };
+        granted_in(&request_lock(&harness, owner, wanted(Read::Nothing, Latest::Unknown), Stamp(0))).unwrap()
+    };
+    let series = |granted: Granted| granted.grants[0].1.as_ref().unwrap().id.unwrap().dot.incarnation;
+    let first = grant_to(round(&harness).round);
+    prepare(&harness, first.number.unwrap());
+    harness.lose(&harness.list[1..3]);
+    let later = [2, 3].map(|number| {
+        harness.pass_ms(1);
+        let granted = grant_to(number);
+        exchange(&harness, harness.list[3], Transact::Release { owner: granted.owner });
+        series(granted)
+    });
+    assert!(later[0] != series(first) && later[0] == later[1]);
+}
+
+/// Regression test: a node that returned from isolation had promised its own term, and so failed the writes of the others' primary.
+#[test]
+fn the_promise_of_one_home_fails_no_write_in_flight() {
+    let harness = Harness::at_home();
+    lock(&harness);
+    let sent =
+        exchange(&harness, harness.list[3], commit(&harness, harness.list[0], Stamp::from_ms(WALL_MS)));
+    let promised = Term { number: 9, node: harness.list[1], layout: 0 };
+    let rows = vec![LedgerRow { partition: PARTITION, promised, ledger: Ledger::default() }];
+    tell(&harness, harness.list[1], LedgerMessage::Promised { rows });
+    merges_in(&sent).into_iter().for_each(|merge| harness.reply(merge, PeerReply::Merge));
+    let results = |reply| if let Transact::Committed { results, .. } = reply { Some(results) } else { None };
+    assert!(matches!(find(&harness.take_sent(), results).unwrap().1[..], [(_, Ok(_))]));
 }
 
 #[test]
