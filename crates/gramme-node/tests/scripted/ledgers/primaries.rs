@@ -101,14 +101,23 @@ fn a_grant_in_spite_of_an_entry_starts_one_new_series_of_change_ids() {
     let harness = Harness::at_home();
     let grant_to = |number| {
         let owner = Owner { round: number, ..round(&harness) };
-        granted_in(&request_lock(&harness, owner, wanted(Read::Nothing, Latest::Unknown), Stamp(0))).unwrap()
+        let mut sent = request_lock(&harness, owner, wanted(Read::Value, Latest::Unknown), Stamp(0));
+        let granted = (0..500).find_map(|_| {
+            for one in sent.iter().filter(|one| matches!(one.body, Body::Request(PeerRequest::Read { .. }))) {
+                harness.reply(one, read_reply(&Record::new()));
+            }
+            let granted = granted_in(&sent);
+            harness.pass_ms(1);
+            sent = harness.take_sent();
+            granted
+        });
+        granted.unwrap()
     };
     let series = |granted: Granted| granted.grants[0].1.as_ref().unwrap().id.unwrap().dot.incarnation;
     let first = grant_to(round(&harness).round);
     prepare(&harness, first.number.unwrap());
     harness.lose(&harness.list[1..3]);
     let later = [2, 3].map(|number| {
-        harness.pass_ms(1);
         let granted = grant_to(number);
         exchange(&harness, harness.list[3], Transact::Release { owner: granted.owner });
         series(granted)
