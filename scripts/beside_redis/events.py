@@ -71,10 +71,6 @@ def compare_events(ports: tuple[int, int], lines: dict[str, Any], count: int, di
         names = [name for events in (expected, found) for names in events.values() for name in names]
         # Redis stops looking at the first error, and some of its writes look for keys as reads do.
         with_misses = not (asked.within or isinstance(one, Error) or asked.name.startswith(MORE_MISSES))
-        # Gramme also sends setbit if the bits had these values already.
-        if any(inner.name in ("SETBIT", "BITFIELD") for inner in asked.within or [asked]) and expected != found:
-            expected, found = ({key: [name for name in names if name != "setbit"] for key, names in events.items()}
-                               for events in (expected, found))
         # The servers may hold different values from here on, or notice an expiry at different times.
         if not alike(asked, one, other) or is_rounded(asked, one, other) or "expired" in names:
             left = 0

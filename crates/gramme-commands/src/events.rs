@@ -87,7 +87,6 @@ impl Rule {
             "setrange" => Writes(Setrange),
             "incr" | "decr" | "incrby" | "decrby" => Writes(Incrby),
             "incrbyfloat" => Writes(Incrbyfloat),
-            "setbit" | "bitfield" => Writes(Setbit),
             "bitop" => Stores(0, Set),
             "pfadd" => Writes(Pfadd),
             "pfmerge" => Stores(0, Pfadd),
@@ -116,8 +115,8 @@ impl Rule {
             "sunionstore" => Stores(0, Sunionstore),
             "sdiffstore" => Stores(0, Sdiffstore),
 
-            // These raise their own events: they write a score even if it has not changed, so a write does not imply an event.
-            "zadd" | "zincrby" | "geoadd" => Rule::Silent,
+            // These raise their own events: they write a score or a bit even if it has not changed, so a write does not imply an event.
+            "zadd" | "zincrby" | "geoadd" | "setbit" | "bitfield" => Rule::Silent,
             "zrem" => Writes(Zrem),
             "zpopmin" | "bzpopmin" => Writes(Zpopmin),
             "zpopmax" | "bzpopmax" => Writes(Zpopmax),

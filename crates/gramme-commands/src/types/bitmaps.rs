@@ -10,6 +10,7 @@ use crate::numbers::integer;
 use crate::{Draft, Expiry, word};
 use bytes::Bytes;
 use gramme_core::limits::{VALUE_BYTES_MAX, VISIT_BYTES};
+use gramme_core::notifications::Event;
 use gramme_wire::resp::Reply;
 use std::ops::Range;
 
@@ -28,10 +29,10 @@ pub(crate) fn setbit(args: &[Bytes]) -> Result<Action, Reply> {
         _ => return Err(Reply::err("bit is not an integer or out of range")),
     };
     Ok(Action::change(move |draft| {
-        patch_bits(draft, offset..offset + 1, |bytes| {
+        patch_bits(draft, offset..offset + 1, |bytes, has_grown| {
             let before = bit_at(bytes, offset);
             set_bit(bytes, offset, bit);
-            Reply::Integer(before.into())
+            (Reply::Integer(before.into()), has_grown || before != bit)
         })
     }))
 }
@@ -208,11 +209,12 @@ fn set_bit(bytes: &mut [u8], offset: u64, bit: bool) {
     *byte = if bit { *byte | mask } else { *byte & !mask };
 }
 
-/// Pads the string at the command's key to at least `bits` bits, and lets `patch` change it.
+/// Pads the string at the command's key to at least `bits` bits, and lets `patch` change it. That learns whether the string has
+/// grown, and returns whether a notification is due.
 fn patch_bits(
     draft: &mut Draft<'_>,
     bits: std::ops::Range<u64>,
-    patch: impl FnOnce(&mut [u8]) -> Reply,
+    patch: impl FnOnce(&mut [u8], bool) -> (Reply, bool),
 ) -> Reply {
     let (bytes, max) = (bits.end.div_ceil(8), VALUE_BYTES_MAX as u64);
     // The bucket's own limit is checked when the command has run.
@@ -223,8 +225,12 @@ fn patch_bits(
     }
     let span = (bits.start / 8) as usize..bytes as usize;
     let before = draft.current(0).bytes().get(span.clone()).map(<[u8]>::to_vec);
-    let patch = |value: &mut [u8]| (patch(value), before.as_deref() != Some(&value[span]));
-    draft.rewrite(0, |draft| draft.patch(0, bytes as usize, patch))
+    let patch = |value: &mut [u8]| (patch(value, before.is_none()), before.as_deref() != Some(&value[span]));
+    let (reply, notifies) = draft.rewrite(0, |draft| draft.patch(0, bytes as usize, patch));
+    if notifies {
+        draft.raise(0, Event::Setbit);
+    }
+    reply
 }
 
 fn syntax_error() -> Reply {

@@ -15,8 +15,15 @@ pub(crate) fn bitfield(args: &[Bytes]) -> Result<Action, Reply> {
     let hull = |one: Range<u64>, other: Range<u64>| one.start.min(other.start)..one.end.max(other.end);
     let Some(bits) = written.map(|step| step.field.bits()).reduce(hull) else { return Ok(get_all(steps)) };
     Ok(Action::change(move |draft| {
-        patch_bits(draft, bits.clone(), |bytes| {
-            Reply::Array(steps.iter().map(|step| step.run(bytes)).collect())
+        patch_bits(draft, bits.clone(), |bytes, has_grown| {
+            let mut notifies = false;
+            let run = |step: &Step| {
+                let (before, reply) = (step.field.get(bytes), step.run(bytes));
+                let has_written = step.write.is_some() && reply != Reply::Null;
+                notifies |= has_written && (has_grown || step.field.get(bytes) != before);
+                reply
+            };
+            (Reply::Array(steps.iter().map(run).collect()), notifies)
         })
     }))
 }

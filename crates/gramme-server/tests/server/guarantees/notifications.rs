@@ -89,6 +89,7 @@ pub(crate) fn each_write_sends_its_events_once_whichever_node_it_comes_to() {
             "l: new rpush ltrim lpop del; m: new rpush",
         ),
         ("BRPOP m 0", "m: rpop del"),
+        ("SETBIT i 1 0; SETBIT i 2 0; BITFIELD i SET u4 0 0; SETBIT i 2 1", "i: new setbit setbit"),
         ("SADD s x; SADD s x; ZADD z 1 x; ZADD z 1 x; ZADD z INCR 1 x", "s: new sadd; z: new zadd zincr"),
         (r#"EVAL "redis.call('hset','h','f',1) redis.call('pexpire','h',-1)" 0"#, "h: new hset del"),
         // This script is aborted at a key that is too long, and changes nothing.
