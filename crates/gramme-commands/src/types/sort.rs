@@ -158,7 +158,9 @@ impl Sorting {
                     rest
                 }
                 ("by", [pattern, rest @ ..]) => {
-                    sorting.by = Some(Lookup::parse(pattern));
+                    // As in Redis, any pattern without `*` skips sorting, also `#`, and whatever follows it.
+                    let is_unsorted = !pattern.contains(&b'*') || matches!(sorting.by, Some(Lookup::Nowhere));
+                    sorting.by = Some(if is_unsorted { Lookup::Nowhere } else { Lookup::parse(pattern) });
                     rest
                 }
                 ("get", [pattern, rest @ ..]) => {

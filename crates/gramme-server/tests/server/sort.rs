@@ -18,6 +18,7 @@ pub(crate) fn elements_are_sorted_by_themselves_and_by_what_other_keys_hold() {
             ("SORT l LIMIT 2 0", "[]"),
             ("SORT_RO l LIMIT 3 -1", "[10]"),
             ("SORT l BY nosort", "[3 1 2 10]"),
+            ("SORT l BY # BY missing*", "[3 1 2 10]"),
             ("SORT l BY nosort DESC LIMIT 1 2", "[2 1]"),
             ("MSET weight_3 1 weight_1 9 weight_2 5", "+OK"),
             ("HSET job:3 name build", ":1"),

@@ -87,6 +87,12 @@ impl Step {
         let before = self.field.get(bytes);
         let wanted = match self.write {
             None => return Reply::Integer(before),
+            // Redis saturates upwards if the distance to the field's maximum exceeds 64 bits.
+            Some(Write::Set(number))
+                if matches!(self.overflow, Overflow::Saturate) && self.field.is_far_above(number) =>
+            {
+                i128::MAX
+            }
             Some(Write::Set(number)) if self.field.is_signed => i128::from(number),
             // Redis treats a negative number as a very large unsigned one here.
             Some(Write::Set(number)) => i128::from(number.cast_unsigned()),
@@ -133,6 +139,10 @@ impl Field {
     fn numbers(&self) -> Range<i128> {
         let count = 1 << self.width;
         if self.is_signed { -count / 2..count / 2 } else { 0..count }
+    }
+
+    fn is_far_above(&self, number: i64) -> bool {
+        self.width < 64 && i64::try_from(self.numbers().end - 1 - i128::from(number)).is_err()
     }
 
     fn get(&self, bytes: &[u8]) -> i64 {

@@ -76,6 +76,10 @@ fn fields_wrap_saturate_or_fail() {
                 ("EXPIRE k 100", "1"),
                 ("BITFIELD k SET i5 3 -3 GET u8 0 INCRBY i5 3 20", "[0 29 -15]"),
                 ("BITFIELD k OVERFLOW SAT INCRBY i5 3 -9 SET u4 20 -1 GET u4 20", "[-16 0 15]"),
+                (
+                    "BITFIELD k OVERFLOW SAT SET i5 3 -9223372036854775793 SET i5 3 -9223372036854775792 GET i5 3",
+                    "[-16 15 -16]",
+                ),
                 ("BITFIELD k SET i64 #1 9223372036854775807 INCRBY i64 64 1", "[0 -9223372036854775808]"),
                 ("BITFIELD_RO k GET u63 64 GET i1 64", "[4611686018427387904 -1]"),
                 ("TTL k", "100"),
