@@ -150,7 +150,8 @@ def nearly(one, other):
     if digits < 16 and b"e" not in one + other:
         return False
     try:
-        if digits <= 17:
+        # Redis 7.0 gives a large whole score an exponent, where later ones print all its digits.
+        if digits <= 17 or (b"e" in one) != (b"e" in other):
             return float(one) == float(other)
         one, other = Decimal(one.decode()), Decimal(other.decode())
         return abs(one - other) <= Decimal("5e-18") * abs(one)

@@ -454,7 +454,8 @@ class Writer:
         if kind in OF_KEYS:
             # After a flush, any command may make TEXT a sorted set with mixed scores. None is given hash:2 by mistake.
             foreign = [b"hash:2", b"nothing"] if kind == "lexes" else [TEXT, b"set:1"] if kind == "sketch" else KEYS + [TEXT]
-            foreign = [TEXT] if kind in ("places", "distances") else foreign
+            # Nor list:3. What Redis makes of a score beyond 64 bits as a place is undefined in C.
+            foreign = [b"list:3"] if kind in ("places", "distances") else foreign
             return self.dice.choice(foreign if is_wrong else POOLS[kind]), True
         return self.dice.choice(WRONG.get(kind, WRONG_ANYWHERE) if is_wrong else POOLS[kind]), False
 
