@@ -255,7 +255,7 @@ impl<'a> Simulation<'a> {
     fn await_ring(&self) {
         let until = self.now_ms() + CONVERGE_MS;
         let is_changing = || !ring::differences(self.first_layout(), &self.dumps()).is_empty();
-        while self.plan.knobs.spares > 0 && self.now_ms() < until && is_changing() {
+        while self.plan.knobs.spares > 0 && self.runs_before(until) && is_changing() {
             self.advance(self.now_ms() + POLL_MS);
         }
     }
@@ -283,7 +283,7 @@ impl<'a> Simulation<'a> {
     fn await_late_hints(&self) {
         let until = self.now_ms() + SETTLE_MS;
         let has_hints = || self.dumps().iter().any(|dump| !dump.hints.is_empty());
-        while self.now_ms() < until && has_hints() {
+        while self.runs_before(until) && has_hints() {
             self.advance(self.now_ms() + POLL_MS);
         }
     }
@@ -293,7 +293,7 @@ impl<'a> Simulation<'a> {
     fn converge(&self) -> Option<u64> {
         let began = self.now_ms();
         let first = self.first_layout();
-        while self.now_ms() < began + CONVERGE_MS + QUIET_FRONTIER_MS && self.world.fatal_error().is_none() {
+        while self.runs_before(began + CONVERGE_MS + QUIET_FRONTIER_MS) {
             let hosts = 0..self.plan.knobs.machines();
             let idle = hosts
                 .into_iter()
@@ -373,12 +373,17 @@ impl<'a> Simulation<'a> {
 
     /// Runs the world until this time, and lets the supervisor restart processes meanwhile.
     fn advance(&self, until_ms: u64) {
-        while self.now_ms() < until_ms && self.world.fatal_error().is_none() {
+        while self.runs_before(until_ms) {
             let next = (self.now_ms() + SUPERVISE_MS).min(until_ms);
             self.world.run_until(next * 1_000_000);
             self.cluster.supervise();
             self.record_layouts();
         }
+    }
+
+    /// An error stops the clock, so a loop that waited only for the time would never end.
+    fn runs_before(&self, until_ms: u64) -> bool {
+        self.now_ms() < until_ms && self.world.fatal_error().is_none()
     }
 
     fn now_ms(&self) -> u64 {
