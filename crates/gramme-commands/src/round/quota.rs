@@ -5,7 +5,7 @@
 
 use super::limits::{StoreLimits, Transition};
 use crate::Replaces;
-use gramme_core::collection::{Kind, difference, elements_of};
+use gramme_core::collection::{EditOp, Kind, difference, elements_of};
 use gramme_core::quota::{Growth, Quota, is_number, only_updates};
 use gramme_core::{Content, Sibling};
 use gramme_wire::Reason;
@@ -68,6 +68,8 @@ impl Tally {
             // XADD may trim more entries than it adds.
             Kind::Stream if !transition.only_consumes() => self.appends = true,
             _ if has < had => self.takes = true,
+            // A worker may put one job back and take the next from the same collection.
+            _ if has == had && edits.list.iter().any(|edit| edit.to == EditOp::Remove) => self.takes = true,
             Kind::List => self.appends |= has > had,
             Kind::Set | Kind::Sorted => self.enrols |= has > had,
             Kind::Stream => {}

@@ -174,6 +174,16 @@ fn at_either_limit_a_worker_drains_a_queue_and_producers_are_refused() {
     }
 }
 
+/// Regression test: BullMQ delays a failed job and takes a due one in one script, after which no collection is shorter.
+#[test]
+fn a_worker_may_exchange_one_job_for_another() {
+    for harness in databases() {
+        accept_all(&harness, &["ZADD delayed 1 a"]);
+        configure(&harness, |settings| settings.bytes_max = 1);
+        accept_all(&harness, &["ZREM delayed a; ZADD delayed 2 b; HSET job:b failed once"]);
+    }
+}
+
 #[test]
 fn the_reserve_for_consumers_is_the_limit_and_a_thousand_keys() {
     for harness in databases() {
