@@ -174,6 +174,7 @@ const FOUND_BY: &[(Bug, &str)] = &[
         Bug::ReadsUnconfirmed,
         "ledgers::reads::a_read_of_several_keys_needs_its_locks_and_their_terms_to_have_lasted",
     ),
+    (Bug::OrphansUnreported, "orphans::a_primary_reports_the_locks_of_a_lost_executor"),
     (Bug::HoldersIgnored, "safe::a_read_waits_for_a_fallback_that_has_a_write_which_the_homes_lack"),
     (Bug::CopyOnlyInMemory, "deliveries::the_copy_of_a_silent_door_survives_a_restart_of_its_keeper"),
     (Bug::ClaimedBeforeKept, "deliveries::a_pop_waits_for_its_keeper_and_is_put_back_even_at_a_full_door"),

@@ -123,7 +123,6 @@ pub const ALL: &[Planted] = &[
     within(Bug::NoRelay, "redis-link", 100),
     within(Bug::SlowDiskUnreported, "redis-disk", 100),
     within(Bug::ProposalUnfinished, "redis-death", 100),
-    within(Bug::OrphansUnreported, "redis-reset", 1_500),
     within(Bug::RefusedAfterCommit, "jobs-caps", 50),
     within(Bug::UndeclaredKeyUnchecked, "jobs-caps", 200),
     within(Bug::ReserveNotAsked, "jobs-caps", 200),
