@@ -65,7 +65,7 @@ LARGE_VALUES = [
 
 ALONE = [
     INSTALL,
-    Part(BINARY, Lane.ALONE, ["cargo build --locked --release -p gramme && cp target/release/gramme {binary}"], minutes=6),
+    Part(BINARY, Lane.ALONE, ["cargo build --locked --release -p gramme && cp target/release/gramme {binary}"], minutes=9),
     with_nodes("strict-chaos", Lane.ALONE, 1, [f"{STRICT_CHAOS} --rounds 10"]),
     with_nodes("region-chaos", Lane.ALONE, 2, [f"{REGION_CHAOS} --rounds 8"]),
     with_nodes("client-caches", Lane.ALONE, 1, ["scripts/works-with/run --quick && scripts/redis-clients.py"], ["npm", *REDIS]),
@@ -93,7 +93,7 @@ CLUSTER = [
 ]
 
 COMPUTE = [
-    Part("simulator", Lane.COMPUTE, [BUILD_SIM], minutes=6),
+    Part("simulator", Lane.COMPUTE, [BUILD_SIM], minutes=9),
     # The budgets of the planted faults hold for the seeds from 0 on.
     compute("planted", 14, "simulator", f"{SIM} planted", "cargo planted test --locked --release -p gramme-sim --test planted_walk"),
     compute("planted-tests", 2, "simulator", "cargo planted test --locked -p gramme-core-tests -p gramme-node planted"),
@@ -102,7 +102,7 @@ COMPUTE = [
     compute("overload", 2, "simulator", f"{SIM} overload"),
     Part("instructions", Lane.COMPUTE, ["scripts/instructions.py"], minutes=1, after=["simulator"], needs=["valgrind"]),
     Part("model", Lane.COMPUTE, ["cargo run --locked --release -p gramme-model -- --first {first} --seeds 20000"], minutes=1),
-    Part("tests", Lane.COMPUTE, [BUILD_TESTS], minutes=6),
+    Part("tests", Lane.COMPUTE, [BUILD_TESTS], minutes=9),
     compute("properties", 5, "tests", f"PROPTEST_RNG_SEED={{first}} PROPTEST_CASES=2000 {TEST} --test all -- {property_tests()}"),
     compute("orders", 1, "tests", f"GRAMME_EXPLORE_EVENTS=6 {TEST} --test all exhaustive::"),
     compute("input", 2, "tests", f"GRAMME_DAMAGED_FIRST={{first}} GRAMME_DAMAGED_INPUTS=10000 {TEST} damaged"),
