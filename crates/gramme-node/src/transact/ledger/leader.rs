@@ -114,8 +114,10 @@ impl Leader {
         match &entry.applied {
             Some(applied) => self.answer(asker, EntryState::Applied(applied.clone())),
             None => {
-                let (version, is_eventual) =
-                    (self.open[&entry.transaction.owner].version, entry.transaction.is_eventual);
+                // Only the executor may go on without a majority. Elsewhere it may have aborted the transaction, and run it again.
+                let owner = entry.transaction.owner;
+                let is_eventual = entry.transaction.is_eventual && asker == (owner.executor, owner.round);
+                let version = self.open[&owner].version;
                 self.answers.retain(|earlier| earlier.asker != asker);
                 self.answers.push(Answer { version, is_eventual, asker, state: EntryState::Chosen });
             }
