@@ -166,8 +166,8 @@ pub struct Lock {
     /// The limit on the total size of the values.
     pub bytes_max: u64,
     pub keys: Vec<Wanted>,
-    /// The round's doors that the executor has only just regained. The primary may still count them as lost.
-    pub returned_doors: Vec<NodeId>,
+    /// The round's doors that the executor has only just regained, and how many milliseconds ago. The primary may still count them as lost.
+    pub returned_doors: Vec<(NodeId, u64)>,
 }
 
 /// Whether the receiver should take over as primary even though it can reach an earlier home.

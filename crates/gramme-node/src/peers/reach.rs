@@ -142,9 +142,9 @@ impl Reach {
         self.returns
     }
 
-    /// Whether a peer has returned so recently that other nodes may not have noticed.
-    pub(crate) fn has_just_returned(&self, peer: NodeId, now: Mono) -> bool {
-        self.returned_at.get(&peer).is_some_and(|&at| now.since(at) < DISCOVERY)
+    /// How long ago a peer has returned, if that is so recent that other nodes may not have noticed.
+    pub(crate) fn just_returned(&self, peer: NodeId, now: Mono) -> Option<Duration> {
+        self.returned_at.get(&peer).map(|&at| now.since(at)).filter(|&ago| ago < DISCOVERY)
     }
 
     /// Whether this node or a peer has returned so recently that it may still lack writes.

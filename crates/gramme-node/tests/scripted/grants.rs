@@ -1,6 +1,8 @@
 //! Tests how a primary reads the keys that it grants.
 
-use crate::rounds::{accept_term, exclusive_lock, find, granted_in, request_lock, round, run, wanted};
+use crate::rounds::{
+    accept_term, exclusive_lock, find, granted_in, recover_in, request_lock, round, run, wanted,
+};
 use crate::world::*;
 use gramme_core::codec::encode_record;
 use gramme_core::locks::Owner;
@@ -154,11 +156,27 @@ fn a_primary_grants_nothing_for_a_returned_door_until_it_reaches_the_door_itself
         })
     };
     let lock = shared_lock(owner, Read::Nothing);
-    deliver(&harness, owner.executor.node, Transact::Lock(Lock { returned_doors: vec![door], ..lock }));
+    deliver(&harness, owner.executor.node, Transact::Lock(Lock { returned_doors: vec![(door, 0)], ..lock }));
     assert!(!is_granted_within(50));
     harness.world.unreachable.borrow_mut().clear();
     harness.post(Event::PeerUp(door));
     assert!(is_granted_within(50));
+}
+
+/// Regression test: it resigned every 0.3 s for as long as executors named the door, so a grant on a slow disk kept starting over.
+#[test]
+fn a_primary_starts_a_new_term_only_if_a_door_has_returned_since_its_last() {
+    for (returned_ms_ago, starts_term) in [(2000, false), (500, true)] {
+        let harness = primary();
+        harness.pass_ms(1000);
+        harness.take_sent();
+        let owner = Owner { round: 2, ..round(&harness) };
+        let returned_doors = vec![(harness.list[2], returned_ms_ago)];
+        let lock = Lock { returned_doors, ..shared_lock(owner, Read::Nothing) };
+        deliver(&harness, owner.executor.node, Transact::Lock(lock));
+        harness.pass_ms(1);
+        assert_eq!(recover_in(&harness.take_sent()).is_some(), starts_term);
+    }
 }
 
 #[test]

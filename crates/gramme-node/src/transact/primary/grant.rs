@@ -26,9 +26,9 @@ pub(in crate::transact) async fn grant(node: &Transactor, executor: Address, mut
         let keys = others.into_iter().map(|(_, wanted)| wanted).collect();
         send_local(node, shard, executor, Transact::Lock(Lock { keys, ..lock.clone() }), deadline);
     }
-    if !lock.returned_doors.is_empty() {
+    if let Some(ago_ms) = lock.returned_doors.iter().map(|&(_, ago_ms)| ago_ms).min() {
         await_doors(node, &lock).await;
-        resign_old_terms(node, &keys);
+        resign_old_terms(node, &keys, Duration::from_millis(ago_ms));
     }
     let mut needs_disk = lock.exclusive;
     loop {
@@ -72,7 +72,7 @@ pub(in crate::transact) async fn grant(node: &Transactor, executor: Address, mut
 /// starts a term that includes that side's writes.
 async fn await_doors(node: &Transactor, lock: &Lock) {
     let (env, end) = (&node.env, node.env.now() + node.timeouts().silence());
-    while let Some(&door) = lock.returned_doors.iter().find(|&&door| !node.reaches(door))
+    while let Some(&(door, _)) = lock.returned_doors.iter().find(|&&(door, _)| !node.reaches(door))
         && env.now() < end
     {
         node.ping_own_shard(door);
@@ -81,11 +81,11 @@ async fn await_doors(node: &Transactor, lock: &Lock) {
     }
 }
 
-/// Resigns unless this node's terms have just begun. If it was idle during a network partition, it has not noticed the absence of the
-/// doors, and so does not notice their return either.
-fn resign_old_terms(node: &Transactor, keys: &[(PartitionId, Wanted)]) {
+/// Resigns unless this node's terms have just begun, or since the last door returned. If it was idle during a network partition, it has not
+/// noticed the absence of the doors, and so does not notice their return either.
+fn resign_old_terms(node: &Transactor, keys: &[(PartitionId, Wanted)], since_return: Duration) {
     let (locks, now) = (&node.locks, node.env.now());
-    let is_old = |began: Mono| now.since(began) >= node.timeouts().silence();
+    let is_old = |began: Mono| now.since(began) >= node.timeouts().silence().max(since_return);
     let has_old_term = |partition| {
         node.is_primary(partition) && locks.primary_state(partition).changed_at.is_none_or(is_old)
     };

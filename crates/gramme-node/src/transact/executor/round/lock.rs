@@ -174,11 +174,11 @@ impl Round {
     }
 
     /// Returns the doors that a primary may still count as lost, although this node has regained them.
-    fn returned_doors(&self, now: Mono) -> Vec<NodeId> {
+    fn returned_doors(&self, now: Mono) -> Vec<(NodeId, u64)> {
         let (node, reach) = (&self.node, self.node.reach.borrow());
         let doors = self.jobs.iter().map(|job| job.door.node);
-        let is_new = |&door: &NodeId| reach.has_just_returned(door, now) && node.reaches(door);
-        let mut returned: Vec<NodeId> = doors.filter(is_new).collect();
+        let with_age = |door: NodeId| Some((door, reach.just_returned(door, now)?.as_millis() as u64));
+        let mut returned = Vec::from_iter(doors.filter_map(with_age).filter(|&(door, _)| node.reaches(door)));
         returned.sort_unstable();
         returned.dedup();
         returned

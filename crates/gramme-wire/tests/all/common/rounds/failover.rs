@@ -69,7 +69,7 @@ pub(crate) fn one_of_each_for_failover() -> Vec<(String, Message)> {
         ("voted", message(Transact::Voted { poll: 9, vote: Vote::Abort, memory_ms: 5000 })),
         ("granted_with_id", message(Transact::Granted(granted))),
         ("commit_with_id", message(Transact::Commit(commit))),
-        ("lock_with_doors", message(Transact::Lock(Lock { returned_doors: vec![NodeId(4)], ..lock }))),
+        ("lock_with_doors", message(Transact::Lock(Lock { returned_doors: vec![(NodeId(4), 70)], ..lock }))),
         (
             "run_with_door_copy",
             message(Transact::Run {
