@@ -298,6 +298,8 @@ pub enum Probe {
     ChangeFenced,
     /// A new primary has found an entry that may not have been applied.
     EntryAdopted,
+    /// A home has lacked an entry to which a ledger referred.
+    LargeEntryResent,
     /// A home has brought a transaction to its end in place of the executor.
     TransactionResolved,
     /// A transaction has lost a lock before its entry arrived there.

@@ -116,6 +116,7 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
         exchange: true,
         mixes_paths: false,
         is_eventual: false,
+        large_from_keys: gramme_core::limits::BULK_FROM,
     };
     let node = match Node::open(Env::new(env), options).await {
         Ok(node) => node,

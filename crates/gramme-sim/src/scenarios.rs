@@ -130,7 +130,7 @@ pub fn every() -> impl Iterator<Item = Scenario> {
 }
 
 /// The scenarios that `scenario all` runs, in order of id.
-pub const ALL: [Scenario; 189] = [
+pub const ALL: [Scenario; 191] = [
     scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -493,6 +493,8 @@ pub const ALL: [Scenario; 189] = [
     redis::safe::SPLIT,
     redis::safe::TRANSACTIONS,
     redis::safe::TRANSACTIONS_FAULTS,
+    redis::safe::LARGE_TRANSACTIONS,
+    redis::safe::LARGE_TRANSACTIONS_FAULTS,
     snapshots::HEALTHY,
     snapshots::STRINGS,
     snapshots::RING,

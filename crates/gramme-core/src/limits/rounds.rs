@@ -26,10 +26,14 @@ pub const GRANTED_BYTES: usize = 1 << 20;
 pub const COMMIT_BYTES_MAX: usize = 4 << 20;
 /// Bytes of changes and replies in a proposal. The doors of a larger round get plain claims.
 pub const PROPOSAL_BYTES_MAX: usize = 256 << 10;
-/// Bytes in the entries of one transaction. A larger one is stored without entries.
-pub const ENTRIES_BYTES_MAX: usize = 2 * COMMIT_BYTES_MAX;
-/// Bytes in the entries that one shard has as a primary. It refuses further transactions, whose doors resend them.
-pub const LEDGERS_BYTES_MAX: usize = 4 * ENTRIES_BYTES_MAX;
+/// A transaction is large if its entries have more bytes than this, or if it locks [`BULK_FROM`] keys.
+pub const SMALL_TRANSACTION_BYTES_MAX: usize = 2 * COMMIT_BYTES_MAX;
+/// Bytes in the entries of small transactions that one shard has as a primary. It refuses further ones, whose doors resend them.
+pub const SMALL_ENTRIES_BYTES_MAX: usize = 4 * SMALL_TRANSACTION_BYTES_MAX;
+/// The same for large transactions. One that has begun may exceed it.
+pub const LARGE_ENTRIES_BYTES_MAX: usize = 128 << 20;
+/// The same for the entries of one partition, which must fit in a frame. A transaction that would exceed it alone is refused.
+pub const LEDGER_BYTES_MAX: usize = 80 << 20;
 /// The same for the number of entries in one partition.
 pub const LEDGER_ENTRIES_MAX: usize = 512;
 /// The largest run, in bytes, that a door resends in case a message was lost.

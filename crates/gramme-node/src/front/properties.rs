@@ -141,7 +141,8 @@ impl<'r> Properties<'r> {
                     | LedgerMessage::Collect { .. }
                     | LedgerMessage::Confirmed { .. }
                     | LedgerMessage::Promised { .. }
-                    | LedgerMessage::Synced { .. } => (0, Scope::Nothing, 0),
+                    | LedgerMessage::Synced { .. }
+                    | LedgerMessage::Lacking { .. } => (0, Scope::Nothing, 0),
                 },
                 Transact::Claim { .. }
                 | Transact::Claimed { .. }

@@ -102,6 +102,7 @@ impl Probe {
             Probe::OwnCopyLate => "own_copy_late",
             Probe::ChangeFenced => "change_fenced",
             Probe::EntryAdopted => "entry_adopted",
+            Probe::LargeEntryResent => "large_entry_resent",
             Probe::TransactionResolved => "transaction_resolved",
             Probe::TransactionAborted => "transaction_aborted",
             Probe::RelayChosen => "relay_chosen",

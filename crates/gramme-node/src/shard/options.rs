@@ -44,6 +44,8 @@ pub struct Options {
     pub mixes_paths: bool,
     /// Whether to treat every safe bucket as eventual. Only tests set this, so that a whole run has one consistency.
     pub is_eventual: bool,
+    /// From how many keys on a transaction is large. Only tests lower this.
+    pub large_from_keys: usize,
 }
 
 impl Options {

@@ -92,6 +92,8 @@ pub const KIND_PRESERVED: u8 = 0x2d;
 pub const KIND_DELIVERY: u8 = 0x2e;
 /// A home's promised term and ledger; node-wide. `rest` = the partition as u16 big-endian.
 pub const KIND_LEDGER: u8 = 0x2f;
+/// An entry to which such a ledger refers: `rest` is the partition and the transaction's owner.
+pub const KIND_LARGE_ENTRY: u8 = 0x34;
 
 // The partition of a strict bucket has the kinds below, and also `KIND_DATA`, `KIND_ELEMENT`, `KIND_DUE` and `KIND_LOSS_NOTED`.
 

@@ -2,13 +2,14 @@
 //! the homes of each of its partitions has its entry, in that partition's ledger.
 //!
 //! ```text
+//! prepare    the executor sends the entries, and their primaries append them (`step`: how much of a large transaction at once)
 //! resolve    takes a transaction to its end; any node can do that
-//! answer     a primary appends entries, and answers questions about them (`leader`: its state; `removed`: what it remembers of old ones)
+//! answer     a primary answers questions about entries (`leader`: its state; `removed`: what it remembers of old ones)
 //! apply      it stores the changes of committed entries
 //! replicate  it sends its ledgers to the homes
 //! confirm    it proves to a round that only reads that its locks have lasted
 //! recover    a new primary adopts the latest ledger of a majority
-//! home       a home promises terms, and stores ledgers (`overdue`: it resolves what an executor has left)
+//! home       a home promises terms, and stores ledgers (`rows`: on disk; `overdue`: it resolves what an executor has left)
 //! ```
 //!
 //! Invariant: a transaction is committed once all its entries are chosen. None is removed before all are applied, or one is missing.
@@ -19,13 +20,17 @@ mod confirm;
 mod home;
 mod leader;
 mod overdue;
+mod prepare;
 mod recover;
 mod removed;
 mod replicate;
 mod resolve;
+mod rows;
+mod step;
 
 pub(super) use answer::owes_answer;
 pub(crate) use home::load_ledgers;
+pub(super) use prepare::is_preparing;
 pub(super) use recover::start as recover;
 pub(super) use replicate::send_soon;
 pub(super) use resolve::Resolver;
@@ -59,8 +64,9 @@ pub(super) struct Ledgers {
     /// The entries whose changes a task is storing, in this term or an earlier one.
     applying: RefCell<BTreeSet<(Owner, PartitionId)>>,
     removed: RefCell<removed::Removed>,
-    /// The bytes in the leaders' entries at the last tick, and in those that were appended since.
-    bytes: Cell<usize>,
+    /// The bytes in the leaders' open entries at the last tick, and in those that were appended since.
+    small_bytes: Cell<usize>,
+    large_bytes: Cell<usize>,
 }
 
 impl Ledgers {
@@ -76,7 +82,9 @@ pub(super) fn receive(node: &Transactor, from: Address, message: LedgerMessage) 
         return;
     }
     match message {
-        LedgerMessage::Prepare { grant, entries } => answer::handle_prepare(node, from, grant, entries),
+        LedgerMessage::Prepare { grant, entries, is_last } => {
+            prepare::handle_prepare(node, from, grant, entries, is_last)
+        }
         LedgerMessage::Ask(question) => answer::handle_question(node, from, question),
         LedgerMessage::Answer { poll, .. } => _ = deliver_to_round(node, poll, None, from, message.into()),
         LedgerMessage::Confirm(confirm) => confirm::handle_confirm(node, from, confirm),
@@ -87,6 +95,7 @@ pub(super) fn receive(node: &Transactor, from: Address, message: LedgerMessage) 
         LedgerMessage::Promised { rows } => recover::handle_promised(node, from.node, rows),
         LedgerMessage::Append { ledgers } => home::handle_append(node, from, ledgers),
         LedgerMessage::Synced { versions } => replicate::handle_synced(node, from.node, versions),
+        LedgerMessage::Lacking { versions } => replicate::handle_lacking(node, from.node, versions),
     }
 }
 
@@ -101,6 +110,7 @@ fn partitions(message: &LedgerMessage) -> Box<dyn Iterator<Item = PartitionId> +
         LedgerMessage::Collect { terms } => Box::new(terms.iter().map(|(partition, _)| *partition)),
         LedgerMessage::Promised { rows } => Box::new(rows.iter().map(|row| row.partition)),
         LedgerMessage::Append { ledgers } => Box::new(ledgers.iter().map(|(partition, _)| *partition)),
+        LedgerMessage::Lacking { versions } => Box::new(versions.iter().map(|(partition, ..)| *partition)),
         LedgerMessage::Confirm(Confirm { granted, partitions, .. }) => {
             Box::new(granted.iter().flat_map(|(_, granted)| granted).chain(partitions).copied())
         }

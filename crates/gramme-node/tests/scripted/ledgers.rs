@@ -1,6 +1,7 @@
 //! Tests the rules by which transactions commit through entries. The simulator's faults seldom meet the moments in which they matter.
 
 mod homes;
+mod large;
 mod primaries;
 mod reads;
 
@@ -80,6 +81,8 @@ fn entry(harness: &Harness, base: Clock) -> Arc<Entry> {
         partitions: vec![PARTITION],
         is_buffered: false,
         is_eventual: false,
+        is_large: false,
+        work_ms: 0,
     });
     Arc::new(Entry {
         transaction,

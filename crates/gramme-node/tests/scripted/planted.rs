@@ -140,6 +140,8 @@ const FOUND_BY: &[(Bug, &str)] = &[
     (Bug::StampAtHome, "rounds::a_change_has_the_stamp_of_its_round_however_late_it_is_stored"),
     (Bug::OverwrittenSetForgotten, "sets::a_home_recalls_a_set_that_another_has_overwritten"),
     (Bug::PromiseInMemory, "ledgers::homes::a_home_keeps_its_promise_and_its_entries_over_a_restart"),
+    (Bug::ReferenceAccepted, "ledgers::large::a_home_accepts_no_reference_to_an_entry_that_it_lacks"),
+    (Bug::StepAppendedTwice, "ledgers::large::a_repeated_step_appends_nothing"),
     (Bug::LedgerUnsynced, "ledgers::homes::a_home_replies_only_after_its_sync"),
     (Bug::TermsWithoutLayout, "ledgers::homes::a_term_of_a_newer_layout_fences_a_higher_number"),
     (Bug::BasesUnchecked, "ledgers::homes::a_home_accepts_an_entry_only_with_the_writes_that_it_has_read"),

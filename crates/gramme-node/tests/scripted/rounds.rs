@@ -106,7 +106,8 @@ pub(crate) fn accept_term(harness: &Harness, clock: Stamp) -> Vec<Sent> {
 /// Like [`accept_term`], but no home has promised the term yet.
 pub(crate) fn accept_only_term(harness: &Harness, sent: Vec<Sent>, clock: Stamp) -> Vec<Sent> {
     let Some((_, recover)) = recover_in(&sent) else { return sent };
-    let accepted = Transact::Recovered { clock, terms: vec![(PARTITION, recover.terms[0].1, None)] };
+    let terms = recover.terms.into_iter().map(|(partition, term)| (partition, term, None)).collect();
+    let accepted = Transact::Recovered { clock, terms };
     harness.others().into_iter().flat_map(|member| exchange(harness, member, accepted.clone())).collect()
 }
 

@@ -34,6 +34,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context as Cx, Poll, Wake, Waker};
 
 thread_local! {
+    static PARTITIONS: Cell<usize> = const { Cell::new(1) };
     static IS_EVENTUAL: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -42,7 +43,12 @@ pub fn use_eventual_buckets() {
     IS_EVENTUAL.set(true);
 }
 
-/// The only partition in these tests.
+/// Gives this test's nodes a second partition.
+pub fn use_two_partitions() {
+    PARTITIONS.set(2);
+}
+
+/// The only partition in most tests.
 pub const PARTITION: PartitionId = PartitionId(0);
 
 /// The wall-clock time at which the test's monotonic clock is zero.
@@ -157,7 +163,7 @@ impl Harness {
         harness
     }
 
-    /// Five members, and one partition with `copies` replicas.
+    /// Five members, and partitions with `copies` replicas: one, unless the test has asked for two.
     pub fn layout(copies: usize) -> Layout {
         let members = (1..=5).map(|id| Member {
             id: NodeId(id),
@@ -167,7 +173,7 @@ impl Harness {
             zone: "here".to_string(),
             weight: 1,
         });
-        Layout::first(members.collect(), copies, 1).expect("five members are enough")
+        Layout::first(members.collect(), copies, PARTITIONS.get()).expect("five members are enough")
     }
 
     fn start(
@@ -218,6 +224,7 @@ impl Harness {
             exchange: true,
             mixes_paths: false,
             is_eventual: IS_EVENTUAL.get(),
+            large_from_keys: gramme_core::limits::BULK_FROM,
         }
     }
 

@@ -238,6 +238,7 @@ impl Cluster {
                 exchange: self.0.options.healer == Healer::Exchange,
                 mixes_paths: !self.0.options.usual_paths,
                 is_eventual: !self.0.options.is_safe,
+                large_from_keys: self.0.options.large_from_keys.unwrap_or(gramme_core::limits::BULK_FROM),
             };
             let cluster = self.clone();
             world.spawn(env.owner(), "shard", async move {

@@ -154,6 +154,9 @@ pub struct RunOptions {
     /// Whether requests take the paths that they would take in production. Otherwise nodes also choose rare paths at random.
     #[serde(default)]
     pub usual_paths: bool,
+    /// From how many keys on a transaction is large, if not as in production.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub large_from_keys: Option<usize>,
     /// The regions, which only scenarios have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<RegionOptions>,
@@ -340,6 +343,7 @@ impl RunOptions {
             flush: None,
             feed: None,
             usual_paths: false,
+            large_from_keys: None,
             has_short_journals: Rng::stream(seed, "short journals", 0).chance(500),
             regions: None,
         };

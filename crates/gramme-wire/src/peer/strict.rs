@@ -9,7 +9,7 @@ use crate::strict::{
     Output, Page, Payload, RaftRequest, ReplicaId, ReplicaRow, Round, RowPage, RowValue, Served, SessionRow,
     Stage, StrictCall, StrictReply, StrictRequest, Submission, Ticket, Vote, Work,
 };
-use crate::transact::LedgerRow;
+use crate::transact::{Entry, LedgerRow};
 use bytes::{Bytes, BytesMut};
 use gramme_core::codec::{checksum32, unseal};
 
@@ -118,7 +118,7 @@ macro_rules! row_values {
     )*};
 }
 
-row_values!(LogEntry, ReplicaRow, AppliedRow, SessionRow, FounderRow, BucketRow, LedgerRow);
+row_values!(LogEntry, ReplicaRow, AppliedRow, SessionRow, FounderRow, BucketRow, LedgerRow, Entry);
 
 fn encode_row(write: impl FnOnce(&mut FrameWriter<'_>)) -> Bytes {
     let mut out = BytesMut::with_capacity(128);

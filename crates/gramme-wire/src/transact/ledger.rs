@@ -20,6 +20,10 @@ pub struct Transaction {
     pub is_buffered: bool,
     /// Whether all its buckets are `eventual`, so that a primary which has lost its majority goes on alone.
     pub is_eventual: bool,
+    /// Whether it proceeds in steps, and ledgers refer to its entries instead of repeating them.
+    pub is_large: bool,
+    /// How many milliseconds of work it may cause a node.
+    pub work_ms: u64,
 }
 
 /// A transaction's part in one partition.
@@ -36,7 +40,7 @@ pub struct Entry {
 /// A receipt for each change of an entry, or why its client cannot be told of success.
 pub type Applied = Result<Vec<Receipt>, Box<Failure>>;
 
-/// The entries of a partition. Its primary always sends all of them, so a newer ledger simply replaces an older one.
+/// The entries of a partition. Its primary always names all of them, so a newer ledger simply replaces an older one.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Ledger {
     pub term: Term,
@@ -59,7 +63,8 @@ pub struct LedgerRow {
 #[derive(Clone, Debug, PartialEq)]
 pub enum LedgerMessage {
     /// An executor asks the primary that has granted its locks to append these entries. `grant` is from its first `Granted`.
-    Prepare { grant: u64, entries: Vec<(PartitionId, Arc<Entry>)> },
+    /// The locks end with the last such message.
+    Prepare { grant: u64, entries: Vec<(PartitionId, Arc<Entry>)>, is_last: bool },
     /// Any node takes a transaction a step further.
     Ask(Question),
     /// The reply to `Prepare` or `Ask`.
@@ -72,6 +77,8 @@ pub enum LedgerMessage {
     Append { ledgers: Vec<(PartitionId, Ledger)> },
     /// The reply to `Append`: the term and version of each ledger that is now on disk.
     Synced { versions: Vec<(PartitionId, Term, u64)> },
+    /// The reply to `Append` for ledgers that refer to an entry which the home lacks.
+    Lacking { versions: Vec<(PartitionId, Term, u64)> },
     /// An executor asks whether its round's locks have lasted until now, and their primaries' terms.
     Confirm(Confirm),
     /// The reply to `Confirm`: the sender's promised terms, and whether the round's locks there have lasted.
@@ -129,8 +136,47 @@ impl Entry {
     /// Its approximate size in a message.
     pub fn bytes(&self) -> usize {
         let changes = self.changes.iter().map(|change| change.put.bytes());
-        let keys = self.bases.iter().map(|(key, _)| key.as_bytes().len() + CLOCK_BYTES);
-        changes.chain(keys).sum::<usize>() + size_of_val(&self.transaction.partitions[..])
+        let bases = self.bases.iter().map(|(key, clock)| Entry::base_bytes(key, clock));
+        changes.chain(bases).sum::<usize>() + size_of_val(&self.transaction.partitions[..])
+    }
+
+    /// What a locked key counts in that. Its change repeats its clock.
+    pub fn base_bytes(key: &Key, clock: &Clock) -> usize {
+        key.as_bytes().len() + size_of::<u64>() + 2 * size_of_val(clock.intervals())
+    }
+
+    /// Whether it has the keys and changes of a large transaction.
+    pub fn is_large(&self) -> bool {
+        self.transaction.is_large && self.applied.is_none() && !self.bases.is_empty()
+    }
+
+    /// Returns what stands for it in a ledger whose reader has it already.
+    pub fn reference(&self) -> Arc<Entry> {
+        let transaction = self.transaction.clone();
+        Arc::new(Entry { transaction, bases: Vec::new(), changes: Vec::new(), applied: None })
+    }
+
+    pub fn is_reference(&self) -> bool {
+        self.bases.is_empty() && self.applied.is_none()
+    }
+}
+
+impl Ledger {
+    /// Returns a copy that only refers to those large entries which `is_known` selects.
+    pub fn with_references(&self, is_known: impl Fn(Owner) -> bool) -> Ledger {
+        let shorten = |entry: &Arc<Entry>| match entry.is_large() && is_known(entry.transaction.owner) {
+            true => entry.reference(),
+            false => entry.clone(),
+        };
+        Ledger { entries: self.entries.iter().map(shorten).collect(), ..*self }
+    }
+
+    pub fn has_references(&self) -> bool {
+        self.entries.iter().any(|entry| entry.is_reference())
+    }
+
+    pub fn large_entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.entries.iter().filter(|entry| entry.is_large())
     }
 }
 
@@ -139,6 +185,3 @@ impl From<LedgerMessage> for Transact {
         Transact::Ledger(message)
     }
 }
-
-/// What the clock of a key counts.
-const CLOCK_BYTES: usize = 64;

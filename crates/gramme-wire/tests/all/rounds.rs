@@ -89,7 +89,11 @@ fn every_message_about_ledgers_keeps_its_bytes() {
 
 #[test]
 fn the_row_of_a_ledger_keeps_its_bytes_and_is_checked() {
-    golden("ledger_row.txt", &[checked_row("ledger", &ledger_row())]);
+    let row = ledger_row();
+    golden(
+        "ledger_row.txt",
+        &[checked_row("ledger", &row), checked_row("large_entry", &*row.ledger.entries[0])],
+    );
 }
 
 #[test]

@@ -58,6 +58,8 @@ pub(crate) struct LockLease {
     pins: Rc<()>,
     /// What the owner has read of counters and collections.
     pub(crate) snapshots: Vec<SnapshotGuard>,
+    /// Set between the steps in which a large transaction sends its entries: the snapshots that none of them has taken.
+    pub(crate) preparing: Option<BTreeMap<Key, SnapshotGuard>>,
     /// Delays any ring change, so that this node is still a home of the keys when the commit arrives.
     _live: Rc<LiveLayouts>,
 }
@@ -256,6 +258,7 @@ impl LockLease {
             is_doubtful: false,
             pins: Rc::default(),
             snapshots: Vec::new(),
+            preparing: None,
             _live: live,
         }
     }

@@ -49,7 +49,7 @@ async fn finish(
     let (env, commit) = (&node.env, &proposal.commit);
     let aborted = || Err(Next::Retry(Outcome::NotApplied).into_wire());
     if let Some(transaction) = &proposal.transaction {
-        let outcome = Resolver::new(node, transaction.clone(), number, 0).run(mailbox).await;
+        let outcome = Resolver::new(node, transaction.clone(), number).run(mailbox).await;
         let result = outcome.into_receipts(node, &commit.changes);
         return result.inspect(|_| env.probe(Probe::ProposalFinished)).unwrap_or_else(aborted);
     }

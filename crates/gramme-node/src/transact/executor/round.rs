@@ -187,10 +187,13 @@ impl Round {
                     if let [(None, ..)] = self.queues[..] {
                         node.executor.contention.note(self.conflict(), node.env.now());
                     }
-                    let Some(plan) = self.plan(&mut executed, now_ms) else {
-                        self.restart();
-                        Box::pin(self.separate_transactions()).await;
-                        continue;
+                    let plan = match self.plan(&mut executed, now_ms) {
+                        Ok(plan) => plan,
+                        Err(reason) => {
+                            self.restart();
+                            Box::pin(self.separate_transactions(reason)).await;
+                            continue;
+                        }
                     };
                     let releases = plan.commit.changes.is_empty();
                     if plan.needs_confirmation && Box::pin(self.confirm(releases)).await.is_err() {

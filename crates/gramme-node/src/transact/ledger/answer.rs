@@ -1,71 +1,17 @@
-//! A primary appends the entries of transactions, and answers questions about them.
+//! A primary answers questions about the entries of transactions.
 
 use super::leader::{Asker, Leader};
 use super::replicate::{mark_busy, send_answers, send_soon};
 use super::resolve::ASK_AGAIN_AFTER;
-use super::{apply, with_leader};
-use crate::replica::SnapshotGuard;
+use super::{apply, prepare, with_leader};
 use crate::shard::now_or_later;
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::TICK;
 use crate::transact::primary::takeover::{Role, resolve_role};
 use crate::transact::send::{send, send_local, split_by_shard};
-use gramme_core::limits::{LEDGER_ENTRIES_MAX, LEDGERS_BYTES_MAX};
-use gramme_core::locks::{Address, Owner};
-use gramme_core::{Key, PartitionId};
-use gramme_wire::transact::{Entry, EntryState, LedgerMessage, Question, Step, TakeoverPolicy};
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-/// Appends all entries or none, and releases the round's locks. From here on the entries hold the keys that they change.
-pub(super) fn handle_prepare(
-    node: &Transactor,
-    from: Address,
-    grant: u64,
-    entries: Vec<(PartitionId, Arc<Entry>)>,
-) {
-    let Some(transaction) = entries.first().map(|(_, entry)| entry.transaction.clone()) else { return };
-    let (owner, stamp, now) = (transaction.owner, transaction.stamp, node.env.now());
-    node.beat();
-    node.observe(stamp);
-    let partitions: Vec<PartitionId> = entries.iter().map(|(partition, _)| *partition).collect();
-    let Some(mut snapshots) = take_snapshots(node, owner, grant) else {
-        // This may be a duplicate, whose entries are chosen.
-        let (poll, step, insist) = (owner.round, Step::Vote, TakeoverPolicy::No);
-        return handle_question(node, from, Question { poll, owner, stamp, step, insist, partitions });
-    };
-    let bytes = node.ledgers.bytes.get() + entries.iter().map(|(_, entry)| entry.bytes()).sum::<usize>();
-    if bytes <= LEDGERS_BYTES_MAX && partitions.iter().all(|&partition| may_append(node, partition, grant)) {
-        node.ledgers.bytes.set(bytes);
-        for (partition, entry) in entries {
-            with_leader(node, partition, |leader| {
-                leader.append(entry.clone(), &mut snapshots, &node.locks.holds, now);
-                leader.answer_vote(&entry, (from, owner.round));
-            });
-            send_soon(node, partition);
-        }
-    } else {
-        let states = partitions.into_iter().map(|partition| (partition, EntryState::Missing)).collect();
-        send(node, from, LedgerMessage::Answer { poll: owner.round, states }.into());
-    }
-    drop(snapshots);
-    node.locks.release(owner);
-}
-
-/// Returns `None` unless the round has held its locks ever since this grant.
-fn take_snapshots(node: &Transactor, owner: Owner, grant: u64) -> Option<BTreeMap<Key, SnapshotGuard>> {
-    node.locks.has_since(owner, grant).then_some(())?;
-    let mut leases = node.locks.leases.borrow_mut();
-    let lease = leases.get_mut(&owner)?;
-    Some(lease.snapshots.drain(..).map(|snapshot| (snapshot.key().clone(), snapshot)).collect())
-}
-
-/// The grant must be of this term. Without a majority, an entry would only hold the keys of the transaction's other partitions.
-fn may_append(node: &Transactor, partition: PartitionId, grant: u64) -> bool {
-    let may_append =
-        |leader: &mut Leader| leader.has_granted(grant) && leader.ledger.entries.len() < LEDGER_ENTRIES_MAX;
-    node.reaches_majority(partition) && with_leader(node, partition, may_append) == Some(true)
-}
+use gramme_core::PartitionId;
+use gramme_core::locks::Address;
+use gramme_wire::transact::{EntryState, LedgerMessage, Question, Step};
 
 pub(super) fn handle_question(node: &Transactor, from: Address, mut question: Question) {
     for (shard, partitions) in split_by_shard(node, &mut question.partitions, |partition| *partition) {
@@ -140,6 +86,8 @@ fn answer_for(node: &Transactor, partition: PartitionId, question: &Question, as
         match (leader.entry(owner).cloned(), removed.get((stamp, owner, partition))) {
             (Some(entry), _) if question.step == Step::Commit => return leader.answer_commit(&entry, asker),
             (Some(entry), _) => leader.answer_vote(&entry, asker),
+            // Its locks end if the executor is lost, and the question comes again.
+            (None, _) if asker != (owner.executor, owner.round) && prepare::is_preparing(node, owner) => {}
             (None, remembered) => {
                 // So the entry can no longer be appended.
                 node.locks.release(owner);

@@ -4,6 +4,7 @@
 //! hidden it: its key stays held until a majority knows that it is applied. A copy at a lost primary merges with the new one by those ids.
 
 use super::replicate::{mark_busy, send_answers};
+use super::step::StepSize;
 use super::{is_current, with_leader};
 use crate::coordinate::{self, PendingWrite};
 use crate::replica::CommitInfo;
@@ -12,7 +13,7 @@ use crate::transact::Transactor;
 use crate::transact::primary::apply::{begin_held, bulk_ms, rehearse};
 use crate::transact::primary::change_id;
 use crate::transact::primary::fence::compare::compare;
-use gramme_core::limits::COMMIT_BYTES_MAX;
+use futures_util::future::join_all;
 use gramme_core::locks::Owner;
 use gramme_core::terms::Term;
 use gramme_core::{Clock, Incarnation, PartitionId, Record, Sibling, Stamp};
@@ -49,23 +50,39 @@ pub(super) fn start(node: &Transactor, owner: Owner, mut partitions: Vec<Partiti
     });
 }
 
-/// Every home reads the records that the changes replace. If those are large, this works in steps, so as not to outrun the other homes.
-async fn apply(node: &Transactor, mut attempts: Vec<Attempt>) {
-    let bulk_ms = attempts.iter().map(|attempt| bulk_ms(&attempt.entry.changes)).sum();
-    let (mut step_bytes, mut first_unfinished) = (0, 0);
-    for position in 0..attempts.len() {
-        for change in &attempts[position].entry.clone().changes {
-            if step_bytes >= COMMIT_BYTES_MAX {
-                for attempt in &mut attempts[first_unfinished..=position] {
-                    attempt.await_writes(node).await;
-                }
-                (step_bytes, first_unfinished) = (0, position);
+/// Works in steps, so as not to outrun the other homes. They also read the records that the changes replace.
+async fn apply(node: &Transactor, attempts: Vec<Attempt>) {
+    let Some(mut step) = attempts.first().map(|first| StepSize::new(node, &first.entry.transaction)) else {
+        return;
+    };
+    let total_ms: u64 = attempts.iter().map(|attempt| bulk_ms(&attempt.entry.changes)).sum();
+    let mut begun = Vec::new();
+    for mut attempt in attempts {
+        let entry = attempt.entry.clone();
+        let together = if entry.transaction.is_large && !attempt.is_untouched { READ_TOGETHER } else { 1 };
+        for changes in entry.changes.chunks(together) {
+            if step.next_if_full() {
+                end_all(node, std::mem::take(&mut begun)).await;
+                attempt.await_writes(node).await;
             }
-            let write = attempts[position].begin(node, change, bulk_ms).await;
-            step_bytes += write.iter().flatten().map(PendingWrite::replaced_bytes).sum::<usize>();
-            attempts[position].writes.push(write);
+            let work_ms = total_ms.min(StepSize::work_ms() + bulk_ms(changes));
+            let first = attempt.writes.len();
+            if let [change] = changes {
+                attempt.writes.push(attempt.begin(node, change, work_ms).await);
+            } else {
+                let writes = changes.iter().map(|change| attempt.begin(node, change, work_ms));
+                attempt.writes.extend(Box::pin(join_all(writes)).await);
+            }
+            let replaced =
+                attempt.writes[first..].iter().flatten().flatten().map(PendingWrite::replaced_bytes);
+            step.add(changes.len(), replaced.chain(changes.iter().map(|change| change.put.bytes())).sum());
         }
+        begun.push(attempt);
     }
+    end_all(node, begun).await;
+}
+
+async fn end_all(node: &Transactor, attempts: Vec<Attempt>) {
     for mut attempt in attempts {
         attempt.await_writes(node).await;
         attempt.end(node);
@@ -215,3 +232,6 @@ pub(super) fn unknown_receipt(node: &Transactor, partition: PartitionId) -> Rece
     let copies = node.majority(partition) as u8;
     Receipt { partition, incarnation: Incarnation::default(), first: 0, last: 0, copies, durable: 0 }
 }
+
+/// How many adopted changes of a large transaction are compared with the other homes' records at once.
+const READ_TOGETHER: usize = 32;

@@ -1,23 +1,21 @@
 //! A home promises terms, and stores the ledgers of the highest one. It replies to both only after the sync.
 
-use super::{overdue, rank};
+use super::{overdue, rank, rows};
 use crate::coordinate;
-use crate::shard::load::load_entries;
+use crate::env::Mono;
 use crate::shard::now_or_later;
 use crate::store::BatchId;
-use crate::store::rows::{self, KIND_LEDGER};
 use crate::transact::Transactor;
 use crate::transact::send::{send, send_local, split_by_shard};
-use bytes::Bytes;
-use gramme_core::codec::BadBytes;
+use gramme_core::limits::REQUEST_MS_MAX;
 use gramme_core::locks::Address;
 use gramme_core::terms::Term;
 use gramme_core::{Clock, Dot, Key, NodeId, PartitionId};
 use gramme_storage::EngineError;
 use gramme_wire::Reason;
-use gramme_wire::strict::RowValue;
 use gramme_wire::transact::{Entry, Ledger, LedgerMessage, LedgerRow};
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(super) struct HomeLedger {
     row: LedgerRow,
@@ -25,24 +23,36 @@ pub(super) struct HomeLedger {
     batch: BatchId,
     /// The newest ledger that waits for a fetch of its bases, and its sender. A task exists while there is one.
     waiting: Option<(Address, Ledger)>,
+    /// Until when the large entries in the last promise may be on their way.
+    sending_until: Mono,
+}
+
+impl HomeLedger {
+    fn new(row: LedgerRow) -> HomeLedger {
+        HomeLedger { row, batch: 0, waiting: None, sending_until: Mono::default() }
+    }
+
+    /// Replaces a ledger's references with the entries that this home has.
+    fn complete(&self, ledger: &mut Ledger) {
+        for entry in ledger.entries.iter_mut().filter(|entry| entry.is_reference()) {
+            let waiting = self.waiting.iter().flat_map(|(_, waiting)| waiting.large_entries());
+            let mut known = self.row.ledger.large_entries().chain(waiting);
+            if let Some(whole) = known.find(|known| known.transaction.owner == entry.transaction.owner) {
+                *entry = whole.clone();
+            }
+        }
+    }
 }
 
 /// Reads the promises and ledgers of this shard's partitions.
 pub(crate) async fn load_ledgers(node: &Transactor) -> Result<(), EngineError> {
-    let decode =
-        |bytes: &[u8]| LedgerRow::decode(&Bytes::copy_from_slice(bytes)).map_err(|_| BadBytes::Malformed);
-    let mut rows = load_entries(&node.env, KIND_LEDGER, decode).await?;
-    rows.retain(|row| {
-        usize::from(row.partition.0) < node.live().partitions()
-            && node.shard_of(row.partition) == node.options.shard
-    });
-    for row in rows {
+    for row in rows::load(node).await? {
         node.locks.primary_state(row.partition).primacy.follow(row.promised);
         if !row.ledger.entries.is_empty() {
             node.barrier.note_failover();
         }
         overdue::watch(node, row.partition, &[], &row.ledger.entries);
-        node.ledgers.copies.borrow_mut().insert(row.partition, HomeLedger { row, batch: 0, waiting: None });
+        node.ledgers.copies.borrow_mut().insert(row.partition, HomeLedger::new(row));
     }
     Ok(())
 }
@@ -55,17 +65,28 @@ pub(super) fn handle_collect(node: &Transactor, from: Address, mut terms: Vec<(P
     for (shard, terms) in split_by_shard(node, &mut terms, |(partition, _)| *partition) {
         send_local(node, shard, from, LedgerMessage::Collect { terms }.into(), node.env.now());
     }
-    let (mut rows, mut batch) = (Vec::new(), 0);
+    let (mut rows, mut large, mut batch, now) = (Vec::new(), Vec::new(), 0, node.env.now());
     for (partition, term) in terms {
         with_copy(node, partition, |copy| {
             let is_new = rank(term) > rank(copy.row.promised);
-            if !is_new || store(node, copy, LedgerRow { promised: term, ..copy.row.clone() }, false).is_ok() {
-                batch = batch.max(copy.batch);
-                rows.push(copy.row.clone());
+            if is_new && store(node, copy, LedgerRow { promised: term, ..copy.row.clone() }, false).is_err() {
+                return;
+            }
+            batch = batch.max(copy.batch);
+            let LedgerRow { promised, ledger: own, .. } = &copy.row;
+            let will_adopt = *promised == term && own.term != term;
+            let row = LedgerRow { ledger: own.with_references(|_| !will_adopt), ..copy.row };
+            match row.ledger.large_entries().map(|entry| entry.transaction.work_ms).max() {
+                None => rows.push(row),
+                Some(_) if !is_new && now < copy.sending_until => {}
+                Some(work_ms) => {
+                    copy.sending_until = now + Duration::from_millis(work_ms.min(REQUEST_MS_MAX) / 4);
+                    large.push(vec![row]);
+                }
             }
         });
     }
-    if !rows.is_empty() {
+    for rows in std::iter::once(rows).filter(|rows| !rows.is_empty()).chain(large) {
         reply_once_durable(node, from, batch, LedgerMessage::Promised { rows });
     }
 }
@@ -75,6 +96,9 @@ pub(super) fn handle_append(node: &Transactor, from: Address, mut ledgers: Vec<(
         send_local(node, shard, from, LedgerMessage::Append { ledgers }.into(), node.env.now());
     }
     ledgers.retain(|(partition, _)| node.home(*partition).is_some());
+    for (partition, ledger) in ledgers.iter_mut().filter(|(_, ledger)| ledger.has_references()) {
+        with_copy(node, *partition, |copy| copy.complete(ledger));
+    }
     for (partition, ledger) in Vec::from_iter(ledgers.extract_if(.., |(partition, ledger)| {
         from.node != node.id() && may_lack_bases(node, *partition, ledger)
     })) {
@@ -89,7 +113,7 @@ pub(super) fn handle_append(node: &Transactor, from: Address, mut ledgers: Vec<(
 
 /// Stores the ledgers that are newer than this home's.
 fn accept(node: &Transactor, from: Address, ledgers: Vec<(PartitionId, Ledger)>) {
-    let (mut versions, mut refusals, mut batch) = (Vec::new(), Vec::new(), 0);
+    let (mut versions, mut refusals, mut lacking, mut batch) = (Vec::new(), Vec::new(), Vec::new(), 0);
     for (partition, ledger) in ledgers {
         with_copy(node, partition, |copy| {
             let LedgerRow { promised, ledger: own, .. } = &copy.row;
@@ -101,6 +125,9 @@ fn accept(node: &Transactor, from: Address, ledgers: Vec<(PartitionId, Ledger)>)
                 });
             }
             if ledger.term != own.term || ledger.version > own.version {
+                if ledger.has_references() {
+                    return lacking.push((partition, ledger.term, ledger.version));
+                }
                 let mut entries = ledger.entries.iter().chain(&own.entries);
                 let is_buffered = ledger.term == own.term
                     && !ledger.entries.is_empty()
@@ -117,6 +144,9 @@ fn accept(node: &Transactor, from: Address, ledgers: Vec<(PartitionId, Ledger)>)
     }
     if !refusals.is_empty() {
         send(node, from, LedgerMessage::Promised { rows: refusals }.into());
+    }
+    if !lacking.is_empty() {
+        send(node, from, LedgerMessage::Lacking { versions: lacking }.into());
     }
     if !versions.is_empty() {
         reply_once_durable(node, from, batch, LedgerMessage::Synced { versions });
@@ -136,8 +166,7 @@ fn store(
     row: LedgerRow,
     is_buffered: bool,
 ) -> Result<(), EngineError> {
-    let key = rows::node_row(KIND_LEDGER, &row.partition.0.to_be_bytes());
-    let batch = node.store.append_raw([(key, row.encode())])?;
+    let batch = rows::store(node, &copy.row.ledger, &row)?;
     overdue::watch(node, row.partition, &copy.row.ledger.entries, &row.ledger.entries);
     (copy.row, copy.batch) = (row, if is_buffered { copy.batch } else { batch });
     Ok(())
@@ -155,7 +184,7 @@ fn reply_once_durable(node: &Transactor, to: Address, batch: BatchId, reply: Led
 fn with_copy<T>(node: &Transactor, partition: PartitionId, access: impl FnOnce(&mut HomeLedger) -> T) -> T {
     let row = || LedgerRow { partition, promised: Term::default(), ledger: Ledger::default() };
     let mut copies = node.ledgers.copies.borrow_mut();
-    access(copies.entry(partition).or_insert_with(|| HomeLedger { row: row(), batch: 0, waiting: None }))
+    access(copies.entry(partition).or_insert_with(|| HomeLedger::new(row())))
 }
 
 /// Returns the entries of a ledger that this home does not have yet.

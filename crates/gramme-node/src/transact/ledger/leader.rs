@@ -21,6 +21,7 @@ pub(super) struct Leader {
     /// The latest version that was sent to the homes, and when.
     pub(super) sent: (u64, Mono),
     pub(super) synced: BTreeMap<NodeId, u64>,
+    sent_to: BTreeMap<NodeId, SentTo>,
     /// The latest version that a majority has synced. The first one installs the ledger.
     pub(super) chosen: u64,
     /// Lower than the number of any grant since the ledger was installed. `None` until it is.
@@ -34,6 +35,21 @@ pub(super) struct Leader {
     answers: Vec<Answer>,
 }
 
+/// Which large entries a home has been sent.
+struct SentTo {
+    /// Those of this version and earlier ones.
+    through: u64,
+    /// The version in which the home last turned out to lack one.
+    lacked_in: u64,
+}
+
+/// Most homes have the adopted entries.
+impl Default for SentTo {
+    fn default() -> SentTo {
+        SentTo { through: 1, lacked_in: 0 }
+    }
+}
+
 struct Answer {
     version: u64,
     /// Whether it also goes out once no majority is in reach.
@@ -45,6 +61,8 @@ struct Answer {
 pub(super) struct Open {
     /// The version that has added the entry.
     version: u64,
+    pub(super) bytes: usize,
+    pub(super) is_large: bool,
     /// Whether no other primary can have stored its changes, and no earlier attempt of this one.
     pub(super) is_untouched: bool,
     /// The keys whose changes this node's records lack. A key's snapshot must end before its hold does.
@@ -65,6 +83,7 @@ impl Leader {
             confirmed_in: Term::default(),
             sent: (0, now),
             synced: BTreeMap::new(),
+            sent_to: BTreeMap::new(),
             chosen: 0,
             installed: None,
             unknown_through: forgotten_through,
@@ -78,7 +97,7 @@ impl Leader {
                 entry.bases.iter().for_each(|(key, _)| _ = earlier.unapplied.remove(key));
             }
             if entry.applied.is_none() {
-                leader.open.insert(entry.transaction.owner, Open::new(&entry, 1, holds, now));
+                leader.open.insert(entry.transaction.owner, Open::new(&entry, entry.bytes(), 1, holds, now));
             }
             leader.ledger.entries.push(entry);
         }
@@ -98,15 +117,34 @@ impl Leader {
     pub(super) fn append(
         &mut self,
         entry: Arc<Entry>,
+        bytes: usize,
         snapshots: &mut BTreeMap<Key, SnapshotGuard>,
         holds: &Rc<Holds>,
         now: Mono,
     ) {
         self.ledger.version += 1;
-        let mut open = Open { is_untouched: true, ..Open::new(&entry, self.ledger.version, holds, now) };
+        let mut open =
+            Open { is_untouched: true, ..Open::new(&entry, bytes, self.ledger.version, holds, now) };
         open.unapplied.iter_mut().for_each(|(key, (snapshot, _))| *snapshot = snapshots.remove(key));
         self.open.insert(entry.transaction.owner, open);
         self.ledger.entries.push(entry);
+    }
+
+    /// Returns the ledger as a home gets it, which is sent each large entry once.
+    pub(super) fn ledger_for(&mut self, home: NodeId) -> Ledger {
+        let through =
+            std::mem::replace(&mut self.sent_to.entry(home).or_default().through, self.ledger.version);
+        self.ledger.with_references(|owner| self.open[&owner].version <= through)
+    }
+
+    /// Notes that a home lacks an entry to which this version refers. Returns whether that is news.
+    pub(super) fn note_lacking(&mut self, home: NodeId, version: u64) -> bool {
+        let sent_to = self.sent_to.entry(home).or_default();
+        let is_news = version >= sent_to.lacked_in;
+        if is_news {
+            (*sent_to, self.sent.0) = (SentTo { through: 0, lacked_in: self.ledger.version }, 0);
+        }
+        is_news
     }
 
     /// Answers once an entry is chosen, or at once if it is applied.
@@ -233,10 +271,12 @@ impl Leader {
 }
 
 impl Open {
-    fn new(entry: &Entry, version: u64, holds: &Rc<Holds>, now: Mono) -> Open {
+    fn new(entry: &Entry, bytes: usize, version: u64, holds: &Rc<Holds>, now: Mono) -> Open {
         let keys = || entry.changes.iter().map(|change| &change.put.key);
         Open {
             version,
+            bytes,
+            is_large: entry.transaction.is_large,
             is_untouched: false,
             unapplied: keys()
                 .map(|key| (key.clone(), (None, holds.hold(key, Held::Unapplied, now))))

@@ -9,6 +9,7 @@ use crate::probe::Probe;
 use crate::shard::Layer;
 use crate::transact::{Transactor, is_running};
 use gramme_core::PartitionId;
+use gramme_core::limits::REQUEST_MS_MAX;
 use gramme_wire::transact::{Entry, Transaction};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -50,6 +51,7 @@ pub(super) fn tick(node: &Transactor) {
     let mut left = BTreeSet::new();
     for (&(owner, partition), watched) in node.ledgers.watched.borrow_mut().iter_mut() {
         let (executor, waited) = (owner.executor.node, now.since(watched.since));
+        let work = Duration::from_millis(watched.transaction.work_ms.min(REQUEST_MS_MAX));
         if waited >= PROBE_AFTER {
             node.probe(executor);
         }
@@ -59,7 +61,7 @@ pub(super) fn tick(node: &Transactor) {
             (watched.since, watched.was_tried) = (now, true);
         } else if node.home(partition).is_none() {
             left.insert(partition);
-        } else if (is_orphaned || waited >= timeout) && !is_running(node, owner) {
+        } else if (is_orphaned || waited >= timeout + work) && !is_running(node, owner) {
             (watched.since, watched.was_tried) = (now, true);
             resolve(node, &watched.transaction);
         }
@@ -78,7 +80,7 @@ pub(super) fn resolve(node: &Transactor, transaction: &Arc<Transaction>) {
     }
     node.spawn("resolve a transaction", async move |node| {
         let (number, mailbox) = node.open_mailbox();
-        if !matches!(Resolver::new(&node, transaction, number, 0).run(&mailbox).await, Outcome::InDoubt(_)) {
+        if !matches!(Resolver::new(&node, transaction, number).run(&mailbox).await, Outcome::InDoubt(_)) {
             node.env.probe(Probe::TransactionResolved);
         }
         node.mailboxes.borrow_mut().remove(&number);

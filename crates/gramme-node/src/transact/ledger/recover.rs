@@ -94,7 +94,10 @@ pub(super) fn handle_promised(node: &Transactor, home: NodeId, rows: Vec<LedgerR
         else {
             continue;
         };
-        recovery.promises.insert(home, ledger);
+        // Only a primary that succeeds itself is sent references, and it adopts nothing.
+        if ledger.term == own || !ledger.has_references() {
+            recovery.promises.insert(home, ledger);
+        }
         drop(recoveries);
         adopt_if_promised(node, partition);
     }

@@ -2,6 +2,7 @@
 
 use super::leader::{Asker, Leader};
 use super::{is_current, with_leader};
+use crate::probe::Probe;
 use crate::shard::Layer;
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::PROBE_AFTER;
@@ -27,11 +28,11 @@ pub(super) fn mark_busy(node: &Transactor, partition: PartitionId) {
     node.locks.keep_ticking();
 }
 
-/// Sends each home one message with the ledgers that have changed. With `resends`, it also gets those that are overdue.
+/// Sends each home one message with the ledgers that have changed, and one for each that brings it a large entry. With `resends`, it also gets those that are overdue.
 fn send_ledgers(node: &Transactor, partitions: impl IntoIterator<Item = PartitionId>, resends: bool) {
     let (now, live) = (node.env.now(), node.live());
     let mut messages: BTreeMap<NodeId, Vec<(PartitionId, Ledger)>> = BTreeMap::new();
-    let mut awaited = Vec::new();
+    let (mut awaited, mut large) = (Vec::new(), Vec::new());
     for partition in partitions {
         with_leader(node, partition, |leader| {
             let (version, waited) = (leader.ledger.version, now.since(leader.sent.1));
@@ -42,13 +43,17 @@ fn send_ledgers(node: &Transactor, partitions: impl IntoIterator<Item = Partitio
             if leader.sent.0 < version || is_late && waited >= RESEND_AFTER + node.extra_time() {
                 leader.sent = (version, now);
                 for home in homes.into_iter().filter(|&home| node.reaches(home)) {
-                    messages.entry(home).or_default().push((partition, leader.ledger.clone()));
+                    let ledger = leader.ledger_for(home);
+                    match ledger.large_entries().count() {
+                        1.. => large.push((home, vec![(partition, ledger)])),
+                        0 => messages.entry(home).or_default().push((partition, ledger)),
+                    }
                 }
             }
         });
     }
     awaited.into_iter().for_each(|home| node.probe(home));
-    for (home, ledgers) in messages {
+    for (home, ledgers) in messages.into_iter().chain(large) {
         let (partition, deadline) = (ledgers[0].0, now + node.timeouts().request());
         send_to_partition(node, home, partition, LedgerMessage::Append { ledgers }.into(), deadline);
     }
@@ -65,6 +70,16 @@ pub(super) fn handle_synced(node: &Transactor, home: NodeId, mut versions: Vec<(
             .is_some()
     });
     send_answers(node, versions.into_iter().map(|(partition, ..)| partition));
+}
+
+pub(super) fn handle_lacking(node: &Transactor, home: NodeId, versions: Vec<(PartitionId, Term, u64)>) {
+    for (partition, term, version) in versions {
+        let is_news = |leader: &mut Leader| leader.ledger.term == term && leader.note_lacking(home, version);
+        if with_leader(node, partition, is_news) == Some(true) {
+            node.env.probe(Probe::LargeEntryResent);
+            send_soon(node, partition);
+        }
+    }
 }
 
 /// Advances the chosen versions of these ledgers, and sends each asker one message with the answers that are due.
@@ -91,10 +106,12 @@ pub(super) fn send_answers(node: &Transactor, partitions: impl IntoIterator<Item
 
 pub(super) fn tick(node: &Transactor) {
     let ledgers = &node.ledgers;
-    let mut bytes = 0;
+    let (mut small_bytes, mut large_bytes) = (0, 0);
     ledgers.busy.borrow_mut().retain(|&partition| {
         if with_leader(node, partition, |leader| {
-            bytes += leader.ledger.entries.iter().map(|entry| entry.bytes()).sum::<usize>();
+            for open in leader.open.values() {
+                *if open.is_large { &mut large_bytes } else { &mut small_bytes } += open.bytes;
+            }
             leader.is_idle()
         }) == Some(false)
         {
@@ -103,7 +120,8 @@ pub(super) fn tick(node: &Transactor) {
         drop_ended_leader(node, partition);
         false
     });
-    ledgers.bytes.set(bytes);
+    ledgers.small_bytes.set(small_bytes);
+    ledgers.large_bytes.set(large_bytes);
     let busy = ledgers.busy.borrow().clone();
     send_ledgers(node, busy.iter().copied(), true);
     // A home may have been declared lost.

@@ -1,6 +1,7 @@
 //! Takes a transaction to its end: asks its partitions whether their entries are chosen, has all of them applied or none, and then has
 //! them removed. The executor does this, and so do a door or a home that have lost it. All of them come to the same decision.
 
+use super::prepare::{Entries, Unsent};
 use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Layer;
@@ -9,11 +10,12 @@ use crate::transact::executor::avoided::Avoided;
 use crate::transact::executor::committer::Receipts;
 use crate::transact::failover::deadlines::{PROBE_AFTER, TICK};
 use crate::transact::mailbox::{Mail, Mailbox};
-use crate::transact::send::send_to_partition;
+use crate::transact::send::{send, send_to_partition};
+use gramme_core::limits::REQUEST_MS_MAX;
 use gramme_core::locks::Address;
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::transact::{
-    Applied, Change, Entry, EntryState, LedgerMessage, Question, Step, TakeoverPolicy, Transact, Transaction,
+    Applied, Change, EntryState, LedgerMessage, Question, Step, TakeoverPolicy, Transact, Transaction,
 };
 use gramme_wire::{Failure, Reason};
 use std::collections::BTreeMap;
@@ -33,8 +35,8 @@ pub(in crate::transact) struct Resolver {
     transaction: Arc<Transaction>,
     /// The number of the mailbox that gets the answers.
     poll: u64,
-    /// How many milliseconds of work the changes may cause a node.
-    work_ms: u64,
+    /// Only the executor has any. Until they are sent, the transaction cannot be committed.
+    unsent: Vec<Unsent>,
     step: Step,
     parts: BTreeMap<PartitionId, Part>,
     avoided: Avoided,
@@ -43,6 +45,8 @@ pub(in crate::transact) struct Resolver {
 /// What is known of one partition's entry.
 struct Part {
     state: Option<EntryState>,
+    /// Whether the entry waits for its step. A question would abort the transaction.
+    is_unsent: bool,
     primary: NodeId,
     insist: TakeoverPolicy,
     /// `None` if the question has yet to be sent.
@@ -54,12 +58,7 @@ struct Part {
 }
 
 impl Resolver {
-    pub(in crate::transact) fn new(
-        node: &Transactor,
-        transaction: Arc<Transaction>,
-        poll: u64,
-        work_ms: u64,
-    ) -> Resolver {
+    pub(in crate::transact) fn new(node: &Transactor, transaction: Arc<Transaction>, poll: u64) -> Resolver {
         let avoided = Avoided::default();
         let part = |&partition: &PartitionId| {
             let (primary, insist) = avoided.choose_primary(node, partition);
@@ -67,6 +66,7 @@ impl Resolver {
                 partition,
                 Part {
                     state: None,
+                    is_unsent: false,
                     primary,
                     insist,
                     asked_at: None,
@@ -77,27 +77,42 @@ impl Resolver {
         };
         let is_known = |partition: &&PartitionId| usize::from(partition.0) < node.live().partitions();
         let parts = transaction.partitions.iter().filter(is_known).map(part).collect();
-        Resolver { node: node.clone(), transaction, poll, work_ms, step: Step::Vote, parts, avoided }
+        Resolver {
+            node: node.clone(),
+            transaction,
+            poll,
+            unsent: Vec::new(),
+            step: Step::Vote,
+            parts,
+            avoided,
+        }
     }
 
-    /// Sends a primary the entries for the locks that it has granted. It answers as if it had been asked.
-    pub(in crate::transact) fn prepare(
-        &mut self,
-        to: Address,
-        grant: u64,
-        entries: Vec<(PartitionId, Arc<Entry>)>,
-    ) {
-        let (node, now) = (&self.node, self.node.env.now());
-        let partitions: Vec<PartitionId> = entries.iter().map(|(partition, _)| *partition).collect();
-        let (message, deadline) =
-            (LedgerMessage::Prepare { grant, entries }, now + node.timeouts().request());
-        let is_sent =
-            send_to_partition(node, to.node, PartitionId(to.shard.into()), message.into(), deadline);
-        for partition in partitions.iter().filter(|_| is_sent) {
-            self.parts
-                .entry(*partition)
-                .and_modify(|part| (part.primary, part.asked_at) = (to.node, Some(now)));
+    /// Begins to send a primary the entries for the locks that it has granted. It answers as if it had been asked.
+    pub(in crate::transact) fn prepare(&mut self, to: Address, grant: u64, entries: Entries) {
+        for (partition, _) in &entries {
+            self.parts.entry(*partition).and_modify(|part| part.is_unsent = true);
         }
+        self.unsent.push(Unsent::new(to, grant, entries));
+        self.send_steps();
+    }
+
+    /// Sends the next step to each primary whose last one is chosen.
+    fn send_steps(&mut self) {
+        let (node, parts) = (&self.node, &mut self.parts);
+        self.unsent.retain_mut(|unsent| {
+            if unsent.awaited.iter().all(|partition| parts[partition].state.is_some()) {
+                let is_sent = unsent.send_step(node);
+                for partition in &unsent.awaited {
+                    let part = parts.get_mut(partition).expect("each entry has its part");
+                    part.is_unsent = false;
+                    if is_sent {
+                        (part.primary, part.asked_at) = (unsent.primary.node, Some(node.env.now()));
+                    }
+                }
+            }
+            !unsent.is_empty()
+        });
     }
 
     pub(in crate::transact) async fn run(mut self, mailbox: &Mailbox) -> Outcome {
@@ -106,6 +121,7 @@ impl Resolver {
             if let Some(outcome) = self.advance() {
                 return outcome;
             }
+            self.send_steps();
             self.ask();
             match mailbox.next().await {
                 Mail::Message(from, Transact::Ledger(LedgerMessage::Answer { states, .. })) => {
@@ -114,6 +130,7 @@ impl Resolver {
                 Mail::Message(..) => {}
                 Mail::Lost(_) | Mail::Tick => {
                     match self.reason_to_give_up(self.node.env.now().since(began)) {
+                        Some(_) if !self.unsent.is_empty() => return self.abort(),
                         Some(reason) => {
                             self.node.barrier.note_failover();
                             return Outcome::InDoubt(reason);
@@ -132,7 +149,8 @@ impl Resolver {
             let is_committed = states().any(|state| matches!(state, Some(EntryState::Applied(_))))
                 || states().all(|state| state == Some(&EntryState::Chosen));
             if !is_committed {
-                let is_missing = states().any(|state| state == Some(&EntryState::Missing));
+                let is_missing = states().any(|state| state == Some(&EntryState::Missing))
+                    || !self.unsent.is_empty() && states().any(|state| state == Some(&EntryState::Forgotten));
                 return match is_missing {
                     true => Some(self.abort()),
                     false if states().all(|state| state.is_some()) => Some(self.forget()),
@@ -149,6 +167,9 @@ impl Resolver {
         self.node.env.probe(Probe::TransactionAborted);
         self.step = Step::Abort;
         self.questions().into_iter().for_each(|(to, question)| send_question(&self.node, to, question));
+        for Unsent { primary, .. } in &self.unsent {
+            send(&self.node, *primary, Transact::Release { owner: self.transaction.owner });
+        }
         Outcome::Aborted
     }
 
@@ -182,7 +203,7 @@ impl Resolver {
     fn questions(&mut self) -> Vec<(NodeId, Question)> {
         let (step, now) = (self.step, self.node.env.now());
         let mut due: BTreeMap<_, Vec<PartitionId>> = BTreeMap::new();
-        for (&partition, part) in &mut self.parts {
+        for (&partition, part) in self.parts.iter_mut().filter(|(_, part)| !part.is_unsent) {
             let is_due = part.asked_at.is_none() && part.redirects <= REDIRECTS_MAX && !part.is_done(step);
             if is_due || matches!(step, Step::Forget | Step::Abort) {
                 part.asked_at = Some(now);
@@ -219,7 +240,9 @@ impl Resolver {
     /// Probes the primaries that have not answered, and asks again if one is lost or its answer may be.
     fn watch(&mut self) {
         let (node, now) = (&self.node, self.node.env.now());
-        for (&partition, part) in self.parts.iter_mut().filter(|(_, part)| !part.is_done(self.step)) {
+        for (&partition, part) in
+            self.parts.iter_mut().filter(|(_, part)| !part.is_done(self.step) && !part.is_unsent)
+        {
             let waited = part.asked_at.map_or(Duration::ZERO, |at| now.since(at));
             if waited >= PROBE_AFTER {
                 node.probe(part.primary);
@@ -247,7 +270,8 @@ impl Resolver {
         {
             return Some(Reason::Minority);
         }
-        let work = Duration::from_millis(4 * self.work_ms) + node.extra_time();
+        let work =
+            Duration::from_millis(4 * self.transaction.work_ms.min(REQUEST_MS_MAX)) + node.extra_time();
         (waited >= node.timeouts().commit_wait() + work).then_some(Reason::Unavailable)
     }
 }

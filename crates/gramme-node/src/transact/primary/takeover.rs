@@ -256,6 +256,8 @@ pub(in crate::transact) fn handle_recover(node: &Transactor, from: Address, mut 
         lease.is_doubtful |= was_left_out;
         !lease.is_local
     });
+    // Such a transaction would keep its locks until the successor has answered for its last step.
+    owners.extract_if(.., |&owner| ledger::is_preparing(node, owner)).for_each(|owner| locks.release(owner));
     wound(node, owners);
     if !replies.is_empty() && !was_left_out {
         send(node, from, Transact::Recovered { clock: node.hlc.borrow().last(), terms: replies });

@@ -4,16 +4,16 @@ use super::*;
 use gramme_core::terms::Term;
 use gramme_wire::transact::Step;
 
-fn term(harness: &Harness, number: u64) -> Term {
+pub(super) fn term(harness: &Harness, number: u64) -> Term {
     Term { number, node: harness.list[0], layout: 0 }
 }
 
-fn append(harness: &Harness, term: Term, entries: Vec<Arc<Entry>>) -> Vec<Sent> {
+pub(super) fn append(harness: &Harness, term: Term, entries: Vec<Arc<Entry>>) -> Vec<Sent> {
     let ledger = Ledger { term, version: 2, entries, ..Ledger::default() };
     tell(harness, term.node, LedgerMessage::Append { ledgers: vec![(PARTITION, ledger)] })
 }
 
-fn collect(harness: &Harness, term: Term) -> Option<LedgerRow> {
+pub(super) fn collect(harness: &Harness, term: Term) -> Option<LedgerRow> {
     let sent = tell(harness, term.node, LedgerMessage::Collect { terms: vec![(PARTITION, term)] });
     sent.iter().find_map(|one| match about_ledgers(one)? {
         LedgerMessage::Promised { mut rows } => rows.pop(),
@@ -21,7 +21,7 @@ fn collect(harness: &Harness, term: Term) -> Option<LedgerRow> {
     })
 }
 
-fn has_synced(sent: &[Sent]) -> bool {
+pub(super) fn has_synced(sent: &[Sent]) -> bool {
     sent.iter().any(|one| matches!(about_ledgers(one), Some(LedgerMessage::Synced { .. })))
 }
 

@@ -12,24 +12,24 @@ use gramme_wire::PeerReply;
 use gramme_wire::transact::{EntryState, Granted, Latest, Question, Read, Recover, Step, TakeoverPolicy};
 
 /// Has [`round`] lock `k`. Returns the number of its grant.
-fn lock(harness: &Harness) -> u64 {
+pub(super) fn lock(harness: &Harness) -> u64 {
     let sent = request_lock(harness, round(harness), wanted(Read::Nothing, Latest::Unknown), Stamp(0));
     granted_in(&sent).unwrap().number.unwrap()
 }
 
 fn prepare(harness: &Harness, grant: u64) -> Vec<Sent> {
     let entries = vec![(PARTITION, entry(harness, Clock::default()))];
-    tell(harness, harness.list[3], LedgerMessage::Prepare { grant, entries })
+    tell(harness, harness.list[3], LedgerMessage::Prepare { grant, entries, is_last: true })
 }
 
-fn ask(harness: &Harness, step: Step) -> Vec<Sent> {
+pub(super) fn ask(harness: &Harness, step: Step) -> Vec<Sent> {
     let (owner, stamp) = (round(harness), entry(harness, Clock::default()).transaction.stamp);
     let question =
         Question { poll: 1, owner, stamp, step, insist: TakeoverPolicy::No, partitions: vec![PARTITION] };
     tell(harness, harness.list[3], LedgerMessage::Ask(question))
 }
 
-fn answer_in(sent: &[Sent]) -> Option<EntryState> {
+pub(super) fn answer_in(sent: &[Sent]) -> Option<EntryState> {
     sent.iter().find_map(|one| match about_ledgers(one)? {
         LedgerMessage::Answer { mut states, .. } => Some(states.pop()?.1),
         _ => None,

@@ -38,6 +38,7 @@ impl TwoShards {
                 exchange: false,
                 mixes_paths: false,
                 is_eventual: false,
+                large_from_keys: gramme_core::limits::BULK_FROM,
             };
             let world = World::new(MemoryEngine::new(), shard as u64);
             Harness::run(world, options, (1..=nodes).map(NodeId).collect(), 3)

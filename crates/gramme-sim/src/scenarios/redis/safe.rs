@@ -96,6 +96,28 @@ pub(in crate::scenarios) const TRANSACTIONS_FAULTS: Scenario = Scenario {
     )
 };
 
+pub(in crate::scenarios) const LARGE_TRANSACTIONS: Scenario = Scenario {
+    set: |options, rng| {
+        (TRANSACTIONS.set)(options, rng);
+        options.large_from_keys = Some(rng.pick(&[1, 1, 3]));
+    },
+    must_cover: &["entry_adopted", "transaction_resolved", "transaction_aborted", "large_entry_resent"],
+    ..scenario(
+        "safe-large",
+        "like safe-transactions, with the steps of large transactions",
+        TRANSACTIONS.faults,
+    )
+};
+
+pub(in crate::scenarios) const LARGE_TRANSACTIONS_FAULTS: Scenario = Scenario {
+    set: |options, rng| {
+        (TRANSACTIONS_FAULTS.set)(options, rng);
+        options.large_from_keys = Some(rng.pick(&[1, 1, 3]));
+    },
+    must_cover: &["entry_adopted", "large_entry_resent"],
+    ..scenario("safe-large-faults", "the same for safe-transactions-faults", TRANSACTIONS_FAULTS.faults)
+};
+
 const PAUSE: Scenario = Scenario {
     set: |options, rng| {
         (everyday::PAUSE.set)(options, rng);

@@ -13,7 +13,7 @@ structs! {
     LedgerRow { partition, promised, ledger }
     Ledger { term, version, forgotten_through, entries }
     Entry { transaction, bases, changes, applied }
-    Transaction { owner, stamp, now_ms, partitions, is_buffered, is_eventual }
+    Transaction { owner, stamp, now_ms, partitions, is_buffered, is_eventual, is_large, work_ms }
 }
 
 structs! {
@@ -23,7 +23,7 @@ structs! {
 
 enums! {
     LedgerMessage {
-        1 => Prepare { grant, entries },
+        1 => Prepare { grant, entries, is_last },
         2 => Ask(question),
         3 => Answer { poll, states },
         4 => Collect { terms },
@@ -32,6 +32,7 @@ enums! {
         7 => Synced { versions },
         8 => Confirm(confirm),
         9 => Confirmed { owner, has_locks, terms },
+        10 => Lacking { versions },
     }
     Step { 0 => Vote, 1 => Commit, 2 => Forget, 3 => Abort, }
     EntryState { 0 => Chosen, 1 => Applied(result), 2 => Missing, 3 => Forgotten, 4 => Moved(to), }

@@ -19,9 +19,9 @@ use gramme_core::limits::{BULK_FROM, COMMIT_BYTES_MAX, SPENT_MAX, elements_ms};
 use gramme_core::locks::Address;
 use gramme_core::record::Spent;
 use gramme_core::{Clock, Key, Outcome, RequestId, Stamp};
-use gramme_wire::Op;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Change, Commit, FirstAttempt, Transaction};
+use gramme_wire::{Op, Reason};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -39,8 +39,8 @@ pub(super) struct Plan {
 }
 
 impl Round {
-    /// Returns `None` if the round has a transaction that it cannot commit as it is.
-    pub(super) fn plan(&self, executed: &mut Executed, now_ms: u64) -> Option<Plan> {
+    /// Fails if the round has a transaction that it cannot commit as it is.
+    pub(super) fn plan(&self, executed: &mut Executed, now_ms: u64) -> Result<Plan, Reason> {
         let Attempt { locks, unsynced, .. } = &self.attempt;
         let only_read = locks.iter().filter(|(key, locked)| {
             unsynced.contains_key(&locked.primary) && !executed.changes.contains_key(*key)
@@ -53,16 +53,17 @@ impl Round {
         self.replace_first_attempts(&mut changes, stamp);
         let mut commit = Commit { owner, stamp, now_ms, changes, again: None, is_last: false, batch: 0 };
         let (transaction, needs_confirmation) =
-            match self.choose_path(&commit, !executed.transaction_keys.is_empty()) {
+            match self.choose_path(&commit, !executed.transaction_keys.is_empty(), work_ms) {
                 Path::Entries(transaction) => (Some(transaction), false),
                 Path::Direct if !self.needs_confirmation() => (None, false),
                 Path::Direct if self.has_ledgers() => (None, true),
                 // Some key lacks a majority, so a command that is alone has been refused.
                 Path::Direct if !self.is_divisible() => (None, false),
-                Path::Direct | Path::Neither => return None,
+                Path::Direct => return Err(Reason::Minority),
+                Path::Neither(reason) => return Err(reason),
             };
         choose_request_ids(&self.node, &mut commit.changes, transaction.is_some());
-        Some(Plan { commit, transaction, needs_confirmation, unsynced_reads, work_ms })
+        Ok(Plan { commit, transaction, needs_confirmation, unsynced_reads, work_ms })
     }
 
     pub(super) async fn commit(mut self, executed: Executed, plan: Plan) {

@@ -7,7 +7,7 @@ use crate::transact::executor::queue;
 use crate::transact::ledger::Resolver;
 use crate::transact::next::Next;
 use gramme_commands::round::Locked;
-use gramme_core::limits::{BULK_FROM, ENTRIES_BYTES_MAX};
+use gramme_core::limits::{LEDGER_BYTES_MAX, SMALL_TRANSACTION_BYTES_MAX, elements_ms};
 use gramme_core::locks::Address;
 use gramme_core::{Key, Outcome, PartitionId};
 use gramme_wire::Reason;
@@ -19,8 +19,8 @@ use std::sync::Arc;
 pub(super) enum Path {
     Entries(Arc<Transaction>),
     Direct,
-    /// It needs entries, and some key cannot have one.
-    Neither,
+    /// It needs entries, and cannot have them as it is.
+    Neither(Reason),
 }
 
 impl Round {
@@ -29,8 +29,8 @@ impl Round {
         self.jobs.iter().any(|job| job.program.may_use_any_key() || !job.program.run().watched.is_empty())
     }
 
-    /// `spans_keys` says whether some atomic group of commands uses several keys.
-    pub(super) fn choose_path(&self, commit: &Commit, spans_keys: bool) -> Path {
+    /// `spans_keys` says whether some atomic group of commands uses several keys. `work_ms` is for the elements of collections.
+    pub(super) fn choose_path(&self, commit: &Commit, spans_keys: bool, work_ms: u64) -> Path {
         if commit.changes.is_empty() || !spans_keys && !self.has_hidden_reads() {
             return Path::Direct;
         }
@@ -40,23 +40,24 @@ impl Round {
         let n = node.layout().n();
         let is_safe = settings.iter().any(|settings| node.is_safe(settings, w.unwrap_or(settings.w)));
         let has_majority_w = settings.iter().any(|settings| w.unwrap_or(settings.w).count(n) > n / 2);
-        let partitions = BTreeSet::from_iter(self.granted().map(|(_, locked, _)| locked.partition));
-        let bytes = commit.changes.iter().map(|change| change.put.bytes()).sum::<usize>()
-            + self.granted().map(|(key, ..)| key.as_bytes().len()).sum::<usize>()
-            + size_of::<PartitionId>() * partitions.len().pow(2);
-        let is_too_large = bytes > ENTRIES_BYTES_MAX || self.attempt.locks.len() >= BULK_FROM;
         if !(is_safe || spans_keys && has_majority_w) {
             return Path::Direct;
         }
-        if is_too_large {
-            return if self.is_divisible() { Path::Neither } else { Path::Direct };
+        let sizes = self.entry_sizes(commit);
+        let (keys, bytes) = (self.attempt.locks.len(), sizes.values().sum::<usize>());
+        let is_large = bytes > SMALL_TRANSACTION_BYTES_MAX || keys >= node.options.large_from_keys;
+        if is_large && self.is_divisible() || sizes.values().any(|&bytes| bytes > LEDGER_BYTES_MAX) {
+            let message = format!(
+                "the writes to the keys of one partition exceed {LEDGER_BYTES_MAX} bytes: write less at once"
+            );
+            return Path::Neither(Reason::Invalid(message));
         }
         if !self.has_ledgers() || self.has_split_partition() {
-            return if is_safe { Path::Neither } else { Path::Direct };
+            return if is_safe { Path::Neither(Reason::Minority) } else { Path::Direct };
         }
         let Commit { owner, stamp, now_ms, .. } = *commit;
         let (partitions, is_buffered) =
-            (Vec::from_iter(partitions), settings.iter().all(|settings| settings.buffered));
+            (Vec::from_iter(sizes.into_keys()), settings.iter().all(|settings| settings.buffered));
         Path::Entries(Arc::new(Transaction {
             owner,
             stamp,
@@ -64,7 +65,22 @@ impl Round {
             partitions,
             is_buffered,
             is_eventual: !is_safe,
+            is_large,
+            work_ms: work_ms + elements_ms(keys, bytes as u64),
         }))
+    }
+
+    /// Returns what [`Entry::bytes`] will be for each partition.
+    fn entry_sizes(&self, commit: &Commit) -> BTreeMap<PartitionId, usize> {
+        let mut sizes: BTreeMap<PartitionId, usize> = BTreeMap::new();
+        let bases = self
+            .granted()
+            .map(|(key, locked, grant)| (locked.partition, Entry::base_bytes(key, &grant.clock)));
+        let changes = commit.changes.iter().map(|change| (change.partition, change.put.bytes()));
+        bases.chain(changes).for_each(|(partition, bytes)| *sizes.entry(partition).or_default() += bytes);
+        let partitions = size_of::<PartitionId>() * sizes.len();
+        sizes.values_mut().for_each(|bytes| *bytes += partitions);
+        sizes
     }
 
     pub(super) fn has_ledgers(&self) -> bool {
@@ -83,15 +99,15 @@ impl Round {
         })
     }
 
-    /// Continues after [`Path::Neither`] with fewer commands, so that a transaction holds up no other. One that is alone tries again.
-    pub(super) async fn separate_transactions(&mut self) {
+    /// Continues after [`Path::Neither`] with fewer commands, so that a transaction holds up no other. One that is alone waits for a majority.
+    pub(super) async fn separate_transactions(&mut self, reason: Reason) {
         let (node, now) = (self.node.clone(), self.node.env.now());
         if self.is_divisible() {
             self.divide();
-        } else if now.since(self.began) < node.timeouts().unavailable_retry() {
+        } else if reason == Reason::Minority && now.since(self.began) < node.timeouts().unavailable_retry() {
             node.env.sleep_until(now + super::UNAVAILABLE_PAUSE).await;
         } else {
-            self.jobs.drain(..).for_each(|job| queue::refuse(&node, job, Reason::Minority));
+            self.jobs.drain(..).for_each(|job| queue::refuse(&node, job, reason.clone()));
         }
     }
 
@@ -105,7 +121,7 @@ impl Round {
         transaction: Arc<Transaction>,
         plan: Plan,
     ) -> Result<Receipts, Next> {
-        let mut resolver = Resolver::new(&self.node, transaction.clone(), self.owner.round, plan.work_ms);
+        let mut resolver = Resolver::new(&self.node, transaction.clone(), self.owner.round);
         let mut parts = Vec::from_iter(self.entries(&transaction, &plan.commit));
         // The remote messages go out first, since this shard handles its own at once.
         parts.sort_by_key(|(primary, _)| primary.node == self.node.id());

@@ -9,7 +9,7 @@ use gramme_wire::transact::{
 const PARTITION: PartitionId = PartitionId(9);
 const TERM: Term = Term { number: 4, node: NodeId(3), layout: 2 };
 
-/// Has an open entry with every kind of change, and two that are applied.
+/// Has an open entry with every kind of change, a reference, and two entries that are applied.
 pub(crate) fn ledger_row() -> LedgerRow {
     let Transact::Commit(Commit { mut changes, .. }) = about_commits().remove(0).1 else { unreachable!() };
     Arc::make_mut(&mut changes[3]).id = Some(ChangeId { dot: DOT, base: 7, previous: 1, may_compact: true });
@@ -21,6 +21,8 @@ pub(crate) fn ledger_row() -> LedgerRow {
         partitions,
         is_buffered: false,
         is_eventual: true,
+        is_large: true,
+        work_ms: 400,
     };
     let open = Entry {
         transaction: Arc::new(transaction),
@@ -30,7 +32,10 @@ pub(crate) fn ledger_row() -> LedgerRow {
     };
     let applied =
         |result| Entry { bases: Vec::new(), changes: Vec::new(), applied: Some(result), ..open.clone() };
-    let entries = [open.clone(), applied(Ok(vec![RECEIPT])), applied(Err(failure()))].map(Arc::new).into();
+    let entries =
+        [open.clone(), (*open.reference()).clone(), applied(Ok(vec![RECEIPT])), applied(Err(failure()))]
+            .map(Arc::new)
+            .into();
     let ledger = Ledger { term: TERM, version: 300, forgotten_through: STAMP, entries };
     LedgerRow { partition: PARTITION, promised: Term { number: 5, ..TERM }, ledger }
 }
@@ -58,7 +63,7 @@ pub(crate) fn one_of_each_for_ledgers() -> Vec<(String, Message)> {
         publishers: Vec::new(),
     });
     let all = [
-        ("prepare", LedgerMessage::Prepare { grant: 70, entries: vec![(PARTITION, entry)] }),
+        ("prepare", LedgerMessage::Prepare { grant: 70, entries: vec![(PARTITION, entry)], is_last: true }),
         ("ask_vote", ask(Step::Vote)),
         ("ask_commit", ask(Step::Commit)),
         ("ask_forget", ask(Step::Forget)),
@@ -68,6 +73,7 @@ pub(crate) fn one_of_each_for_ledgers() -> Vec<(String, Message)> {
         ("append", LedgerMessage::Append { ledgers: vec![(PARTITION, row.ledger.clone())] }),
         ("promised", LedgerMessage::Promised { rows: vec![row] }),
         ("synced", LedgerMessage::Synced { versions: vec![(PARTITION, TERM, 300)] }),
+        ("lacking", LedgerMessage::Lacking { versions: vec![(PARTITION, TERM, 300)] }),
         (
             "confirm",
             LedgerMessage::Confirm(Confirm {
