@@ -4,6 +4,7 @@ use super::state::Held;
 use crate::env::Mono;
 use crate::shard::Shard;
 use gramme_core::{Key, PartitionId};
+use std::time::Duration;
 
 impl Shard {
     /// Whether this node is a partition's primary, and knows all its entries.
@@ -44,7 +45,11 @@ impl Shard {
         {
             let has_changed =
                 || (self.held_since(partition, key, Held::Unsettled) != Some(since)).then_some(());
-            Box::pin(self.wait_until(until, &self.locks.holds.changed, has_changed)).await;
+            let next_check = until.min(self.env.now() + MAJORITY_CHECK);
+            Box::pin(self.wait_until(next_check, &self.locks.holds.changed, has_changed)).await;
         }
     }
 }
+
+/// How often a waiting write checks that the majority, which must settle its key, is still in reach.
+const MAJORITY_CHECK: Duration = Duration::from_millis(10);

@@ -174,17 +174,33 @@ fn a_late_question_does_not_take_a_removed_entry_for_a_missing_one() {
     assert_eq!(answer_in(&play_ledger_from(&successor, sent, latest)), Some(EntryState::Forgotten));
 }
 
+/// Has a write without an entry wait behind one that is applied. Returns the ledgers that would tell the homes of that.
+fn write_after_entry(harness: &Harness) -> Vec<Sent> {
+    apply(harness);
+    let (owner, appends) = lock_again(harness, Read::Nothing);
+    let Transact::Commit(mut direct) = commit(harness, harness.list[0], Stamp::from_ms(WALL_MS + 9)) else {
+        unreachable!()
+    };
+    let change = Arc::make_mut(&mut direct.changes[0]);
+    (direct.owner, change.put.request, change.needs_majority) = (owner, RequestId(2), false);
+    assert!(merges_in(&exchange(harness, owner.executor.node, Transact::Commit(direct))).is_empty());
+    appends
+}
+
 #[test]
 fn a_write_without_an_entry_waits_until_a_majority_knows_that_the_last_entry_is_applied() {
     let harness = Harness::at_home();
-    apply(&harness);
-    let (owner, appends) = lock_again(&harness, Read::Nothing);
-    let Transact::Commit(mut direct) = commit(&harness, harness.list[0], Stamp::from_ms(WALL_MS + 9)) else {
-        unreachable!()
-    };
-    (direct.owner, Arc::make_mut(&mut direct.changes[0]).put.request) = (owner, RequestId(2));
-    assert!(merges_in(&exchange(&harness, owner.executor.node, Transact::Commit(direct))).is_empty());
-    assert_eq!(merges_in(&play_ledger(&harness, appends)).len(), 2);
+    assert_eq!(merges_in(&play_ledger(&harness, write_after_entry(&harness))).len(), 2);
+}
+
+/// Regression test: it waited 1.5 s for homes that had stopped meanwhile.
+#[test]
+fn a_write_behind_an_applied_entry_goes_on_once_the_majority_is_lost() {
+    let harness = Harness::at_home();
+    write_after_entry(&harness);
+    harness.lose(&harness.list[1..3]);
+    harness.pass_ms(50);
+    assert!(harness.take_kinds().iter().any(|&(_, kind)| kind == "hint"));
 }
 
 #[test]
