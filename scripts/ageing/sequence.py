@@ -20,6 +20,7 @@ from . import (
     region_steps,
     ring_steps,
     strict_steps,
+    transaction_steps,
 )
 from .cluster import Cluster
 from .machines import Finding, Site
@@ -36,6 +37,7 @@ STEPS: dict[str, Callable[[Cluster, random.Random], None]] = {
     "make-eventual": data_steps.make_eventual,
     "kill-workers-node": strict_steps.kill_workers_node,
     "kill-script": strict_steps.kill_script,
+    "kill-in-transaction": transaction_steps.kill_in_transaction,
     "flush": data_steps.flush,
     "change-settings": data_steps.change_settings,
     "change-users": data_steps.change_users,
