@@ -2,10 +2,12 @@
 
 use super::{Change, Receipt, TakeoverPolicy, Transact};
 use crate::Failure;
+use gramme_core::limits::REQUEST_MS_MAX;
 use gramme_core::locks::Owner;
 use gramme_core::terms::Term;
 use gramme_core::{Clock, Key, NodeId, PartitionId, Stamp};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// An attempt of a round that takes effect whole or not at all.
 #[derive(Clone, Debug, PartialEq)]
@@ -130,6 +132,13 @@ pub enum EntryState {
     Forgotten,
     /// The sender is not the primary, as in [`Transact::Moved`].
     Moved(Option<NodeId>),
+}
+
+impl Transaction {
+    /// How much longer than usual a node waits for it, whatever a peer has put into `work_ms`.
+    pub fn work(&self) -> Duration {
+        Duration::from_millis(self.work_ms.min(REQUEST_MS_MAX))
+    }
 }
 
 impl Entry {

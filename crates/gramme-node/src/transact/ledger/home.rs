@@ -7,7 +7,6 @@ use crate::shard::now_or_later;
 use crate::store::BatchId;
 use crate::transact::Transactor;
 use crate::transact::send::{send, send_local, split_by_shard};
-use gramme_core::limits::REQUEST_MS_MAX;
 use gramme_core::locks::Address;
 use gramme_core::terms::Term;
 use gramme_core::{Clock, Dot, Key, NodeId, PartitionId};
@@ -15,7 +14,6 @@ use gramme_storage::EngineError;
 use gramme_wire::Reason;
 use gramme_wire::transact::{Entry, Ledger, LedgerMessage, LedgerRow};
 use std::sync::Arc;
-use std::time::Duration;
 
 pub(super) struct HomeLedger {
     row: LedgerRow,
@@ -76,11 +74,11 @@ pub(super) fn handle_collect(node: &Transactor, from: Address, mut terms: Vec<(P
             let LedgerRow { promised, ledger: own, .. } = &copy.row;
             let will_adopt = *promised == term && own.term != term;
             let row = LedgerRow { ledger: own.with_references(|_| !will_adopt), ..copy.row };
-            match row.ledger.large_entries().map(|entry| entry.transaction.work_ms).max() {
+            match row.ledger.large_entries().map(|entry| entry.transaction.work()).max() {
                 None => rows.push(row),
                 Some(_) if !is_new && now < copy.sending_until => {}
-                Some(work_ms) => {
-                    copy.sending_until = now + Duration::from_millis(work_ms.min(REQUEST_MS_MAX) / 4);
+                Some(work) => {
+                    copy.sending_until = now + work / 4;
                     large.push(vec![row]);
                 }
             }

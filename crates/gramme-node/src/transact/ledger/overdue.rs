@@ -9,7 +9,6 @@ use crate::probe::Probe;
 use crate::shard::Layer;
 use crate::transact::{Transactor, is_running};
 use gramme_core::PartitionId;
-use gramme_core::limits::REQUEST_MS_MAX;
 use gramme_wire::transact::{Entry, Transaction};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -51,7 +50,6 @@ pub(super) fn tick(node: &Transactor) {
     let mut left = BTreeSet::new();
     for (&(owner, partition), watched) in node.ledgers.watched.borrow_mut().iter_mut() {
         let (executor, waited) = (owner.executor.node, now.since(watched.since));
-        let work = Duration::from_millis(watched.transaction.work_ms.min(REQUEST_MS_MAX));
         if waited >= PROBE_AFTER {
             node.probe(executor);
         }
@@ -61,7 +59,8 @@ pub(super) fn tick(node: &Transactor) {
             (watched.since, watched.was_tried) = (now, true);
         } else if node.home(partition).is_none() {
             left.insert(partition);
-        } else if (is_orphaned || waited >= timeout + work) && !is_running(node, owner) {
+        } else if (is_orphaned || waited >= timeout + watched.transaction.work()) && !is_running(node, owner)
+        {
             (watched.since, watched.was_tried) = (now, true);
             resolve(node, &watched.transaction);
         }

@@ -28,7 +28,8 @@ pub(super) fn mark_busy(node: &Transactor, partition: PartitionId) {
     node.locks.keep_ticking();
 }
 
-/// Sends each home one message with the ledgers that have changed, and one for each that brings it a large entry. With `resends`, it also gets those that are overdue.
+/// Sends each home one message with the ledgers that have changed, and one for each that brings it a large entry. With `resends`, it also
+/// gets those that are overdue.
 fn send_ledgers(node: &Transactor, partitions: impl IntoIterator<Item = PartitionId>, resends: bool) {
     let (now, live) = (node.env.now(), node.live());
     let mut messages: BTreeMap<NodeId, Vec<(PartitionId, Ledger)>> = BTreeMap::new();

@@ -11,7 +11,6 @@ use crate::transact::executor::committer::Receipts;
 use crate::transact::failover::deadlines::{PROBE_AFTER, TICK};
 use crate::transact::mailbox::{Mail, Mailbox};
 use crate::transact::send::{send, send_to_partition};
-use gramme_core::limits::REQUEST_MS_MAX;
 use gramme_core::locks::Address;
 use gramme_core::{NodeId, PartitionId};
 use gramme_wire::transact::{
@@ -270,8 +269,7 @@ impl Resolver {
         {
             return Some(Reason::Minority);
         }
-        let work =
-            Duration::from_millis(4 * self.transaction.work_ms.min(REQUEST_MS_MAX)) + node.extra_time();
+        let work = 4 * self.transaction.work() + node.extra_time();
         (waited >= node.timeouts().commit_wait() + work).then_some(Reason::Unavailable)
     }
 }

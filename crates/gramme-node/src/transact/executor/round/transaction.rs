@@ -99,7 +99,7 @@ impl Round {
         })
     }
 
-    /// Continues after [`Path::Neither`] with fewer commands, so that a transaction holds up no other. One that is alone waits for a majority.
+    /// Continues after [`Path::Neither`] with fewer commands, so that a transaction holds up no other. A lone one waits for a majority.
     pub(super) async fn separate_transactions(&mut self, reason: Reason) {
         let (node, now) = (self.node.clone(), self.node.env.now());
         if self.is_divisible() {
