@@ -1,6 +1,6 @@
 //! Tests of MULTI, EXEC and WATCH.
 
-use crate::cluster::{Cluster, ONE, THREE};
+use crate::cluster::{Cluster, ClusterConfig, ONE, THREE};
 use crate::resp::transcript;
 use gramme_testing::{Redis, until};
 
@@ -215,6 +215,18 @@ fn a_transaction_that_cannot_be_written_leaves_nothing() {
     transcript(&mut redis, &[("MULTI", "+OK"), ("SET a 1", "+QUEUED"), ("SET b 1", "+QUEUED")]);
     let refused = redis.call("EXEC");
     assert!(refused.starts_with("-TRYAGAIN ") && refused.ends_with("(outcome=not_applied)"), "{refused}");
+}
+
+#[test]
+fn a_transaction_that_writes_too_much_to_one_partition_is_refused() {
+    let cluster = Cluster::start(&ClusterConfig { partitions: 1, shards: &[1], ..ONE });
+    let mut redis = Redis::connect(cluster.resp(0));
+    transcript(&mut redis, &[("SETRANGE large 1048575 x", ":1048576"), ("MULTI", "+OK")]);
+    (1..=81).for_each(|key| assert_eq!(redis.call(&format!("COPY large {key}")), "+QUEUED"));
+    let refused = redis.call("EXEC");
+    assert!(refused.starts_with("-ERR the writes to the keys of one partition exceed"), "{refused}");
+    assert!(refused.ends_with("(outcome=not_applied)"), "{refused}");
+    transcript(&mut redis, &[("EXISTS 1 81", ":0"), ("MSET 1 a 81 b", "+OK")]);
 }
 
 /// Regression test: the old value used to come back, or its type caused an error.
