@@ -28,7 +28,7 @@ mod resolve;
 mod rows;
 mod step;
 
-pub(super) use answer::owes_answer;
+pub(super) use answer::{is_awaited, owes_answer};
 pub(crate) use home::load_ledgers;
 pub(super) use prepare::is_preparing;
 pub(super) use recover::start as recover;

@@ -4,6 +4,7 @@ mod homes;
 mod large;
 mod primaries;
 mod reads;
+mod successors;
 
 use crate::rounds::{exchange, round, wall_ms};
 use crate::world::*;

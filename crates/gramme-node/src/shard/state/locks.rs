@@ -54,6 +54,8 @@ pub(crate) struct LockLease {
     /// Whether the owner's changes must pass the fence, because another primary may have granted the same locks, or a resent change has
     /// arrived.
     pub(crate) is_doubtful: bool,
+    /// Whether the owner has waited for the recovery of a ledger, and its keys are still being read.
+    pub(crate) awaits_first_grant: bool,
     /// Has further references while changes of the owner are at the fence. The locks do not expire meanwhile.
     pins: Rc<()>,
     /// What the owner has read of counters and collections.
@@ -256,6 +258,7 @@ impl LockLease {
             slow_from: now + Duration::from_millis(SLOW_ROUND_MS),
             ends_at,
             is_doubtful: false,
+            awaits_first_grant: false,
             pins: Rc::default(),
             snapshots: Vec::new(),
             preparing: None,

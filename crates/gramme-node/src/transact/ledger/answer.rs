@@ -7,7 +7,7 @@ use super::{apply, prepare, with_leader};
 use crate::shard::now_or_later;
 use crate::transact::Transactor;
 use crate::transact::failover::deadlines::TICK;
-use crate::transact::primary::takeover::{Role, resolve_role};
+use crate::transact::primary::takeover::{Role, resolve_role, unless_just_returned};
 use crate::transact::send::{send, send_local, split_by_shard};
 use gramme_core::PartitionId;
 use gramme_core::locks::Address;
@@ -40,7 +40,8 @@ async fn answer(node: &Transactor, from: Address, mut question: Question) {
                 ready.push(partition);
                 return false;
             }
-            match resolve_role(node, partition, question.insist, true, is_fit) {
+            let insist = unless_just_returned(node, partition, question.insist);
+            match resolve_role(node, partition, insist, true, is_fit) {
                 Role::Moved(to) => moved.push((partition, EntryState::Moved(to))),
                 Role::Primary if node.has_ledger(partition) => ready.push(partition),
                 // It has succeeded itself, and cannot have that confirmed. Its entries in eventual buckets go on all the same.
@@ -72,10 +73,14 @@ async fn answer(node: &Transactor, from: Address, mut question: Question) {
     }
 }
 
+/// Whether a recent question has had to wait for the recovery of a partition's ledger.
+pub(in crate::transact) fn is_awaited(node: &Transactor, partition: PartitionId) -> bool {
+    node.ledgers.awaited_until.borrow().get(&partition) > Some(&node.env.now())
+}
+
 /// Whether some node waits for this one to answer a question about a partition.
 pub(in crate::transact) fn owes_answer(node: &Transactor, partition: PartitionId) -> bool {
-    let is_awaited = || node.ledgers.awaited_until.borrow().get(&partition) > Some(&node.env.now());
-    !node.has_ledger(partition) && is_awaited()
+    !node.has_ledger(partition) && is_awaited(node, partition)
         || with_leader(node, partition, |leader| leader.has_askers()) == Some(true)
 }
 

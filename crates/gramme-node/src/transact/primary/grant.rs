@@ -44,7 +44,10 @@ pub(in crate::transact) async fn grant(node: &Transactor, executor: Address, mut
             let quorum_check = read::check(node, &lock, &keys, in_doubt).await;
             Some((number, read_values(node, &lock, &keys, &quorum_check).await))
         };
+        let is_first = keys.iter().any(|(partition, _)| node.recovering_since(*partition).is_some());
+        set_awaits_first_grant(node, lock.owner, is_first);
         let read = with_heartbeat(node, &lock, pin!(reading)).await;
+        set_awaits_first_grant(node, lock.owner, false);
         let (number, messages) = match read {
             Some(Some(granted)) => granted,
             Some(None) if node.locks.has(lock.owner) => {
@@ -66,6 +69,10 @@ pub(in crate::transact) async fn grant(node: &Transactor, executor: Address, mut
             });
         }
     }
+}
+
+fn set_awaits_first_grant(node: &Transactor, owner: Owner, awaits: bool) {
+    node.locks.leases.borrow_mut().entry(owner).and_modify(|lease| lease.awaits_first_grant = awaits);
 }
 
 /// Waits briefly until this node reaches the round's doors too. They may come from the other side of a network partition, and their return
@@ -107,7 +114,8 @@ async fn become_primary(
         let (is_fit, mut is_taking_over) = (node.is_fit(), false);
         let mut moved: BTreeMap<Option<NodeId>, Vec<Key>> = BTreeMap::new();
         keys.retain(|(partition, wanted)| {
-            match takeover::resolve_role(node, *partition, lock.insist, needs_disk, is_fit) {
+            let insist = takeover::unless_just_returned(node, *partition, lock.insist);
+            match takeover::resolve_role(node, *partition, insist, needs_disk, is_fit) {
                 Role::Moved(to) => {
                     moved.entry(to).or_default().push(wanted.key.clone());
                     false

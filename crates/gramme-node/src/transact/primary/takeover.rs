@@ -55,6 +55,19 @@ pub(in crate::transact) fn resolve_role(
     if node.is_primary(partition) { Role::Primary } else { Role::TakingOver }
 }
 
+/// Ignores for a moment that a lock request or question insists, if the proper primary has just returned. Its sender is then about to reach
+/// that node too, and would have to wait for two takeovers.
+pub(in crate::transact) fn unless_just_returned(
+    node: &Transactor,
+    partition: PartitionId,
+    insist: TakeoverPolicy,
+) -> TakeoverPolicy {
+    let since_return = || node.reach.borrow().just_returned(better_primary(node, partition)?, node.env.now());
+    let is_early = insist == TakeoverPolicy::IfFit
+        && since_return().is_some_and(|since| since < node.timeouts().silence());
+    if is_early { TakeoverPolicy::No } else { insist }
+}
+
 /// Waits until this node is the primary of a partition, for a write that is under way.
 pub(in crate::transact) async fn become_primary(
     node: &Transactor,
@@ -269,11 +282,18 @@ pub(in crate::transact) fn handle_recover(node: &Transactor, from: Address, mut 
 fn delays_successor(node: &Transactor, partition: PartitionId, successor: Term) -> bool {
     let since = node.locks.primary_state(partition).serving_since;
     let is_new = node.is_primary(partition) && node.env.now().since(since) < node.timeouts().request();
-    let has_rounds = || node.locks.table.borrow().owners_in(partition).next().is_some();
+    let owes_grant = || {
+        let (is_recovering, leases) =
+            (node.recovering_since(partition).is_some(), node.locks.leases.borrow());
+        let table = node.locks.table.borrow();
+        table.owners_in(partition).any(|owner| is_recovering || leases[&owner].awaits_first_grant)
+    };
     is_new
         && successor.layout == node.layout_number()
         && match node.is_fit() {
-            true => node.recovering_since(partition).is_some() && has_rounds(),
+            true => {
+                owes_grant() || ledger::is_awaited(node, partition) && ledger::owes_answer(node, partition)
+            }
             false => is_merely_full(node) && ledger::owes_answer(node, partition),
         }
 }

@@ -1,15 +1,13 @@
 //! A primary's entries, the keys that they hold, and the ledger that it adopts.
 
 use super::*;
-use crate::rounds::{
-    accept_only_term, commit, exclusive_lock, find, granted_in, recover_in, request_lock, wanted,
-};
+use crate::rounds::{accept_only_term, commit, exclusive_lock, find, granted_in, request_lock, wanted};
 use gramme_core::locks::Owner;
 use gramme_core::terms::Term;
 use gramme_core::{Record, RequestId, Sibling};
 use gramme_node::Event;
 use gramme_wire::PeerReply;
-use gramme_wire::transact::{EntryState, Granted, Latest, Question, Read, Recover, Step, TakeoverPolicy};
+use gramme_wire::transact::{EntryState, Granted, Latest, Question, Read, Step, TakeoverPolicy};
 
 /// Has [`round`] lock `k`. Returns the number of its grant.
 pub(super) fn lock(harness: &Harness) -> u64 {
@@ -216,22 +214,6 @@ fn a_primary_that_succeeds_itself_keeps_its_ledger() {
         2,
         "it has not adopted the entry, which would take a read"
     );
-}
-
-/// Regression test: two homes with slow disks kept taking a partition from each other, and neither granted a lock for seconds.
-#[test]
-fn a_primary_that_recovers_its_ledger_serves_the_waiting_rounds_before_it_yields() {
-    let harness = Harness::at_home();
-    let (_, sent) = lock_again(&harness, Read::Value);
-    let (_, own) = recover_in(&sent).unwrap().1.terms[0];
-    let collects = accept_only_term(&harness, sent, Stamp(0));
-    let terms = vec![(PARTITION, Term { number: own.number + 1, node: harness.list[1], ..own })];
-    exchange(
-        &harness,
-        harness.list[1],
-        Transact::Recover(Recover { terms, lost: Vec::new(), waits_for_lost: false }),
-    );
-    assert!(granted_in(&play_ledger(&harness, collects)).is_some());
 }
 
 /// A ledger of a term that is lower than the node's first.

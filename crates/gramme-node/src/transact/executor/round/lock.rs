@@ -201,7 +201,12 @@ impl Round {
         // This node may have just started and not be connected to the primary yet. Until it is, retry at every tick.
         let awaits_connection =
             to.is_some_and(|to| !self.node.reaches(to) && !self.node.reach.borrow().has_settled(to, now));
-        let redirects = if awaits_connection { QUICK_REDIRECTS_MAX + 1 } else { request.redirects + 1 };
+        let redirects = match to {
+            _ if awaits_connection => QUICK_REDIRECTS_MAX + 1,
+            // That node may just have returned, and the request must be free to follow once it is in reach.
+            Some(to) if !self.node.reaches(to) => request.redirects.min(QUICK_REDIRECTS_MAX) + 1,
+            _ => request.redirects + 1,
+        };
         let (node, insist) = match to {
             None => self.avoided.choose_primary(&self.node, request.partition),
             Some(_) if awaits_connection => (from, request.insist),
