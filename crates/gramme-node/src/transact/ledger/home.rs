@@ -1,4 +1,4 @@
-//! A home promises terms, and stores the ledgers of the highest one. It replies to both only after the sync.
+//! A home promises terms, and stores the ledgers of the highest one. It acknowledges both only after the sync.
 
 use super::{overdue, rank, rows};
 use crate::coordinate;
@@ -63,17 +63,22 @@ pub(super) fn handle_collect(node: &Transactor, from: Address, mut terms: Vec<(P
     for (shard, terms) in split_by_shard(node, &mut terms, |(partition, _)| *partition) {
         send_local(node, shard, from, LedgerMessage::Collect { terms }.into(), node.env.now());
     }
-    let (mut rows, mut large, mut batch, now) = (Vec::new(), Vec::new(), 0, node.env.now());
+    let (mut rows, mut large, mut confirmed, mut batch) = (Vec::new(), Vec::new(), Vec::new(), 0);
+    let now = node.env.now();
     for (partition, term) in terms {
         with_copy(node, partition, |copy| {
             let is_new = rank(term) > rank(copy.row.promised);
             if is_new && store(node, copy, LedgerRow { promised: term, ..copy.row.clone() }, false).is_err() {
                 return;
             }
-            batch = batch.max(copy.batch);
             let LedgerRow { promised, ledger: own, .. } = &copy.row;
             let will_adopt = *promised == term && own.term != term;
             let row = LedgerRow { ledger: own.with_references(|_| !will_adopt), ..copy.row };
+            // A primary that succeeds itself only needs to know that no higher term is promised.
+            if *promised == term && own.term == term {
+                return confirmed.push(row);
+            }
+            batch = batch.max(copy.batch);
             match row.ledger.large_entries().map(|entry| entry.transaction.work()).max() {
                 None => rows.push(row),
                 Some(_) if !is_new && now < copy.sending_until => {}
@@ -83,6 +88,9 @@ pub(super) fn handle_collect(node: &Transactor, from: Address, mut terms: Vec<(P
                 }
             }
         });
+    }
+    if !confirmed.is_empty() {
+        send(node, from, LedgerMessage::Promised { rows: confirmed }.into());
     }
     for rows in std::iter::once(rows).filter(|rows| !rows.is_empty()).chain(large) {
         reply_once_durable(node, from, batch, LedgerMessage::Promised { rows });
@@ -116,11 +124,7 @@ fn accept(node: &Transactor, from: Address, ledgers: Vec<(PartitionId, Ledger)>)
         with_copy(node, partition, |copy| {
             let LedgerRow { promised, ledger: own, .. } = &copy.row;
             if rank(ledger.term) < rank(*promised) {
-                return refusals.push(LedgerRow {
-                    partition,
-                    promised: *promised,
-                    ledger: Ledger::default(),
-                });
+                return refusals.push((partition, ledger.term));
             }
             if ledger.term != own.term || ledger.version > own.version {
                 if ledger.has_references() {
@@ -140,9 +144,8 @@ fn accept(node: &Transactor, from: Address, ledgers: Vec<(PartitionId, Ledger)>)
             versions.push((partition, copy.row.ledger.term, copy.row.ledger.version));
         });
     }
-    if !refusals.is_empty() {
-        send(node, from, LedgerMessage::Promised { rows: refusals }.into());
-    }
+    // The higher term may be the sender's own, and it then takes the refusal for a promise. So that must be a real one.
+    handle_collect(node, from, refusals);
     if !lacking.is_empty() {
         send(node, from, LedgerMessage::Lacking { versions: lacking }.into());
     }

@@ -14,7 +14,10 @@ pub(super) fn append(harness: &Harness, term: Term, entries: Vec<Arc<Entry>>) ->
 }
 
 pub(super) fn collect(harness: &Harness, term: Term) -> Option<LedgerRow> {
-    let sent = tell(harness, term.node, LedgerMessage::Collect { terms: vec![(PARTITION, term)] });
+    promise_in(&tell(harness, term.node, LedgerMessage::Collect { terms: vec![(PARTITION, term)] }))
+}
+
+fn promise_in(sent: &[Sent]) -> Option<LedgerRow> {
     sent.iter().find_map(|one| match about_ledgers(one)? {
         LedgerMessage::Promised { mut rows } => rows.pop(),
         _ => None,
@@ -45,6 +48,35 @@ fn a_home_replies_only_after_its_sync() {
     harness.world.disk.hold_commits(false);
     harness.pass_ms(10);
     assert!(has_synced(&harness.take_sent()));
+}
+
+/// Regression test: the primary took the refusal, which had no entries, for the promise of its next term. It voided a chosen entry, and a
+/// transaction was torn.
+#[test]
+fn late_messages_of_an_old_term_get_the_real_ledger_and_only_after_the_sync() {
+    let harness = Harness::at_second_home();
+    let entries = vec![entry(&harness, Clock::default())];
+    append(&harness, term(&harness, 1), entries.clone());
+    harness.world.disk.hold_commits(true);
+    collect(&harness, term(&harness, 2));
+    assert_eq!(collect(&harness, term(&harness, 1)), None);
+    assert_eq!(promise_in(&append(&harness, term(&harness, 1), Vec::new())), None);
+    harness.world.disk.hold_commits(false);
+    harness.pass_ms(10);
+    harness.take_sent();
+    let refusal = promise_in(&append(&harness, term(&harness, 1), Vec::new())).unwrap();
+    assert_eq!((refusal.promised, refusal.ledger.entries), (term(&harness, 2), entries));
+}
+
+/// Regression test: with slow disks, the return of any member held up all transactions for three syncs.
+#[test]
+fn a_primary_that_succeeds_itself_waits_for_no_sync() {
+    let harness = Harness::at_second_home();
+    collect(&harness, term(&harness, 1)).unwrap();
+    harness.world.disk.hold_commits(true);
+    append(&harness, term(&harness, 1), vec![entry(&harness, Clock::default())]);
+    assert_eq!(collect(&harness, term(&harness, 1)).unwrap().promised, term(&harness, 1));
+    assert_eq!(collect(&harness, term(&harness, 2)), None);
 }
 
 #[test]
