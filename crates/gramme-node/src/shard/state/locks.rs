@@ -205,12 +205,16 @@ impl Locks {
 
     /// Stops serving all partitions. Returns those of which this node was the primary.
     pub(crate) fn resign(&self) -> Vec<PartitionId> {
+        self.resign_if(|_| true)
+    }
+
+    pub(crate) fn resign_if(&self, is_due: impl Fn(&PrimaryState) -> bool) -> Vec<PartitionId> {
         self.resignations.set(self.resignations.get() + 1);
         let mut primaries = self.primaries.borrow_mut();
         let served = primaries
             .iter_mut()
             .zip(0..)
-            .filter_map(|(state, number)| state.primacy.resign().then_some(number));
+            .filter_map(|(state, number)| (is_due(state) && state.primacy.resign()).then_some(number));
         served.map(PartitionId).collect()
     }
 

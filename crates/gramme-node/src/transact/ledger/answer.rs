@@ -40,7 +40,7 @@ async fn answer(node: &Transactor, from: Address, mut question: Question) {
                 ready.push(partition);
                 return false;
             }
-            let insist = unless_just_returned(node, partition, question.insist);
+            let insist = unless_just_returned(node, partition, from.node, question.insist);
             match resolve_role(node, partition, insist, true, is_fit) {
                 Role::Moved(to) => moved.push((partition, EntryState::Moved(to))),
                 Role::Primary if node.has_ledger(partition) => ready.push(partition),

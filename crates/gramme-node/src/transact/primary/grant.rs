@@ -97,7 +97,7 @@ fn resign_old_terms(node: &Transactor, keys: &[(PartitionId, Wanted)], since_ret
         node.is_primary(partition) && locks.primary_state(partition).changed_at.is_none_or(is_old)
     };
     if keys.iter().any(|(partition, _)| has_old_term(*partition)) {
-        locks.resign();
+        locks.resign_if(|state| state.changed_at.is_none_or(|began| now.since(began) >= since_return));
     }
 }
 
@@ -114,7 +114,8 @@ async fn become_primary(
         let (is_fit, mut is_taking_over) = (node.is_fit(), false);
         let mut moved: BTreeMap<Option<NodeId>, Vec<Key>> = BTreeMap::new();
         keys.retain(|(partition, wanted)| {
-            let insist = takeover::unless_just_returned(node, *partition, lock.insist);
+            let insist =
+                takeover::unless_just_returned(node, *partition, lock.owner.executor.node, lock.insist);
             match takeover::resolve_role(node, *partition, insist, needs_disk, is_fit) {
                 Role::Moved(to) => {
                     moved.entry(to).or_default().push(wanted.key.clone());

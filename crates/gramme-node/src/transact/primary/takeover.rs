@@ -60,9 +60,13 @@ pub(in crate::transact) fn resolve_role(
 pub(in crate::transact) fn unless_just_returned(
     node: &Transactor,
     partition: PartitionId,
+    sender: NodeId,
     insist: TakeoverPolicy,
 ) -> TakeoverPolicy {
-    let since_return = || node.reach.borrow().just_returned(better_primary(node, partition)?, node.env.now());
+    let since_return = || {
+        let proper = better_primary(node, partition).filter(|&proper| proper != sender)?;
+        node.reach.borrow().just_returned(proper, node.env.now())
+    };
     let is_early = insist == TakeoverPolicy::IfFit
         && since_return().is_some_and(|since| since < node.timeouts().silence());
     if is_early { TakeoverPolicy::No } else { insist }
