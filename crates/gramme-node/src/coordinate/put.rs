@@ -123,6 +123,9 @@ pub(super) async fn begin(
         } else {
             None
         };
+        if needs_lock && origin.is_conditional_in_term(put) && !node.has_all_changes(partition, &put.key) {
+            return Err(Reason::Locked);
+        }
         // A round has passed the barrier at its executor.
         let _write = if is_from_client { Some(node.barrier.enter(deadline).await) } else { None };
         let is_sloppy = settings.mode == Mode::Lww

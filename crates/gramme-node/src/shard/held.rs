@@ -29,6 +29,11 @@ impl Shard {
         self.held_since(partition, key, held).is_some()
     }
 
+    /// Whether no entry is about to change a key. The holds end with the term, although the next primary may still apply their entries.
+    pub(crate) fn has_all_changes(&self, partition: PartitionId, key: &Key) -> bool {
+        self.is_primary(partition) && !self.is_held(partition, key, Held::Unapplied)
+    }
+
     /// Returns when a write that needs no old value stops waiting for a hold that began at `since`.
     pub(crate) fn hold_timeout(&self, partition: PartitionId, since: Mono) -> Mono {
         match self.reaches_majority(partition) {

@@ -28,6 +28,10 @@ impl Origin {
         if let Origin::Round(decided) = self { Some(decided) } else { None }
     }
 
+    pub(in crate::coordinate) fn is_conditional_in_term(self, put: &Put) -> bool {
+        matches!(self, Origin::Term { .. }) && put.expect.is_some()
+    }
+
     pub(in crate::coordinate) fn settings(self, node: &Coordinator, put: &Put) -> BucketSettings {
         let current = node.settings(put.key.bucket());
         if self.decided().is_some() { CommitInfo::settings(current, &put.op) } else { current }
@@ -56,7 +60,7 @@ impl Origin {
         match self {
             _ if !node.needs_majority(settings, put.w.unwrap_or(settings.w)) => Majority::Unneeded,
             Origin::Round(decided) if decided.needs_majority => Majority::Required,
-            Origin::Term { .. } if put.expect.is_some() => Majority::Required,
+            _ if self.is_conditional_in_term(put) => Majority::Required,
             _ if settings.mode == Mode::Siblings => Majority::Unneeded,
             _ => Majority::Preferred,
         }

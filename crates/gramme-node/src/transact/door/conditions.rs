@@ -107,20 +107,27 @@ pub(crate) async fn put_as_primary(
     arrival: Arrival,
     deadline: Mono,
 ) -> (Result<Done, Failure>, Remainder) {
+    let mut insist = TakeoverPolicy::IfFit;
     loop {
-        if let Err(reason) = become_primary(node, partition, TakeoverPolicy::IfFit, deadline).await {
+        if let Err(reason) = become_primary(node, partition, insist, deadline).await {
             return (Err(Failure::not_applied(reason)), Remainder::default());
         }
         // Its client needs the rest of its time to try another node.
         if node.majority(partition) > 1 && !node.peers().any(|peer| node.reaches(peer)) {
             return (Err(out_of_reach(put)), Remainder::default());
         }
+        let resignations = node.locks.resignations.get();
         node.await_settled(partition, &put.key).await;
         if put.expect.is_some() && node.is_held(partition, &put.key, Held::Unapplied) {
             return (Err(out_of_reach(put)), Remainder::default());
         }
         match coordinate::put_in_term(node, partition, put, arrival, deadline).await {
-            (Err(Failure { reason: Reason::Locked, outcome: Outcome::NotApplied, .. }), _) => {}
+            (Err(Failure { reason: Reason::Locked, outcome: Outcome::NotApplied, .. }), _) => {
+                // Unless it has resigned, this node has been replaced. Two primaries that both insist would keep replacing each other.
+                if node.locks.resignations.get() == resignations {
+                    insist = TakeoverPolicy::No;
+                }
+            }
             // An addition needs the old value only for its reply.
             (Err(Failure { reason: Reason::Minority, outcome: Outcome::NotApplied, .. }), _)
                 if put.expect.is_none() =>

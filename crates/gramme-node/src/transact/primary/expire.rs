@@ -165,6 +165,7 @@ async fn expire(node: &Transactor, home: &Replica, key: &Key, now_ms: u64) -> Op
         within(node, env.now() + LOCK_WAIT, node.lock_locally(partition, key, node.next_stamp())).await?;
     let deadline = env.now() + node.timeouts().request();
     let record = read_majority(node, partition, key, deadline).await?;
+    node.has_all_changes(partition, key).then_some(())?;
     // If another home had a longer TTL, the merge has set the next timer.
     if must_replace(&record) {
         let burial = coordinate::tombstone_expired_as_primary(node, key, now_ms, deadline).await.ok()?;

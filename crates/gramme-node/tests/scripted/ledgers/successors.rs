@@ -1,12 +1,14 @@
-//! A takeover costs two syncs, so it must neither be wasted, nor begin while the proper primary is returning.
+//! When a primary yields to the next, and what it may still do then. A takeover costs two syncs, so none must be wasted.
 
 use super::primaries::{answer_in, ask};
 use super::*;
+use crate::batches::redis_key;
 use crate::rounds::{accept_only_term, exclusive_lock, find, granted_in, recover_in, wanted};
 use gramme_core::terms::Term;
+use gramme_core::{PartitionId, Record};
 use gramme_node::Event;
-use gramme_wire::PeerReply;
-use gramme_wire::transact::{EntryState, Latest, Lock, Read, Recover, Step, TakeoverPolicy};
+use gramme_wire::transact::{EntryState, Latest, Lock, Read, Recover, Step, TakeoverPolicy, Wanted};
+use gramme_wire::{Expect, PeerReply};
 
 fn lock(harness: &Harness, insist: TakeoverPolicy) -> Vec<Sent> {
     let lock = Lock { insist, ..exclusive_lock(round(harness), wanted(Read::Value, Latest::Unknown)) };
@@ -65,4 +67,61 @@ fn a_home_does_not_take_over_from_one_that_has_just_returned() {
     assert_eq!((moved.map(|(_, to)| to), recover_in(&sent).is_some()), (Some(harness.list[0]), false));
     harness.pass_ms(300);
     assert!(recover_in(&lock(&harness, TakeoverPolicy::IfFit)).is_some());
+}
+
+/// Regression test: one old term made a primary start all its terms again.
+#[test]
+fn a_returned_door_ends_only_the_terms_that_began_before_its_return() {
+    use_two_partitions();
+    let (harness, other) = (Harness::at_home(), PartitionId(PARTITION.0 + 1));
+    let take_over = |partition, returned_doors| {
+        let keys = vec![Wanted { partition, ..wanted(Read::Nothing, Latest::Unknown).remove(0) }];
+        let lock =
+            Lock { insist: TakeoverPolicy::IfFit, returned_doors, ..exclusive_lock(round(&harness), keys) };
+        let sent = exchange(&harness, harness.list[3], Transact::Lock(lock));
+        let started = recover_in(&sent).map(|(_, recover)| recover.terms);
+        play_ledger(&harness, accept_only_term(&harness, sent, Stamp(0)));
+        exchange(&harness, harness.list[3], Transact::Release { owner: round(&harness) });
+        started
+    };
+    let terms = take_over(PARTITION, Vec::new()).unwrap();
+    assert!(terms.len() == 2 && yields(&harness, terms[0].1));
+    harness.pass_ms(1000);
+    take_over(PARTITION, Vec::new()).unwrap();
+    let renewed = take_over(other, vec![(harness.list[2], 500)]).unwrap();
+    assert_eq!(Vec::from_iter(renewed.into_iter().map(|(partition, _)| partition)), [other]);
+}
+
+/// Regression test: the key was no longer held once the term had ended, so the condition missed a committed transaction.
+#[test]
+fn a_condition_that_waits_for_an_entry_does_not_go_on_when_the_term_ends() {
+    let harness = Harness::at_home();
+    let grant = super::primaries::lock(&harness);
+    let mut held = entry(&harness, Clock::default());
+    Arc::make_mut(&mut Arc::make_mut(&mut held).changes[0]).put.key = redis_key("k");
+    let prepare = LedgerMessage::Prepare { grant, entries: vec![(PARTITION, held)], is_last: true };
+    let appends = tell(&harness, harness.list[3], prepare);
+    let Some(LedgerMessage::Append { ledgers }) = appends.iter().find_map(about_ledgers) else {
+        panic!("the entry is sent")
+    };
+    play_ledger(&harness, appends);
+    let _put = harness.request(write(Put {
+        key: redis_key("k"),
+        expect: Some(Expect::Absent),
+        ..put("k", "mine", 2)
+    }));
+    assert!(yields(&harness, ledgers[0].1.term));
+    let mut has_read = false;
+    for _ in 0..100 {
+        harness.pass_ms(1);
+        for sent in harness.take_sent() {
+            assert_ne!(kind_of(&sent.body), "merge");
+            match sent.body {
+                Body::Request(PeerRequest::Read { .. }) => harness.reply(&sent, read_reply(&Record::new())),
+                _ => continue,
+            }
+            has_read = true;
+        }
+    }
+    assert!(has_read);
 }
