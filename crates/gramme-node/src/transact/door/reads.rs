@@ -19,9 +19,9 @@ use gramme_core::bucket::Level;
 use gramme_core::collection::elements_of;
 use gramme_core::notifications::Event;
 use gramme_core::{Key, NodeId, PartitionId, Record};
-use gramme_wire::Failure;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{End, Ran, Read, Run};
+use gramme_wire::{Failure, Reason};
 use std::sync::Arc;
 
 pub(crate) async fn get(
@@ -46,6 +46,9 @@ pub(crate) async fn get(
         let (_in_flight, resignations) = (node.track_in_flight(), node.locks.resignations.get());
         match coordinate::get_string(node, partition, get, primary, deadline).await {
             Err(_) if needs_majority && !node.reaches_majority(partition) => {}
+            // A home may have just found its copy damaged. It repairs that at once, and a round retries.
+            Err(Failure { reason: Reason::Unavailable, .. })
+                if needs_majority && node.env.now() < deadline => {}
             Ok(_) if primary == Some(node.id()) && node.locks.resignations.get() != resignations => {}
             Ok(reply) => return Ok(reply),
             Err(failure) if Next::get_needs_round(&failure, primary.is_some()) => {}
