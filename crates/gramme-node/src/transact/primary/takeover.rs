@@ -63,12 +63,8 @@ pub(in crate::transact) fn unless_just_returned(
     sender: NodeId,
     insist: TakeoverPolicy,
 ) -> TakeoverPolicy {
-    let since_return = || {
-        let proper = better_primary(node, partition).filter(|&proper| proper != sender)?;
-        node.reach.borrow().just_returned(proper, node.env.now())
-    };
     let is_early = insist == TakeoverPolicy::IfFit
-        && since_return().is_some_and(|since| since < node.timeouts().silence());
+        && returned_primary(node, partition).is_some_and(|proper| proper != sender);
     if is_early { TakeoverPolicy::No } else { insist }
 }
 
@@ -96,6 +92,13 @@ fn better_primary(node: &Transactor, partition: PartitionId) -> Option<NodeId> {
     let is_ahead = term.layout > node.layout_number() && node.reaches(term.node);
     (if is_ahead { Some(term.node) } else { node.first_reachable(partition, &[]) })
         .filter(|&first| first != node.id())
+}
+
+/// Returns the node that should be the primary, if it has only just returned.
+fn returned_primary(node: &Transactor, partition: PartitionId) -> Option<NodeId> {
+    let proper = better_primary(node, partition)?;
+    let since = node.reach.borrow().just_returned(proper, node.env.now())?;
+    (since < node.timeouts().silence()).then_some(proper)
 }
 
 fn may_start_term(node: &Transactor, partition: PartitionId) -> bool {
@@ -282,7 +285,8 @@ pub(in crate::transact) fn handle_recover(node: &Transactor, from: Address, mut 
 }
 
 /// Whether this node has only just become the primary, and first serves those for whom it has done so. Two nodes that others insist on
-/// would otherwise keep replacing each other before either has granted a lock, or applied an entry.
+/// would otherwise keep replacing each other before either has granted a lock, or applied an entry. A returning home goes first, since its
+/// own requests would wait for both takeovers.
 fn delays_successor(node: &Transactor, partition: PartitionId, successor: Term) -> bool {
     let since = node.locks.primary_state(partition).serving_since;
     let is_new = node.is_primary(partition) && node.env.now().since(since) < node.timeouts().request();
@@ -295,6 +299,7 @@ fn delays_successor(node: &Transactor, partition: PartitionId, successor: Term) 
     is_new
         && successor.layout == node.layout_number()
         && match node.is_fit() {
+            true if returned_primary(node, partition) == Some(successor.node) => false,
             true => {
                 owes_grant() || ledger::is_awaited(node, partition) && ledger::owes_answer(node, partition)
             }

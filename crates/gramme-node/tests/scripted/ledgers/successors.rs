@@ -20,11 +20,12 @@ fn accept(harness: &Harness, sent: Vec<Sent>) -> (Term, Vec<Sent>) {
     (recover_in(&sent).unwrap().1.terms[0].1, accept_only_term(harness, sent, Stamp(0)))
 }
 
-/// The second home proposes the next term.
+/// The first of the other homes proposes the next term.
 fn yields(harness: &Harness, own: Term) -> bool {
-    let terms = vec![(PARTITION, Term { number: own.number + 1, node: harness.list[1], ..own })];
+    let node = *harness.list.iter().find(|&&home| home != own.node).unwrap();
+    let terms = vec![(PARTITION, Term { number: own.number + 1, node, ..own })];
     let recover = Recover { terms, lost: Vec::new(), waits_for_lost: false };
-    let sent = exchange(harness, harness.list[1], Transact::Recover(recover));
+    let sent = exchange(harness, node, Transact::Recover(recover));
     let gives_way = |message| matches!(message, Transact::Wound { .. } | Transact::Recovered { .. });
     find(&sent, |message| gives_way(message).then_some(())).is_some()
 }
@@ -67,6 +68,19 @@ fn a_home_does_not_take_over_from_one_that_has_just_returned() {
     assert_eq!((moved.map(|(_, to)| to), recover_in(&sent).is_some()), (Some(harness.list[0]), false));
     harness.pass_ms(300);
     assert!(recover_in(&lock(&harness, TakeoverPolicy::IfFit)).is_some());
+}
+
+/// Regression test: its term was accepted just after the first home had returned, whose requests then waited for both takeovers.
+#[test]
+fn a_primary_that_recovers_its_ledger_yields_at_once_to_a_home_that_has_just_returned() {
+    let harness = Harness::at_second_home();
+    harness.pass_ms(300);
+    let sent = lock(&harness, TakeoverPolicy::IfFit);
+    harness.post(Event::PeerDown(harness.list[0]));
+    harness.post(Event::PeerUp(harness.list[0]));
+    let (own, collects) = accept(&harness, sent);
+    harness.pass_ms(200);
+    assert!(collects.iter().any(is_about_ledgers) && yields(&harness, own));
 }
 
 /// Regression test: one old term made a primary start all its terms again.
