@@ -23,6 +23,12 @@ pub fn delay_syncs(ms: u64) {
     SYNC_DELAY_MS.store(ms, Relaxed);
 }
 
+/// Returns how long the batches that have queued during a sync wait for further ones. A shard submits its next batch only once its last is
+/// durable. So without a delay, two busy shards would take turns at the disk, and each commit would last two syncs.
+pub fn commit_delay(sync: Duration) -> Option<Duration> {
+    (sync >= 10 * COMMIT_DELAY).then_some(COMMIT_DELAY)
+}
+
 /// What the committer writes to: a database's journal and tables.
 pub(crate) trait Log {
     /// Returns how many of `bytes` fit on the disk, including the space that is kept in reserve.
@@ -237,10 +243,11 @@ impl Committer {
         complete_all(refused, &Err(EngineError::Full));
         let batches: Vec<&Batch> =
             group.iter().map(|waiting| &waiting.batch).filter(|batch| !batch.changes.is_empty()).collect();
+        let mut delay = None;
         // A group with only barriers needs no sync: the last sync covered everything before them.
         if !batches.is_empty() {
             let result = match log.append(&batches) {
-                Ok(()) => self.timed_sync(log),
+                Ok(()) => self.timed_sync(log).map(|took| delay = commit_delay(took)),
                 Err(NotAppended::Fault(fault)) => Err(fault),
                 Err(NotAppended::NoSpace) => {
                     complete_all(group, &Err(EngineError::Full));
@@ -254,7 +261,9 @@ impl Committer {
             }
             self.counts.batches.fetch_add(batches.len() as u64, Relaxed);
         }
+        let delay = delay.filter(|_| !self.queue().waiting.is_empty());
         complete_all(group, &Ok(()));
+        delay.into_iter().for_each(std::thread::sleep);
         Ok(())
     }
 
@@ -269,15 +278,15 @@ impl Committer {
         })
     }
 
-    fn timed_sync(&self, log: &mut impl Log) -> Result<(), Fault> {
+    fn timed_sync(&self, log: &mut impl Log) -> Result<Duration, Fault> {
         let started = Instant::now();
         if let ms @ 1.. = SYNC_DELAY_MS.load(Relaxed) {
             std::thread::sleep(Duration::from_millis(ms));
         }
         log.sync()?;
-        let nanos = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        self.counts.add_sync(nanos);
-        Ok(())
+        let took = started.elapsed();
+        self.counts.add_sync(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
+        Ok(took)
     }
 
     /// Waits up to a second for batches. Returns the next group, which may be empty, or `None` once the committer is closed and the queue
@@ -398,6 +407,8 @@ const VALUE_BYTES_MAX: usize = 1 << 30;
 const RECENT_SYNCS_MAX: usize = 4096;
 /// What an engine needs beside its rows on a disk that is not small: journals, spare files and the output of a running compaction.
 const WORKING_BYTES_MAX: u64 = 512 << 20;
+/// Long enough for a shard to submit its next batch.
+const COMMIT_DELAY: Duration = Duration::from_millis(1);
 /// How often the committer calls [`Log::maintain`].
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 

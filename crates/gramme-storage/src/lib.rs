@@ -29,7 +29,7 @@ mod packed;
 mod read_pool;
 
 #[cfg(feature = "log")]
-pub use committer::delay_syncs;
+pub use committer::{commit_delay, delay_syncs};
 #[cfg(feature = "log")]
 pub use disk_engine::{DiskEngine, JournalCheck, READ_THREADS};
 pub use engine::{

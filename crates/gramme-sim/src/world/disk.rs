@@ -24,10 +24,11 @@ use gramme_core::Clock;
 use gramme_core::codec::decode_record;
 use gramme_node::rows::{self, KIND_DATA, KIND_HINT};
 use gramme_storage::log::BrittleLog;
-use gramme_storage::{Batch, Change, EngineError, Page, Scan, Stats};
+use gramme_storage::{Batch, Change, EngineError, Page, Scan, Stats, commit_delay};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU64;
+use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// The usual latencies of the disks in one run.
@@ -94,6 +95,8 @@ pub struct Disk {
     waiting: VecDeque<(Batch, Option<CommitSender>)>,
     /// How many of the waiting batches the current sync includes.
     syncing: usize,
+    /// The [`commit_delay`] that follows the current sync, or that has begun if there is none.
+    delay: Option<Duration>,
     poisoned: bool,
     /// How many of the waiting batches are in the log although their sync has failed.
     not_synced: Option<usize>,
@@ -145,6 +148,7 @@ impl Disk {
             rows: BTreeMap::new(),
             waiting: VecDeque::new(),
             syncing: 0,
+            delay: None,
             poisoned: false,
             not_synced: None,
             rotten: BTreeSet::new(),
@@ -205,8 +209,11 @@ impl Disk {
     }
 
     /// Ends the current sync: its batches are durable, or the sync has failed. Returns the results for the waiting
-    /// commits and, if another sync begins, in how many nanoseconds that one ends.
+    /// commits and, if another sync or the delay before it begins, in how many nanoseconds that ends.
     pub fn end_sync(&mut self) -> (CommitResults, Option<u64>) {
+        if self.syncing == 0 && self.delay.take().is_some() {
+            return (Vec::new(), self.begin_sync());
+        }
         if self.condition.stalled {
             self.count_fault("fault: stall");
             return (Vec::new(), Some(STALL_NS));
@@ -247,7 +254,8 @@ impl Disk {
         }
         self.stats.batches += count as u64;
         self.stats.syncs += 1;
-        (results, self.begin_sync())
+        self.delay.take_if(|_| self.waiting.is_empty());
+        (results, self.delay.map(|delay| delay.as_nanos() as u64).or_else(|| self.begin_sync()))
     }
 
     /// Returns a value as a reader sees it.
@@ -344,7 +352,7 @@ impl Disk {
     }
 
     fn begin_sync(&mut self) -> Option<u64> {
-        if self.syncing > 0 || self.waiting.is_empty() {
+        if self.syncing > 0 || self.delay.is_some() || self.waiting.is_empty() {
             return None;
         }
         self.syncing = self.waiting.len();
@@ -355,7 +363,9 @@ impl Disk {
             self.count_fault("fault: slow sync");
         }
         let us = self.rng.spread(self.profile.sync_us.max(1)) + self.write_us();
-        Some(us * 1000 * u64::from(self.condition.slow) + self.condition.sync_delay_ms * 1_000_000)
+        let ns = us * 1000 * u64::from(self.condition.slow) + self.condition.sync_delay_ms * 1_000_000;
+        self.delay = commit_delay(Duration::from_nanos(ns));
+        Some(ns)
     }
 
     /// How long it takes to write the waiting batches.

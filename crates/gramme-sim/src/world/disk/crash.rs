@@ -28,7 +28,7 @@ impl Disk {
                 broken.extend(touched);
             }
         }
-        self.syncing = 0;
+        (self.syncing, self.delay) = (0, None);
         self.poisoned = false;
         dropped
     }
@@ -55,7 +55,7 @@ impl Disk {
         }
         self.lose_garbled(&found, &log.damaged());
         self.log = Some(log);
-        self.syncing = 0;
+        (self.syncing, self.delay) = (0, None);
         self.poisoned = false;
         senders.into_iter().flatten().collect()
     }

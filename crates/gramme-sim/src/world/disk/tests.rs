@@ -43,6 +43,18 @@ fn a_batch_is_durable_only_when_its_sync_has_ended() {
     assert_eq!(disk.rows().len(), 2);
 }
 
+/// Regression test: two shards took turns at a slow disk, which then seemed twice as slow, and lost its partitions.
+#[test]
+fn a_slow_disk_waits_for_the_shard_whose_sync_has_just_ended() {
+    let mut disk = disk(1);
+    disk.condition.sync_delay_ms = 60;
+    (0..2).for_each(|shard| drop(append(&mut disk, batch(shard, 1))));
+    assert_eq!(disk.end_sync().1, Some(1_000_000));
+    drop(append(&mut disk, batch(0, 2)));
+    assert!(disk.end_sync().0.is_empty());
+    assert!(matches!(disk.end_sync(), (results, None) if results.len() == 2));
+}
+
 #[test]
 fn a_crash_leaves_a_prefix_of_each_partition_and_every_batch_whole() {
     let mut survivors = BTreeSet::new();
