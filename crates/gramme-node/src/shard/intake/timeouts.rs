@@ -11,8 +11,10 @@ use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(super) struct ClientTimeouts {
-    /// How long each of the last clients that left had waited.
+    /// How long some of the last clients that left had waited. The sample spans about one timeout, because clients that have arrived
+    /// together also leave together, and their timeout may not be the usual one.
     departures: VecDeque<Duration>,
+    last_sampled: Mono,
     last_departure: Mono,
     /// How many clients have left lately, and how many have waited longer than any of those, and stayed.
     impatient: u32,
@@ -34,19 +36,20 @@ impl ClientTimeouts {
             return;
         }
         self.expire(now);
-        if self.departures.len() == DEPARTURES_MAX {
-            self.departures.pop_front();
+        if now.since(self.last_sampled) >= waited / DEPARTURES_MAX as u32 {
+            self.departures.truncate(DEPARTURES_MAX - 1);
         }
-        self.departures.push_back(waited);
+        if self.departures.len() < DEPARTURES_MAX {
+            self.departures.push_front(waited);
+            self.last_sampled = now;
+        }
         self.last_departure = now;
         self.count(1, 0);
     }
 
     /// Records that a request starts, and its client is still there.
     pub(super) fn record_start(&mut self, waited: Duration) {
-        if !self.departures.is_empty()
-            && self.departures.iter().rev().all(|timeout| waited > *timeout * 5 / 4)
-        {
+        if !self.departures.is_empty() && self.departures.iter().all(|timeout| waited > *timeout * 5 / 4) {
             self.count(0, 1);
         }
     }
@@ -111,6 +114,20 @@ mod tests {
             Some(Risk { waits: 650 * MS..=2000 * MS, is_common: true })
         );
         assert_eq!(timeouts.risk(Mono(1) + MEMORY, 25 * MS), None);
+    }
+
+    /// Regression test: the estimate doubled for a moment, and the shard started hundreds of requests just before their clients left.
+    #[test]
+    fn a_burst_of_clients_with_another_timeout_does_not_change_the_estimate() {
+        let mut timeouts = ClientTimeouts::default();
+        let mut leave = |from_ms: u32, for_ms: u32, timeout_ms: u32| {
+            let times = (from_ms..from_ms + for_ms).map(|ms| Mono(0) + ms * MS);
+            times.for_each(|now| timeouts.record_departure(now, timeout_ms * MS));
+            *timeouts.risk(Mono(0) + (from_ms + for_ms) * MS, Duration::ZERO).expect("known").waits.start()
+        };
+        assert_eq!(leave(0, 1000, 400), 350 * MS);
+        assert_eq!(leave(1000, 100, 800), 350 * MS);
+        assert_eq!(leave(1100, 400, 800), 700 * MS);
     }
 
     #[test]
