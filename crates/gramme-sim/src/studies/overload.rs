@@ -24,6 +24,9 @@ pub struct OverloadArguments {
     /// Do not tell the nodes when a client leaves, to see the collapse that they avoid.
     #[arg(long)]
     hide_departures: bool,
+    /// Begin the load so much later, which leads to another run.
+    #[arg(long, default_value_t = 0)]
+    delay_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +45,7 @@ pub fn run_cli(arguments: &OverloadArguments) -> ExitCode {
     println!("workload  bottleneck  peak/s  1.5x    3x   10x  recovery");
     for &workload in workloads {
         for bottleneck in [Bottleneck::Processor, Bottleneck::Disk] {
-            let missed = run(workload, bottleneck, arguments.hide_departures);
+            let missed = run(workload, bottleneck, arguments);
             misses.extend(missed.into_iter().map(|miss| format!("{workload:?}, {bottleneck:?}: {miss}")));
         }
     }
@@ -51,9 +54,11 @@ pub fn run_cli(arguments: &OverloadArguments) -> ExitCode {
 }
 
 /// Prints a row of the table, and returns the aims that were missed.
-fn run(workload: Workload, bottleneck: Bottleneck, hides_departures: bool) -> Vec<String> {
+fn run(workload: Workload, bottleneck: Bottleneck, arguments: &OverloadArguments) -> Vec<String> {
     let cluster = start(workload, bottleneck);
-    let (world, clients) = (cluster.world().clone(), Clients::new(&cluster, workload, hides_departures));
+    let (world, clients) =
+        (cluster.world().clone(), Clients::new(&cluster, workload, arguments.hide_departures));
+    world.run_until(world.now() + arguments.delay_ms * 1_000_000);
     let lost_peers = || ["relay_chosen", "deposed"].map(|event| world.log.borrow().count_of(event));
     let (mut misses, lost_at_start) = (Vec::new(), lost_peers());
     let peak =

@@ -126,6 +126,9 @@ impl Slots {
         }
 
         let target = self.target_latency(conditions);
+        // A busy shard refills its slots late, so its throughput is lower than its limit would allow.
+        let allowed = limit as u128 * 1_000_000 / self.latency.as_micros().max(1);
+        let throughput = if conditions.has_queue { throughput.max(allowed) } else { throughput };
         let fitting = (throughput * target.as_micros() / 1_000_000) as usize;
         let is_too_slow = conditions.client_timeout.is_some_and(|timeout| self.latency > timeout / 3);
         let floor = if conditions.has_read_backlog || is_too_slow {
@@ -136,7 +139,10 @@ impl Slots {
             FLOOR
         };
         let is_capped = conditions.client_timeout.is_some_and(|timeout| target == target_max(timeout));
-        let increase = if is_capped && conditions.has_queue && floor == FLOOR { INCREASE } else { 0 };
+        // A base latency that is unknown, or that a slow disk has outdated, is measured at the floor. So the limit must get there.
+        let has_base = !self.base_latency.is_zero() && 4 * conditions.sync_latency < self.latency;
+        let may_increase = is_capped || has_base && limit > floor;
+        let increase = if may_increase && conditions.has_queue && floor == FLOOR { INCREASE } else { 0 };
         self.limit = Some(if self.latency <= target {
             let wanted = if conditions.has_queue { fitting + increase } else { LIMIT_AT_REST };
             wanted.clamp(limit, 2 * limit).min(LIMIT_MAX)
@@ -172,8 +178,8 @@ pub const LIMIT_AT_REST: usize = 128;
 const LIMIT_MAX: usize = 2048;
 /// With fewer requests, batches and coalesced rounds get small, and each request costs more.
 const FLOOR: usize = 96;
-/// Is added to the limit while the clients' timeout sets the target. Shards that wait for the same peer then have the same latency and
-/// the same target, so an uneven split of that peer would last. An additive increase evens it out, as in TCP.
+/// Is added to the limit while requests queue. Shards that wait for the same peer have the same latency, so an uneven split of that peer
+/// would last, and the shard with the lowest target would starve. An additive increase evens that out, as in TCP.
 const INCREASE: usize = FLOOR / 4;
 /// Reads of the disk gain nothing from large batches, and clients that time out need a short latency more.
 const LIMIT_MIN: usize = 4;
@@ -222,10 +228,10 @@ mod tests {
 
     #[test]
     fn the_limit_keeps_any_resource_busy_and_its_queue_short() {
-        let (processor, disk, distant_peers) =
-            ((MS / 20, MS, false), (4 * MS, MS, true), (MS / 10, 100 * MS, false));
+        let (processor, disk) = ((MS / 20, MS, false), (4 * MS, MS, true));
+        let peers_at = |ms| (MS / 10, ms * MS, false);
         for ((work, delay, has_read_backlog), latency_max_ms) in
-            [(processor, 60), (disk, 60), (distant_peers, 200)]
+            [(processor, 60), (disk, 60), (peers_at(60), 150), (peers_at(100), 200)]
         {
             let (completed, latency) = saturate(work, delay, has_read_backlog);
             assert!(work * completed >= 950 * MS, "{completed} requests of {work:?}");
@@ -260,13 +266,11 @@ mod tests {
         assert_eq!(slots.free(now), FLOOR);
     }
 
-    /// One of them used to stay at the floor for as long as the overload lasted.
-    #[test]
-    fn shards_that_wait_for_the_same_peer_get_even_shares_while_clients_time_out() {
-        let shard = |limit| Slots { limit: Some(limit), base_latency: 100 * MS, ..Slots::default() };
-        let (mut shards, mut now, work) = ([shard(FLOOR), shard(4 * FLOOR)], Mono(0), MS / 4);
-        let conditions =
-            Conditions { has_queue: true, client_timeout: Some(480 * MS), ..Conditions::default() };
+    /// Keeps two shards with these limits and base latencies waiting for the same peer. Returns their limits, and their latency.
+    fn share_a_peer(shards: [(usize, u32); 2], client_timeout: Option<Duration>) -> ([usize; 2], Duration) {
+        let shard = |(limit, ms)| Slots { limit: Some(limit), base_latency: ms * MS, ..Slots::default() };
+        let (mut shards, mut now, work) = (shards.map(shard), Mono(0), MS / 4);
+        let conditions = Conditions { has_queue: true, client_timeout, ..Conditions::default() };
         for _ in 0..40 {
             let running = shards.each_mut().map(|s| Vec::from_iter((0..s.free(now)).map(|_| s.take(now))));
             now = now + work * (running[0].len() + running[1].len()) as u32;
@@ -278,9 +282,33 @@ mod tests {
                 slots.adapt(now, conditions);
             }
         }
-        let [first, second] = shards.each_mut().map(|slots| slots.free(now));
+        (shards.each_mut().map(|slots| slots.free(now)), shards[0].latency())
+    }
+
+    /// One of them used to stay at the floor for as long as the overload lasted.
+    #[test]
+    fn shards_that_wait_for_the_same_peer_get_even_shares_while_clients_time_out() {
+        let ([first, second], latency) = share_a_peer([(FLOOR, 100), (4 * FLOOR, 100)], Some(480 * MS));
         assert!(first.abs_diff(second) <= INCREASE, "{first} and {second} slots");
-        assert!(shards[0].latency() <= 140 * MS, "{:?}", shards[0].latency());
+        assert!(latency <= 140 * MS, "{latency:?}");
+    }
+
+    /// Regression test: a strict bucket's leader served a third as many of its own clients as of another node's.
+    #[test]
+    fn a_slightly_lower_base_latency_does_not_starve_a_shard() {
+        let ([first, second], _) = share_a_peer([(2 * FLOOR, 61), (2 * FLOOR, 67)], None);
+        assert!(second < 2 * first, "{first} and {second} slots");
+    }
+
+    /// Regression test: the limit fell although the latency was near its target, since the throughput was far below what it allowed.
+    #[test]
+    fn slots_that_are_refilled_late_do_not_lower_the_limit() {
+        let mut slots = Slots { limit: Some(4 * FLOOR), base_latency: MS, ..Slots::default() };
+        let now = Mono(0) + 52 * MS;
+        let running = Vec::from_iter((0..2 * FLOOR).map(|_| slots.take(Mono(0))));
+        running.iter().for_each(|slot| _ = slots.measure(slot, now));
+        slots.adapt(now, Conditions { has_queue: true, ..Conditions::default() });
+        assert!(slots.limit >= Some(4 * FLOOR), "{:?}", slots.limit);
     }
 
     #[test]
