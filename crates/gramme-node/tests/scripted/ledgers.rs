@@ -1,5 +1,6 @@
 //! Tests the rules by which transactions commit through entries. The simulator's faults seldom meet the moments in which they matter.
 
+mod executors;
 mod homes;
 mod large;
 mod primaries;

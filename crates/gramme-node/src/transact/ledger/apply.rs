@@ -27,7 +27,9 @@ struct Attempt {
     term: Term,
     entry: Arc<Entry>,
     is_untouched: bool,
-    /// One for each change that has been begun and not awaited.
+    /// How many changes have been awaited.
+    awaited: usize,
+    /// One for each further change that has been begun.
     writes: Vec<Result<Option<PendingWrite>, Failure>>,
     result: Applied,
     must_repeat: bool,
@@ -95,7 +97,16 @@ impl Attempt {
             let is_untouched = std::mem::take(&mut leader.open.get_mut(&owner)?.is_untouched);
             let (term, entry) = (leader.ledger.term, leader.entry(owner)?.clone());
             let (writes, result) = (Vec::new(), Ok(Vec::new()));
-            Some(Attempt { partition, term, entry, is_untouched, writes, result, must_repeat: false })
+            Some(Attempt {
+                partition,
+                term,
+                entry,
+                is_untouched,
+                awaited: 0,
+                writes,
+                result,
+                must_repeat: false,
+            })
         })?
     }
 
@@ -156,11 +167,13 @@ impl Attempt {
     }
 
     async fn await_writes(&mut self, node: &Transactor) {
-        let partition = self.partition;
-        for write in std::mem::take(&mut self.writes) {
+        let (partition, entry) = (self.partition, self.entry.clone());
+        let changes = &entry.changes[self.awaited..];
+        self.awaited += self.writes.len();
+        for (write, change) in std::mem::take(&mut self.writes).into_iter().zip(changes) {
             let receipt = match write {
                 Ok(Some(write)) => write.finish().await.map(|done| Receipt::new(partition, &done)),
-                Ok(None) => Ok(unknown_receipt(node, partition)),
+                Ok(None) => Ok(unknown_receipt(node, change)),
                 Err(failure) => Err(failure),
             };
             match receipt {
@@ -227,10 +240,11 @@ fn is_replaced(record: &Record, seen: &Clock, stamp: Stamp) -> bool {
     !record.is_crdt() && record.last_written().is_some_and(is_later)
 }
 
-/// A receipt that names no write.
-pub(super) fn unknown_receipt(node: &Transactor, partition: PartitionId) -> Receipt {
+/// The receipt of an applied change whose dot is unknown. No home can confirm it later, so it must count the synced copies itself.
+pub(super) fn unknown_receipt(node: &Transactor, &Change { partition, ref put, .. }: &Change) -> Receipt {
     let copies = node.majority(partition) as u8;
-    Receipt { partition, incarnation: Incarnation::default(), first: 0, last: 0, copies, durable: 0 }
+    let durable = if node.settings(put.key.bucket()).buffered { 0 } else { copies };
+    Receipt { partition, incarnation: Incarnation::default(), first: 0, last: 0, copies, durable }
 }
 
 /// How many adopted changes of a large transaction are compared with the other homes' records at once.

@@ -304,10 +304,7 @@ impl Outcome {
         }
         let with_receipt = |change: &Arc<Change>| {
             let receipt = by_partition.get_mut(&change.partition).and_then(Iterator::next);
-            (
-                change.put.key.clone(),
-                receipt.unwrap_or_else(|| super::apply::unknown_receipt(node, change.partition)),
-            )
+            (change.put.key.clone(), receipt.unwrap_or_else(|| super::apply::unknown_receipt(node, change)))
         };
         Some(Ok(changes.iter().map(with_receipt).collect()))
     }
