@@ -110,9 +110,8 @@ impl Shard {
     /// Whether a GET may rely on this node's copy of a key: it lacks no acknowledged write, and no transaction is about to change it.
     pub(crate) fn may_read_unlocked(&self, partition: PartitionId, key: &Key) -> bool {
         usize::from(partition.0) < self.live.borrow().partitions()
-            && self.is_primary(partition)
+            && self.has_all_changes(partition, key)
             && !self.locks.table.borrow().is_locked_exclusively(partition, key)
-            && !self.is_held(partition, key, Held::Unapplied)
             && self.members_ahead(partition).is_empty()
     }
 

@@ -73,7 +73,8 @@ pub enum LedgerMessage {
     Answer { poll: u64, states: Vec<(PartitionId, EntryState)> },
     /// A new primary asks a home to promise its terms.
     Collect { terms: Vec<(PartitionId, Term)> },
-    /// The reply to `Collect`, once it is on disk. A home that has promised a higher term also answers `Append` with this.
+    /// The reply to `Collect`, once the promise is on disk, or at once to a primary that succeeds itself. A home that has promised a
+    /// higher term also answers `Append` with this.
     Promised { rows: Vec<LedgerRow> },
     /// A primary sends a home its latest ledgers.
     Append { ledgers: Vec<(PartitionId, Ledger)> },

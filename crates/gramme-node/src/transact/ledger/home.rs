@@ -64,29 +64,16 @@ pub(super) fn handle_collect(node: &Transactor, from: Address, mut terms: Vec<(P
         send_local(node, shard, from, LedgerMessage::Collect { terms }.into(), node.env.now());
     }
     let (mut rows, mut large, mut confirmed, mut batch) = (Vec::new(), Vec::new(), Vec::new(), 0);
-    let now = node.env.now();
     for (partition, term) in terms {
-        with_copy(node, partition, |copy| {
-            let is_new = rank(term) > rank(copy.row.promised);
-            if is_new && store(node, copy, LedgerRow { promised: term, ..copy.row.clone() }, false).is_err() {
-                return;
-            }
-            let LedgerRow { promised, ledger: own, .. } = &copy.row;
-            let will_adopt = *promised == term && own.term != term;
-            let row = LedgerRow { ledger: own.with_references(|_| !will_adopt), ..copy.row };
+        with_copy(node, partition, |copy| match promise(node, copy, term) {
             // A primary that succeeds itself only needs to know that no higher term is promised.
-            if *promised == term && own.term == term {
-                return confirmed.push(row);
+            Some(row) if row.promised == term && row.ledger.term == term => confirmed.push(row),
+            Some(row) => {
+                batch = batch.max(copy.batch);
+                let has_large = row.ledger.large_entries().next().is_some();
+                if has_large { large.push(vec![row]) } else { rows.push(row) }
             }
-            batch = batch.max(copy.batch);
-            match row.ledger.large_entries().map(|entry| entry.transaction.work()).max() {
-                None => rows.push(row),
-                Some(_) if !is_new && now < copy.sending_until => {}
-                Some(work) => {
-                    copy.sending_until = now + work / 4;
-                    large.push(vec![row]);
-                }
-            }
+            None => {}
         });
     }
     if !confirmed.is_empty() {
@@ -95,6 +82,22 @@ pub(super) fn handle_collect(node: &Transactor, from: Address, mut terms: Vec<(P
     for rows in std::iter::once(rows).filter(|rows| !rows.is_empty()).chain(large) {
         reply_once_durable(node, from, batch, LedgerMessage::Promised { rows });
     }
+}
+
+/// Promises a term, unless a higher one is promised. Returns the reply, or `None` if the disk refuses or the reply is still on its way.
+fn promise(node: &Transactor, copy: &mut HomeLedger, term: Term) -> Option<LedgerRow> {
+    let is_new = rank(term) > rank(copy.row.promised);
+    if is_new {
+        store(node, copy, LedgerRow { promised: term, ..copy.row.clone() }, false).ok()?;
+    }
+    let LedgerRow { promised, ledger: own, .. } = &copy.row;
+    let will_adopt = *promised == term && own.term != term;
+    let row = LedgerRow { ledger: own.with_references(|_| !will_adopt), ..copy.row };
+    if let Some(work) = row.ledger.large_entries().map(|entry| entry.transaction.work()).max() {
+        (is_new || node.env.now() >= copy.sending_until).then_some(())?;
+        copy.sending_until = node.env.now() + work / 4;
+    }
+    Some(row)
 }
 
 pub(super) fn handle_append(node: &Transactor, from: Address, mut ledgers: Vec<(PartitionId, Ledger)>) {

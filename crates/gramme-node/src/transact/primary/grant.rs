@@ -45,9 +45,13 @@ pub(in crate::transact) async fn grant(node: &Transactor, executor: Address, mut
             Some((number, read_values(node, &lock, &keys, &quorum_check).await))
         };
         let is_first = keys.iter().any(|(partition, _)| node.recovering_since(*partition).is_some());
-        set_awaits_first_grant(node, lock.owner, is_first);
+        if is_first {
+            set_awaits_first_grant(node, lock.owner, true);
+        }
         let read = with_heartbeat(node, &lock, pin!(reading)).await;
-        set_awaits_first_grant(node, lock.owner, false);
+        if is_first {
+            set_awaits_first_grant(node, lock.owner, false);
+        }
         let (number, messages) = match read {
             Some(Some(granted)) => granted,
             Some(None) if node.locks.has(lock.owner) => {
