@@ -26,7 +26,7 @@ pub(super) mod strings;
 pub(super) mod unanswered;
 
 use super::announce_work;
-use super::primary::read::latest_for_primary;
+use super::primary::check::latest_for_primary;
 use super::send::send_to_partition;
 use crate::env::Mono;
 use crate::peers::Arrival;

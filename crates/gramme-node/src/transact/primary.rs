@@ -3,7 +3,8 @@
 //! ```text
 //! grant           grants locks, with the values under them
 //! gate            delays a grant for the entries on its keys
-//! read            reads these values, and checks them with other homes
+//! check           asks other homes whether its copies are current
+//! read            reads the values
 //! value           builds a grant from a record
 //! change_id       gives the changes their ids
 //! refusals        finds out what storing a change would refuse
@@ -17,12 +18,13 @@
 
 pub(super) mod apply;
 pub(super) mod change_id;
+pub(super) mod check;
 pub(super) mod evict;
 pub(super) mod expire;
 pub(super) mod fence;
 mod gate;
 pub(super) mod grant;
-pub(super) mod read;
+mod read;
 pub(super) mod refusals;
 mod removal_budget;
 pub(super) mod takeover;

@@ -1,6 +1,7 @@
 //! Handles `Lock` at the primary: takes over the partitions if necessary, waits for the locks, and replies with the keys' values.
 
-use super::read::{QuorumCheck, ReadResult};
+use super::check::{QuorumCheck, check};
+use super::read::ReadResult;
 use super::takeover::Role;
 use super::{gate, read, takeover};
 use crate::coordinate::within;
@@ -41,7 +42,7 @@ pub(in crate::transact) async fn grant(node: &Transactor, executor: Address, mut
         }
         let reading = async {
             let gate::Passed { number, in_doubt } = gate::pass(node, &lock, &keys).await?;
-            let quorum_check = read::check(node, &lock, &keys, in_doubt).await;
+            let quorum_check = check(node, &lock, &keys, in_doubt).await;
             Some((number, read_values(node, &lock, &keys, &quorum_check).await))
         };
         let is_first = keys.iter().any(|(partition, _)| node.recovering_since(*partition).is_some());

@@ -10,7 +10,7 @@ use crate::transact::Transactor;
 use crate::transact::executor::state::Job;
 use crate::transact::failover::deadlines::{PROBE_AFTER, unless_lost};
 use crate::transact::mailbox::Mail;
-use crate::transact::primary::read::latest_for_primary;
+use crate::transact::primary::check::latest_for_primary;
 use crate::transact::primary::refusals::store_limits;
 use crate::transact::send::send_to_partition;
 use gramme_commands::round::Locked;
