@@ -262,13 +262,13 @@ fn next_event(events: &mut BufReader<ChildStdout>, child: &mut Child) -> Json {
     serde_json::from_str(&line).unwrap()
 }
 
-/// Returns the first of enough free ports for `nodes` nodes. They are below the ephemeral range, and differ for each cluster of each
-/// test process, so that nothing takes them between this check and their use.
+/// Returns the first of enough free ports for `nodes` nodes. They are between the scripts' and the ephemeral range, and differ for each
+/// cluster of each test process, so that nothing takes them between this check and their use.
 pub(crate) fn free_ports(nodes: u16) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {
         let attempt = NEXT.fetch_add(nodes.div_ceil(5), Ordering::Relaxed); // 50 ports serve five nodes
-        let port = 20_000 + ((std::process::id() % 40) as u16 * 300 + attempt * 50) % 12_000;
+        let port = 22_500 + ((std::process::id() % 30) as u16 * 300 + attempt * 50) % 9_500;
         let mut needed = (0..nodes).flat_map(|node| (0..3).map(move |door| port + 10 * node + door));
         if needed.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
             return port;
