@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 
 const tsc = fileURLToPath(new URL('../node_modules/typescript/bin/tsc', import.meta.url));
-const skip = !existsSync(tsc) && 'TypeScript is missing: type `npm ci` in clients/js';
+const skip = !existsSync(tsc) && 'TypeScript is missing, so types are not tested: run `npm ci` in clients/js';
 
 test('programs in TypeScript compile, and their mistakes do not', { skip }, () => {
   const { status, stdout } = spawnSync(process.execPath, [tsc, '-p', fileURLToPath(new URL('.', import.meta.url))]);
