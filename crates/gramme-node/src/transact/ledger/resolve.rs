@@ -36,6 +36,8 @@ pub(in crate::transact) struct Resolver {
     poll: u64,
     /// Only the executor has any. Until they are sent, the transaction cannot be committed.
     unsent: Vec<Unsent>,
+    /// The executor has passed the barrier, so snapshots wait for it.
+    is_executor: bool,
     step: Step,
     parts: BTreeMap<PartitionId, Part>,
     avoided: Avoided,
@@ -81,6 +83,7 @@ impl Resolver {
             transaction,
             poll,
             unsent: Vec::new(),
+            is_executor: false,
             step: Step::Vote,
             parts,
             avoided,
@@ -92,6 +95,7 @@ impl Resolver {
         for (partition, _) in &entries {
             self.parts.entry(*partition).and_modify(|part| part.is_unsent = true);
         }
+        self.is_executor = true;
         self.unsent.push(Unsent::new(to, grant, entries));
         self.send_steps();
     }
@@ -247,7 +251,9 @@ impl Resolver {
                 node.probe(part.primary);
             }
             if !node.reaches(part.primary) || waited >= ASK_AGAIN_AFTER && node.may_resend([part.primary]) {
-                node.barrier.note_failover();
+                if !self.is_executor || !node.reaches(part.primary) {
+                    node.barrier.note_failover();
+                }
                 part.asked_at = None;
                 // A takeover can outlast a question. If the search began anew meanwhile, another node would take over in turn.
                 let is_taking_over = part.insist != TakeoverPolicy::No

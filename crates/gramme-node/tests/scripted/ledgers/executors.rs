@@ -3,12 +3,12 @@
 use super::*;
 use crate::rounds::{find, granted, run};
 use gramme_node::request::{Request, Response};
-use gramme_wire::transact::{EntryState, Grant, Granted, Read};
+use gramme_wire::PeerReply;
+use gramme_wire::snapshot::{Cluster, SnapshotReply, SnapshotRequest, Step};
+use gramme_wire::transact::{EntryState, Grant, Granted, Ran, Read};
 
-/// Regression test: its receipts counted no synced copy, so every later WAITAOF of that connection timed out.
-#[test]
-fn a_transaction_that_another_node_has_finished_counts_as_synced() {
-    let harness = Harness::at_fallback();
+/// Runs a transaction whose primary answers after this long that another node has finished it.
+fn finished_after(harness: &Harness, ms: u64) -> Ran {
     let (primary, reply) =
         (harness.list[0], harness.request(Request::Run(Box::new(run(&["MSET", "a", "1", "b", "2"])))));
     let lock = |message| if let Transact::Lock(lock) = message { Some(lock) } else { None };
@@ -16,12 +16,35 @@ fn a_transaction_that_another_node_has_finished_counts_as_synced() {
     let (value, changes, tag, clock, refusal, id) = Default::default();
     let grant = Grant { read: Read::Value, value, changes, tag, clock, refusal, id, lacks_majority: false };
     let keys = lock.keys.into_iter().map(|wanted| wanted.key);
-    let granted = Granted { number: Some(7), ..granted(&harness, lock.owner, keys, &grant) };
-    exchange(&harness, primary, Transact::Granted(granted));
+    let granted = Granted { number: Some(7), ..granted(harness, lock.owner, keys, &grant) };
+    exchange(harness, primary, Transact::Granted(granted));
+    harness.pass_ms(ms);
     for state in [EntryState::Chosen, EntryState::Forgotten] {
         let states = vec![(PARTITION, state)];
-        tell(&harness, primary, LedgerMessage::Answer { poll: lock.owner.round, states });
+        tell(harness, primary, LedgerMessage::Answer { poll: lock.owner.round, states });
     }
     let Response::Ran(ran) = reply.response() else { panic!("the transaction is committed") };
+    *ran
+}
+
+/// Regression test: its receipts counted no synced copy, so every later WAITAOF of that connection timed out.
+#[test]
+fn a_transaction_that_another_node_has_finished_counts_as_synced() {
+    let ran = finished_after(&Harness::at_fallback(), 0);
     assert!(matches!(ran.receipts[..], [receipt] if receipt.durable == 2), "{:?}", ran.receipts);
+}
+
+/// Regression test: a repeated question counted as a failover, so one slow transaction in 3 s prevented all backups.
+#[test]
+fn a_snapshot_can_follow_a_slow_transaction_at_once() {
+    let harness = Harness::at_fallback();
+    finished_after(&harness, 230);
+    let cluster = Cluster { nodes: (1..=5).map(NodeId).collect(), groups: Vec::new() };
+    let request = SnapshotRequest::Step(1, Step::Prepare(Arc::new(cluster)));
+    harness.receive(harness.list[0], 1, 500_000, PeerRequest::Snapshot(Box::new(request)));
+    let reply = harness.take_sent().into_iter().find_map(|sent| match sent.body {
+        Body::Reply(PeerReply::Snapshot(reply)) => Some(*reply),
+        _ => None,
+    });
+    assert!(matches!(reply, Some(SnapshotReply::Done(_))), "{reply:?}");
 }
