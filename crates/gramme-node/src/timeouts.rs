@@ -71,6 +71,11 @@ impl Timeouts {
         self.silence() / 2
     }
 
+    /// A snapshot's view is dropped rather than delay a batch for longer.
+    pub(crate) fn view_delay(self) -> Duration {
+        self.request() / 4
+    }
+
     /// After a longer stall of its event loop, a node refuses the writes that have waited.
     pub(crate) fn freeze(self) -> Duration {
         self.scale_ms(FREEZE_MS)

@@ -126,7 +126,8 @@ async fn freeze(node: &Snapshots, id: u64, follow: Option<Follow>) -> Result<Rep
     let (shard, upkeep) = (node.options.shard, node.options.upkeep);
     let memory_bytes_max =
         upkeep.view_bytes_max.min(node.env.memory().limits.view_bytes(node.options.shards));
-    let view = node.store.open_view((shard, id), covered.collect(), memory_bytes_max);
+    let delay_max = node.timeouts().view_delay();
+    let view = node.store.open_view((shard, id), covered.collect(), memory_bytes_max, delay_max);
     let live = node.live();
     let membership =
         Membership { cluster: before.cluster, layouts: [live.reads_decree(), live.newest_decree()] };

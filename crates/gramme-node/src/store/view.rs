@@ -19,7 +19,7 @@ use crate::probe::Probe;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use gramme_core::PartitionId;
-use gramme_core::limits::{BATCH_BYTES_MAX, LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, REQUEST_MS};
+use gramme_core::limits::{BATCH_BYTES_MAX, LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX};
 use gramme_storage::{Batch, Change, EngineError, Pending, Scan, Values};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +38,8 @@ pub(crate) struct View {
     free_bytes: Cell<usize>,
     /// All the memory that it takes, including the engine's for its rows.
     memory_bytes: Cell<usize>,
+    /// The longest that it may delay a batch.
+    delay_max: Duration,
     /// Why it can no longer be read, as the rest of a sentence that begins with the node's name.
     loss: Cell<Option<&'static str>>,
 }
@@ -81,6 +83,7 @@ impl Store {
         (shard, id): (usize, u64),
         partitions: BTreeSet<PartitionId>,
         memory_bytes_max: usize,
+        delay_max: Duration,
     ) -> Rc<View> {
         let mut state = self.state.borrow_mut();
         state.seal_pending();
@@ -97,6 +100,7 @@ impl Store {
                 memory_bytes_max
             }),
             memory_bytes: Cell::new(0),
+            delay_max,
             loss: Cell::new(None),
         });
         self.views.borrow_mut().push(view.clone());
@@ -139,7 +143,7 @@ impl Store {
     /// Preserves the rows that a batch is about to change, for each view that must not show it.
     pub(super) async fn preserve(&self, id: BatchId, batch: &Batch, bulk: Option<&BulkRows>) -> Vec<Spill> {
         let views = Vec::from_iter(self.views.borrow().iter().filter(|view| view.batch < id).cloned());
-        let (give_up_at, mut spills) = (self.env.now() + DELAY_MAX, Vec::new());
+        let (began, mut spills) = (self.env.now(), Vec::new());
         for view in views {
             let mut spilled = Batch::new();
             let preserving = async {
@@ -153,7 +157,7 @@ impl Store {
                 }
                 Ok(())
             };
-            let result = match select(pin!(preserving), self.env.sleep_until(give_up_at)).await {
+            let result = match select(pin!(preserving), self.env.sleep_until(began + view.delay_max)).await {
                 Either::Left((result, _)) => result,
                 Either::Right(_) => Err("had to drop it for a large write or a slow disk"),
             };
@@ -280,8 +284,6 @@ pub(super) const ENTRY_BYTES: usize = 100;
 const VALUE_SHARE_DIVISOR: usize = 16;
 /// The node's partition, the kind of row, the shard and the view's id.
 const VIEW_PREFIX_BYTES: usize = 2 + 1 + 2 + 8;
-/// The longest that views may delay a batch.
-const DELAY_MAX: Duration = Duration::from_millis(REQUEST_MS / 4);
 /// A little below [`crate::memory::FULL_PERCENT`].
 const MEMORY_PERCENT_MAX: u64 = 85;
 const NEGLIGIBLE_BYTES: usize = 256 << 10;
