@@ -29,12 +29,7 @@ impl SnapshotFlags {
         if self.no_snapshot {
             return Ok(None);
         }
-        // With long timeouts, the wait after a node has failed outlasts one request.
-        let taken = match take(client, None).await? {
-            Err(_) => take(client, None).await?,
-            taken => taken,
-        };
-        taken.map(Some).map_err(|reason| failure("no snapshot can be taken", &reason))
+        take(client, None).await?.map(Some).map_err(|reason| failure("no snapshot can be taken", &reason))
     }
 }
 
@@ -47,6 +42,14 @@ pub fn failure(what: &str, reason: &str) -> Failure {
 
 /// Returns a new snapshot, or else the reason why the cluster takes none.
 pub async fn take(client: &Client, follower: Option<Follower>) -> Result<Result<Snapshot, String>, Failure> {
+    // With long timeouts, the wait after a node has failed outlasts one request.
+    match request(client, follower).await? {
+        Err(_) => request(client, follower).await,
+        taken => Ok(taken),
+    }
+}
+
+async fn request(client: &Client, follower: Option<Follower>) -> Result<Result<Snapshot, String>, Failure> {
     let taken: gramme_api::snapshot::Snapshot = match client.take_snapshot(follower).await {
         Ok(json) => parse(&json)?,
         Err(error) if error.kind() == Kind::Unreachable || error.status() == Some(UNAUTHORIZED) => {
