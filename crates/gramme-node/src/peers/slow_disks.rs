@@ -11,6 +11,8 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(crate) struct SlowDisks {
     reports: BTreeMap<NodeId, (Mono, Duration)>,
+    /// The peers that this node reached when it last checked whether a report was due.
+    told: Vec<NodeId>,
 }
 
 impl SlowDisks {
@@ -22,11 +24,19 @@ impl SlowDisks {
         self.reports.retain(|_, (at, _)| now.since(*at) < VALID_FOR);
     }
 
-    /// Whether a node with this latency must report it now.
-    pub(crate) fn is_due(&self, node: NodeId, latency: Duration, now: Mono) -> bool {
+    /// Whether this node must report its latency now. A peer that has missed the last report would choose other primaries.
+    pub(crate) fn is_due(
+        &mut self,
+        node: NodeId,
+        latency: Duration,
+        reached: Vec<NodeId>,
+        now: Mono,
+    ) -> bool {
+        let told = std::mem::replace(&mut self.told, reached);
+        let is_missed = || self.told.iter().any(|peer| !told.contains(peer));
         let is_outdated =
             |&(at, reported): &(Mono, Duration)| now.since(at) >= INTERVAL || latency >= 2 * reported;
-        latency > REPORTED_ABOVE && self.reports.get(&node).is_none_or(is_outdated)
+        latency > REPORTED_ABOVE && (self.reports.get(&node).is_none_or(is_outdated) || is_missed())
     }
 
     pub(crate) fn has_reported(&self, node: NodeId) -> bool {
@@ -65,11 +75,15 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_repeated_before_it_expires() {
+    fn a_report_is_repeated_for_a_new_peer_and_before_it_expires() {
         let mut disks = SlowDisks::default();
-        assert!(!disks.is_due(HOMES[0], REPORTED_ABOVE, Mono(0)) && disks.is_due(HOMES[0], SLOW, Mono(0)));
+        assert!(!disks.is_due(HOMES[0], REPORTED_ABOVE, vec![], Mono(0)));
+        assert!(disks.is_due(HOMES[0], SLOW, vec![], Mono(0)));
         disks.record(HOMES[0], SLOW, Mono(0));
-        assert!(!disks.is_due(HOMES[0], SLOW, Mono(0)) && disks.is_due(HOMES[0], SLOW, Mono(0) + INTERVAL));
+        assert!(!disks.is_due(HOMES[0], SLOW, vec![], Mono(0)));
+        let with_new_peer = [(); 2].map(|()| disks.is_due(HOMES[0], SLOW, vec![HOMES[1]], Mono(0)));
+        assert_eq!(with_new_peer, [true, false]);
+        assert!(disks.is_due(HOMES[0], SLOW, vec![], Mono(0) + INTERVAL));
         disks.expire(Mono(0) + VALID_FOR);
         assert!(!disks.is_slower(HOMES[0], HOMES.into_iter()));
     }

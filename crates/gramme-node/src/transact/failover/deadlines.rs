@@ -148,7 +148,8 @@ pub(crate) fn give_up_on_down_peers(node: &Transactor) {
 pub(crate) fn report_slow_disk(node: &Transactor) {
     let (now, latency) = (node.env.now(), node.store.sync_latency());
     node.slow_disks.borrow_mut().expire(now);
-    if node.slow_disks.borrow().is_due(node.id(), latency, now) {
+    let reached = node.peers().filter(|&peer| node.reaches(peer)).collect();
+    if node.slow_disks.borrow_mut().is_due(node.id(), latency, reached, now) {
         let sync_ms = u32::try_from(latency.as_millis()).unwrap_or(u32::MAX);
         for member in node.peers().chain([node.id()]) {
             send(node, Address { node: member, shard: 0 }, Transact::SlowDisk { sync_ms });
