@@ -35,6 +35,16 @@ jobs:
       - run: rustup component add clippy rustfmt
       - run: bash .ci/run
 
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup default 1.100
+      # Many of the other tests need Linux's namespaces, /proc or fault injection.
+      - run: cargo test --locked --workspace -- one_node:: apply:: documented::
+      - run: cargo test --locked --workspace --exclude gramme --exclude gramme-server --exclude gramme-sim
+
   advisories:
     runs-on: ubuntu-latest
     steps:

@@ -3,6 +3,8 @@
 //! Invariant: a file that is not [`Secrecy::Public`] is closed to other accounts before it gets its first byte.
 #![forbid(unsafe_code)]
 
+pub mod system;
+
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};

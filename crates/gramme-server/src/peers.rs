@@ -328,7 +328,7 @@ fn prepare(socket: &TcpStream) {
     let set = socket
         .set_nodelay(true)
         .and_then(|()| options.set_tcp_keepalive(&keepalive))
-        .and_then(|()| options.set_tcp_user_timeout(Some(SILENCE_MAX)));
+        .and_then(|()| gramme_files::system::close_if_unacknowledged(&options, SILENCE_MAX));
     if let Err(e) = set {
         tracing::debug!("cannot set the options of a peer's socket: {e}");
     }

@@ -1,6 +1,7 @@
 //! The command line of the simulator. `docs/simulator.md` explains how to use it.
 
 mod runs;
+#[cfg(target_os = "linux")]
 mod tripwire;
 
 use clap::{Args, Parser, Subcommand};
@@ -218,6 +219,7 @@ struct Replay {
 }
 
 fn main() -> ExitCode {
+    #[cfg(target_os = "linux")]
     tripwire::install();
     #[cfg(planted)]
     if let Err(what) = gramme_sim::harness::planted::plant_what_is_asked_for() {

@@ -8,7 +8,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 pub(crate) fn raise() -> Result<usize, String> {
     let limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
-        let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
+        // macOS has no hard limit, but may refuse a soft one above its OPEN_MAX.
+        let raised = Rlimit { current: limit.maximum.or(limit.current.max(Some(10_240))), ..limit };
         if let Err(e) = setrlimit(Resource::Nofile, raised) {
             tracing::warn!("the open file limit cannot be raised: {e}");
         }

@@ -142,6 +142,7 @@ pub(crate) fn only_the_job_of_a_worker_that_is_gone_comes_back() {
     subscriber.call("SUBSCRIBE __keyevent@0__:lpop");
     // Corked, so that the command and the end of the connection arrive in one packet.
     let gone = TcpStream::connect(cluster.resp(1)).unwrap();
+    #[cfg(target_os = "linux")]
     socket2::SockRef::from(&gone).set_tcp_cork(true).unwrap();
     Redis::over(gone).send(b"BLPOP jobs 0\r\n");
     assert_eq!(subscriber.read_reply(), "[message __keyevent@0__:lpop jobs]");

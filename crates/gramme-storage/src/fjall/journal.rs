@@ -111,7 +111,7 @@ fn rewrite_last_groups(path: &Path, end: u64) -> io::Result<()> {
 fn drop_page_cache(path: &Path) -> io::Result<()> {
     let file = File::open(path)?;
     file.sync_all()?;
-    Ok(rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?)
+    gramme_files::system::drop_cached(&file)
 }
 
 /// Durably writes the `CLEAN` file, which says that the store was closed with everything synced.

@@ -1,10 +1,10 @@
 //! The log engine's interface to the file system. Tests and simulators substitute [`super::brittle`].
 
 use rustix::fs::{FallocateFlags, fallocate};
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::io::Errno;
 use std::fs::{self, File, OpenOptions};
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::io::{self, IoSliceMut, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -153,13 +153,7 @@ impl DiskFile for Arc<File> {
     }
 
     fn read_cached(&self, bytes: &mut [u8], at: u64) -> bool {
-        let len = bytes.len();
-        loop {
-            match preadv2(&**self, &mut [IoSliceMut::new(bytes)], at, ReadWriteFlags::NOWAIT) {
-                Err(Errno::INTR) => {}
-                read => return read == Ok(len),
-            }
-        }
+        gramme_files::system::read_cached(self, bytes, at)
     }
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! Reads and writes that work around unreadable sectors.
 
 use super::disk::DiskFile;
+use gramme_files::system::DAMAGED_FILE_SYSTEM;
 use rustix::io::Errno;
 use std::io;
 
@@ -37,6 +38,6 @@ pub(super) fn write_around<F: DiskFile>(file: &F, bytes: &[u8], at: u64, file_le
 
 /// Whether the error means that the disk or the file system has lost these bytes.
 pub(super) fn is_unreadable(e: &io::Error) -> bool {
-    let lost = [Errno::IO, Errno::NODATA, Errno::BADMSG, Errno::ILSEQ, Errno::UCLEAN];
+    let lost = [Errno::IO, Errno::NODATA, Errno::BADMSG, Errno::ILSEQ, DAMAGED_FILE_SYSTEM];
     Errno::from_io_error(e).is_some_and(|errno| lost.contains(&errno))
 }

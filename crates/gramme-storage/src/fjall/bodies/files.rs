@@ -5,7 +5,6 @@
 use super::Locator;
 use crate::directory::{OpenError, io_error};
 use crate::engine::EngineError;
-use rustix::fs::{Advice, fadvise};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -113,8 +112,7 @@ impl ValueLog {
     pub(super) fn read(&self, locator: Locator) -> Result<Vec<u8>, EngineError> {
         let mut body = vec![0; locator.len as usize];
         // The neighbours of a body have nothing to do with it, so readahead would be wasted.
-        let file =
-            File::open(self.path(locator.file)).inspect(|file| _ = fadvise(file, 0, None, Advice::Random));
+        let file = File::open(self.path(locator.file)).inspect(gramme_files::system::disable_readahead);
         match file.and_then(|file| file.read_exact_at(&mut body, locator.offset.into())) {
             Ok(()) => Ok(body),
             Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => {

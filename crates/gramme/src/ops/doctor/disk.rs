@@ -18,7 +18,7 @@ pub(super) fn examine(dir: &Path) -> Result<Vec<Finding>, Failure> {
             dir.display()
         )));
     }
-    let in_memory = rustix::fs::statfs(dir).is_ok_and(|system| system.f_type == TMPFS);
+    let in_memory = gramme_files::system::is_in_memory(dir);
     let syncs = measure(dir).map_err(|e| Failure::io("syncs cannot be measured in", dir, &e))?;
     let space =
         rustix::fs::statvfs(dir).map_err(|e| Failure::io("cannot read the free space of", dir, &e.into()))?;
@@ -152,8 +152,6 @@ const SYNC_BAD: Duration = Duration::from_millis(100);
 const RESERVE_BYTES: u64 = 256 << 20;
 const FILES_BAD: u64 = 256;
 const FILES_WARN: u64 = 4096;
-/// Linux's file system type for tmpfs.
-const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
 #[cfg(test)]
 mod tests {
