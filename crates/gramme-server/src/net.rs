@@ -23,9 +23,17 @@ pub(crate) enum Door {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Serving,
+    /// The node has only asked to join, or has left the ring. It serves operators, but no data.
+    NoMember,
     /// The server accepts no new clients or calls, and finishes those in flight.
     Draining,
     Stopped,
+}
+
+impl Phase {
+    pub(crate) fn is_stopping(self) -> bool {
+        matches!(self, Phase::Draining | Phase::Stopped)
+    }
 }
 
 /// The addresses at which a server listens.

@@ -378,10 +378,12 @@ impl Server {
         warn_about_client_limit(&service);
         let runtime = runtime()?;
         let (memory, cluster) = (service.memory.clone(), service.cluster.clone());
+        let phase = self.phase.clone();
         let serve = async move {
             tokio::select! {
                 () = notes.follow(service.clone()) => {}
                 () = accept_loop(service, doors, sockets, admission) => {}
+                () = removal::follow_ring(&cluster, phase) => {}
                 () = memory.monitor() => {}
                 () = cluster.strict_file.clone().follow(cluster.rings()) => {}
                 () = cluster.keyring.reload_loop(cluster_file, cluster.hello.cluster) => {}

@@ -210,7 +210,11 @@ impl Service {
 
     /// Returns whether this node is shutting down.
     pub(crate) fn is_draining(&self) -> bool {
-        *self.phase.borrow() != Phase::Serving || self.cluster.presence.is_leaving()
+        self.phase.borrow().is_stopping() || self.cluster.presence.is_leaving()
+    }
+
+    pub(crate) fn is_member(&self) -> bool {
+        *self.phase.borrow() != Phase::NoMember
     }
 
     /// Returns each shard's status, including its view of the peers. Omits shards that do not respond.

@@ -195,13 +195,13 @@ fn readiness(node: Node) -> Readiness {
     readiness
 }
 
-/// Adds `Connection: close` to the response if the node is about to close its doors, so that the client does not send its next request on a
-/// closing connection.
+/// Adds `Connection: close` to the response if the node is about to close its doors or is no member, so that the client sends its next
+/// request elsewhere.
 async fn close_if_stopping(
     State(service): State<Arc<Service>>,
     mut response: Response<Body>,
 ) -> Response<Body> {
-    if service.cluster.presence.is_keep_alive_disabled() {
+    if service.cluster.presence.is_keep_alive_disabled() || !service.is_member() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response

@@ -20,7 +20,7 @@ use crate::doors::resp::console::Console;
 use crate::keys::lookalikes;
 use crate::net::memory_limit::STALL_TIMEOUT;
 use crate::net::throttling::is_retransmission;
-use crate::net::{ConnectionPermit, Door, Phase, client_state, connection_limit};
+use crate::net::{ConnectionPermit, Door, client_state, connection_limit};
 use crate::service::{Service, failure_of};
 use crate::telemetry::metrics::{Op, RequestResult, ShardMetrics};
 pub(crate) use admin::overview::Overview;
@@ -122,7 +122,7 @@ pub(crate) async fn serve(
             is_stale = Box::pin(begins_with_retransmitted_write(&socket, &service)) => if is_stale {
                 client_state::note_departure();
             },
-            _ = phase.wait_for(|phase| *phase != Phase::Serving) => return,
+            _ = phase.wait_for(|phase| phase.is_stopping()) => return,
             () = permit.evicted() => return,
         }
     }
@@ -179,7 +179,7 @@ pub(crate) async fn serve(
         let mut connection = std::pin::pin!(connection);
         tokio::select! {
             ended = connection.as_mut() => ended,
-            _ = phase.wait_for(|phase| *phase != Phase::Serving) => {
+            _ = phase.wait_for(|phase| phase.is_stopping()) => {
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }

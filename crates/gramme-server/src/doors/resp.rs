@@ -31,7 +31,7 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 pub(crate) use tracking::follow_changes;
 
-/// Serves one client until it disconnects or violates the protocol, or until this node drains.
+/// Serves one client until it disconnects or violates the protocol, or until this node drains or leaves the ring.
 pub(crate) async fn serve(
     shard: ShardHandle,
     redis: Arc<Shared>,
@@ -45,6 +45,9 @@ pub(crate) async fn serve(
         Some(Negotiated::Forbidden(socket)) => return Box::pin(permit.dismiss(socket, TLS_REQUIRED)).await,
         None => return,
     };
+    if !shard.service.is_member() {
+        return Box::pin(permit.dismiss(socket, NO_MEMBER)).await;
+    }
     let mut draining = std::pin::pin!(phase.wait_for(|phase| *phase != Phase::Serving));
     let mut evicted = std::pin::pin!(permit.evicted());
     let (Ok(address), Ok(door)) = (socket.peer_addr(), socket.local_addr()) else { return };
@@ -199,6 +202,8 @@ async fn await_io<T>(
 
 const TLS_REQUIRED: &[u8] =
     b"-ERR this node requires TLS for remote clients: use rediss:// instead of redis://, or redis-cli --tls\r\n";
+/// Client libraries take LOADING for a failure of the connection, and open another.
+const NO_MEMBER: &[u8] = b"-LOADING this node is not a member of the cluster: use another node\r\n";
 const SILENT: &[u8] = b"-ERR timed out waiting for the rest of the command, so the connection is closed\r\n";
 const UNREAD: &[u8] = b"-ERR the client read no replies while its commands waited, so the rest was not run and the connection is closed: read replies while you write, or send at most 64 MiB of commands at once\r\n";
 

@@ -250,14 +250,14 @@ impl ConnectionPermit {
         let mut phase = phase.clone();
         let negotiated = tokio::select! {
             negotiated = tls.negotiate(socket) => negotiated,
-            _ = phase.wait_for(|phase| *phase != Phase::Serving) => return None,
+            _ = phase.wait_for(|phase| phase.is_stopping()) => return None,
             () = self.evicted() => return None,
         };
         negotiated.inspect_err(|e| tracing::debug!("the TLS handshake with a client failed: {e}")).ok()
     }
 
     /// Sends a client an error, and disconnects it.
-    pub(crate) async fn dismiss(&self, socket: TcpStream, reply: &[u8]) {
+    pub(crate) async fn dismiss(&self, socket: impl Into<ClientStream>, reply: &[u8]) {
         // Ignores an error: if the client does not get the text, it still sees that the connection closes.
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, send_error(self.door, socket.into(), |_| reply.to_vec()))
             .await;

@@ -1,6 +1,6 @@
 //! A server's listening sockets, and the thread that accepts connections and distributes them to the shards.
 
-use super::{Phase, RunError};
+use super::RunError;
 use crate::config::settings::{ClientTls, Settings};
 use crate::config::tls::Tls;
 use crate::doors::{self, Doors};
@@ -107,7 +107,7 @@ pub(super) async fn accept_loop(
     };
     tokio::select! {
         _ = serving => {}
-        _ = phase.wait_for(|phase| *phase != Phase::Serving) => {}
+        _ = phase.wait_for(|phase| phase.is_stopping()) => {}
     }
 }
 

@@ -49,8 +49,14 @@ impl Readiness {
 }
 
 /// Returns each check's name, whether it passed, and an explanation.
-pub(crate) async fn checks(service: &Service) -> [(&'static str, bool, String); 4] {
-    evaluate(service).await.checks
+///
+/// A member that is being removed fails one more. It still serves, but load balancers need time to move its clients.
+pub(crate) async fn checks(service: &Service) -> Vec<(&'static str, bool, String)> {
+    let mut checks = Vec::from(evaluate(service).await.checks);
+    if service.is_member() && service.cluster.ring().newest.member(service.node()).is_none() {
+        checks.push(("member", false, "it is leaving the cluster".into()));
+    }
+    checks
 }
 
 /// Checks the shards and the members.
@@ -84,6 +90,10 @@ pub(crate) async fn evaluate(service: &Service) -> Readiness {
     let broken = shards.iter().find_map(|shard| shard.broken.clone());
     let verified_shards = shards.iter().filter(|shard| !shard.is_verifying).count();
     let has_verified = presence.has_verified(verified_shards == service.shards.count());
+    let refusal = match service.is_member() {
+        true => service.is_draining().then_some("it is shutting down"),
+        false => Some("it is not a member of the cluster"),
+    };
     let checks = [
         (
             "shards",
@@ -98,7 +108,7 @@ pub(crate) async fn evaluate(service: &Service) -> Readiness {
             }),
         ),
         ("quorum", has_quorum || is_first, detail),
-        ("serving", !service.is_draining() && !presence.is_leaving(), "not shutting down".into()),
+        ("serving", refusal.is_none(), refusal.unwrap_or("it is a member, and not shutting down").into()),
     ];
     Readiness { members, reachable, unreachable, has_quorum, checks }
 }

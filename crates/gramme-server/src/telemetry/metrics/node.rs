@@ -111,7 +111,7 @@ impl Collector for NodeMetrics {
         let cluster = |pick: fn((bool, usize, usize)) -> usize| sample.cluster.map(|c| pick(c) as f64);
         gauge(
             "gramme_ready",
-            "1 if /readyz answers 200, else 0.",
+            "1 if /readyz answers 200, or would if the node were not leaving the cluster; else 0.",
             cluster(|(ready, ..)| usize::from(ready)),
         )?;
         gauge("gramme_members", "Members of the cluster.", cluster(|(_, members, _)| members))?;
