@@ -10,7 +10,7 @@ from .checks import compare_with_model, export, lasting_items
 from .clients import APP_USER
 from .cluster import LASTING, PREFIXES, Backup, Cluster
 from .machines import Finding, Region, wait_until
-from .model import ABSENT, BUCKETS, CONVERTED, DATABASES, Item
+from .model import ABSENT, BUCKETS, CONVERTED, DATABASES, Item, User
 
 
 def make_strict(cluster: Cluster, dice: random.Random) -> None:
@@ -88,6 +88,24 @@ def change_users(cluster: Cluster, dice: random.Random) -> None:
         configuration.users[APP_USER].token = token
     region.run("user", "token", "remove", APP_USER, old_id)
     await_token(cluster, configuration.removed_tokens[-1], 401)
+
+
+def apply_file(cluster: Cluster, dice: random.Random) -> None:
+    """Applies a file with all buckets and users, and one more user. Only that may change."""
+    configuration, name = cluster.model.configuration, f"user-{dice.randrange(10**6)}"
+    configuration.users[name] = User(["read:carts"], f"{name}.{dice.randbytes(16).hex()}")
+    lines, file = [], cluster.site.directory / "setup.toml"
+    for bucket, settings in configuration.buckets.items():
+        lines += [f"[buckets.{bucket}]", *(f"{setting} = {json.dumps(value)}" for setting, value in settings.items())]
+    for user, account in configuration.users.items():
+        file.with_name(f"{user}.token").write_text(account.token)
+        lines += [f"[users.{user}]", f"rights = {json.dumps(account.rights)}", f'tokens = [{{ file = "{user}.token" }}]']
+    file.write_text("\n".join(lines))
+    changes = json.loads(cluster.home.run("apply", file, "--prune", "--json"))["changes"]
+    if [change.partition(":")[0] for change in changes] != [f"user {name}"]:
+        raise Finding(f"`gramme apply` should only have added {name}: {changes}")
+    await_token(cluster, configuration.users[name].token, 200)
+    cluster.home.run("apply", file, "--prune", "--check")
 
 
 def await_token(cluster: Cluster, token: str, status: int) -> None:

@@ -41,6 +41,7 @@ STEPS: dict[str, Callable[[Cluster, random.Random], None]] = {
     "flush": data_steps.flush,
     "change-settings": data_steps.change_settings,
     "change-users": data_steps.change_users,
+    "apply-file": data_steps.apply_file,
     "verify-replicas": data_steps.verify_replicas,
     "overload": load_steps.overload,
     "back-up": data_steps.back_up,

@@ -115,7 +115,8 @@ impl Nodes {
         Ok(self.builder()?.without_asking(&[format!("{scheme}://{address}")])?)
     }
 
-    fn builder(&self) -> Result<Builder, Failure> {
+    /// Returns a client's builder, with the token and the CA that the user gave.
+    pub fn builder(&self) -> Result<Builder, Failure> {
         let mut builder = Client::builder();
         if let Some(text) = text_variable("GRAMME_TIMEOUT_FACTOR") {
             let factor = text.parse().ok().filter(|factor| (1..=10).contains(factor));

@@ -20,6 +20,11 @@ impl Client {
         self.put_settings(bucket_path("/v1/buckets", bucket)?, settings).await
     }
 
+    /// Returns what [`Client::set_bucket`] would, and changes nothing.
+    pub async fn preview_bucket(&self, bucket: &str, settings: &Json) -> Result<Json, Error> {
+        self.put_settings(format!("{}?look=1", bucket_path("/v1/buckets", bucket)?), settings).await
+    }
+
     /// Like [`Client::set_bucket`], for settings from a backup: any bucket may get them, even if that closes a Redis database.
     pub async fn restore_bucket(&self, bucket: &str, settings: &Json) -> Result<Json, Error> {
         self.put_settings(format!("{}?restore=1", bucket_path("/v1/buckets", bucket)?), settings).await

@@ -46,6 +46,16 @@ impl Client {
         self.json(&with_long_timeout(NodeRequest::json(Method::POST, path(name)?, change)?)).await
     }
 
+    /// Gives a user exactly these `rights` and `tokens`, and returns the user; see docs/http-operators.md.
+    pub async fn set_user(&self, name: &str, user: &Json) -> Result<Json, Error> {
+        self.json(&with_long_timeout(NodeRequest::json(Method::PUT, path(name)?, user)?)).await
+    }
+
+    /// Returns what [`Client::set_user`] would, and changes nothing.
+    pub async fn preview_user(&self, name: &str, user: &Json) -> Result<Json, Error> {
+        self.json(&with_long_timeout(NodeRequest::json(Method::PUT, path(name)? + "?look=1", user)?)).await
+    }
+
     /// Removes a user.
     pub async fn remove_user(&self, name: &str) -> Result<Json, Error> {
         self.json(&with_long_timeout(NodeRequest::new(Method::POST, path(name)? + "/remove"))).await

@@ -46,3 +46,4 @@ pub use gramme_storage::delay_syncs;
 pub use gramme_storage::directory::has_store;
 pub use os::panics::exit_on_shard_panic;
 pub use telemetry::{load, logs};
+pub use users::tokens::hash_of_own_token;

@@ -6,7 +6,7 @@ pub(crate) mod verbs;
 
 use crate::data::{bucket, del, get, ls, put};
 use crate::node::{config, convert, server};
-use crate::ops::{bench, doctor, repair, ring, status, top, transfers, user};
+use crate::ops::{apply, bench, doctor, repair, ring, status, top, transfers, user};
 use crate::{cluster, completions, version};
 use clap::{Parser, Subcommand};
 use gramme_cli::failure::Failure;
@@ -74,6 +74,8 @@ enum Command {
     Bucket(bucket::Bucket),
     /// Show, add, change and remove users
     User(user::User),
+    /// Make buckets and users match a file
+    Apply(apply::Apply),
     /// Inject faults into a cluster of real processes, and check the responses that its clients got
     Chaos(tools::Chaos),
     /// Measure the throughput and latency of a cluster, or of any Redis server
@@ -117,6 +119,7 @@ impl Arguments {
             Command::Ring(ring) => ring.run(),
             Command::Bucket(bucket) => bucket.run(),
             Command::User(user) => user.run(),
+            Command::Apply(apply) => apply.run(),
             Command::Chaos(chaos) => chaos.run(),
             Command::Bench(bench) => bench.run(),
             Command::Completions(completions) => completions.run(),

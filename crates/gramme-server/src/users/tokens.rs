@@ -26,6 +26,14 @@ pub(crate) fn hash(token: &[u8]) -> TokenHash {
     hash
 }
 
+/// Returns the hexadecimal hash of a token that an operator has made for a user, or `None` if it does not look like a generated one.
+pub fn hash_of_own_token(name: &str, token: &str) -> Option<String> {
+    let secret = token.strip_prefix(name)?.strip_prefix('.')?;
+    let is_sound = secret.len() >= PASSWORD_BYTES_MIN
+        && secret.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'.');
+    is_sound.then(|| hex(&hash(token.as_bytes())))
+}
+
 /// Writes a hash as 64 hexadecimal digits.
 pub(crate) fn hex(hash: &[u8]) -> String {
     HEXLOWER.encode(hash)

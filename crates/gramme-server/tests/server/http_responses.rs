@@ -13,7 +13,7 @@ fn a_method_that_a_path_does_not_take_is_answered_with_the_one_that_was_meant() 
         ("POST", "/v1/kv/carts?key=u42", "use PUT to write a key"),
         ("POST", "/v1/buckets/carts", "use PUT to change a bucket's settings"),
         ("DELETE", "/v1/buckets/carts", "POST to /v1/buckets/BUCKET/remove deletes"),
-        ("PUT", "/v1/users/ann", "use POST to add or change a user"),
+        ("PATCH", "/v1/users/ann", "use POST to add or change a user"),
         ("GET", "/v1/buckets/carts/remove", "this path accepts POST, not GET"),
         ("PUT", "/v1/cluster/staged", "this path accepts POST and DELETE, not PUT"),
     ] {

@@ -228,7 +228,9 @@ async fn run_audited(
         };
         // An oversized body becomes an empty one, which the handler rejects.
         let read: Bytes = read.unwrap_or_default();
-        logged_body = format!(" {}", String::from_utf8_lossy(&read[..read.len().min(LOGGED_BYTES_MAX)]));
+        let has_tokens = method == Method::PUT && route.path.contains("{user}");
+        let shown = if has_tokens { without_tokens(&read).into() } else { read.clone() };
+        logged_body = format!(" {}", String::from_utf8_lossy(&shown[..shown.len().min(LOGGED_BYTES_MAX)]));
         Body::from(read)
     } else {
         body
@@ -255,7 +257,15 @@ fn target_for_log(users: &Users, route: &Route, uri: &Uri, is_done: bool) -> Str
     let named = route.path.split_once("{user}").and_then(|(before, _)| uri.path().strip_prefix(before));
     let Some(named) = named else { return uri.to_string() };
     let (name, rest) = named.split_at(named.find('/').unwrap_or(named.len()));
-    format!("/v1/users/{}{rest}", users.name_for_log(name, is_done))
+    let query = if input::is_dry_run(uri).unwrap_or(false) { "?look=1" } else { "" };
+    format!("/v1/users/{}{rest}{query}", users.name_for_log(name, is_done))
+}
+
+/// Returns the body that replaces a user, with only the number of its tokens.
+fn without_tokens(body: &[u8]) -> String {
+    let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    serde_json::json!({ "rights": body["rights"], "tokens": body["tokens"].as_array().map(Vec::len) })
+        .to_string()
 }
 
 /// The maximum number of body bytes in an audit log entry.

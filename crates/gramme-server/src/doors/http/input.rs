@@ -124,6 +124,11 @@ pub(super) fn query(uri: &Uri, known: &[&str]) -> Result<Parameters, Problem> {
     Ok(params)
 }
 
+/// Parses a query that may only ask for a dry run.
+pub(super) fn is_dry_run(uri: &Uri) -> Result<bool, Problem> {
+    Ok(query(uri, &["look"])?.iter().any(|(_, value)| value == b"1"))
+}
+
 /// Rejects unknown `Gramme-` headers.
 pub(super) fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
     for name in headers.keys() {

@@ -25,7 +25,7 @@ fn meant(method: &Method, path: &str) -> Option<&'static str> {
         ("/v1/buckets/{bucket}", "DELETE") => {
             "POST to /v1/buckets/BUCKET/remove deletes a bucket's keys and settings"
         }
-        ("/v1/users/{user}", "PUT" | "PATCH") => "use POST to add or change a user",
+        ("/v1/users/{user}", "PATCH") => "use POST to add or change a user",
         ("/v1/users/{user}", "DELETE") => "POST to /v1/users/USER/remove removes a user",
         _ => return None,
     })

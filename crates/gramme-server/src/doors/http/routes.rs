@@ -152,6 +152,7 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::POST, "/v1/users", All(Admin), Some(Audit::Path), || post(users::restore::post)),
     row(Method::GET, "/v1/users/{user}", All(Admin), None, || get(users::get)),
     row(Method::POST, "/v1/users/{user}", All(Admin), Some(Audit::Body), || post(users::post)),
+    row(Method::PUT, "/v1/users/{user}", All(Admin), Some(Audit::Body), || put(users::replace::put)),
     row(Method::POST, "/v1/users/{user}/remove", All(Admin), Some(Audit::Path), || post(users::remove)),
 ];
 

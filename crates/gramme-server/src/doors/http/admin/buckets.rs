@@ -88,14 +88,16 @@ pub(crate) async fn remove(
     Ok(Json(RemovedKeys { deleted: removed.keys as u64, next: removed.next.map(|next| next.text()) }))
 }
 
-/// `PUT /v1/buckets/{bucket}`: changes the options in the body, and returns all options.
+/// `PUT /v1/buckets/{bucket}`: changes the options in the body, and returns all options. With `?look=1` nothing changes.
 pub(crate) async fn put(
     State(service): State<Arc<Service>>,
     request: Request,
 ) -> Result<Json<Bucket>, Problem> {
     let (parts, body) = request.into_parts();
     let bucket = input::bucket_of(&parts.uri, PREFIX)?;
-    let is_restore = input::query(&parts.uri, &["restore"])?.iter().any(|(_, value)| value == b"1");
+    let query = input::query(&parts.uri, &["restore", "look"])?;
+    let [is_restore, is_dry_run] =
+        ["restore", "look"].map(|flag| query.iter().any(|(name, value)| name == flag && value == b"1"));
     let mut wanted = input::object(body, "{\"r\": \"one\", \"mode\": \"lww\"}").await?;
     majority::catch_up(&service, Topic::Bucket(bucket.clone())).await?;
     // This may read every key, so the settings are read after it.
@@ -106,13 +108,22 @@ pub(crate) async fn put(
     );
     let before = request_settings(&service, request::Request::Bucket(bucket.clone())).await?;
     let settings = changed(before, &bucket, &wanted, &service.layout(), service.region_id())?;
+    if is_strict {
+        strict::check(&service, &bucket, &settings).await?;
+    }
+    if is_dry_run {
+        let shown = describe(&service.layout(), service.region_id(), &bucket, &settings);
+        let will_be_strict = is_strict || !names_consistency && service.is_strict(&bucket);
+        let consistency = if will_be_strict { Some("strict".to_owned()) } else { shown.consistency.clone() };
+        return Ok(Json(Bucket { consistency, ..shown }));
+    }
     // A strict bucket overrules these, and keeps the values that it has shown when it is converted back.
     let converts = is_strict || names_consistency && service.is_strict(&bucket);
     let overruled = if converts { &["mode", "buffered", "evict", "commands_in"][..] } else { &[] };
     let names =
         SETTINGS.into_iter().filter(|name| wanted.contains_key(*name) || overruled.contains(name)).collect();
     if is_strict {
-        strict::convert(&service, &bucket, &settings).await?;
+        strict::convert(&service, &bucket).await?;
     } else if names_consistency {
         strict::convert_back(&service, &bucket).await?;
     }

@@ -1,6 +1,7 @@
 //! Handles `/v1/users`: lists, adds, changes and removes users. A token is returned only by the request that creates it, and cannot be read
 //! afterwards.
 
+pub(crate) mod replace;
 pub(crate) mod restore;
 
 use crate::doors::http::problem::{Problem, unknown};

@@ -16,12 +16,8 @@ use gramme_node::request::{AdminRequest, Request, Response};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Begins a bucket's conversion, and waits a little for it, which is enough for a small bucket.
-pub(super) async fn convert(
-    service: &Service,
-    bucket: &str,
-    settings: &BucketSettings,
-) -> Result<(), Problem> {
+/// Refuses a bucket that cannot be strict with these settings.
+pub(super) async fn check(service: &Service, bucket: &str, settings: &BucketSettings) -> Result<(), Problem> {
     if service.store.name() == "memory" {
         return Err(Problem::bad_request(
             "a strict bucket needs a disk, but this node uses the engine memory: set storage.engine to log",
@@ -30,7 +26,11 @@ pub(super) async fn convert(
     if !service.is_strict(bucket) {
         check_regions(service, bucket, settings).await?;
     }
-    settings.check_strict().map_err(Problem::bad_request)?;
+    settings.check_strict().map_err(Problem::bad_request)
+}
+
+/// Begins a bucket's conversion, and waits a little for it, which is enough for a small bucket.
+pub(super) async fn convert(service: &Service, bucket: &str) -> Result<(), Problem> {
     change(service, AdminRequest::MakeStrict(bucket.to_owned()).into()).await?;
     let opened = async {
         while !matches!(service.call(REQUEST_MS, AdminRequest::Inspect(bucket.to_owned()).into()).await, Response::Inspected(state) if state.stage.is_open())

@@ -37,7 +37,7 @@ pub(in crate::doors::http) async fn post(
     request: Request,
 ) -> Result<Json<api::RestoredUsers>, Problem> {
     let (parts, body) = request.into_parts();
-    let is_dry_run = input::query(&parts.uri, &["look"])?.iter().any(|(_, value)| value == b"1");
+    let is_dry_run = input::is_dry_run(&parts.uri)?;
     let (body, _permit) = input::value(&service, &parts.headers, body).await?;
     let body: Body = serde_json::from_slice(&body)
         .map_err(|e| Problem::bad_request(format!("the body is not a backup's list of users: {e}")))?;
@@ -63,7 +63,7 @@ pub(in crate::doors::http) async fn post(
     Ok(Json(api::RestoredUsers { added, kept }))
 }
 
-fn parse_user(saved: &SavedUser) -> Result<(String, User), String> {
+pub(super) fn parse_user(saved: &SavedUser) -> Result<(String, User), String> {
     let name = &saved.user;
     if !is_user_name(name) {
         return Err(format!("{name:?} is no name for a user"));
