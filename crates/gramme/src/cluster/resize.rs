@@ -12,6 +12,7 @@ use gramme_cli::failure::Failure;
 use gramme_cli::nodes::Nodes;
 use gramme_cli::output::{print_json, print_text, remark};
 use gramme_client::Client;
+use gramme_core::layout::staged::CLUSTER;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -23,18 +24,18 @@ use std::time::{Duration, Instant};
 pub(super) struct Resize {
     /// The names of all nodes that are to be members
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', required = true)]
-    to: Vec<String>,
-    /// Only remove the members that are not listed
-    #[arg(long)]
-    only_leaves: bool,
+    pub(super) to: Vec<String>,
+    /// Also raise the number of copies to this, or to the number of members if that is lower
+    #[arg(long, value_name = "N")]
+    pub(super) copies: Option<u8>,
     /// Wait until the data has moved; and before, for a running change, and up to five minutes for nodes that are missing
     #[arg(long)]
-    wait: bool,
+    pub(super) wait: bool,
     /// Print the changes as JSON, and no progress
     #[arg(long)]
-    json: bool,
+    pub(super) json: bool,
     #[command(flatten)]
-    nodes: Nodes,
+    pub(super) nodes: Nodes,
 }
 
 /// A change, the id of its node, and what it does in words.
@@ -52,10 +53,18 @@ enum Obstacle {
 
 impl Resize {
     pub(super) fn run(self) -> Result<(), Failure> {
-        self.nodes.clone().with_client(|client| async move { self.resize(&client).await })
+        self.nodes.clone().with_client(|client| async move {
+            let descriptions = self.resize(&client).await?;
+            match self.json {
+                true => print_json(&json!({ "changes": descriptions })),
+                false if descriptions.is_empty() => print_text("nothing to change"),
+                false => Ok(()),
+            }
+        })
     }
 
-    async fn resize(&self, client: &Client) -> Result<(), Failure> {
+    /// Returns what it has changed, in words.
+    pub(super) async fn resize(&self, client: &Client) -> Result<Vec<String>, Failure> {
         let changes = self.await_changes(client).await?;
         for (change, ..) in &changes {
             client.stage(&json!(change)).await?;
@@ -71,11 +80,7 @@ impl Resize {
                 self.follow(client, &committed).await?;
             }
         }
-        match self.json {
-            true => print_json(&json!({ "changes": descriptions })),
-            false if descriptions.is_empty() => print_text("nothing to change"),
-            false => Ok(()),
-        }
+        Ok(descriptions)
     }
 
     async fn await_changes(&self, client: &Client) -> Result<Vec<Described>, Failure> {
@@ -119,7 +124,7 @@ impl Resize {
                 .map(|node| (RingChange::leave(&node.id), node.id.clone(), format!("{} leaves", node.name))),
         );
         let mut members = staying.len() as u64;
-        for name in BTreeSet::from_iter(&self.to).into_iter().filter(|_| !self.only_leaves) {
+        for name in BTreeSet::from_iter(&self.to) {
             if let Some(member) = staying.iter().find(|member| member.name == *name) {
                 changes.extend(
                     zones.get(&member.id).and_then(Option::as_ref).filter(|zone| **zone != member.zone).map(
@@ -146,8 +151,10 @@ impl Resize {
                 status.layout.n
             )));
         }
-        if changes.is_empty() && self.only_leaves {
-            return Ok(changes);
+        let copies = self.copies.map_or(0, u64::from).min(members);
+        if copies > status.layout.n {
+            let change = RingChange::Copies { n: copies as usize };
+            changes.push((change, CLUSTER.to_string(), format!("N rises to {copies}")));
         }
         if let Some(down) = status.members.iter().find(|member| !member.is_self && !member.connected) {
             return Err(Obstacle::Passing(format!("{} is down: start it, or replace it", down.name)));

@@ -3,7 +3,7 @@
 use crate::local::{free_ports, gramme, output_text};
 use gramme_testing::{Redis, TIMEOUT_FACTOR, try_http, until};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Output, Stdio};
 
 struct Pods {
@@ -111,13 +111,28 @@ fn nodes_form_a_cluster_that_grows_shrinks_and_grows_again() {
     assert!(redis.call("INFO server").contains("availability_zone:zone-0"));
     assert!(redis.call("HELLO 3").ends_with("availability_zone zone-0]"));
     assert!(output_text(&pods.resize(&["--to", "p0,p1,p2"])).contains("p2 does not ask to join"));
-    assert!(output_text(&pods.resize(&["--to", "p7", "--only-leaves"])).contains("0 members cannot keep"));
 
     pods.resize_to("p0");
     assert!(pods.await_exit(1) && pods.dir.path().join("p1/data.removed").exists());
     pods.start(1);
-    assert!(pods.resize_to("p0,p1").contains("p1 joins"));
+    let grown = output_text(&pods.resize(&["--to", "p0,p1", "--copies", "3", "--wait"]));
+    assert!(grown.contains("p1 joins, N rises to 2"), "{grown}");
     assert_eq!(Redis::connect(pods.address(1, 1)).call("MGET a b c d"), "[1 2 3 4]");
+    assert!(output_text(&pods.resize(&["--to", "p0"])).contains("cannot keep 2 copies"));
+}
+
+/// Regression test: such a node was ready, and refused every command on connections that it kept open.
+#[test]
+fn a_node_that_asks_to_join_is_not_ready_and_keeps_no_redis_connection() {
+    let mut pods = Pods::new();
+    (0..2).for_each(|pod| pods.start(pod));
+    pods.await_text(1, "/readyz?verbose", "[-] serving: it is not a member");
+    let all = std::io::read_to_string(TcpStream::connect(pods.address(1, 1)).unwrap()).unwrap();
+    assert!(all.starts_with("-LOADING this node is not a member"), "{all}");
+    pods.await_text(0, LAYOUT, IS_MEMBER);
+    pods.resize_to("p0,p1");
+    pods.await_text(1, "/readyz", "ok");
+    assert_eq!(Redis::connect(pods.address(1, 1)).call("SET a 1"), "+OK");
 }
 
 #[test]
