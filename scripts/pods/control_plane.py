@@ -1,4 +1,4 @@
-"""etcd, the API server and the controllers of StatefulSets and Jobs, on the loopback address."""
+"""etcd, the API server and the controllers of StatefulSets and Deployments, on the loopback address."""
 
 import json
 import os
@@ -13,7 +13,7 @@ from typing import Any
 
 Json = dict[str, Any]
 SERVER, TOKEN = "https://127.0.0.1:6443", "not-a-real-token"
-CONTROLLERS = "statefulset,job,garbagecollector,serviceaccount,pvc-protection"
+CONTROLLERS = "statefulset,deployment,replicaset,garbagecollector,serviceaccount,pvc-protection"
 
 
 def wait_until(what: str, condition: Callable[[], object], seconds: float = 300) -> None:
@@ -32,7 +32,8 @@ class ControlPlane:
 
     def start(self) -> None:
         key, cert, tokens = (self.work / name for name in ("api.key", "api.pem", "tokens.csv"))
-        self.run(*f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=api -addext subjectAltName=IP:127.0.0.1 -keyout {key} -out {cert}".split())
+        extensions = "-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+        self.run(*f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=api {extensions} -keyout {key} -out {cert}".split())
         self.context = ssl.create_default_context(cafile=cert)
         tokens.write_text(f"{TOKEN},admin,admin,system:masters\n")
         config = {
@@ -46,7 +47,7 @@ class ControlPlane:
         self.spawn(
             f"kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --advertise-address 10.74.0.254 --tls-cert-file {cert}"
             f" --tls-private-key-file {key} --token-auth-file {tokens} --service-account-key-file {key} --service-account-signing-key-file {key}"
-            " --service-account-issuer local --service-cluster-ip-range 10.75.0.0/24"
+            " --service-account-issuer local --service-cluster-ip-range 10.75.0.0/24 --authorization-mode RBAC"
         )
         wait_until("the API server responds", lambda: self.call("GET", "/api/v1/namespaces/default"))
         self.spawn(f"kube-controller-manager --kubeconfig {self.work}/kubeconfig --controllers {CONTROLLERS} --leader-elect=false --secure-port 0")
@@ -61,11 +62,11 @@ class ControlPlane:
         with (self.work / f"{command.split(maxsplit=1)[0]}.log").open("ab") as log:
             self.processes.append(subprocess.Popen(command.split(), stdout=log, stderr=log))
 
-    def run(self, *command: str | Path) -> str:
-        """Runs a command such as helm or kubectl, which must succeed."""
+    def run(self, *command: str | Path, succeeds: bool = True) -> str:
+        """Runs a command such as helm or kubectl."""
         done = subprocess.run(command, env=self.environment, check=False, capture_output=True, text=True)
-        if done.returncode:
-            sys.exit(f"{' '.join(map(str, command))} failed: {done.stdout}{done.stderr}")
+        if (done.returncode == 0) != succeeds:
+            sys.exit(f"{' '.join(map(str, command))} has exited with {done.returncode}: {done.stdout}{done.stderr}")
         return done.stdout
 
     def call(self, method: str, path: str, body: Json | None = None) -> Json:

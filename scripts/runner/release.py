@@ -55,8 +55,8 @@ PARTS = [
     alone("machines", 10, [MACHINES], ["root", "dpkg-deb", "syft", "debootstrap", "systemd-nspawn", "ip"]),
     alone(
         "statefulset",
-        15,
-        ["scripts/statefulset.py", "scripts/statefulset.py --adopt"],
+        20,
+        [f"scripts/statefulset.py {play}" for play in ("chart", "apply", "adoption")],
         ["root", "ip", "helm", "kubectl", "etcd", "kube-apiserver"],
     ),
     alone("large-data", 60, ["scripts/large-data.py --gb 5"], ["root"]),

@@ -4,6 +4,7 @@
 mod bootstrap;
 pub(crate) mod cert;
 mod commit;
+mod controller;
 mod follow;
 mod history;
 mod init;
@@ -12,7 +13,7 @@ mod region;
 mod rekey;
 mod resize;
 mod secret;
-mod seed;
+pub(crate) mod seed;
 mod show;
 mod stage;
 mod upgrade;
@@ -21,6 +22,7 @@ use bootstrap::Bootstrap;
 use cert::Cert;
 use clap::{Args, Subcommand};
 use commit::{Commit, ForceCommit};
+use controller::Controller;
 use gramme_cli::failure::Failure;
 use history::History;
 use init::Init;
@@ -81,6 +83,8 @@ enum Action {
     Commit(Commit),
     /// Stage and commit what turns the members into a list of names
     Resize(Resize),
+    /// Keep a Kubernetes StatefulSet at a number of members; the Helm chart runs this
+    Controller(Controller),
     /// Abort the change in progress, and return to the layout that nodes read from
     Abort(Abort),
     /// Show all layouts so far
@@ -98,6 +102,7 @@ impl Cluster {
             Action::Seed(seed) => seed.run(),
             Action::Bootstrap(bootstrap) => bootstrap.run(),
             Action::Resize(resize) => resize.run(),
+            Action::Controller(controller) => controller.run(),
             Action::Cert(cert) => cert.run(),
             Action::Secret(secret) => secret.run(),
             Action::Rekey(rekey) => rekey.run(),

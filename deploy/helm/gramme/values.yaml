@@ -5,20 +5,36 @@ image:
   repository: gramme
   # By default, the chart's release.
   tag: ""
+  # Such as sha256:0123...; it takes precedence over the tag.
+  digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# The number of nodes. Change it only with `helm upgrade`, which moves the data first.
+# The number of nodes. The controller moves the data before it removes a pod.
 replicas: 3
+# How many nodes keep each key, as far as there are so many. The controller raises the number, but never lowers it.
+copies: 3
 
-# These two go into the generated Secret, so they count only at the first installation.
+# The name of the StatefulSet and the Service, instead of one from the release's name. It cannot be changed later.
+fullnameOverride: ""
+
+# These three go into the generated Secret, so they count only at the first installation.
 partitions: 1024
 # More names by which clients reach the Service with TLS.
 extraHosts: []
-# A Secret from `gramme cluster seed`, instead of a generated one. Argo CD and `helm template` need this.
+clusterDomain: cluster.local
+# A Secret from `gramme cluster seed`, instead of a generated one.
 existingSecret: ""
 
+# Another certificate for the nodes than the one in that Secret. To change the CA later, stop all nodes first.
+certificate:
+  # An issuer of cert-manager, such as { name: gramme-ca, kind: Issuer }.
+  issuerRef: {}
+  # The Secret with tls.crt, tls.key and ca.crt: the one for the issuer to write, or your own.
+  secret: ""
+
 storage:
+  # It can be raised, if the class allows volumes to grow.
   size: 20Gi
   # By default, the cluster's default class.
   className: ""
@@ -39,14 +55,43 @@ settings:
     # `optional` also accepts clients without TLS, whose tokens then cross the network in plaintext.
     clients: required
 
+# As in docs/apply.md, such as `sessions: { mode: lww, ttl: 1h }`.
+buckets: {}
+# Such as `shop: { rights: ["read:carts"], tokens: [{ secret: shop, key: token }] }`.
+users: {}
+
 # A restarted node first gets what it has missed. Only then may the next one stop.
 minReadySeconds: 10
 # `required` gives each node a machine of its own. Use `preferred` to try the chart on fewer machines.
 antiAffinity: required
+# For the nodes. A podAntiAffinity here replaces that of antiAffinity.
+affinity: {}
+priorityClassName: ""
+serviceAccountName: ""
+podAnnotations: {}
+extraVolumes: []
+extraVolumeMounts: []
+
+# For all pods.
 nodeSelector: {}
 tolerations: []
-priorityClassName: ""
-podAnnotations: {}
+podLabels: {}
+# On OpenShift, set the three ids to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 7400
+  runAsGroup: 7400
+  fsGroup: 7400
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+
+# For all objects.
+commonLabels: {}
+
+# The clients' Service. It also takes loadBalancerClass, loadBalancerSourceRanges, externalTrafficPolicy and trafficDistribution.
+service:
+  type: ClusterIP
+  annotations: {}
 
 networkPolicy:
   # Admits only the pods of this namespace that have the label RELEASE-client: "true".

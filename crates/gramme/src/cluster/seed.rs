@@ -66,7 +66,9 @@ impl Seed {
 
     /// The file that defines the cluster comes last, so that an interrupted command can be repeated.
     fn create(&self) -> Result<(), Failure> {
-        check_hosts(&self.host)?;
+        check_hosts(&Vec::from_iter(
+            self.host.iter().map(|host| host.strip_prefix("*.").unwrap_or(host).to_owned()),
+        ))?;
         let (cluster, authority, token, last_file) = match &self.adopt {
             Some(directory) => {
                 let (cluster, operator) = (find_cluster_file(directory)?, directory.join("operator"));
@@ -114,6 +116,18 @@ impl Seed {
     }
 }
 
+/// Writes the files of a new cluster into an empty directory.
+pub(super) fn write(
+    out: &Path,
+    founders: Vec<String>,
+    (domain, host): (&str, &[String]),
+    (n, partitions): (usize, usize),
+) -> Result<(), Failure> {
+    let (domain, host, out) = (Some(domain.to_owned()), host.to_vec(), out.to_owned());
+    Seed { founders, domain, host, n, partitions, adopt: None, cluster_file: false, out, json: false }
+        .create()
+}
+
 /// Reads the cluster file of any node in a directory of `gramme cluster init`.
 fn find_cluster_file(directory: &Path) -> Result<ClusterFile, Failure> {
     let entries = directory.read_dir().map_err(|e| Failure::io("cannot look into", directory, &e))?;
@@ -128,7 +142,7 @@ fn find_cluster_file(directory: &Path) -> Result<ClusterFile, Failure> {
     ClusterFile::read(&path.ok_or_else(missing)?).map_err(|e| Failure::failed(e.to_string()))
 }
 
-const SEED_FILE: &str = "seed.toml";
-const TOKEN: &str = "token";
-/// The CA's key is not kept, so the certificate lasts as long as the CA.
-const DAYS: u32 = 3650;
+pub(crate) const SEED_FILE: &str = "seed.toml";
+pub(crate) const TOKEN: &str = "token";
+/// Nobody renews the certificate, so it lasts as long as the CA.
+pub(crate) const DAYS: u32 = 3650;

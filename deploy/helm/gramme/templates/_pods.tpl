@@ -1,13 +1,8 @@
 {{/* The fields that all pods share. */}}
 {{- define "gramme.pod" -}}
-automountServiceAccountToken: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 7400
-  runAsGroup: 7400
-  fsGroup: 7400
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: { type: RuntimeDefault }
+securityContext: {{ toJson .Values.podSecurityContext }}
+# With a lower value, musl does not resolve the pods' hosts.
+dnsConfig: { options: [{ name: ndots, value: "5" }] }
 imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
 nodeSelector: {{ toJson .Values.nodeSelector }}
 tolerations: {{ toJson .Values.tolerations }}
@@ -15,7 +10,8 @@ tolerations: {{ toJson .Values.tolerations }}
 
 {{/* The fields that all containers share. */}}
 {{- define "gramme.container" -}}
-image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+{{- $tag := .Values.image.tag | default .Chart.AppVersion | toJson | trimAll "\"" -}}
+image: "{{ .Values.image.repository }}:{{ $tag }}{{ with .Values.image.digest }}@{{ . }}{{ end }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false
@@ -23,8 +19,8 @@ securityContext:
   capabilities: { drop: ["ALL"] }
 {{- end }}
 
-{{/* The variables with which a job finds the cluster. */}}
+{{/* The variables with which a command reaches the cluster. */}}
 {{- define "gramme.client" -}}
 - { name: GRAMME_NODE, value: "https://{{ include "gramme.name" . }}:7400" }
-- { name: GRAMME_CA, value: /etc/gramme/ca.pem }
+- { name: GRAMME_TIMEOUT_FACTOR, value: {{ dig "server" "timeout_factor" 1 .Values.settings | toJson | quote }} }
 {{- end }}

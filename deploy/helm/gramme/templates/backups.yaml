@@ -4,6 +4,7 @@
 {{- define "gramme.backupPod" -}}
 {{ include "gramme.pod" . }}
 serviceAccountName: {{ include "gramme.name" . }}-backup
+automountServiceAccountToken: false
 volumes:
   - name: files
     projected:
@@ -13,7 +14,7 @@ volumes:
         - secret: { name: {{ .Values.backup.filesSecret }}, items: [{ key: backup.key, path: backup.key }] }
         {{- end }}
         - secret: { name: {{ .Values.backup.filesSecret }}, items: [{ key: s3-ca.pem, path: s3-ca.pem }] }
-        - secret: { name: {{ include "gramme.secret" . }}, items: [{ key: ca.pem, path: ca.pem }] }
+        - {{ include "gramme.caSource" . }}
 {{- end }}
 
 {{- define "gramme.backupContainer" -}}
@@ -24,6 +25,7 @@ volumes:
   envFrom: [{ secretRef: { name: {{ .root.Values.backup.envSecret }} } }]
   env:
     {{- include "gramme.client" .root | nindent 4 }}
+    - { name: GRAMME_CA, value: /etc/gramme/ca.pem }
     {{- if not .root.Values.backup.unencrypted }}
     - { name: GRAMME_BACKUP_IDENTITY, value: /etc/gramme/backup.key }
     {{- end }}
@@ -38,7 +40,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}
-  labels: {{- include "gramme.labels" . | nindent 4 }}
+  labels: {{ include "gramme.labels" . }}
   annotations: {{ toJson $backup.serviceAccountAnnotations }}
 {{- end }}
 {{- with $backup.location }}
@@ -47,7 +49,7 @@ apiVersion: batch/v1
 kind: CronJob
 metadata:
   name: {{ $name }}
-  labels: {{- include "gramme.labels" $ | nindent 4 }}
+  labels: {{ include "gramme.labels" $ }}
 spec:
   schedule: {{ quote $backup.schedule }}
   concurrencyPolicy: Forbid
@@ -57,7 +59,7 @@ spec:
       activeDeadlineSeconds: 72000
       template:
         metadata:
-          labels: { app: {{ $name }} }
+          labels: {{ include "gramme.podLabels" (dict "root" $ "own" (dict "app" $name)) }}
         spec:
           {{- include "gramme.backupPod" $ | nindent 10 }}
           restartPolicy: Never
@@ -75,7 +77,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}-follow
-  labels: {{- include "gramme.labels" $ | nindent 4 }}
+  labels: {{ include "gramme.labels" $ }}
 spec:
   replicas: 1
   strategy: { type: Recreate }
@@ -83,7 +85,7 @@ spec:
     matchLabels: { app: {{ $name }}, app.kubernetes.io/component: follow }
   template:
     metadata:
-      labels: { app: {{ $name }}, app.kubernetes.io/component: follow }
+      labels: {{ include "gramme.podLabels" (dict "root" $ "own" (dict "app" $name "app.kubernetes.io/component" "follow")) }}
     spec:
       {{- include "gramme.backupPod" $ | nindent 6 }}
       # It may be killed at any time.

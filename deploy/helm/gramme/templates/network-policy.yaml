@@ -5,7 +5,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ $name }}
-  labels: {{- include "gramme.labels" . | nindent 4 }}
+  labels: {{ include "gramme.labels" . }}
 spec:
   podSelector:
     matchLabels: { app: {{ $name }} }
@@ -17,7 +17,7 @@ spec:
     - from: [{ podSelector: { matchLabels: { {{ $name }}-client: "true" } } }]
       ports: [{ port: 7400 }, { port: 7401 }]
     - from:
-        - podSelector: { matchLabels: { app: {{ $name }}-resize } }
+        - podSelector: { matchLabels: { app: {{ $name }}-controller } }
         - podSelector: { matchLabels: { app: {{ $name }}-backup } }
         {{- if .Values.monitoring.enabled }}
         - { namespaceSelector: {}, podSelector: { matchLabels: { app.kubernetes.io/name: prometheus } } }

@@ -1,13 +1,18 @@
 {{- $name := include "gramme.name" . }}
-# Its selector and volumes are those of deploy/kubernetes/gramme.yaml, so that such a cluster can adopt the chart.
+{{- $certificate := include "gramme.certificate" . }}
+{{- $size := .Values.storage.size }}
+{{- /* The template of the claims cannot be changed, so the controller enlarges the claims themselves. */}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $size = (first .spec.volumeClaimTemplates).spec.resources.requests.storage }}
+{{- end }}
+# It has no `replicas`. Only the controller sets that, since a pod must hand over its data before it goes.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
-  labels: {{- include "gramme.labels" . | nindent 4 }}
+  labels: {{ include "gramme.labels" . }}
 spec:
   serviceName: {{ $name }}-peers
-  replicas: {{ .Values.replicas }}
   # A new cluster forms only once all pods run. Updates still go from one to the next.
   podManagementPolicy: Parallel
   minReadySeconds: {{ .Values.minReadySeconds }}
@@ -15,15 +20,19 @@ spec:
     matchLabels: { app: {{ $name }} }
   template:
     metadata:
-      labels:
-        app: {{ $name }}
-        {{- include "gramme.labels" . | nindent 8 }}
+      labels: {{ include "gramme.podLabels" (dict "root" . "own" (dict "app" $name)) }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
       {{- include "gramme.pod" . | nindent 6 }}
+      serviceAccountName: {{ quote .Values.serviceAccountName }}
+      automountServiceAccountToken: false
       priorityClassName: {{ quote .Values.priorityClassName }}
       terminationGracePeriodSeconds: {{ add 30 (dig "server" "drain_seconds" 0 .Values.settings) }}
       affinity:
+        {{- range $kind, $rules := .Values.affinity }}
+        {{ $kind }}: {{ toJson $rules }}
+        {{- end }}
+        {{- if not .Values.affinity.podAntiAffinity }}
         podAntiAffinity:
           {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (dict "app" $name)) }}
           {{- if eq .Values.antiAffinity "required" }}
@@ -31,6 +40,7 @@ spec:
           {{- else }}
           preferredDuringSchedulingIgnoredDuringExecution: [{ weight: 100, podAffinityTerm: {{ toJson $term }} }]
           {{- end }}
+        {{- end }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -57,7 +67,7 @@ spec:
             {{- end }}
             # For `kubectl exec POD -- gramme status`.
             - { name: GRAMME_NODE, value: "https://localhost:7400" }
-            - { name: GRAMME_CA, value: /etc/gramme/ca.pem }
+            - { name: GRAMME_CA, value: /etc/gramme{{ if $certificate }}-tls{{ end }}/ca.pem }
             - { name: GRAMME_TOKEN_FILE, value: /etc/gramme/token }
           ports:
             - { name: http, containerPort: 7400 }
@@ -82,9 +92,25 @@ spec:
             - { name: data, mountPath: /var/lib/gramme }
             - { name: secret, mountPath: /etc/gramme, readOnly: true }
             - { name: settings, mountPath: /etc/gramme-settings, readOnly: true }
+            {{- if $certificate }}
+            - { name: tls, mountPath: /etc/gramme-tls, readOnly: true }
+            {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
         - { name: secret, secret: { secretName: {{ include "gramme.secret" . }}, defaultMode: 0440 } }
         - { name: settings, configMap: { name: {{ $name }} } }
+        {{- with $certificate }}
+        - name: tls
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 0440
+            items: [{ key: tls.crt, path: node.pem }, { key: tls.key, path: node.key }, { key: ca.crt, path: ca.pem }]
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -94,14 +120,14 @@ spec:
         storageClassName: {{ quote . }}
         {{- end }}
         resources:
-          requests: { storage: {{ .Values.storage.size }} }
+          requests: { storage: {{ quote $size }} }
 ---
 # Lets Kubernetes drain a machine only while all other nodes are up.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
-  labels: {{- include "gramme.labels" . | nindent 4 }}
+  labels: {{ include "gramme.labels" . }}
 spec:
   maxUnavailable: 1
   selector:

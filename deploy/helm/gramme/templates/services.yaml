@@ -4,8 +4,12 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
-  labels: {{- include "gramme.labels" . | nindent 4 }}
+  labels: {{ include "gramme.labels" . }}
+  annotations: {{ toJson .Values.service.annotations }}
 spec:
+  {{- range $field, $value := omit .Values.service "annotations" }}
+  {{ $field }}: {{ toJson $value }}
+  {{- end }}
   selector: { app: {{ $name }} }
   ports:
     - { name: http, port: 7400 }
@@ -16,9 +20,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-peers
-  labels:
-    {{- include "gramme.labels" . | nindent 4 }}
-    app.kubernetes.io/component: peers
+  labels: {{ set (include "gramme.labels" . | fromJson) "app.kubernetes.io/component" "peers" | toJson }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

@@ -1,10 +1,11 @@
 {{- $name := include "gramme.name" . }}
+{{- $tls := include "gramme.certificate" . | empty | ternary "/etc/gramme" "/etc/gramme-tls" }}
 # The list of pods is here and not in their template, so that a resize restarts none of them.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
-  labels: {{- include "gramme.labels" . | nindent 4 }}
+  labels: {{ include "gramme.labels" . }}
 data:
   gramme.toml: |
     [cluster]
@@ -27,6 +28,6 @@ data:
     token_file = "/etc/gramme/token"
 
     [tls]
-    cert = "/etc/gramme/node.pem"
-    key = "/etc/gramme/node.key"
-    ca = "/etc/gramme/ca.pem"
+    cert = "{{ $tls }}/node.pem"
+    key = "{{ $tls }}/node.key"
+    ca = "{{ $tls }}/ca.pem"
