@@ -244,7 +244,8 @@ def scheduled_commands(location: str) -> Iterator[tuple[str, list[list[str]]]]:
     unit = re.sub(r"\$\{(\w+)\}", lambda match: variables[match[1]], unit).replace("$$", "$").replace("%%", "%")
     unit = unit.replace(" $BACKUP_FLAGS", "")
     yield "the systemd service", [shlex.split(line) for line in re.findall(r"^ExecStart=(.*)", unit, re.MULTILINE)]
-    job = (ROOT / "deploy/kubernetes/backup.yaml").read_text().replace("$(BACKUP_LOCATION)", location)
+    render = ["helm", "template", f"{ROOT}/deploy/helm/gramme", "--set", "backup.location=s3://LOCATION", "--show-only", "templates/backups.yaml"]
+    job = subprocess.run(render, check=True, capture_output=True, text=True).stdout.replace("s3://LOCATION", location)
     yield "the CronJob", [["gramme", *json.loads(args)] for args in re.findall(r"args: (.*)", job)]
 
 

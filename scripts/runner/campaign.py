@@ -85,7 +85,7 @@ CLUSTER = [
     cluster("region-faults", 2, ["scripts/region-faults.py"]),
     cluster("feed", 2, ["scripts/feed.py", "scripts/feed.py --strict"]),
     cluster("caches", 1, ["scripts/caches.py --times 3"], REDIS),
-    cluster("backups", 2, ["scripts/backups.py"], ["weed", "openssl"]),
+    cluster("backups", 2, ["scripts/backups.py"], ["weed", "openssl", "helm"]),
     cluster("restores", 3, ["scripts/restore-model.py --seed {first} --sequences 16 --jobs 4 --s3 4"], ["weed", "faketime", "ip", "unshare"]),
     cluster("dashboard", 5, ["scripts/ui.py"], ["npm", *REDIS]),
     cluster("libraries", 4, [f"scripts/works-with/run {libraries()}"], ["npm", *REDIS]),
