@@ -28,12 +28,13 @@ pub(super) fn text(cluster: &DevCluster, active: &[usize], status: &[Json], elap
     };
     format!(
         "{} in {dir}, ready in {:.1} s\n\n{nodes}\n\n{regions}In a browser: http://{}/ui\n\nTry\n  {}\n\n\
-         Ctrl-C stops all nodes; {dir} keeps the data.",
+         Ctrl-C stops all nodes; {dir} {fate}.",
         counted(active.len() as u64, "node", "nodes"),
         elapsed.as_secs_f64(),
         cluster.http(first(active)),
         examples.join("\n  "),
         dir = cluster.dir.display(),
+        fate = if cluster.is_temporary { "is then deleted" } else { "keeps the data" },
     )
 }
 

@@ -33,6 +33,7 @@ pub(super) struct DevCluster {
     pub(super) spec: ClusterSpec,
     /// Whether this command created the directory.
     pub(super) is_new: bool,
+    pub(super) is_temporary: bool,
     /// The round trip time between regions.
     pub(super) region_delay: Duration,
     /// The bandwidth into each region.
@@ -122,6 +123,7 @@ fn read(start: &Start) -> Result<DevCluster, Failure> {
         dir,
         spec,
         is_new,
+        is_temporary: start.temp,
         region_delay,
         region_bytes_per_s: start.region_bandwidth,
         redis_role: start.redis_role.as_deref().map(str::to_ascii_lowercase),
@@ -376,11 +378,11 @@ pub(super) fn write(path: &Path, text: &str) -> Result<(), Failure> {
 
 pub(super) const DEV_FILE: &str = "dev.toml";
 const SOCKET: &str = "dev.sock";
-const NODES_DEFAULT: u16 = 3;
+pub(super) const NODES_DEFAULT: u16 = 3;
 const PORT_DEFAULT: u16 = 7400;
 /// The replication factor, N. A smaller cluster has one copy on each node.
 const REPLICATION_FACTOR: usize = 3;
-const PORTS_PER_NODE: usize = 10;
+pub(super) const PORTS_PER_NODE: usize = 10;
 const HTTP: usize = 0;
 const RESP: usize = 1;
 const PEER: usize = 2;
@@ -397,6 +399,7 @@ pub(super) mod tests {
         Start {
             nodes,
             port,
+            temp: false,
             engine: None,
             redis_role: None,
             regions: Vec::new(),

@@ -14,6 +14,7 @@ mod files;
 mod grow;
 mod link;
 mod membership;
+mod ports;
 pub mod process;
 pub mod ready;
 pub mod regions;
@@ -28,7 +29,7 @@ use std::path::PathBuf;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme dev                       three nodes, HTTP on 7400, 7410, 7420\n  gramme dev --nodes 5 --port 9000 --dir /tmp/five\n  gramme dev kill 1                kill -9, from another terminal\n  gramme dev start 1\n  gramme dev pause 2; gramme dev resume 2\n  gramme dev status\n  gramme dev add; gramme cluster plan       another node, which asks to join\n  gramme dev remove 1                      it hands over its data, and leaves\n  gramme dev --regions us,eu --region-delay 100ms\n  gramme dev cut; gramme dev restore        the link between the regions\n\nNode i serves HTTP on PORT+10*i, Redis on the next port, and its peers on the one after that. Ctrl-C stops all nodes. The data stays in the directory, and the next `gramme dev` resumes with it."
+    after_help = "Examples:\n  gramme dev                       three nodes, HTTP on 7400, 7410, 7420\n  gramme dev --nodes 5 --port 9000 --dir /tmp/five\n  gramme dev --temp --port 0 --json         for an application's tests\n  gramme dev kill 1                kill -9, from another terminal\n  gramme dev start 1\n  gramme dev pause 2; gramme dev resume 2\n  gramme dev status\n  gramme dev add; gramme cluster plan       another node, which asks to join\n  gramme dev remove 1                      it hands over its data, and leaves\n  gramme dev --regions us,eu --region-delay 100ms\n  gramme dev cut; gramme dev restore        the link between the regions\n\nNode i serves HTTP on PORT+10*i, Redis on the next port, and its peers on the one after that. Ctrl-C stops all nodes. The data stays in the directory, and the next `gramme dev` resumes with it."
 )]
 pub struct Dev {
     #[command(subcommand)]
@@ -42,9 +43,12 @@ struct Start {
     /// The number of nodes in each region; at most 100 in all [default: 3]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=NODES_MAX))]
     nodes: Option<u16>,
-    /// The first port [default: 7400]
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    /// The first port, or 0 for any that are free [default: 7400]
+    #[arg(long)]
     port: Option<u16>,
+    /// Use a new directory, and delete it at the end
+    #[arg(long, conflicts_with = "dir")]
+    temp: bool,
     /// The storage engine [default: log]
     #[arg(long, ignore_case = true)]
     engine: Option<Engine>,
@@ -155,7 +159,7 @@ impl Dev {
         let Some(command) = self.order else { return self.start.run() };
         if self.start.has_creation_flags() {
             return Err(Failure::usage(
-                "--nodes, --port, --engine, --redis-role, --regions, --region-delay and --region-bandwidth only apply when starting a cluster: leave them out of a command to a running one",
+                "--nodes, --port, --temp, --engine, --redis-role, --regions, --region-delay and --region-bandwidth only apply when starting a cluster: leave them out of a command to a running one",
             ));
         }
         let options = &self.start.place;
@@ -178,6 +182,7 @@ impl Start {
     fn has_creation_flags(&self) -> bool {
         self.nodes.is_some()
             || self.port.is_some()
+            || self.temp
             || self.engine.is_some()
             || self.redis_role.is_some()
             || !self.regions.is_empty()
@@ -185,7 +190,11 @@ impl Start {
             || self.region_bandwidth.is_some()
     }
 
-    fn run(self) -> Result<(), Failure> {
+    fn run(mut self) -> Result<(), Failure> {
+        let temporary = self.temp.then(|| tempfile::Builder::new().prefix("gramme-").tempdir()).transpose();
+        let temporary = temporary.map_err(|e| Failure::io("cannot use", &std::env::temp_dir(), &e))?;
+        self.place.dir = temporary.as_ref().map_or(self.place.dir, |directory| directory.path().to_owned());
+        let _reserved = ports::choose(&mut self)?;
         let (cluster, lock) = directory::open(&self)?;
         runtime()?.block_on(supervisor::supervise(cluster, self.place.json, lock))
     }
