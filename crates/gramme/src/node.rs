@@ -2,5 +2,6 @@
 
 pub(crate) mod config;
 pub(crate) mod convert;
+mod own_files;
 pub(crate) mod seeded;
 pub(crate) mod server;

@@ -8,7 +8,7 @@ mod info;
 mod list;
 pub(super) mod sync;
 
-pub(crate) use authority::{Authority, CA_CERT, CA_KEY, NODE_CERT, NODE_DAYS, NODE_KEY};
+pub(crate) use authority::{Authority, CA_CERT, CA_KEY, NODE_CERT, NODE_DAYS, NODE_KEY, generate_key};
 pub(crate) use files::{Secrecy, create_dir, write_new};
 pub(crate) use info::CertInfo;
 

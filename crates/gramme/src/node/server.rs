@@ -1,5 +1,6 @@
 //! `gramme server`: runs one node. Flags override the environment, which overrides the settings file.
 
+use super::own_files::{self, OwnFiles};
 use clap::Args;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::remark;
@@ -7,17 +8,20 @@ use gramme_dev::process::DELAY_SYNCS;
 use gramme_server::run::{Heap, RunError};
 use gramme_server::settings::{Settings, SettingsError};
 use std::io::{BufRead, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme server --config shop/n1/gramme.toml\n  gramme server --config n1.toml --set storage.engine=memory\n  gramme server --config n4.toml --join 10.0.0.1:7402\n\nEvery setting can also be given with --set, or as an environment variable such as GRAMME_LISTEN__HTTP. docs/settings.md explains them."
+    after_help = "Examples:\n  gramme server                     one node, with its files in gramme-data\n  gramme server --config shop/n1/gramme.toml\n  gramme server --config n1.toml --set storage.engine=memory\n  gramme server --config n4.toml --join 10.0.0.1:7402\n\nEvery setting can also be given with --set, or as an environment variable such as GRAMME_LISTEN__HTTP. docs/settings.md explains them."
 )]
 pub(crate) struct Server {
-    /// The settings file; needed unless GRAMME_CLUSTER__SEED_FILE is set
-    #[arg(long, short, value_name = "FILE", required = std::env::var_os("GRAMME_CLUSTER__SEED_FILE").is_none())]
+    /// The settings file. Without one, the node makes its own, with a token and certificates: see docs/one-node.md
+    #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// The name of a node that makes its own settings [default: n1]
+    #[arg(long, conflicts_with = "config")]
+    name: Option<String>,
     /// Where to listen for HTTP clients
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
@@ -61,12 +65,7 @@ impl Heap for Allocator {
 impl Server {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let mut flags: Vec<(&str, String)> = Vec::new();
-        let named = [
-            ("listen.http", &self.http),
-            ("listen.resp", &self.resp),
-            ("listen.peer", &self.peer),
-            ("storage.data_dir", &self.data_dir),
-        ];
+        let named = [("listen.http", &self.http), ("listen.resp", &self.resp), ("listen.peer", &self.peer)];
         for (key, value) in named {
             flags.extend(value.clone().map(|value| (key, value)));
         }
@@ -76,7 +75,7 @@ impl Server {
             })?;
             flags.push((key, value.to_string()));
         }
-        let settings = self.settings(flags).map_err(|error| Failure::usage(error.0.join("\ngramme: ")))?;
+        let settings = self.settings(flags)?;
         let settings = Settings { nodes_on_machine: self.nodes_on_machine, ..settings };
         gramme_alloc::save_address_space();
         if self.with_parent {
@@ -102,12 +101,20 @@ impl Server {
     }
 
     /// Loads the settings. A joining node that has no id yet gets one.
-    fn settings(&self, mut flags: Vec<(&str, String)>) -> Result<Settings, SettingsError> {
+    fn settings(&self, mut flags: Vec<(&str, String)>) -> Result<Settings, Failure> {
+        let refuse = |error: SettingsError| Failure::usage(error.0.join("\ngramme: "));
         flags.extend((!self.join.is_empty()).then(|| ("cluster.seeds", self.join.join(","))));
+        if self.config.is_none() && std::env::var_os("GRAMME_CLUSTER__SEED_FILE").is_none() {
+            let directory = Path::new(self.data_dir.as_deref().unwrap_or(own_files::DIRECTORY));
+            let files = OwnFiles { directory, name: self.name.as_deref(), seeds: &self.join };
+            return files.prepare(&|path| Settings::load(Some(path), environment(), &flags).map_err(refuse));
+        }
+        flags.splice(..0, self.data_dir.clone().map(|directory| ("storage.data_dir", directory)));
+        flags.extend(self.name.clone().map(|name| ("node.name", name)));
         let Some(config) = self.config.as_deref().filter(|_| !self.join.is_empty()) else {
-            return Settings::load(self.config.as_deref(), environment(), &flags);
+            return Settings::load(self.config.as_deref(), environment(), &flags).map_err(refuse);
         };
-        let (settings, new_id) = Settings::load_to_join(config, environment(), &flags)?;
+        let (settings, new_id) = Settings::load_to_join(config, environment(), &flags).map_err(refuse)?;
         if let Some(id) = new_id {
             remark(&format!(
                 "gramme: this node's id is now {id}: node.id was written into {}, and must stay there",

@@ -29,12 +29,16 @@ pub(crate) struct Authority {
 impl Authority {
     /// Creates a CA, without writing any file.
     pub(crate) fn generate(name: &str) -> Result<Authority, Failure> {
+        Authority::with_key(name, generate_key()?)
+    }
+
+    /// Like [`Authority::generate`]. CAs with the same name and key accept each other's certificates.
+    pub(crate) fn with_key(name: &str, key: KeyPair) -> Result<Authority, Failure> {
         let mut params = authority_params(name);
         params.serial_number = Some(random_serial()?);
         let now = now()?;
         let not_after = now + AUTHORITY_DAYS * DAY;
         set_validity(&mut params, now, not_after);
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(generation_failed)?;
         let cert = params.self_signed(&key).map_err(generation_failed)?;
         let cert = CertInfo::from_der(cert.der()).expect("a certificate that was just generated is valid");
         Ok(Authority {
@@ -119,7 +123,7 @@ impl Authority {
 
     /// Returns a new private key and its certificate, in PEM.
     pub(super) fn new_key(&self, hosts: Vec<String>, days: u32) -> Result<(String, String), Failure> {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(generation_failed)?;
+        let key = generate_key()?;
         Ok((key.serialize_pem(), self.sign(&key, hosts, days)?))
     }
 
@@ -151,6 +155,10 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         Ok(params.signed_by(key, &self.issuer).map_err(generation_failed)?.pem())
     }
+}
+
+pub(crate) fn generate_key() -> Result<KeyPair, Failure> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(generation_failed)
 }
 
 /// Returns a random serial number. Every certificate from a CA needs its own, even for the same key: browsers reject a certificate that

@@ -21,7 +21,7 @@ use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader, BERReaderSeq, Tag};
 pub(crate) struct CertInfo {
     pub(super) der: Vec<u8>,
     /// The host names and addresses for which it is valid.
-    pub(super) hosts: Vec<String>,
+    pub(crate) hosts: Vec<String>,
     /// Its serial number, in hexadecimal.
     pub(super) serial: String,
     /// When it expires, in Unix seconds.
