@@ -49,10 +49,20 @@ def check_clients() -> None:
     expect("the Rust client", run(f"for crate in {FILES}/*.crate; do tar -xzf $crate; done; {rust}"), 'the cart has ["cup"]')
 
 
+def check_licenses() -> None:
+    archives = [file for file in FILES.iterdir() if file.name.endswith((".tgz", ".tar.gz", ".crate", ".whl"))]
+    for file in archives:
+        expect(f"the license in {file.name}", run(f"python3 -m {'zipfile' if file.suffix == '.whl' else 'tarfile'} --list {file}"), "LICENSE")
+    for file in ("root/usr/share/doc/gramme/NOTICES", *FILES.glob("*-linux-*"), *FILES.glob("*-image-*")):
+        text = Path(file).read_bytes().decode("latin-1")
+        expect(f"the notices in {Path(file).name}", text[text.find("Gramme is under this license") :][:2_000_000], "mimalloc", "PUC-Rio")
+
+
 def main() -> None:
     with tempfile.TemporaryDirectory(prefix="gramme-") as directory:
         os.chdir(directory)
         run(f"(cd {FILES}; sha256sum --check SHA256SUMS); dpkg-deb --extract {FILES}/*_$(dpkg --print-architecture).deb root")
+        check_licenses()
         os.environ["PATH"] = f"{directory}/root/usr/bin:{os.environ['PATH']}"
         with subprocess.Popen(["gramme", "dev", "--json"], stdout=subprocess.PIPE) as cluster:
             try:
