@@ -42,7 +42,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup default 1.100
       # Many of the other tests need Linux's namespaces, /proc or fault injection.
-      - run: cargo test --locked --workspace -- one_node:: apply:: documented::
+      - run: "cargo test --locked --workspace -- one_node:: apply:: documented::"
       - run: cargo test --locked --workspace --exclude gramme --exclude gramme-server --exclude gramme-sim
 
   advisories:
