@@ -53,9 +53,9 @@ def check_licenses() -> None:
     archives = [file for file in FILES.iterdir() if file.name.endswith((".tgz", ".tar.gz", ".crate", ".whl"))]
     for file in archives:
         expect(f"the license in {file.name}", run(f"python3 -m {'zipfile' if file.suffix == '.whl' else 'tarfile'} --list {file}"), "LICENSE")
-    for file in ("root/usr/share/doc/gramme/NOTICES", *FILES.glob("*-linux-*"), *FILES.glob("*-image-*")):
-        text = Path(file).read_bytes().decode("latin-1")
-        expect(f"the notices in {Path(file).name}", text[text.find("Gramme is under this license") :][:2_000_000], "mimalloc", "PUC-Rio")
+    for file in (Path("root/usr/share/doc/gramme/NOTICES"), *FILES.glob("*-linux-*"), *FILES.glob("*-image-*")):
+        text = file.read_bytes().decode("latin-1")
+        expect(f"the notices in {file.name}", text[text.find("Gramme is under this license") :][:2_000_000], "mimalloc", "PUC-Rio")
 
 
 def main() -> None:
