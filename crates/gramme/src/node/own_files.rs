@@ -236,3 +236,19 @@ const FORMAT: &str = "gramme1";
 const CHECKSUM_CHARACTERS: usize = 8;
 /// An address that is reserved for documentation, so only a default route leads there.
 const UNASSIGNED: &str = "192.0.2.1:9";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// This key is for tests only, and protects no cluster.
+    const GOLDEN: &str = include_str!("../../tests/golden/join-key-1.txt");
+
+    #[test]
+    fn a_join_key_keeps_its_form_its_cluster_and_its_token() {
+        let key = JoinKey::parse(GOLDEN).unwrap();
+        assert_eq!(key.text(), GOLDEN);
+        assert_eq!(key.seed().derive().unwrap().cluster.to_string(), "6c64cff6a7df23fe3c14485638dc9c0d");
+        assert!(key.derive("token").starts_with("808cefd6f9c01c24"));
+    }
+}
