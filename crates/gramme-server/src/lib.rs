@@ -41,6 +41,7 @@ mod shard;
 mod telemetry;
 mod users;
 
+pub use config::members_file::note_members;
 pub use config::{cluster_file, identity, origin, partitions, seed_file, settings};
 pub use gramme_storage::delay_syncs;
 pub use gramme_storage::directory::has_store;

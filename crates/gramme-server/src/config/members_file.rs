@@ -15,9 +15,9 @@ pub(crate) struct MembersFile {
 }
 
 impl MembersFile {
-    /// A node with a seed file needs none, since it asks all nodes before it starts. Neither does one that keeps no data anyway.
+    /// A node that keeps no data anyway needs none.
     pub(crate) fn of(settings: &Settings) -> Option<MembersFile> {
-        (settings.seed_file.is_none() && settings.engine != EngineKind::Memory).then(|| MembersFile {
+        (settings.engine != EngineKind::Memory).then(|| MembersFile {
             path: settings.strict_file.with_extension(format!("members-{}", settings.node_id)),
             node: settings.node_id,
         })
@@ -40,6 +40,11 @@ impl MembersFile {
             );
         }
     }
+}
+
+/// Notes members that a node has learned of before its start, so that it does not take the first layout for its whole cluster.
+pub fn note_members(settings: &Settings, members: &BTreeSet<NodeId>) {
+    MembersFile::of(settings).inspect(|file| file.write(members));
 }
 
 fn encode(members: &BTreeSet<NodeId>) -> Vec<u8> {

@@ -7,7 +7,7 @@ mod choice;
 
 use crate::cluster::cert::Secrecy;
 use crate::cluster::cert::files::replace;
-use choice::{Choice, Reply, choose, is_removal_confirmed};
+use choice::{Choice, Reply, choose, is_removal_confirmed, members};
 use gramme_cli::api::parse;
 use gramme_cli::failure::Failure;
 use gramme_cli::new_cluster::{CLUSTER_FILE, random_node_id};
@@ -115,10 +115,15 @@ async fn find_id(
     let _responder = Opening::before_start(settings, has_data).map_err(|e| Failure::failed(e.to_string()))?;
     let mut previous = None;
     loop {
-        let choice =
-            choose(&settings.node_name, cluster.layout.members(), &ask_seeds(settings).await?, has_data);
+        let replies = ask_seeds(settings).await?;
+        let choice = choose(&settings.node_name, cluster.layout.members(), &replies, has_data);
         match (&choice, previous.as_ref() == Some(&choice)) {
-            (Choice::Take(id), true) => return Ok(Some(*id)),
+            (&Choice::Take(node_id), true) => {
+                if let Some(members) = members(&replies) {
+                    gramme_server::note_members(&Settings { node_id, ..settings.clone() }, &members);
+                }
+                return Ok(Some(node_id));
+            }
             (Choice::Join, true) => return random_node_id().map(Some),
             (Choice::Wait(reason), false) => remark(&format!("gramme: this node waits, since {reason}")),
             _ => {}

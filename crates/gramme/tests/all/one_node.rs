@@ -102,6 +102,23 @@ fn one_node_is_closed_and_durable_and_grows_to_three_copies() {
     let mut founder = machines.running.remove(0);
     founder.kill().and_then(|()| founder.wait()).unwrap();
     assert_eq!(machines.redis(3).call("INCR a"), ":3");
+
+    // Regression test: without its disk, the founder served as the whole cluster until it met the others. Here it reaches only their
+    // HTTP ports, since it takes their peer ports to be as far from those as its own.
+    let (key, token) = (machines.read("join.key"), machines.read("token"));
+    std::fs::remove_dir_all(machines.path(1, "")).unwrap();
+    let [http, resp, peer, seed] =
+        [(1, 0), (1, 1), (1, 5), (2, 5)].map(|(node, door)| machines.address(node, door).to_string());
+    let mut empty = gramme(&[
+        "server", "--http", &http, "--resp", &resp, "--peer", &peer, "--join", &seed, "--name", "n1",
+    ]);
+    empty.arg("--data-dir").arg(machines.path(1, "")).env("GRAMME_JOIN_KEY", key);
+    machines.start(empty);
+    let get = |path| {
+        try_http(machines.address(1, 0), "GET", path, &[("authorization", &format!("Bearer {token}"))], b"")
+    };
+    until(|| get("/readyz?verbose").is_ok_and(|checks| checks.text().contains("quorum"))).unwrap();
+    assert_eq!(["/readyz", "/v1/kv/default/a"].map(|path| get(path).unwrap().status), [503, 503]);
 }
 
 #[test]

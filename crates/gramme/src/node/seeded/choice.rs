@@ -2,6 +2,7 @@
 
 use gramme_api::layout::Layouts;
 use gramme_core::{Member, NodeId};
+use std::collections::BTreeSet;
 
 pub(super) enum Reply {
     Running(Box<Layouts>),
@@ -60,6 +61,13 @@ pub(super) fn is_removal_confirmed(id: &str, replies: &[(String, Reply)]) -> boo
     newest_ring(replies).is_some_and(|ring| {
         ring.progress.iter().map(|member| &member.address).chain(&ring.leaving).all(|node| node.node != id)
     })
+}
+
+/// Returns the members of the living cluster, if one has replied.
+pub(super) fn members(replies: &[(String, Reply)]) -> Option<BTreeSet<NodeId>> {
+    Some(
+        newest_ring(replies)?.progress.iter().filter_map(|member| member.address.node.parse().ok()).collect(),
+    )
 }
 
 fn newest_ring(replies: &[(String, Reply)]) -> Option<&Layouts> {
