@@ -192,10 +192,10 @@ fn expired_comes_with_a_node_down_and_the_setting_survives_restarts() {
 #[test]
 fn a_node_that_asks_to_join_learns_the_setting() {
     let (mut cluster, _clients) = start(&THREE, "KEA");
-    let stranger = cluster.non_member(7, &[1]);
-    let joiner = cluster.add(stranger);
-    let mut redis = Redis::connect(cluster.resp(joiner));
-    until(|| redis.call("CONFIG GET notify-*") == "[notify-keyspace-events AKE]").unwrap();
+    let joiner = cluster.add(cluster.non_member(7, &[1]));
+    // Its Redis port takes no clients yet.
+    let setting = || cluster.request(joiner, "POST", "/v1/redis", &[], b"CONFIG GET notify-*").is(200).text();
+    until(|| setting().contains("AKE")).unwrap();
 }
 
 #[test]
