@@ -12,7 +12,7 @@ use std::time::Duration;
 pub(crate) struct SlowDisks {
     reports: BTreeMap<NodeId, (Mono, Duration)>,
     /// The peers that this node reached when it last checked whether a report was due.
-    told: Vec<NodeId>,
+    reached: Vec<NodeId>,
 }
 
 impl SlowDisks {
@@ -32,11 +32,11 @@ impl SlowDisks {
         reached: Vec<NodeId>,
         now: Mono,
     ) -> bool {
-        let told = std::mem::replace(&mut self.told, reached);
-        let is_missed = || self.told.iter().any(|peer| !told.contains(peer));
+        let before = std::mem::replace(&mut self.reached, reached);
+        let has_new_peer = || self.reached.iter().any(|peer| !before.contains(peer));
         let is_outdated =
             |&(at, reported): &(Mono, Duration)| now.since(at) >= INTERVAL || latency >= 2 * reported;
-        latency > REPORTED_ABOVE && (self.reports.get(&node).is_none_or(is_outdated) || is_missed())
+        latency > REPORTED_ABOVE && (self.reports.get(&node).is_none_or(is_outdated) || has_new_peer())
     }
 
     pub(crate) fn has_reported(&self, node: NodeId) -> bool {
