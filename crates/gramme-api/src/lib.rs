@@ -80,6 +80,7 @@ macro_rules! string_enum {
     };
 }
 
+pub mod activity;
 pub mod feed;
 pub mod layout;
 #[cfg(test)]

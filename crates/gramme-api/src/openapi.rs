@@ -1,8 +1,8 @@
 //! Keeps the schemas in `openapi.json` equal to the types of this crate. The rest of that file is edited directly.
 
 use crate::{
-    feed, layout, overview, plan, problem, redis, repair, requests, restore, ring, settings, sizes, snapshot,
-    status, strict, traffic, transfers,
+    activity, feed, layout, overview, plan, problem, redis, repair, requests, restore, ring, settings, sizes,
+    snapshot, status, strict, traffic, transfers,
 };
 use schemars::Schema;
 use schemars::generate::SchemaSettings;
@@ -27,6 +27,8 @@ fn schemas() -> Value {
     generator.subschema_for::<(requests::BucketChange, requests::UserChange, settings::Upgrade)>();
     generator
         .subschema_for::<(strict::StrictBuckets, strict::Recovered, feed::FeedRequest, feed::FeedLine)>();
+    generator.subschema_for::<(activity::Top, activity::FinishedRequests, activity::MonitorLine)>();
+    generator.subschema_for::<activity::ClusterSettings>();
     generator.subschema_for::<requests::restore_users::Body>();
     let mut schemas = generator.take_definitions(true);
     schemas.sort_keys();

@@ -135,6 +135,9 @@ pub struct BucketChange {
     /// `safe`, `eventual` or `strict`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<String>,
+    /// `deletes` or `none`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audit: Option<String>,
 }
 
 impl BucketChange {

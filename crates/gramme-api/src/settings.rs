@@ -76,6 +76,9 @@ pub struct Bucket {
     /// `eventual` or `strict`. Omitted for `safe`, the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<String>,
+    /// `deletes` if the audit log names who has deleted each key. Omitted for `none`, the default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audit: Option<String>,
 }
 
 impl Bucket {

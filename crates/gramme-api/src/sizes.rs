@@ -1,6 +1,7 @@
 //! The sizes of buckets.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// `GET /v1/sizes`: the sizes of the cluster's buckets, with each key counted once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,6 +15,21 @@ pub struct Sizes {
     /// The names of the strict buckets.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub strict: Vec<String>,
+    /// The kind and quota of each of `buckets`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub kinds: BTreeMap<String, BucketKind>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct BucketKind {
+    /// `siblings`, `lww`, `eventual`, `cache` or `strict`.
+    pub kind: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys_max: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes_max: Option<u64>,
 }
 
 /// `GET /v1/cluster/sizes`: the sizes of the buckets in one node's replicas.

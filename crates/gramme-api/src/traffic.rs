@@ -148,7 +148,7 @@ pub struct Load {
 pub struct HotKey {
     #[serde(flatten)]
     pub key: KeyName,
-    /// An estimate from a sample of one request in 32.
+    /// An estimate from a sample.
     pub requests: u64,
 }
 

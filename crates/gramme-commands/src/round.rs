@@ -28,7 +28,7 @@ use gramme_core::notifications::{Event, Flags};
 use gramme_core::{Content, Key, Sibling};
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{End, Grant, Ran, Taken};
+use gramme_wire::transact::{Deleted, End, Grant, Ran, Taken};
 use gramme_wire::{Failure, Reason};
 use limits::{Effect, Transition};
 use program::Step;
@@ -208,7 +208,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         &mut self,
         program: &Program,
         positions: Range<usize>,
-        Ran { replies, has_taken, .. }: &mut Ran,
+        Ran { replies, has_taken, deleted, .. }: &mut Ran,
     ) -> Result<bool, Stop> {
         if self.output_bytes > ROUND_OUTPUT_BYTES || !self.values.begin(program.is_blind_set(positions.start))
         {
@@ -251,6 +251,13 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         let changed = || self.draft.changed_since_checkpoint().map(|(key, _)| key);
         if changed().next().is_some_and(|first| written > 1 || declared().any(|key| key != first)) {
             self.transaction_keys.extend(changed().chain(declared()).cloned());
+        }
+        if written > 0 && self.conditions.settings.values().any(|settings| settings.audits_deletes) {
+            let name = if run.is_multi { b"EXEC" } else { &run.commands[positions.start].words[0][..] };
+            let command = Bytes::copy_from_slice(name);
+            deleted.extend(
+                self.audited_deletes().map(|key| Deleted { key: key.clone(), command: command.clone() }),
+            );
         }
         let has_written = written > 0 || self.draft.has_published_since_checkpoint();
         self.draft.keep_changes();
@@ -355,6 +362,19 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         tallies.iter().try_for_each(|(bucket, tally)| tally.check(bucket, follows_take)).map_err(refuse)?;
         *has_taken |= tallies.values().any(|tally| tally.takes);
         Ok(())
+    }
+
+    /// Returns the keys of buckets with `audit=deletes` that have lost their value since the checkpoint.
+    fn audited_deletes(&self) -> impl Iterator<Item = &Key> {
+        let now_ms = self.conditions.now_ms;
+        let had_value = move |key: &Key| match self.draft.change_at_checkpoint(key) {
+            Some(earlier) => earlier.sibling.is_live(now_ms),
+            None => !self.values.was_missing(key, now_ms),
+        };
+        let is_audited = |key: &Key| self.conditions.settings_for(key).audits_deletes;
+        let gone =
+            self.draft.changed_since_checkpoint().filter(move |(_, change)| !change.sibling.is_live(now_ms));
+        gone.map(|(key, _)| key).filter(move |key| is_audited(key) && had_value(key))
     }
 
     /// Returns the value that a locked key had before the present group of commands.

@@ -249,6 +249,8 @@ pub struct BucketSettings {
     /// The bucket's weight when a shard is overloaded; from 1 to [`SHARES_MAX`].
     pub shares: u16,
     pub consistency: Consistency,
+    /// Whether the audit log names who has deleted each key.
+    pub audits_deletes: bool,
 }
 
 /// The value of [`BucketSettings::regions`] with which every linked region must confirm a write.
@@ -277,6 +279,7 @@ impl BucketSettings {
             keys_max: 0,
             shares: 1,
             consistency: Consistency::Safe,
+            audits_deletes: false,
         }
     }
 

@@ -417,6 +417,12 @@ pub trait Runtime: 'static {
         true
     }
 
+    /// Whether executors tell doors where the time of slow runs has gone. A simulation leaves that out, so that the sizes of its messages
+    /// do not depend on its delays.
+    fn sends_waits(&self) -> bool {
+        false
+    }
+
     /// How the time of scripts is measured.
     fn script_meter(&self) -> Meter {
         count_checks

@@ -41,7 +41,7 @@ use crate::ring::{
     Membership, cluster_gossip, install, leave, lost_votes, notifications, startup, steps, strict_buckets,
     users, votes,
 };
-use crate::shard::{Layer, Options, Permit, Shard, layer};
+use crate::shard::{Ended, Layer, Options, Permit, Shard, layer};
 use crate::snapshot::Snapshots;
 use crate::strict::Strict;
 use crate::transact::{self, Popped, Transactor};
@@ -142,13 +142,19 @@ impl Node {
 
     /// Serves one call and resolves to its response. A write continues even if the caller drops the future, because a node never abandons a
     /// put that it has appended.
-    pub fn call(&self, call: Call) -> Pending<Response> {
+    pub fn call(&self, mut call: Call) -> Pending<Response> {
         let node = self.clone();
         Box::pin(async move {
             // `submit` counts the refusals of runs.
             let is_run = matches!(call.request, crate::Request::Run(_));
-            let mut permit = None;
-            node.dispatch_call(call, &mut permit).await.unwrap_or_else(|failure| {
+            let writes = matches!(call.request, crate::Request::Put(_) | crate::Request::SetString(_));
+            let (mut permit, began) = (None, node.env.now());
+            let timesheet = if is_run { None } else { call.client.timesheet.take() };
+            let result = node.dispatch_call(call, &mut permit).await;
+            if permit.is_some() || result.is_err() {
+                node.account(timesheet.as_ref(), began, permit.as_ref(), Ended::Coordinated { writes });
+            }
+            result.unwrap_or_else(|failure| {
                 permit.iter_mut().for_each(Permit::record_failure);
                 if !is_run {
                     node.count_quota_refusal(&failure);
@@ -186,7 +192,8 @@ impl Node {
     pub fn submit(&self, run: Run, client: ClientState) -> Pending<Result<Ran, Failure>> {
         let node = self.clone();
         Box::pin(async move {
-            let (mut permit, arrival) = node.admit_run(&run, &client).await.map_err(Failure::not_applied)?;
+            let began = node.env.now();
+            let (mut permit, arrival) = node.admit_timed(&run, &client, began).await?;
             let result = match strict::route(&node, Scope::Run(&run)) {
                 Route::Strict(bucket) => {
                     Box::pin(crate::strict::run(&node, &bucket, run, arrival)).await.map(|(ran, _)| ran)
@@ -194,6 +201,7 @@ impl Node {
                 Route::Ordinary(_ordinary) => transact::submit(&node, run, arrival, None).await,
             };
             node.count_quota_refusals(&result);
+            node.account_run(&client, began, &permit, result.as_ref().ok());
             if result.as_ref().ok().is_none_or(has_failed_command) {
                 permit.record_failure();
             }
@@ -205,13 +213,15 @@ impl Node {
     pub fn submit_blocking(&self, run: Run, client: ClientState) -> Pending<Popped> {
         let (node, run) = (self.clone(), Run { is_blocking: true, ..run });
         Box::pin(async move {
-            let (mut permit, arrival) = node.admit_run(&run, &client).await.map_err(Failure::not_applied)?;
+            let began = node.env.now();
+            let (mut permit, arrival) = node.admit_timed(&run, &client, began).await?;
             let result = node
                 .task("blocking command", async move |node| match strict::route(node, Scope::Run(&run)) {
                     Route::Strict(bucket) => Box::pin(crate::strict::run(node, &bucket, run, arrival)).await,
                     Route::Ordinary(_ordinary) => transact::submit_guarded(node, run, arrival).await,
                 })
                 .await;
+            node.account_run(&client, began, &permit, result.as_ref().ok().map(|(ran, _)| ran));
             if result.as_ref().ok().is_none_or(|(ran, _)| has_failed_command(ran)) {
                 permit.record_failure();
             }

@@ -15,7 +15,7 @@ mod status;
 mod strict;
 
 pub use admin::AdminRequest;
-pub use client::{ClientState, Departure};
+pub use client::{ClientState, Departure, Timesheet};
 pub use feed::{Changes, Fed, FeedCall};
 pub use pages::{Copied, CopyPage, ListPage, Listed};
 pub use regions::{Contact, Contacts, RegionStatus};

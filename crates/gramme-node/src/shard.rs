@@ -16,6 +16,7 @@
 //! layer      defines the handles of the layers above, and spawns their tasks
 //! tasks      counts the work in flight
 //! intake     admits client requests, and queues those that the shard cannot serve yet
+//! waits      finds out where the time of a request has gone
 //! monitor    detects silent peers, and stalls of the disk or the event loop
 //! time       asks the peers for their clocks
 //! sharing    lets shard 0 do both for the whole node, in a large cluster
@@ -47,12 +48,14 @@ pub(crate) mod state;
 mod strict_buckets;
 mod tasks;
 mod time;
+mod waits;
 
 pub use intake::LIMIT_AT_REST;
 pub(crate) use intake::{Applicant, Permit};
 pub(crate) use layer::{Layer, layer, now_or_later};
 pub use options::{Options, Upkeep};
 pub(crate) use tasks::within;
+pub(crate) use waits::Ended;
 
 use crate::admission::Admission;
 use crate::by_partition::ByPartition;
@@ -118,6 +121,7 @@ pub struct Inner {
     admission: Rc<Admission>,
     tasks: tasks::Tasks,
     intake: intake::Intake,
+    reported_waits: waits::Reported,
     clock_polls: time::ClockPolls,
     sharing: sharing::Sharing,
 }

@@ -236,6 +236,11 @@ impl Store {
         self.disk.borrow().latency(self.env.now())
     }
 
+    /// See [`DiskPulse::time_since`].
+    pub(crate) fn time_at_disk(&self, began: Mono, writes: bool) -> Duration {
+        self.disk.borrow().time_since(began, writes)
+    }
+
     /// Whether more reads wait for the engine than it serves at once, or some wait for memory.
     pub(crate) fn has_read_backlog(&self) -> bool {
         Rc::strong_count(&self.reading) - 1 > READS_AT_ONCE

@@ -227,6 +227,7 @@ impl Server {
         );
         cluster.regions.configure(settings.region_proxy.clone(), settings.region_compress);
         let metrics = Metrics::new(store.name());
+        metrics.activity.configure(&settings.log_level, settings.slow_ms);
         let (phase, watched) = watch::channel(Phase::Serving);
         let service = Service::new(
             Arc::new(cluster),

@@ -1,5 +1,6 @@
 //! Process-wide state, shared by the doors, the key operations and background tasks.
 
+pub(crate) mod activity;
 pub(crate) mod majority;
 pub(crate) mod node_auth;
 pub(crate) mod readiness;

@@ -253,7 +253,6 @@ impl Receiver {
     }
 
     fn accept_client(&self, permit: ConnectionPermit, socket: std::net::TcpStream) {
-        let service = &self.shard.service;
         let socket = match TcpStream::from_std(socket) {
             Ok(socket) => socket,
             Err(e) => {
@@ -263,9 +262,8 @@ impl Receiver {
         };
         match permit.door() {
             Door::Http => {
-                let metrics = self.shard.metrics.clone();
                 let Ok(address) = socket.peer_addr() else { return };
-                let serve = http::serve(service.clone(), self.router.clone(), metrics, socket, permit);
+                let serve = http::serve(self.shard.clone(), self.router.clone(), (socket, address), permit);
                 spawn_local(client_state::serve(self.start, caller::serve(address, serve)));
             }
             Door::Resp => {

@@ -1,10 +1,11 @@
 //! What a node reports about itself: metrics, logs and health.
 
+pub(crate) mod activity;
 pub(crate) mod audit;
 pub(crate) mod feeds;
 pub(crate) mod health;
 pub(crate) mod host_report;
-pub(crate) mod hot_keys;
+pub(crate) mod latencies;
 pub mod load;
 pub mod logs;
 pub(crate) mod memory;

@@ -1,5 +1,5 @@
-//! Messages that nodes exchange on behalf of Redis clients: pub/sub, delivery of blocking pops, the script cache, and changes of cached keys. Byte table:
-//! `docs/format/wire.md`.
+//! Messages that nodes exchange on behalf of Redis clients: pub/sub, delivery of blocking pops, the script cache, and changes of cached
+//! keys. Operators' questions about requests travel with them. Byte table: `docs/format/wire.md`.
 
 use crate::frame::{Kind, WireError};
 use crate::outgoing::{FrameWriter, Outgoing};
@@ -22,38 +22,98 @@ pub enum Subject {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PubSub {
     /// A client has published a message. The receiver delivers it to its own subscribers, and replies `Received`.
-    Publish { number: u64, subject: Subject, channel: Bytes, message: Bytes },
+    Publish {
+        number: u64,
+        subject: Subject,
+        channel: Bytes,
+        message: Bytes,
+    },
     /// How many clients got the message.
-    Received { number: u64, clients: u64 },
+    Received {
+        number: u64,
+        clients: u64,
+    },
     /// Requests the subscriber counts of these names. The reply is `Subscribed`.
-    Count { number: u64, subject: Subject, names: Vec<Bytes> },
+    Count {
+        number: u64,
+        subject: Subject,
+        names: Vec<Bytes>,
+    },
     /// Requests the names that match a pattern and have subscribers. The reply is `Subscribed`.
-    List { number: u64, subject: Subject, pattern: Bytes },
+    List {
+        number: u64,
+        subject: Subject,
+        pattern: Bytes,
+    },
     /// Names, each with its number of subscribers.
-    Subscribed { number: u64, names: Vec<(Bytes, u64)> },
+    Subscribed {
+        number: u64,
+        names: Vec<(Bytes, u64)>,
+    },
     /// A client has sent SCRIPT LOAD. The reply is `Received`.
-    LoadScript { number: u64, flushed_ms: u64, source: Bytes },
+    LoadScript {
+        number: u64,
+        flushed_ms: u64,
+        source: Bytes,
+    },
     /// A client has sent SCRIPT FLUSH at this time. The reply is `Received`. The other requests about scripts carry the time of the latest
     /// flush that their sender knows, for a receiver that has missed it.
-    FlushScripts { number: u64, flushed_ms: u64 },
+    FlushScripts {
+        number: u64,
+        flushed_ms: u64,
+    },
     /// Requests scripts that the sender lacks. The reply is `Scripts`.
-    FindScripts { number: u64, flushed_ms: u64, names: Vec<Bytes> },
+    FindScripts {
+        number: u64,
+        flushed_ms: u64,
+        names: Vec<Bytes>,
+    },
     /// The sources of some of the requested scripts.
-    Scripts { number: u64, sources: Vec<Bytes> },
+    Scripts {
+        number: u64,
+        sources: Vec<Bytes>,
+    },
     /// Carries a digest of the sender's loaded scripts. If the receiver's digest differs, it sends a `LoadScript` for each of its own
     /// scripts.
-    CompareScripts { number: u64, flushed_ms: u64, digest: u64 },
+    CompareScripts {
+        number: u64,
+        flushed_ms: u64,
+        digest: u64,
+    },
     /// The sender publishes on this connection, and asks for `Interests`: now, and whenever they change.
-    WatchInterests { number: u64 },
+    WatchInterests {
+        number: u64,
+    },
     /// A filter of the channels that the sender's clients may have subscribed to, with its version as `number`. The receiver need not send
     /// messages of other channels on this connection. The reply is `InterestsApplied`.
-    Interests { number: u64, filter: Bytes },
+    Interests {
+        number: u64,
+        filter: Bytes,
+    },
     /// The sender uses this version of the filter from now on.
-    InterestsApplied { number: u64 },
+    InterestsApplied {
+        number: u64,
+    },
     /// The sender's clients cache keys, so it asks which have changed. The reply is `Changes`, at once if there are any.
-    PollChanges { number: u64, after: ChangeCursor },
+    PollChanges {
+        number: u64,
+        after: ChangeCursor,
+    },
     /// The changes up to `next`. They follow the request's cursor without a gap if `next` has the same epoch.
-    Changes { number: u64, next: ChangeCursor, changes: Vec<KeyChange> },
+    Changes {
+        number: u64,
+        next: ChangeCursor,
+        changes: Vec<KeyChange>,
+    },
+    /// An operator's question about the requests of the receiver's clients, in JSON. The reply is `Answer`.
+    Question {
+        number: u64,
+        json: Bytes,
+    },
+    Answer {
+        number: u64,
+        json: Bytes,
+    },
 }
 
 /// A position in a node's list of recent changes.
@@ -150,6 +210,14 @@ impl PubSub {
                     w.varint(dot.n);
                 }
             }
+            PubSub::Question { number, json } => {
+                begin(w, QUESTION, *number);
+                w.bytes(json);
+            }
+            PubSub::Answer { number, json } => {
+                begin(w, ANSWER, *number);
+                w.bytes(json);
+            }
         }
     }
 
@@ -195,6 +263,8 @@ impl PubSub {
                 });
                 PubSub::Changes { number, next, changes: changes.collect::<Result<_, WireError>>()? }
             }
+            QUESTION => PubSub::Question { number, json: r.bytes_of(body)? },
+            ANSWER => PubSub::Answer { number, json: r.bytes_of(body)? },
             unknown => return Err(WireError::UnknownMessage(unknown)),
         })
     }
@@ -245,3 +315,5 @@ const INTERESTS: u8 = 26;
 const INTERESTS_APPLIED: u8 = 27;
 const POLL_CHANGES: u8 = 28;
 const CHANGES: u8 = 29;
+const QUESTION: u8 = 30;
+const ANSWER: u8 = 31;

@@ -16,6 +16,7 @@ mod ledger;
 mod proposal;
 mod receipt;
 mod run;
+mod waits;
 
 pub use capacity::{BucketUsage, CacheRoom, Capacity, Shortage};
 pub use delivery::{ClaimReply, DeliveryMessage};
@@ -24,7 +25,8 @@ pub use ledger::{
 };
 pub use proposal::{Proposal, Vote, Voter};
 pub use receipt::Receipt;
-pub use run::{Command, End, Ran, Run, Taken, Watched};
+pub use run::{Command, Deleted, End, Ran, Run, Taken, Watched};
+pub use waits::Waits;
 
 use crate::{Failure, Put, Reason};
 use bytes::Bytes;

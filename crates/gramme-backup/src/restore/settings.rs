@@ -250,7 +250,7 @@ fn differences(saved: &Json, current: &Json) -> Vec<SkippedSetting> {
 fn omitted(setting: &str) -> Json {
     match setting {
         "consistency" => json!("safe"),
-        "evict" => json!("none"),
+        "evict" | "audit" => json!("none"),
         "feed" | "regions" | "bytes_max" | "keys_max" => json!(0),
         "shares" => json!(1),
         _ => Json::Null,

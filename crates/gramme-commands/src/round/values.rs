@@ -7,7 +7,7 @@ use gramme_core::collection::Elements;
 use gramme_core::locks::Address;
 use gramme_core::{Key, PartitionId, Sibling, watch};
 use gramme_wire::pubsub::Subject;
-use gramme_wire::transact::{Grant, Watched};
+use gramme_wire::transact::{Grant, Read, Watched};
 use gramme_wire::{Failure, Reason};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -89,6 +89,15 @@ impl<'v> Values<'v> {
     /// Returns the value that a locked key had before the round.
     pub(super) fn locked_value(&self, key: &Key) -> Option<&Sibling> {
         self.locks.get(key)?.grant.as_ref().ok()?.value.as_ref()
+    }
+
+    /// Whether a key is known to have had no value before the round.
+    pub(super) fn was_missing(&self, key: &Key, now_ms: u64) -> bool {
+        let (looked_up, locked) = (self.looked_up.borrow(), self.locks.get(key));
+        let grant = locked.and_then(|locked| locked.grant.as_ref().ok()).or_else(|| looked_up.get(key));
+        grant.is_some_and(|grant| {
+            grant.read != Read::Nothing && !grant.value.as_ref().is_some_and(|value| value.is_live(now_ms))
+        })
     }
 
     pub(super) fn take_failure(&self) -> Option<Box<Failure>> {

@@ -47,7 +47,9 @@ pub(crate) fn object(args: &[Bytes]) -> Result<Action, Reply> {
             Some(value) if value.len() <= EMBEDDED_BYTES_MAX => Reply::Text("embstr".into()),
             Some(_) => Reply::Text("raw".into()),
         })),
-        ("encoding", _) => Err(wrong_arity("object|encoding")),
+        // Elsewhere the door replies to it.
+        ("freq", 3) => Err(Reply::err("OBJECT FREQ is not allowed inside a transaction")),
+        (known @ ("encoding" | "freq"), _) => Err(wrong_arity(&format!("object|{known}"))),
         _ => Err(unknown_subcommand("OBJECT", &args[1])),
     }
 }

@@ -23,7 +23,7 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
     (
         ("[ab]", 0..3u64, 1..3u64, proptest::sample::subsequence(SETTINGS.to_vec(), 0..=SETTINGS.len())),
         (level.clone(), level, mode, prop_oneof![Just(Consistency::Safe), Just(Consistency::Eventual)]),
-        (any::<u64>(), (any::<bool>(), any::<bool>(), 0..Evict::ALL.len()), 1..9u64, 1..9u64),
+        (any::<u64>(), (any::<[bool; 3]>(), 0..Evict::ALL.len()), 1..9u64, 1..9u64),
         (
             prop_oneof![Just(0), any::<u8>()],
             proptest::option::of(1..u64::MAX),
@@ -38,7 +38,7 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
                 (ttl_ms, flags, value_bytes_max, siblings_max),
                 (regions, commands_in, feed_s, (bytes_max, keys_max, shares)),
             )| {
-                let (require_context, buffered, evict) = flags;
+                let ([require_context, buffered, audits_deletes], evict) = flags;
                 let settings = BucketSettings {
                     r,
                     w,
@@ -56,6 +56,7 @@ fn facts() -> impl Strategy<Value = (String, BucketFact)> {
                     keys_max,
                     shares,
                     consistency,
+                    audits_deletes,
                 };
                 let before =
                     BucketFact::new(BucketSettings::default_for(&name), Stamp(stamp), NodeId(author));

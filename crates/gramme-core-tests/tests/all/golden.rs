@@ -163,6 +163,7 @@ fn bucket_fact() -> (&'static str, BucketFact) {
         keys_max: 0,
         shares: 1,
         consistency: gramme_core::bucket::Consistency::Safe,
+        audits_deletes: false,
     };
     let stamp = Stamp(Stamp::from_ms(1_760_000_000_000).0 + 3);
     ("carts.v2", BucketFact::new(settings, stamp, NodeId(0x9999_9999_9999_9999)))
@@ -487,8 +488,8 @@ fn the_entry_of_an_edited_user_opens_in_both_forms_and_is_written_alike() {
 #[test]
 fn the_fact_of_a_bucket_with_a_stamp_for_each_setting_opens_and_is_written_alike() {
     let (name, fact) = bucket_fact();
-    let fact =
-        fact.changed(&BucketSettings::default_for(name), &["ttl"], Stamp(fact.stamp().0 + 1), NodeId(1));
+    let wanted = BucketSettings { audits_deletes: true, ..BucketSettings::default_for(name) };
+    let fact = fact.changed(&wanted, &["ttl", "audit"], Stamp(fact.stamp().0 + 1), NodeId(1));
     let mut w = Writer::new();
     write_bucket_fact(&mut w, name, &fact);
     let bytes = golden("bucket_v1_stamps.bin", w.as_slice());

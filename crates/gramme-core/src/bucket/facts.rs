@@ -15,7 +15,7 @@ use core::array;
 macro_rules! settings {
     ($($index:literal $name:literal $field:ident,)*) => {
         /// The names of the settings in the API.
-        pub const SETTINGS: [&str; 16] = [$($name),*];
+        pub const SETTINGS: [&str; 17] = [$($name),*];
 
         impl BucketSettings {
             fn compare(&self, other: &BucketSettings) -> [core::cmp::Ordering; SETTINGS.len()] {
@@ -35,6 +35,7 @@ settings! {
     0 "r" r, 1 "w" w, 2 "mode" mode, 3 "ttl" ttl_ms, 4 "require_context" require_context, 5 "buffered" buffered, 6 "evict" evict,
     7 "value_bytes_max" value_bytes_max, 8 "siblings_max" siblings_max, 9 "regions" regions, 10 "commands_in" commands_in,
     11 "feed" feed_s, 12 "bytes_max" bytes_max, 13 "keys_max" keys_max, 14 "shares" shares, 15 "consistency" consistency,
+    16 "audit" audits_deletes,
 }
 
 /// A bucket's settings, with the stamps that decide which of two versions of each wins.
@@ -166,7 +167,10 @@ pub fn write_bucket_fact(w: &mut Writer, name: &str, fact: &BucketFact) {
     let (settings, has_stamps) = (&fact.settings, fact.stamps != [fact.stamp(); SETTINGS.len()]);
     w.u8(settings.r.to_byte());
     w.u8(settings.w.to_byte());
-    w.u8(u8::from(settings.mode == Mode::Lww) | u8::from(settings.consistency == Consistency::Eventual) << 1);
+    let is_eventual = settings.consistency == Consistency::Eventual;
+    w.u8(u8::from(settings.mode == Mode::Lww)
+        | u8::from(is_eventual) << 1
+        | u8::from(settings.audits_deletes) << 2);
     w.varint(settings.ttl_ms);
     let flags =
         u8::from(settings.require_context) | u8::from(settings.buffered) << 1 | (settings.evict as u8) << 2;
@@ -201,9 +205,8 @@ pub fn read_bucket_fact(r: &mut Reader<'_>) -> Result<(String, BucketFact), BadB
     let (r_level, w_level) = (Level::from_byte(r.u8()?)?, Level::from_byte(r.u8()?)?);
     let modes = r.u8()?;
     let mode = if modes & 1 != 0 { Mode::Lww } else { Mode::Siblings };
-    let consistency = *[Consistency::Safe, Consistency::Eventual]
-        .get(usize::from(modes >> 1))
-        .ok_or(BadBytes::Malformed)?;
+    let consistency = if modes & 2 != 0 { Consistency::Eventual } else { Consistency::Safe };
+    let audits_deletes = *[false, true].get(usize::from(modes >> 2)).ok_or(BadBytes::Malformed)?;
     let ttl_ms = r.varint()?;
     let flags = r.u8()?;
     let mut settings = BucketSettings {
@@ -225,6 +228,7 @@ pub fn read_bucket_fact(r: &mut Reader<'_>) -> Result<(String, BucketFact), BadB
         keys_max: 0,
         shares: 1,
         consistency,
+        audits_deletes,
     };
     if flags & USES_REGIONS != 0 {
         settings.regions = r.u8()?;

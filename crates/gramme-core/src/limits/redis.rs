@@ -102,3 +102,5 @@ pub const DATABASES: usize = 16;
 pub const SLOW_COMMANDS_MAX: usize = 128;
 /// A Redis command that takes at least this long counts as slow, in milliseconds.
 pub const SLOW_COMMAND_MS: u64 = 100;
+/// The largest `log.slow_ms`.
+pub const SLOW_MS_MAX: u32 = 3_600_000;

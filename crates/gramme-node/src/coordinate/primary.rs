@@ -63,7 +63,7 @@ pub(crate) async fn begin_as_primary(
     let general = async {
         let mut _lock = None;
         if let Origin::Client(_) = origin {
-            _lock = Some(node.lock_locally(partition, &put.key, node.next_stamp()).await);
+            _lock = Some(node.lock_for_client(partition, &put.key, origin.ticket()).await);
             node.confirm_time(deadline).await;
         }
         put::begin(node, partition, put, origin, deadline).await

@@ -119,7 +119,7 @@ pub(super) async fn begin(
             && put.needs_first_home()
             && (settings.mode == Mode::Lww || BUCKETS_OF_DATABASES.contains(&put.key.bucket()));
         let _lock = if needs_lock {
-            Some(node.lock_locally(partition, &put.key, node.next_stamp()).await)
+            Some(node.lock_for_client(partition, &put.key, origin.ticket()).await)
         } else {
             None
         };

@@ -7,11 +7,11 @@ use crate::peers::Arrival;
 use crate::probe::Operation;
 use crate::request::{Call, ClientState, Request};
 use crate::ring::startup;
-use crate::shard::{Applicant, Permit};
+use crate::shard::{Applicant, Ended, Permit};
 use crate::strict;
-use gramme_wire::Reason;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Ran, Run};
+use gramme_wire::{Failure, Reason};
 
 impl Node {
     /// Returns a call's permit if it needs one, its arrival and its deadline.
@@ -57,11 +57,20 @@ impl Node {
         Ok((Some(permit), backdated(arrival, waited_since), deadline))
     }
 
-    pub(super) async fn admit_run(
+    /// Like [`Node::admit_run`]. The time of a refused run counts as spent in the queue.
+    pub(super) async fn admit_timed(
         &self,
         run: &Run,
         client: &ClientState,
-    ) -> Result<(Permit, Arrival), Reason> {
+        began: Mono,
+    ) -> Result<(Permit, Arrival), Failure> {
+        self.admit_run(run, client).await.map_err(|reason| {
+            self.account(client.timesheet.as_ref(), began, None, Ended::Unexplained);
+            Failure::not_applied(reason)
+        })
+    }
+
+    async fn admit_run(&self, run: &Run, client: &ClientState) -> Result<(Permit, Arrival), Reason> {
         let mut waited_since = self.wait_for_startup().await;
         refuse_forgotten(self, Scope::Run(run))?;
         if let Some(bucket) = self.closed_bucket(Scope::Run(run)) {

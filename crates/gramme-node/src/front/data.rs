@@ -53,8 +53,10 @@ impl Node {
             Request::GetString(get) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&get.key));
                 Response::Reply(match self.has_regions() {
-                    true => Box::pin(regions::get_string(self, partition, get, deadline)).await?,
-                    false => transact::get(self, partition, get, deadline).await?,
+                    true => {
+                        Box::pin(regions::get_string(self, partition, get, arrival.ticket, deadline)).await?
+                    }
+                    false => transact::get(self, partition, get, arrival.ticket, deadline).await?,
                 })
             }
             Request::SetString(put) => {

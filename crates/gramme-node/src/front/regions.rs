@@ -39,11 +39,12 @@ pub(super) async fn get_string(
     node: &Node,
     partition: PartitionId,
     get: Get,
+    ticket: u64,
     deadline: Mono,
 ) -> Result<Reply, Failure> {
-    let reply = transact::get(node, partition, get.clone(), deadline).await?;
+    let reply = transact::get(node, partition, get.clone(), ticket, deadline).await?;
     if reply == Reply::Null && fill::fetch_missing(node, partition, &get.key, deadline).await {
-        return transact::get(node, partition, get, deadline).await;
+        return transact::get(node, partition, get, ticket, deadline).await;
     }
     Ok(reply)
 }

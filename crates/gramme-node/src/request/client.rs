@@ -1,9 +1,10 @@
 //! What a door knows about the client of a request.
 
 use crate::env::Mono;
-use std::sync::Arc;
+use gramme_wire::transact::Waits;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 
 /// The state of a client's connection. The default is that of a client which never leaves.
@@ -12,6 +13,32 @@ pub struct ClientState {
     /// When the client's socket was last drained, if known. The request arrived after that.
     pub emptied: Option<Mono>,
     pub departure: Option<Departure>,
+    pub timesheet: Option<Timesheet>,
+}
+
+/// Collects where the time of a connection's requests goes. Clones share their state.
+#[derive(Clone, Debug, Default)]
+pub struct Timesheet(Arc<(AtomicBool, Mutex<Waits>)>);
+
+impl Timesheet {
+    pub(crate) fn add(&self, waits: Waits) {
+        let (is_used, sum) = &*self.0;
+        *sum.lock().unwrap_or_else(PoisonError::into_inner) += waits;
+        is_used.store(true, SeqCst);
+    }
+
+    /// Returns the sum since the last [`Timesheet::clear`].
+    pub fn read(&self) -> Waits {
+        *self.0.1.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn clear(&self) {
+        let (is_used, sum) = &*self.0;
+        if is_used.load(SeqCst) {
+            is_used.store(false, SeqCst);
+            *sum.lock().unwrap_or_else(PoisonError::into_inner) = Waits::default();
+        }
+    }
 }
 
 /// Tells the requests of one connection that its client has closed it, or at least its sending half. Clones share their state.

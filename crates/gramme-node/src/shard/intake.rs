@@ -76,6 +76,8 @@ impl Applicant<'_> {
 pub(crate) struct Permit {
     node: Shard,
     slot: Slot,
+    /// See [`Arrival::ticket`].
+    pub(super) ticket: u64,
     is_measured: bool,
     /// The request's place, if its client is watched.
     watched: Option<Place>,
@@ -157,7 +159,7 @@ impl Shard {
             false => Box::pin(self.wait_in_queue(&applicant, place)).await?,
         };
         self.admit()?;
-        permit.is_measured = !applicant.is_bulk;
+        (permit.ticket, permit.is_measured) = (arrival.ticket, !applicant.is_bulk);
         // Slow requests can outlast their clients although none has to queue.
         permit.has_started_under_load =
             self.drops_departed_at(permit.started_at()) || intake.slots.borrow().is_congested();
@@ -260,7 +262,14 @@ impl Shard {
     fn issue_permit(&self, now: Mono) -> Permit {
         self.intake.overload.borrow_mut().count_start();
         let slot = self.intake.slots.borrow_mut().take(now);
-        Permit { node: self.clone(), slot, is_measured: false, watched: None, has_started_under_load: false }
+        Permit {
+            node: self.clone(),
+            ticket: 0,
+            slot,
+            is_measured: false,
+            watched: None,
+            has_started_under_load: false,
+        }
     }
 
     fn cancel(&self, departure: &Departure) -> Reason {

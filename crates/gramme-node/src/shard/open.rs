@@ -139,6 +139,7 @@ impl Shard {
             admission,
             tasks: Default::default(),
             intake: Default::default(),
+            reported_waits: Default::default(),
             clock_polls,
             sharing: Default::default(),
         };

@@ -10,6 +10,7 @@ use gramme_core::limits::PING_MS;
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{Key, NodeId, PartitionId, RegionId, Stamp};
 use gramme_wire::PeerRequest;
+use gramme_wire::transact::Waits;
 use std::time::Duration;
 
 impl Shard {
@@ -34,6 +35,10 @@ impl Shard {
 
     pub fn keeps_siblings(&self, bucket: &str) -> bool {
         self.database_settings(bucket).mode == Mode::Siblings
+    }
+
+    pub fn audits_deletes(&self, bucket: &str) -> bool {
+        self.buckets.borrow().get(bucket).is_some_and(|fact| fact.settings.audits_deletes)
     }
 
     /// Returns the region that runs a bucket's Redis commands, unless that is this one.
@@ -183,6 +188,17 @@ impl Shard {
         let lock = LocalLock(self.locks.clone(), owner);
         self.locks.granted(owner).await;
         self.await_settled(partition, key).await;
+        lock
+    }
+
+    /// Like [`Shard::lock_locally`], for the client's write that has this ticket.
+    pub(crate) async fn lock_for_client(&self, partition: PartitionId, key: &Key, ticket: u64) -> LocalLock {
+        let began = self.env.now();
+        let lock = self.lock_locally(partition, key, self.next_stamp()).await;
+        self.report_waits(
+            ticket,
+            Waits { lock_us: Waits::us(self.env.now().since(began)), ..Waits::default() },
+        );
         lock
     }
 }

@@ -3,6 +3,8 @@
 
 use super::Store;
 use crate::env::Mono;
+use gramme_wire::transact::Waits;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The sync and read times of one shard's disk.
@@ -19,6 +21,9 @@ pub(crate) struct DiskPulse {
     pending_reads: usize,
     /// When a read last returned, or began while no other was pending.
     reads_progressed: Mono,
+    /// When the latest syncs and slow reads began and ended, oldest first.
+    syncs: VecDeque<(Mono, Mono)>,
+    slow_reads: VecDeque<(Mono, Mono)>,
 }
 
 impl DiskPulse {
@@ -31,6 +36,7 @@ impl DiskPulse {
     pub(crate) fn end(&mut self, now: Mono) {
         let Some(began) = self.began.take() else { return };
         let took = now.since(began);
+        remember(&mut self.syncs, (began, now));
         (self.latest, self.ended) = ([self.latest[1], self.latest[2], took], now);
         if self.is_stall(took) {
             self.stalled = Some((now, took));
@@ -77,6 +83,22 @@ impl DiskPulse {
         if is_recent { oldest.max(elapsed).min(previous).min(last) } else { Duration::ZERO }
     }
 
+    /// Estimates how long a request that began at `began` has waited for the disk: for the slowest read since, and if it `writes`, until
+    /// the end of the next sync.
+    pub(crate) fn time_since(&self, began: Mono, writes: bool) -> Duration {
+        let later = self.slow_reads.iter().rev().take_while(|(_, ended)| *ended > began);
+        let read = later.filter(|(at, _)| *at >= began).map(|(at, ended)| ended.since(*at)).max();
+        let read = read.unwrap_or_default();
+        if !writes {
+            return read;
+        }
+        match self.syncs.partition_point(|(at, _)| *at < began + read) {
+            // So many syncs have followed that the request cannot have waited long for one.
+            0 if self.syncs.len() == REMEMBERED_MAX => read + self.usual,
+            next => self.syncs.get(next).map_or(read, |(_, ended)| ended.since(began)),
+        }
+    }
+
     /// Whether the commit in progress has stalled, or the pending reads have.
     pub(crate) fn is_stalled(&self, now: Mono) -> bool {
         self.began.is_some_and(|began| self.is_stall(now.since(began))) || self.read_stall(now).is_some()
@@ -88,21 +110,35 @@ impl DiskPulse {
 }
 
 /// Counts a read of one row as pending until it is dropped.
-pub(super) struct PendingRead<'a>(&'a Store);
+pub(super) struct PendingRead<'a>(&'a Store, Mono);
 
 impl PendingRead<'_> {
     pub(super) fn begin(store: &Store) -> PendingRead<'_> {
-        store.disk.borrow_mut().begin_read(store.env.now());
-        PendingRead(store)
+        let now = store.env.now();
+        store.disk.borrow_mut().begin_read(now);
+        PendingRead(store, now)
     }
 }
 
 impl Drop for PendingRead<'_> {
     fn drop(&mut self) {
-        self.0.disk.borrow_mut().end_read(self.0.env.now());
+        let PendingRead(store, began) = *self;
+        let (mut disk, now) = (store.disk.borrow_mut(), store.env.now());
+        disk.end_read(now);
+        if now.since(began) >= Waits::WORTH_KNOWING {
+            remember(&mut disk.slow_reads, (began, now));
+        }
     }
 }
 
+fn remember(latest: &mut VecDeque<(Mono, Mono)>, span: (Mono, Mono)) {
+    if latest.len() == REMEMBERED_MAX {
+        latest.pop_front();
+    }
+    latest.push_back(span);
+}
+
+const REMEMBERED_MAX: usize = 64;
 const TIMES_SLOWER: u32 = 10;
 /// A sync that takes at most this long never counts as a stall.
 const STALL_MIN: Duration = Duration::from_millis(100);
@@ -161,6 +197,18 @@ mod tests {
         pulse.begin(at(200_600));
         assert_eq!(pulse.stalls_for(at(200_750)), Duration::from_millis(600));
         assert_eq!(pulse.latency(at(200_750)), Duration::from_millis(2), "one slow sync is no trend");
+    }
+
+    #[test]
+    fn a_write_waits_for_the_sync_in_progress_and_for_the_next() {
+        let mut pulse = with_average(2);
+        for (began, ended) in [(200_000, 200_300), (200_300, 200_400), (200_400, 200_900)] {
+            pulse.begin(at(began));
+            pulse.end(at(ended));
+        }
+        let ms = |began, writes| pulse.time_since(at(began), writes).as_millis();
+        assert_eq!([ms(200_100, true), ms(200_100, false), ms(200_500, true)], [300, 0, 0]);
+        assert!(ms(1_000, true) < 10, "its own sync is forgotten, so the disk has not held it up");
     }
 
     #[test]

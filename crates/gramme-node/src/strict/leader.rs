@@ -24,7 +24,8 @@ use gramme_core::Key;
 use gramme_core::limits::elements_ms;
 use gramme_core::paxos::majority;
 use gramme_core::quota::Usage;
-use gramme_wire::strict::{BucketRow, Membership, ReplicaId, Round, RowValue, Served, Vote};
+use gramme_wire::strict::{BucketRow, Membership, Output, ReplicaId, Round, RowValue, Served, Vote};
+use gramme_wire::transact::Waits;
 use gramme_wire::{Failure, Reason};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -140,6 +141,7 @@ impl<'l> Leader<'l> {
             sessions,
             recent,
         };
+        let began = node.env.now();
         let Draft { changes, mut replies } = match drafting.draft(&mut jobs).await {
             Ok(draft) => draft,
             // The door resends the rest of a pipeline that is too large.
@@ -159,6 +161,7 @@ impl<'l> Leader<'l> {
                 Draft { replies: vec![None; jobs.len()], ..Draft::default() }
             }
         };
+        let (drafted, writes) = (node.env.now(), !changes.records.is_empty());
         let withdrawn = pops::complete_withdrawals(&mut jobs, &mut replies);
         let has_replies = replies.iter().any(Option::is_some);
         let changes = self.with_sessions(changes, base, &jobs, &replies);
@@ -168,8 +171,16 @@ impl<'l> Leader<'l> {
         } else {
             replies.fill(None);
         }
+        let now = node.env.now();
+        let waits =
+            Waits { run_us: Waits::us(drafted.since(began)), ..node.disk_and_peers(drafted, now, writes) };
         let unfinished = jobs.into_iter().zip(replies).filter_map(|(job, reply)| match reply {
-            Some(reply) => job.reply.send(reply).ok().and(None),
+            Some(mut reply) => {
+                if let Served::Done(Ok(Output::Ran(ran, _))) = &mut reply {
+                    ran.waits = node.waits_to_send(job.arrived, now, waits);
+                }
+                job.reply.send(reply).ok().and(None)
+            }
             None => Some(job),
         });
         self.replica.queue.requeue(Vec::from_iter(unfinished).into_iter());

@@ -34,6 +34,8 @@ pub(super) struct Job {
     pub(super) kill_switch: Option<KillSwitch>,
     /// Whether it puts back what the pop with its ticket has taken.
     pub(super) is_put_back: bool,
+    /// When it was queued; zero for the leader's own jobs.
+    pub(super) arrived: Mono,
     pub(super) deadline: Mono,
     pub(super) reply: oneshot::Sender<Served>,
 }
@@ -118,7 +120,7 @@ impl Queue {
             return None;
         }
         let (reply, replied) = oneshot::channel();
-        jobs.push_back(Job { follower, placement, ..Job::new(task, ticket, deadline, reply) });
+        jobs.push_back(Job { follower, placement, arrived: now, ..Job::new(task, ticket, deadline, reply) });
         self.changed.notify();
         Some(replied)
     }
@@ -185,6 +187,7 @@ impl Job {
             repairs: 0,
             kill_switch: None,
             is_put_back: false,
+            arrived: Mono::default(),
             deadline,
             reply,
         }

@@ -15,6 +15,7 @@ pub(crate) struct Mailbox {
     pub(crate) attempt: Cell<u32>,
 }
 
+#[allow(clippy::large_enum_variant, reason = "nearly all mail is a message")]
 pub(crate) enum Mail {
     Message(Address, Transact),
     Lost(NodeId),

@@ -22,7 +22,7 @@ fn write_keys(harness: &Harness, numbers: Range<usize>) -> Vec<Pending> {
 
 /// Writes a key for a client that may leave, with a timeout that does not matter.
 fn write_for(harness: &Harness, departure: &Departure, name: &str) -> Pending {
-    let client = ClientState { emptied: None, departure: Some(departure.clone()) };
+    let client = ClientState { departure: Some(departure.clone()), ..ClientState::default() };
     harness.call(Call { client, ..Call::new(20_000, write(put(name, "v", 1 << 20))) })
 }
 
@@ -116,7 +116,7 @@ fn an_overloaded_shard_drops_the_write_of_a_client_that_has_left_and_the_rest_of
 fn a_run_that_has_started_before_an_overload_gets_no_claim_once_its_client_has_left() {
     let is_granted = |has_left| {
         let (harness, departure) = (Harness::at_second_home(), Departure::default());
-        let client = ClientState { emptied: None, departure: Some(departure.clone()) };
+        let client = ClientState { departure: Some(departure.clone()), ..ClientState::default() };
         let run = Request::Run(Box::new(Run::pipeline(vec![command("APPEND k v")])));
         let _reply = harness.call(Call { client, ..Call::new(1_000, run) });
         let run_id = |message| if let Transact::Run { id, .. } = message { Some(id) } else { None };

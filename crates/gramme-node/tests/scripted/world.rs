@@ -274,8 +274,10 @@ impl Harness {
 
     /// Sends a client request on a connection that was just found empty.
     pub fn request_fresh(&self, request: Request) -> Pending {
-        let client =
-            gramme_node::request::ClientState { emptied: Some(Mono(self.world.now.get())), departure: None };
+        let client = gramme_node::request::ClientState {
+            emptied: Some(Mono(self.world.now.get())),
+            ..Default::default()
+        };
         self.call(Call { client, ..Call::new(1000, request) })
     }
 

@@ -113,6 +113,8 @@ pub struct Settings {
     pub hosts: Vec<String>,
     /// The log level: `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,gramme_node=debug`.
     pub log_level: String,
+    /// From how many milliseconds a request counts as slow.
+    pub slow_ms: u32,
     pub log_format: LogFormat,
     /// An extra file for the audit log of admin commands that change the cluster, with one JSON object per line.
     pub audit_file: Option<PathBuf>,

@@ -13,27 +13,25 @@ mod hosts;
 mod input;
 mod methods;
 mod problem;
+mod record;
 mod routes;
 
 use crate::config::tls::{ClientStream, Negotiated};
 use crate::doors::resp::console::Console;
-use crate::keys::lookalikes;
+use crate::keys::{ShardHandle, lookalikes};
 use crate::net::memory_limit::STALL_TIMEOUT;
 use crate::net::throttling::is_retransmission;
-use crate::net::{ConnectionPermit, Door, client_state, connection_limit};
+use crate::net::{ConnectionPermit, client_state, connection_limit};
 use crate::service::{Service, failure_of};
-use crate::telemetry::metrics::{Op, RequestResult, ShardMetrics};
 pub(crate) use admin::overview::Overview;
-use admit::admit;
-use data::{elements, kv};
+use admit::{admit, admit_as};
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::FromRef;
-use axum::http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
+use axum::http::{HeaderValue, Request, Response, StatusCode, Uri, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::IntoResponse;
-use data::waiting::Waited;
 use gramme_core::Outcome;
 use gramme_node::request;
 use hang_up::WatchedSocket;
@@ -42,10 +40,11 @@ use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use problem::Problem;
+use record::Record;
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
 use tokio::net::TcpStream;
 
 /// The result of a request, for metrics that need more than the HTTP status.
@@ -104,12 +103,12 @@ pub(crate) fn router(service: Arc<Service>, overview: Arc<Overview>, console: Co
 /// Serves one client until it disconnects, or until this node drains and the current request is done. A plaintext client that must use TLS
 /// can only make health checks.
 pub(crate) async fn serve(
-    service: Arc<Service>,
+    shard: ShardHandle,
     router: Router,
-    metrics: Rc<ShardMetrics>,
-    socket: TcpStream,
+    (socket, address): (TcpStream, SocketAddr),
     permit: ConnectionPermit,
 ) {
+    let service = shard.service.clone();
     let mut phase = service.phase.clone();
     let (mut socket, must_use_tls) = match permit.negotiate(socket, &phase).await {
         Some(Negotiated::Stream(socket)) => (socket, false),
@@ -127,21 +126,21 @@ pub(crate) async fn serve(
         }
     }
     let tower = TowerToHyperService::new(router);
+    let connection = Rc::new(record::Connection { shard, address, request_count: 0.into() });
     let handler = service_fn(move |request: Request<Incoming>| {
-        let started = Instant::now();
-        let op = op_of(request.method(), request.uri());
+        let (mut record, request) = Record::begin(connection.clone(), request);
         let in_browser = browsers::is_navigation(request.headers());
         let admitted = match must_use_tls && !is_health_check(request.uri().path()) {
             true => Err(Problem::tls_required()),
             false if may_be_retransmitted && !request.method().is_safe() && client_state::has_left() => {
                 Err(Problem::overloaded())
             }
-            false => admit(&service, &request),
+            false => admit_as(&service, &request, &mut record.who),
         };
+        record.is_admitted = admitted.is_ok();
         let lookalike = lookalike_in(request.uri())
             .map(|(bucket, is_for_settings)| (service.clone(), bucket.to_owned(), is_for_settings));
         let mut admitted = admitted.map(|()| tower.call(request));
-        let metrics = metrics.clone();
         async move {
             if let Some((service, bucket, is_for_settings)) = lookalike.filter(|_| admitted.is_ok())
                 && let Some(refusal) = Box::pin(lookalikes::refusal(&service, &bucket, is_for_settings)).await
@@ -158,13 +157,7 @@ pub(crate) async fn serve(
             if in_browser {
                 browsers::show(&mut response);
             }
-            let waited = response.extensions().get::<Waited>().map(|waited| waited.0).unwrap_or_default();
-            metrics.request(
-                Door::Http,
-                op,
-                request_result(&response),
-                started.elapsed().saturating_sub(waited),
-            );
+            let response = record.end(response);
             // An error ends the connection. Sending to a closed socket costs more than all else that a dropped request takes.
             if client_state::is_cancelled() { Err("the client has left") } else { Ok(response) }
         }
@@ -258,32 +251,6 @@ fn lookalike_in(uri: &Uri) -> Option<(&str, bool)> {
         _ => return None,
     };
     lookalikes::advice(bucket).map(|_| (bucket, kind == "buckets"))
-}
-
-fn op_of(method: &Method, uri: &Uri) -> Op {
-    if uri.path().starts_with(elements::PREFIX) {
-        return if method == Method::POST { Op::Put } else { Op::Get };
-    }
-    let Some(rest) = uri.path().strip_prefix(kv::PREFIX) else { return Op::Other };
-    match *method {
-        Method::PUT | Method::POST => Op::Put,
-        Method::DELETE => Op::Delete,
-        _ if rest.contains('/') || input::names_key(uri) => Op::Get,
-        _ => Op::List,
-    }
-}
-
-fn request_result(response: &Response<Body>) -> RequestResult {
-    let status = response.status();
-    match response.extensions().get::<ResponseKind>() {
-        Some(ResponseKind::Ok) => RequestResult::Ok,
-        Some(ResponseKind::NotFound) => RequestResult::NotFound,
-        Some(ResponseKind::Siblings) => RequestResult::Siblings,
-        Some(ResponseKind::Failed(Outcome::MaybeApplied | Outcome::Applied)) => RequestResult::MaybeApplied,
-        _ if status.is_server_error() => RequestResult::NotApplied,
-        _ if status.is_client_error() => RequestResult::Refused,
-        _ => RequestResult::Ok,
-    }
 }
 
 /// Converts an unexpected response from a shard into a problem.

@@ -2,7 +2,8 @@
 
 use gramme_core::limits::RECEIPTS_MAX;
 use gramme_core::{Dot, Incarnation, PartitionId};
-use gramme_wire::transact::Receipt;
+use gramme_wire::resp::RequestResult;
+use gramme_wire::transact::{Deleted, Receipt};
 use std::collections::VecDeque;
 
 #[derive(Default)]
@@ -20,6 +21,8 @@ pub(crate) struct Receipts {
     pub(crate) own: Option<VecDeque<Dot>>,
     /// For quotas, how many more commands [follow a take](gramme_wire::transact::Run::follows_take).
     pub(crate) after_take: usize,
+    /// For the audit log, the deletes that it lacks yet, each with the result of its command.
+    pub(crate) deleted: Vec<(Deleted, RequestResult)>,
 }
 
 impl Receipts {

@@ -1,4 +1,4 @@
-//! Records when a client's connection was last found empty, and whether the client has left.
+//! Records when a client's connection was last found empty, whether the client has left, and where the time of its requests goes.
 //!
 //! A node that resumes after a stall refuses the writes that were waiting in its sockets. If the connection was found empty after the stall,
 //! with nothing to read and no partial request, its later requests are fresh. An overloaded node drops the requests of clients that have left.
@@ -7,7 +7,8 @@
 
 use crate::os::clock::mono;
 use gramme_node::Mono;
-use gramme_node::request::{ClientState, Departure};
+use gramme_node::request::{ClientState, Departure, Timesheet};
+use gramme_wire::transact::Waits;
 use std::cell::Cell;
 use std::future::Future;
 use std::time::Duration;
@@ -17,6 +18,7 @@ struct State {
     start: Duration,
     emptied: Cell<Option<Mono>>,
     departure: Departure,
+    timesheet: Timesheet,
 }
 
 /// The requests that a connection has sent to other tasks outlive it.
@@ -32,7 +34,8 @@ tokio::task_local! {
 
 /// Serves a connection of a process that started at `start`.
 pub(crate) fn serve<F: Future>(start: Duration, connection: F) -> impl Future<Output = F::Output> {
-    STATE.scope(State { start, emptied: Cell::new(None), departure: Departure::default() }, connection)
+    let (emptied, departure, timesheet) = Default::default();
+    STATE.scope(State { start, emptied, departure, timesheet }, connection)
 }
 
 /// Records that this task's connection is empty now.
@@ -61,11 +64,21 @@ pub(crate) fn is_cancelled() -> bool {
     STATE.try_with(|state| state.departure.is_cancelled()).unwrap_or(false)
 }
 
+/// Returns the waits of this task's requests since [`clear_waits`].
+pub(crate) fn waits() -> Waits {
+    STATE.try_with(|state| state.timesheet.read()).unwrap_or_default()
+}
+
+pub(crate) fn clear_waits() {
+    let _ = STATE.try_with(|state| state.timesheet.clear());
+}
+
 /// Returns the state of this task's connection.
 pub(crate) fn current() -> ClientState {
     let read = |state: &State| ClientState {
         emptied: state.emptied.get(),
         departure: Some(state.departure.clone()),
+        timesheet: Some(state.timesheet.clone()),
     };
     STATE.try_with(read).unwrap_or_default()
 }

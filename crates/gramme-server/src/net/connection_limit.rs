@@ -25,9 +25,10 @@ pub(crate) struct ConnectionLimit {
     available: AtomicUsize,
     /// How many clients must still be disconnected, because the node needs their file descriptors.
     excess: AtomicUsize,
-    /// How many clients were refused since the last log line about it. `refused_total` counts since startup.
+    /// How many clients were refused since the last log line about it.
     refused: AtomicUsize,
-    refused_total: AtomicUsize,
+    /// How many each door has accepted and refused since startup.
+    totals: [[AtomicUsize; 2]; 2],
     /// How many refused clients are still being sent the error.
     dismissing: AtomicUsize,
     throttling: [Mutex<Throttling>; 2],
@@ -42,7 +43,7 @@ impl ConnectionLimit {
             available: AtomicUsize::new(files_max),
             excess: AtomicUsize::new(0),
             refused: AtomicUsize::new(0),
-            refused_total: AtomicUsize::new(0),
+            totals: Default::default(),
             dismissing: AtomicUsize::new(0),
             throttling: Default::default(),
         };
@@ -81,7 +82,13 @@ impl ConnectionLimit {
 
     /// Returns how many clients were refused since the start.
     pub(crate) fn refused(&self) -> usize {
-        self.refused_total.load(Relaxed)
+        self.totals.iter().map(|[_, refused]| refused.load(Relaxed)).sum()
+    }
+
+    /// Returns how many connections a door has, and how many it has accepted and refused since the start.
+    pub(crate) fn counts(&self, door: Door) -> [usize; 3] {
+        let [accepted, refused] = &self.totals[door as usize];
+        [self.clients(door), accepted.load(Relaxed), refused.load(Relaxed)]
     }
 
     /// Returns the maximum number of clients per door.
@@ -96,6 +103,7 @@ impl ConnectionLimit {
             return None;
         }
         self.clients[door as usize].fetch_add(1, Relaxed);
+        self.totals[door as usize][0].fetch_add(1, Relaxed);
         Some(ConnectionPermit { limit: self.clone(), door, tls: tls.cloned(), unstarted: None })
     }
 
@@ -108,7 +116,7 @@ impl ConnectionLimit {
         reply: Vec<u8>,
     ) {
         self.refused.fetch_add(1, Relaxed);
-        self.refused_total.fetch_add(1, Relaxed);
+        self.totals[door as usize][1].fetch_add(1, Relaxed);
         self.dismiss(door, tls, socket, move |_| reply);
     }
 

@@ -1,4 +1,5 @@
-//! Node-to-node traffic on behalf of Redis clients: relays published messages, queries subscribers, and shares scripts.
+//! Node-to-node traffic on behalf of Redis clients: relays published messages, queries subscribers, and shares scripts. It also
+//! carries operators' questions about the activity of other nodes.
 //! Each shard has a relay, which uses the shard's connections. In a large cluster, only
 //! shard 0 is connected to all peers, so the other relays pass their messages and queries to it.
 //!
@@ -119,6 +120,17 @@ impl Relay {
                     async move { _ = replies.send(relay.end_query(number, all_replied, limit).await) },
                 );
             }
+            Outbound::Question { node, json, limit, answer } => {
+                let relay = self.clone();
+                spawn_local(async move {
+                    let reply = relay.ask(node, limit, |number| PubSub::Question { number, json }).await;
+                    _ = answer.send(if let Some(PubSub::Answer { json, .. }) = reply {
+                        Some(json)
+                    } else {
+                        None
+                    });
+                });
+            }
             Outbound::Flush(done) => {
                 spawn_local(async move {
                     tokio::task::yield_now().await;
@@ -163,14 +175,24 @@ impl Relay {
         if node == self.cluster.hello.node {
             return Some(self.cluster.changes.poll(after).await);
         }
-        let (number, (done, replied)) = (self.next_number(), oneshot::channel());
-        self.links.send_pubsub(node, &PubSub::PollChanges { number, after }).then_some(())?;
-        let pending = PendingQuery { missing: BTreeSet::from([node]), replies: Vec::new(), done: Some(done) };
-        self.open.borrow_mut().insert(number, pending);
-        match self.end_query(number, Some(replied), limit).await.pop()? {
+        match self.ask(node, limit, |number| PubSub::PollChanges { number, after }).await? {
             PubSub::Changes { next, changes, .. } => Some((next, changes)),
             _ => None,
         }
+    }
+
+    /// Sends a query to one node, and returns its reply.
+    async fn ask(
+        &self,
+        node: NodeId,
+        limit: Duration,
+        request: impl FnOnce(u64) -> PubSub,
+    ) -> Option<PubSub> {
+        let (number, (done, replied)) = (self.next_number(), oneshot::channel());
+        self.links.send_pubsub(node, &request(number)).then_some(())?;
+        let pending = PendingQuery { missing: BTreeSet::from([node]), replies: Vec::new(), done: Some(done) };
+        self.open.borrow_mut().insert(number, pending);
+        self.end_query(number, Some(replied), limit).await.pop()
     }
 
     /// Loads a script on all nodes.
@@ -316,7 +338,11 @@ impl Relay {
                 });
                 return;
             }
+            PubSub::Question { number, json } => {
+                PubSub::Answer { number, json: self.metrics.activity.answer(&json).unwrap_or_default() }
+            }
             PubSub::Received { number, .. }
+            | PubSub::Answer { number, .. }
             | PubSub::Changes { number, .. }
             | PubSub::Subscribed { number, .. }
             | PubSub::Scripts { number, .. } => {

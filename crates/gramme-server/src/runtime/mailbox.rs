@@ -7,7 +7,7 @@
 
 use crate::config::tls::Secured;
 use crate::net::{ConnectionPermit, client_state};
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use gramme_core::NodeId;
 use gramme_node::request::{Call, Response};
 use gramme_node::{Event, Fact};
@@ -54,6 +54,13 @@ pub(crate) enum Outbound {
         frame: PubSub,
         limit: Duration,
         replies: oneshot::Sender<Vec<PubSub>>,
+    },
+    /// A question about a node's activity. Its answer goes back through the channel, if it arrives within `limit`.
+    Question {
+        node: NodeId,
+        json: Bytes,
+        limit: Duration,
+        answer: oneshot::Sender<Option<Bytes>>,
     },
     /// A request to report when all earlier items have had their turn to be written.
     Flush(oneshot::Sender<()>),

@@ -1,6 +1,7 @@
 //! Samples the node-wide metrics once a second.
 
 use super::{Service, readiness, regions};
+use crate::net::Door;
 use crate::telemetry::metrics::Sample;
 use crate::telemetry::recent::Totals;
 use crate::telemetry::tally::{latency, requests};
@@ -10,6 +11,8 @@ pub(crate) async fn run_loop(service: &Service) {
     loop {
         service.metrics.latency_history.record(Instant::now(), || latency(&service.metrics.tallies()));
         service.metrics.recent.record(Totals::now(requests(&service.metrics.tallies())));
+        service.metrics.requests.sweep(Instant::now());
+        service.metrics.activity.sweep();
         let readiness = readiness::evaluate(service).await;
         if readiness.has_quorum {
             service.cluster.presence.record_quorum();
@@ -22,6 +25,7 @@ pub(crate) async fn run_loop(service: &Service) {
             certificates: service.host.certificates(),
             cluster: Some((readiness.is_ready(), readiness.members, readiness.reachable)),
             regions: regions::status(service, &shards),
+            connections: [Door::Http, Door::Resp].map(|door| service.connection_limit.counts(door)),
         });
         tokio::time::sleep(Duration::from_secs(1)).await;
     }

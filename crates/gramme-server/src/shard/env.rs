@@ -151,6 +151,10 @@ impl Runtime for TokioEnv {
         script_timer::start
     }
 
+    fn sends_waits(&self) -> bool {
+        true
+    }
+
     fn script_ms(&self) -> u64 {
         self.script_ms
     }

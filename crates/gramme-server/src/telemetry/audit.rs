@@ -1,6 +1,8 @@
-//! The audit log: who changed the cluster, its buckets or its users, from where, and with what outcome. Its lines begin with `audit:` and
-//! have the target `audit`. [`crate::telemetry::logs`] also writes them to `log.audit_file`.
+//! The audit log: who changed the cluster, its buckets or its users, or deleted an audited key, from where, and with what outcome. Its lines
+//! begin with `audit:` and have the target `audit`. [`crate::telemetry::logs`] also writes them to `log.audit_file`.
 
+use gramme_api::activity::Sender;
+use gramme_core::Key;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,6 +11,14 @@ use std::time::{Duration, Instant};
 /// Logs an admin command. `what` must not contain a token.
 pub(crate) fn log(who: &str, from: impl Display, what: &str, outcome: impl Display) {
     tracing::info!(target: TARGET, who, %from, what, %outcome, "audit: admin command");
+}
+
+/// Logs the delete of a key. One that is not UTF-8 is in `key_base64`.
+pub(crate) fn log_delete(sender: &Sender, what: &str, key: &Key, outcome: &str) {
+    let (name, client_name) = (super::activity::key_name(key), &*sender.client_name);
+    let (who, from, bucket) = (&*sender.user, &sender.client, &*name.bucket);
+    let (key, key_base64) = (name.key.as_deref(), name.key_base64.as_deref());
+    tracing::info!(target: TARGET, who, %from, client_name, what, bucket, key, key_base64, %outcome, "audit: delete");
 }
 
 /// The users who are creating a backup, so that the many requests of one backup get one line.

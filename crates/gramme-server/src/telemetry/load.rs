@@ -1,9 +1,8 @@
 //! Counts the reads and writes of this node's clients per partition, and derives how evenly the members are loaded.
 //!
 //! Invariant: a request is counted exactly once, on the node that the client contacted, by the shard that owns the partition. So the counts
-//! of several nodes can be summed. Memory use is two counters per partition regardless of the load, and a few hundred hot keys.
+//! of several nodes can be summed. Memory use is two counters per partition regardless of the load.
 
-use super::hot_keys::{self, HotKeys};
 use gramme_core::ring::partition_of;
 use gramme_core::{Key, Layout, PartitionId};
 use gramme_node::request::{Call, Request};
@@ -31,8 +30,6 @@ pub(crate) struct Load {
     /// `[reads, writes]`, indexed by shard and then by partition. Each shard has its own slice, to avoid false sharing.
     counts: Box<[Box<[[AtomicU64; 2]]>]>,
     history: Mutex<History>,
-    /// The hot keys since each of the two snapshots.
-    hot_keys: Mutex<[HotKeys; 2]>,
 }
 
 /// Two snapshots of the counts, the older first.
@@ -46,39 +43,26 @@ impl Load {
         let own = partitions.div_ceil(shards.max(1));
         let counts = (0..shards).map(|_| (0..own).map(|_| Default::default()).collect()).collect();
         let empty = (Instant::now(), vec![Requests::default(); partitions]);
-        Load {
-            partitions,
-            counts,
-            history: Mutex::new(History { snapshots: [empty.clone(), empty] }),
-            hot_keys: Mutex::default(),
-        }
+        Load { partitions, counts, history: Mutex::new(History { snapshots: [empty.clone(), empty] }) }
     }
 
     /// Counts a call if it is a read or a write.
     pub(crate) fn count(&self, call: &Call) {
-        let (key, is_write) = match &call.request {
-            Request::Get(get) | Request::GetString(get) => (&get.key, false),
-            Request::Put(put) | Request::SetString(put) => (&put.key, true),
+        let is_write = match &call.request {
+            Request::Get(_) | Request::GetString(_) => false,
+            Request::Put(_) | Request::SetString(_) => true,
             Request::Create(puts) => return puts.iter().for_each(|put| self.count_key(&put.key, true)),
             _ => return,
         };
-        call.partition.into_iter().for_each(|partition| self.count_in(partition, key, is_write));
+        call.partition.into_iter().for_each(|partition| self.count_in(partition, is_write));
     }
 
     pub(crate) fn count_key(&self, key: &Key, is_write: bool) {
-        self.count_in(partition_of(key, self.partitions), key, is_write);
+        self.count_in(partition_of(key, self.partitions), is_write);
     }
 
-    fn count_in(&self, partition: PartitionId, key: &Key, is_write: bool) {
-        let before = self.counts_of(partition)[usize::from(is_write)].fetch_add(1, Ordering::Relaxed);
-        if hot_keys::is_sampled(before + (u64::from(partition.0) << 32)) {
-            self.hot_keys.lock().unwrap_or_else(PoisonError::into_inner)[1].add(key);
-        }
-    }
-
-    /// Returns the keys with the most requests in the period of [`Load::recent`], with estimates of their numbers.
-    pub(crate) fn hottest_keys(&self) -> Vec<(Key, u64)> {
-        hot_keys::hottest(&*self.hot_keys.lock().unwrap_or_else(PoisonError::into_inner))
+    fn count_in(&self, partition: PartitionId, is_write: bool) {
+        self.counts_of(partition)[usize::from(is_write)].fetch_add(1, Ordering::Relaxed);
     }
 
     fn counts_of(&self, partition: PartitionId) -> &[AtomicU64; 2] {
@@ -102,8 +86,6 @@ impl Load {
         if now.duration_since(history.snapshots[1].0) >= WINDOW {
             history.snapshots.swap(0, 1);
             history.snapshots[1] = (now, totals.clone());
-            let [older, newer] = &mut *self.hot_keys.lock().unwrap_or_else(PoisonError::into_inner);
-            *older = std::mem::take(newer);
         }
         let (since, before) = &history.snapshots[0];
         let requests = totals

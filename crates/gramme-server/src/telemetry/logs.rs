@@ -12,26 +12,19 @@ use gramme_text::escapes::Escaping;
 use std::fs::File;
 use std::io::IsTerminal;
 use std::path::Path;
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 use tracing::Level;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::prelude::*;
+use tracing_subscriber::{Registry, reload};
 
 /// Starts logging to standard error, and the audit log to its file as well. Later calls have no effect. Fails with a message if the audit
 /// file cannot be written.
 pub fn start(settings: &Settings) -> Result<(), String> {
-    let filter =
-        filter(&settings.log_level).unwrap_or_else(|_| Targets::new().with_default(LevelFilter::INFO));
-    // Admin commands are logged at every log level.
-    let filter = filter.with_target(audit::TARGET, LevelFilter::INFO);
-    // The Raft library logs a dozen lines for each election, and each failed request as an error.
-    let filter =
-        if settings.log_level.contains(RAFT) { filter } else { filter.with_target(RAFT, LevelFilter::OFF) };
-    // Lets the `log` crate drop filtered messages before it formats them.
-    let shown = ENGINE_LEVELS.iter().rev().find(|(_, level)| filter.would_enable(ENGINE, level));
-    log::set_max_level(shown.map_or(log::LevelFilter::Off, |(level, _)| level.to_level_filter()));
+    let (filter, handle) = reload::Layer::new(targets(&settings.log_level));
+    let _ = FILTER.set(handle);
     let _ = log::set_logger(&EngineLog);
     let audit = settings.audit_file.as_deref().map(audit_file).transpose()?.map(|file| {
         let lines = tracing_subscriber::fmt::layer()
@@ -53,7 +46,31 @@ pub fn start(settings: &Settings) -> Result<(), String> {
             registry.with(lines.json().flatten_event(true)).try_init()
         }
     };
+    tune_engine_log(&targets(&settings.log_level));
     Ok(())
+}
+
+/// Changes `log.level`, if this process has started logging.
+pub(crate) fn set_level(level: &str) {
+    if FILTER.get().is_some_and(|filter| filter.reload(targets(level)).is_ok()) {
+        tune_engine_log(&targets(level));
+    }
+}
+
+static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
+
+fn targets(level: &str) -> Targets {
+    let filter = filter(level).unwrap_or_else(|_| Targets::new().with_default(LevelFilter::INFO));
+    // Admin commands are logged at every log level.
+    let filter = filter.with_target(audit::TARGET, LevelFilter::INFO);
+    // The Raft library logs a dozen lines for each election, and each failed request as an error.
+    if level.contains(RAFT) { filter } else { filter.with_target(RAFT, LevelFilter::OFF) }
+}
+
+/// Lets the `log` crate drop filtered messages before it formats them.
+fn tune_engine_log(filter: &Targets) {
+    let shown = ENGINE_LEVELS.iter().rev().find(|(_, level)| filter.would_enable(ENGINE, level));
+    log::set_max_level(shown.map_or(log::LevelFilter::Off, |(level, _)| level.to_level_filter()));
 }
 
 /// Writes an event's message and fields on one line, whatever user-supplied text they contain.

@@ -12,14 +12,17 @@ mod labels;
 mod node;
 mod quotas;
 mod regions;
+mod requests;
 mod strict;
 mod text;
 
 pub(crate) use labels::{Op, RequestResult};
 pub(crate) use node::Sample;
+pub(crate) use requests::BucketCounts;
 pub(crate) use text::Format;
 
 use crate::net::Door;
+use crate::telemetry::activity::{Activity, Finished, Sampler};
 use crate::telemetry::feeds::Feeds;
 use crate::telemetry::recent::Window;
 use crate::telemetry::restore_points::RestorePoints;
@@ -38,11 +41,11 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
+use requests::RequestMetrics;
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 pub(crate) struct Metrics {
     registry: Registry,
@@ -52,8 +55,8 @@ pub(crate) struct Metrics {
     batches: Gauge,
     open_files: Gauge,
     max_files: Gauge,
-    /// The counts for the node's status, one `Tally` per shard.
-    tallies: Mutex<Vec<Arc<Tally>>>,
+    pub(crate) requests: Arc<RequestMetrics>,
+    pub(crate) activity: Arc<Activity>,
     pub(crate) imbalance: Gauge<f64, AtomicU64>,
     pub(crate) node: Arc<NodeMetrics>,
     pub(crate) buckets: Arc<BucketMetrics>,
@@ -77,6 +80,8 @@ impl Metrics {
         root.register_collector(Box::new(node.clone()));
         let buckets = Arc::<BucketMetrics>::default();
         root.register_collector(Box::new(buckets.clone()));
+        let requests = Arc::<RequestMetrics>::default();
+        root.register_collector(Box::new(requests.clone()));
         let strict = Arc::<strict::StrictMetrics>::default();
         root.register_collector(Box::new(strict.clone()));
         let quotas = Arc::<quotas::QuotaMetrics>::default();
@@ -109,7 +114,8 @@ impl Metrics {
             stored_bytes,
             batches,
             imbalance,
-            tallies: Mutex::default(),
+            requests,
+            activity: Arc::default(),
             node,
             buckets,
             strict,
@@ -123,7 +129,7 @@ impl Metrics {
 
     /// Returns the tallies of all shards, for the status.
     pub(crate) fn tallies(&self) -> Vec<Arc<Tally>> {
-        self.tallies.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.requests.tallies().clone()
     }
 
     /// Returns the text of `/metrics`.
@@ -163,6 +169,9 @@ pub(crate) struct ShardMetrics {
     budget: Gauge,
     buffered: OnceCell<Histogram>,
     versions: [OnceCell<Counter>; VERSIONS.len()],
+    sampler: RefCell<Sampler>,
+    of_all_shards: Arc<RequestMetrics>,
+    pub(crate) activity: Arc<Activity>,
     pub(crate) tally: Arc<Tally>,
     pub(crate) sent: Counter,
     pub(crate) dropped: Counter,
@@ -192,7 +201,7 @@ impl ShardMetrics {
         let shard = shard as u32;
         let label = ShardLabel { shard };
         let tally = Arc::new(Tally::default());
-        metrics.tallies.lock().unwrap_or_else(PoisonError::into_inner).push(tally.clone());
+        metrics.requests.tallies().push(tally.clone());
         let shard_metrics = ShardMetrics {
             shard,
             requests: Default::default(),
@@ -202,6 +211,9 @@ impl ShardMetrics {
             slices: [const { OnceCell::new() }; WORKS.len()],
             buffered: OnceCell::new(),
             versions: Default::default(),
+            sampler: RefCell::default(),
+            of_all_shards: metrics.requests.clone(),
+            activity: metrics.activity.clone(),
             tally,
             budget: families.budget.get_or_create_owned(&label),
             sent: families.sent.get_or_create_owned(&label),
@@ -249,14 +261,13 @@ impl ShardMetrics {
         self.families.tombstones.get_or_create_owned(&ShardLabel { shard: self.shard }).set(count);
     }
 
-    pub(crate) fn request(&self, door: Door, op: Op, result: RequestResult, latency: Duration) {
-        self.tally.request(op, result, latency);
-        if door == Door::Resp {
-            self.tally.redis(op, result);
-        }
-        // Health checks and admin requests would distort the failure rate.
-        if door == Door::Resp || op != Op::Other {
-            self.tally.outcome(result);
+    /// Records a finished request, wherever it is needed.
+    pub(crate) fn request(&self, request: &Finished<'_>) {
+        let Finished { door, op, result, took, ended, .. } = *request;
+        self.tally.request(request, |bucket| self.of_all_shards.label(bucket, ended));
+        if request.is_from_client {
+            let weight = self.sampler.borrow_mut().weigh(request);
+            self.activity.note(request, weight);
         }
         self.request_counter(door, op, result).inc();
         self.durations[door as usize][op as usize]
@@ -265,7 +276,7 @@ impl ShardMetrics {
                 let labels = DurationLabels { door, op, shard: self.shard };
                 self.families.durations.get_or_create_owned(&labels)
             })
-            .observe(latency.as_secs_f64());
+            .observe(took.as_secs_f64());
     }
 
     fn request_counter(&self, door: Door, op: Op, result: RequestResult) -> &Counter {
@@ -342,14 +353,22 @@ const RESULTS: usize = 6;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::telemetry::activity::tests::Get;
     use gramme_node::probe::{Operation, Work};
+    use std::time::Duration;
 
     #[test]
     fn what_a_shard_counts_is_read_by_door_operation_outcome_and_shard() {
         let metrics = Metrics::new("memory");
         let shard = ShardMetrics::new(&metrics, 1);
-        shard.request(Door::Resp, Op::Get, RequestResult::NotFound, Duration::from_micros(70));
-        shard.request(Door::Resp, Op::Get, RequestResult::NotFound, Duration::from_micros(70));
+        let get = Get::new("k");
+        for us in [128, 129] {
+            shard.request(&Finished {
+                result: RequestResult::NotFound,
+                took: Duration::from_micros(us),
+                ..get.finished()
+            });
+        }
         shard.probe(Probe::ReadRepair);
         shard.probe(Probe::Slice { work: Work::Handoff, bytes: 512 });
         shard.probe(Probe::Budget(1024));
@@ -369,6 +388,9 @@ mod tests {
             r#"gramme_coordinated_duration_seconds_count{op="put",ok="true",shard="1"} 1"#,
             r#"gramme_background_bytes_total{work="handoff",shard="1"} 512"#,
             r#"gramme_background_budget_bytes_per_second{shard="1"} 1024"#,
+            r#"gramme_bucket_sent_bytes_total{bucket="default"} 180"#,
+            r#"gramme_bucket_request_duration_seconds_bucket{le="0.000128",bucket="default"} 1"#,
+            r#"gramme_command_duration_seconds_count{door="resp",command="get"} 2"#,
             "gramme_fsync_duration_seconds_count 1",
             "gramme_stored_bytes 7",
         ] {

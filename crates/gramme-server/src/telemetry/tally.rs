@@ -1,23 +1,21 @@
-//! The latency histograms and sibling counts in a node's status. `/metrics` has more, for tools that keep a history.
-//!
-//! Each shard keeps its counts in its own `Tally`, and readers sum them.
+//! The counts of requests and siblings, for a node's status and its metrics. Each shard keeps its own `Tally`, and readers sum them.
 
-use crate::telemetry::metrics::{Op, RequestResult};
+use crate::net::Door;
+use crate::telemetry::activity::{COMMANDS, Finished};
+use crate::telemetry::latencies::Latencies;
+use crate::telemetry::metrics::{BucketCounts, Op, RequestResult};
 use crate::telemetry::redis::{Count, RedisCounts};
-use gramme_api::traffic::{Conflicts, Histogram, Latency, LatencySample, RequestCounts};
+use gramme_api::traffic::{Conflicts, Latency, LatencySample, RequestCounts};
 use gramme_node::Probe;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The counts of one shard.
+#[derive(Default)]
 pub(crate) struct Tally {
-    latencies: [[AtomicU64; BUCKETS]; 2],
-    /// How long buffered writes were only in memory.
-    buffered: [AtomicU64; BUCKETS],
-    /// The number of reads that returned siblings.
-    shown: AtomicU64,
+    counts: Mutex<Counts>,
     /// The number of reads that found one, two, three, or more siblings.
     versions: [AtomicU64; 4],
     /// The number of merges that left several values under a key.
@@ -25,9 +23,22 @@ pub(crate) struct Tally {
     /// How often an audit found that a home has lost or regained a value without noticing.
     audits: AtomicU64,
     pub(crate) redis: RedisCounts,
+}
+
+#[derive(Default)]
+pub(super) struct Counts {
+    gets: Latencies,
+    puts: Latencies,
+    /// How long buffered writes were only in memory.
+    buffered: Latencies,
+    /// The number of reads that returned siblings.
+    shown: u64,
     /// Redis commands and HTTP requests for data, and those of them that failed.
-    requests: AtomicU64,
-    failed: AtomicU64,
+    requests: RequestCounts,
+    /// By [`Finished::command`]. Empty until the first request.
+    pub(super) commands: Vec<Latencies>,
+    /// By label.
+    pub(super) buckets: BTreeMap<String, BucketCounts>,
 }
 
 /// Adds up one of the counters of INFO over all shards.
@@ -35,53 +46,47 @@ pub(crate) fn redis_sum(tallies: &[Arc<Tally>], count: Count) -> u64 {
     tallies.iter().map(|tally| tally.redis.get(count)).sum()
 }
 
-impl Default for Tally {
-    fn default() -> Tally {
-        let zeros = || std::array::from_fn(|_| AtomicU64::new(0));
-        Tally {
-            latencies: [zeros(), zeros()],
-            buffered: zeros(),
-            shown: AtomicU64::new(0),
-            versions: Default::default(),
-            joined: AtomicU64::new(0),
-            audits: AtomicU64::new(0),
-            redis: Default::default(),
-            requests: AtomicU64::new(0),
-            failed: AtomicU64::new(0),
-        }
-    }
-}
-
 impl Tally {
-    /// Counts a completed request.
-    pub(crate) fn request(&self, op: Op, result: RequestResult, latency: Duration) {
-        let at = match op {
-            Op::Get => 0,
-            Op::Put => 1,
-            Op::Delete | Op::List | Op::Other => return,
-        };
-        self.latencies[at][bucket_of(latency)].fetch_add(1, Ordering::Relaxed);
-        if result == RequestResult::Siblings {
-            self.shown.fetch_add(1, Ordering::Relaxed);
-        }
+    pub(super) fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts a request towards the failure rate.
-    pub(crate) fn outcome(&self, result: RequestResult) {
-        self.requests.fetch_add(1, Ordering::Relaxed);
-        if matches!(result, RequestResult::NotApplied | RequestResult::MaybeApplied) {
-            self.failed.fetch_add(1, Ordering::Relaxed);
+    /// Counts a request. `label_of` is asked about a bucket that has no label on this shard.
+    pub(super) fn request<'r>(&self, request: &Finished<'r>, label_of: impl FnOnce(&'r str) -> &'r str) {
+        let Finished { door, op, result, took, .. } = *request;
+        if door == Door::Resp {
+            self.redis.add(Count::Commands, 1);
+            match (op, result) {
+                (Op::Get, RequestResult::Ok | RequestResult::Siblings) => self.redis.add(Count::Hits, 1),
+                (Op::Get, RequestResult::NotFound) => self.redis.add(Count::Misses, 1),
+                _ => {}
+            }
         }
-    }
-
-    /// Counts a command of a Redis client.
-    pub(crate) fn redis(&self, op: Op, result: RequestResult) {
-        self.redis.add(Count::Commands, 1);
-        match (op, result) {
-            (Op::Get, RequestResult::Ok | RequestResult::Siblings) => self.redis.add(Count::Hits, 1),
-            (Op::Get, RequestResult::NotFound) => self.redis.add(Count::Misses, 1),
-            _ => {}
+        let mut counts = self.counts();
+        if let Op::Get | Op::Put = op {
+            if op == Op::Get { &mut counts.gets } else { &mut counts.puts }.add(took);
+            counts.shown += u64::from(result == RequestResult::Siblings);
         }
+        // Health checks and admin requests would distort the failure rate.
+        if door == Door::Resp || op != Op::Other {
+            counts.requests.total += 1;
+            counts.requests.failed +=
+                u64::from(matches!(result, RequestResult::NotApplied | RequestResult::MaybeApplied));
+        }
+        if let Some(command) = request.command {
+            if counts.commands.is_empty() {
+                counts.commands = vec![Latencies::default(); *COMMANDS];
+            }
+            counts.commands[command].add(took);
+        }
+        let Some(bucket) = request.bucket else { return };
+        if let Some(counts) = counts.buckets.get_mut(bucket) {
+            return counts.add(request);
+        }
+        // The lock of the labels comes before this one.
+        drop(counts);
+        let label = label_of(bucket).to_owned();
+        self.counts().buckets.entry(label).or_default().add(request);
     }
 
     /// Counts a probe, if it is of a kind that a [`Tally`] tracks.
@@ -92,7 +97,7 @@ impl Tally {
             Probe::Expired => return self.redis.add(Count::Expired, 1),
             Probe::AuditConflict => &self.audits,
             Probe::Found { versions } => &self.versions[(*versions - 1).min(3)],
-            Probe::Buffered { window } => &self.buffered[bucket_of(*window)],
+            Probe::Buffered { window } => return self.counts().buffered.add(*window),
             _ => return,
         };
         count.fetch_add(1, Ordering::Relaxed);
@@ -102,17 +107,15 @@ impl Tally {
 /// Returns the `latency` part of the status: for each non-empty bucket, its upper bound in microseconds and its count. `buffered` is how
 /// long buffered writes were only in memory.
 pub(crate) fn latency(tallies: &[Arc<Tally>]) -> Latency {
-    let histogram = |counts: fn(&Tally) -> &[AtomicU64; BUCKETS]| -> Histogram {
-        let count = |bucket: usize| {
-            tallies.iter().map(|tally| counts(tally)[bucket].load(Ordering::Relaxed)).sum::<u64>()
-        };
-        let counts = (0..BUCKETS).map(|bucket| (bucket, count(bucket))).filter(|(_, count)| *count > 0);
-        counts.map(|(bucket, count)| (bound_us(bucket), count)).collect()
+    let histogram = |own: fn(&Counts) -> &Latencies| {
+        let mut sum = Latencies::default();
+        tallies.iter().for_each(|tally| sum.merge(own(&tally.counts())));
+        sum.ranges()
     };
     Latency {
-        get: histogram(|tally| &tally.latencies[0]),
-        put: histogram(|tally| &tally.latencies[1]),
-        buffered: histogram(|tally| &tally.buffered),
+        get: histogram(|counts| &counts.gets),
+        put: histogram(|counts| &counts.puts),
+        buffered: histogram(|counts| &counts.buffered),
         before: None,
         requests: requests(tallies),
     }
@@ -121,8 +124,8 @@ pub(crate) fn latency(tallies: &[Arc<Tally>]) -> Latency {
 /// Adds up the requests and failures of all shards.
 pub(crate) fn requests(tallies: &[Arc<Tally>]) -> RequestCounts {
     RequestCounts {
-        failed: tallies.iter().map(|tally| tally.failed.load(Ordering::Relaxed)).sum(),
-        total: tallies.iter().map(|tally| tally.requests.load(Ordering::Relaxed)).sum(),
+        failed: tallies.iter().map(|tally| tally.counts().requests.failed).sum(),
+        total: tallies.iter().map(|tally| tally.counts().requests.total).sum(),
     }
 }
 
@@ -175,42 +178,18 @@ pub(crate) fn conflicts(tallies: &[Arc<Tally>]) -> Conflicts {
         |at: usize| -> u64 { tallies.iter().map(|tally| tally.versions[at].load(Ordering::Relaxed)).sum() };
     Conflicts {
         versions: [0, 1, 2, 3].map(versions),
-        shown: sum(|tally| &tally.shown),
+        shown: tallies.iter().map(|tally| tally.counts().shown).sum(),
         joined: sum(|tally| &tally.joined),
         audits: sum(|tally| &tally.audits),
         buckets: Vec::new(),
     }
 }
 
-/// Returns the upper bound of a bucket. Bounds double every four buckets.
-fn bound_us(bucket: usize) -> u64 {
-    (FIRST_US * 2f64.powf(bucket as f64 / PER_OCTAVE)).round() as u64
-}
-
-/// Returns the first bucket whose upper bound is at least `latency`, or else the last bucket.
-fn bucket_of(latency: Duration) -> usize {
-    let octaves = (latency.as_secs_f64() * 1e6 / FIRST_US).max(1.0).log2();
-    ((octaves * PER_OCTAVE).ceil() as usize).min(BUCKETS - 1)
-}
-
-const FIRST_US: f64 = 32.0;
-const PER_OCTAVE: f64 = 4.0;
-/// The number of buckets. They cover 30 seconds, the longest that an operation may take.
-const BUCKETS: usize = 81;
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::telemetry::activity::tests::Get;
     use serde_json::json;
-
-    #[test]
-    fn a_duration_is_counted_within_a_quarter_of_an_octave() {
-        for us in [0u64, 1, 32, 33, 100, 999, 12_345, 1_000_000, 30_000_000] {
-            let bound = bound_us(bucket_of(Duration::from_micros(us)));
-            assert!(bound >= us && bound as f64 <= (us as f64).max(32.0) * 1.19 + 1.0, "{us} in {bound}");
-        }
-        assert_eq!(bucket_of(Duration::from_secs(3600)), BUCKETS - 1);
-    }
 
     #[test]
     fn what_was_counted_five_minutes_ago_is_kept() {
@@ -231,20 +210,25 @@ mod tests {
     #[test]
     fn tallies_of_all_shards_are_summed() {
         let both: [Arc<Tally>; 2] = Default::default();
+        let get = Get::new("k");
+        let request = |tally: &Tally, op, result, us| {
+            let request =
+                Finished { door: Door::Http, op, result, took: Duration::from_micros(us), ..get.finished() };
+            tally.request(&request, |bucket| bucket);
+        };
         for tally in &both {
-            tally.request(Op::Get, RequestResult::Siblings, Duration::from_micros(30));
-            tally.request(Op::List, RequestResult::Ok, Duration::from_micros(30));
+            request(tally, Op::Get, RequestResult::Siblings, 30);
+            request(tally, Op::Other, RequestResult::NotApplied, 30);
         }
-        both[1].request(Op::Put, RequestResult::Ok, Duration::from_micros(64));
-        both[0].outcome(RequestResult::Refused);
-        both[1].outcome(RequestResult::MaybeApplied);
+        request(&both[0], Op::List, RequestResult::Refused, 30);
+        request(&both[1], Op::Put, RequestResult::MaybeApplied, 64);
         both[1].probe(&Probe::SiblingsJoined);
         both[0].probe(&Probe::Buffered { window: Duration::from_micros(32) });
         assert_eq!(
             json!(latency(&both)),
             json!({
                 "get": [[32, 2]], "put": [[64, 1]], "buffered": [[32, 1]], "before": null,
-                "requests": { "total": 2, "failed": 1 },
+                "requests": { "total": 4, "failed": 1 },
             })
         );
         both[0].probe(&Probe::Found { versions: 1 });

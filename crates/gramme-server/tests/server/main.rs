@@ -1,6 +1,7 @@
 //! Integration tests that run complete servers in this process, on ephemeral ports, and check what clients and peers see.
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
+mod activity;
 mod alarm;
 mod buckets;
 mod client_commands;

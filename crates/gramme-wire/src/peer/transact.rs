@@ -9,9 +9,9 @@ use super::source::Source;
 use crate::frame::WireError;
 use crate::outgoing::FrameWriter;
 use crate::transact::{
-    BucketUsage, CacheRoom, Capacity, Change, ChangeId, Claim, ClaimReply, Command, Commit, DeliveryMessage,
-    DoorCopy, End, FirstAttempt, Grant, Granted, Latest, Lock, Proposal, Ran, Read, Receipt, Recover,
-    Refused, Run, Shortage, Taken, TakeoverPolicy, Transact, Vote, Voter, Wanted, Watched,
+    BucketUsage, CacheRoom, Capacity, Change, ChangeId, Claim, ClaimReply, Command, Commit, Deleted,
+    DeliveryMessage, DoorCopy, End, FirstAttempt, Grant, Granted, Latest, Lock, Proposal, Ran, Read, Receipt,
+    Recover, Refused, Run, Shortage, Taken, TakeoverPolicy, Transact, Vote, Voter, Waits, Wanted, Watched,
 };
 use gramme_core::limits::DATABASES;
 use gramme_core::locks::{Address, Owner};
@@ -29,6 +29,8 @@ structs! {
     Watched { key, has_value, tag }
     Taken { key, kind, elements }
     Claim { id, ticket, taken }
+    Waits { queue_us, lock_us, run_us, disk_us, peer_us }
+    Deleted { key, command }
     Wanted { partition, key, read, base, latest }
     Granted { owner, clock, now_ms, batch, is_too_large, number, grants }
     Lock { owner, returned_doors, exclusive, is_slow, insist, r, w, bytes_max, keys }
@@ -115,6 +117,14 @@ impl Field for Ran {
         if self.has_taken {
             w.u8(TAKEN);
         }
+        if let Some(waits) = &self.waits {
+            w.u8(WAITS);
+            waits.write(w);
+        }
+        if !self.deleted.is_empty() {
+            w.u8(DELETED);
+            self.deleted.write(w);
+        }
         self.end.write(w);
         self.steps.write(w);
         self.receipts.write(w);
@@ -124,8 +134,10 @@ impl Field for Ran {
         let replies = Field::read(r)?;
         let unconfirmed = if r.r.skip_if(UNCONFIRMED) { Field::read(r)? } else { Vec::new() };
         let (is_shared, has_taken) = (r.r.skip_if(SHARED), r.r.skip_if(TAKEN));
+        let waits = r.r.skip_if(WAITS).then(|| Field::read(r)).transpose()?;
+        let deleted = if r.r.skip_if(DELETED) { Field::read(r)? } else { Vec::new() };
         let (end, steps, receipts) = Field::read(r)?;
-        Ok(Ran { replies, end, steps, receipts, unconfirmed, is_shared, has_taken })
+        Ok(Ran { replies, end, steps, receipts, unconfirmed, is_shared, has_taken, waits, deleted })
     }
 }
 
@@ -133,6 +145,9 @@ impl Field for Ran {
 const SHARED: u8 = 129;
 /// The same for [`Ran::has_taken`].
 const TAKEN: u8 = 130;
+/// The bytes that introduce [`Ran::waits`] and [`Ran::deleted`].
+const WAITS: u8 = 131;
+const DELETED: u8 = 132;
 
 impl Field for ChangeId {
     fn write(&self, w: &mut FrameWriter<'_>) {

@@ -1,6 +1,6 @@
 //! A run, which is what a door submits to an executor as one unit, and its replies.
 
-use super::Receipt;
+use super::{Receipt, Waits};
 use crate::resp::Reply;
 use bytes::Bytes;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
@@ -74,6 +74,17 @@ pub struct Ran {
     pub is_shared: bool,
     /// Whether the commands have taken an element out of a collection, in a bucket with a quota.
     pub has_taken: bool,
+    /// Where the time at the executor has gone, if the run was slow there.
+    pub waits: Option<Waits>,
+    /// The keys that the commands have deleted from buckets with `audit=deletes`.
+    pub deleted: Vec<Deleted>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Deleted {
+    pub key: Key,
+    /// The name of the command, as the executor has got it; `EXEC` for a transaction.
+    pub command: Bytes,
 }
 
 /// Why the run stopped. If some commands did not run, the door may send those again.
@@ -172,6 +183,8 @@ impl Ran {
             unconfirmed: Vec::new(),
             is_shared: false,
             has_taken: false,
+            waits: None,
+            deleted: Vec::new(),
         }
     }
 

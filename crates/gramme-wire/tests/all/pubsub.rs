@@ -42,6 +42,8 @@ fn one_of_each() -> Vec<(&'static str, PubSub)> {
         ("interests_applied", PubSub::InterestsApplied { number }),
         ("poll_changes", PubSub::PollChanges { number, after: cursor }),
         ("changes", PubSub::Changes { number, next: cursor, changes: vec![change] }),
+        ("question", PubSub::Question { number, json: r#""Settings""#.into() }),
+        ("answer", PubSub::Answer { number, json: "[]".into() }),
     ]
 }
 

@@ -24,6 +24,16 @@ pub(crate) enum Origin {
 }
 
 impl Origin {
+    /// See [`Arrival::ticket`].
+    pub(in crate::coordinate) fn ticket(self) -> u64 {
+        match self {
+            Origin::Client(arrival) | Origin::NewKey(arrival) | Origin::Term { arrival, .. } => {
+                arrival.ticket
+            }
+            Origin::Round(_) => 0,
+        }
+    }
+
     pub(in crate::coordinate) fn decided(self) -> Option<CommitInfo> {
         if let Origin::Round(decided) = self { Some(decided) } else { None }
     }

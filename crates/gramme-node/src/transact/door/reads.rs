@@ -20,14 +20,16 @@ use gramme_core::collection::elements_of;
 use gramme_core::notifications::Event;
 use gramme_core::{Key, NodeId, PartitionId, Record};
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{End, Ran, Read, Run};
+use gramme_wire::transact::{End, Ran, Read, Run, Waits};
 use gramme_wire::{Failure, Reason};
 use std::sync::Arc;
 
+/// `ticket` is that of the request's [`Arrival`].
 pub(crate) async fn get(
     node: &Transactor,
     partition: PartitionId,
     mut get: Get,
+    ticket: u64,
     deadline: Mono,
 ) -> Result<Reply, Failure> {
     let (key, r) = (get.key.clone(), get.r);
@@ -56,7 +58,9 @@ pub(crate) async fn get(
         }
     }
     let arrival = Arrival::from_here(node.env.now());
-    Box::pin(get_in_run(&key, r, async |run| submit(node, run, arrival, None).await)).await
+    let submit =
+        async |run| submit(node, run, arrival, None).await.inspect(|ran| node.report_run(ticket, ran));
+    Box::pin(get_in_run(&key, r, submit)).await
 }
 
 pub(crate) async fn get_in_run(
@@ -96,12 +100,16 @@ pub(super) async fn run_at_door(node: &Transactor, run: &Arc<Run>, key: &Key) ->
     let locked = Locked { partition, primary: node.address(), grant, limits: StoreLimits::NONE };
     let locks = Locks::from([(key.clone(), locked)]);
     let conditions = conditions(node, &[&program], now_ms, false);
+    let began = node.env.now();
     let mut executed =
         execute_on_shard(node, &[&program], &locks, &conditions, &mut Guesses(node, now_ms)).await;
     assert!(executed.changes.is_empty() && executed.messages.is_empty(), "a read has no effects");
     let Outcome::Finished(finished) = executed.outcomes.pop()? else { return None };
     node.env.probe(Probe::ReadAtDoor);
-    finished.result.ok().filter(|ran| ran.end == End::Complete)
+    let ended = node.env.now();
+    let waits =
+        node.waits_to_send(began, ended, Waits { run_us: Waits::us(ended.since(began)), ..Waits::default() });
+    finished.result.ok().filter(|ran| ran.end == End::Complete).map(|ran| Ran { waits, ..ran })
 }
 
 fn may_skip_round(node: &Transactor, partition: PartitionId, key: &Key, primary: NodeId) -> bool {

@@ -58,9 +58,12 @@ pub(crate) async fn set(
         }
         _ => None,
     };
-    let submit = async |run| match first_attempt {
-        Some(_) => submit_here(node, FirstAttempt(first_attempt), run, arrival, None).await,
-        None => submit(node, run, arrival, None).await,
+    let submit = async |run| {
+        let result = match first_attempt {
+            Some(_) => submit_here(node, FirstAttempt(first_attempt), run, arrival, None).await,
+            None => submit(node, run, arrival, None).await,
+        };
+        result.inspect(|ran| node.report_run(arrival.ticket, ran))
     };
     let result = Box::pin(set_in_run(put, submit)).await;
     result.map_err(|failure| Failure { outcome: failure.outcome.max(outcome), ..failure })

@@ -49,6 +49,7 @@ pub(in crate::transact) fn enqueue(
         program,
         door_copy,
         first_attempt,
+        arrived: node.env.now(),
         deadline,
         claim: ClaimState::None,
         taken: None,

@@ -35,7 +35,7 @@ use gramme_core::limits::{BULK_FROM, BULK_STEP_KEYS, LOCK_KEYS_MAX};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{Key, Stamp};
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{Grant, Proposal, Read, Transact};
+use gramme_wire::transact::{Grant, Proposal, Read, Transact, Waits};
 use gramme_wire::{Failure, Reason};
 use lock::Request;
 use propose::Decision;
@@ -61,6 +61,8 @@ pub(in crate::transact) struct Round {
     /// The round's share of the node's memory for threads. Its thread holds it too, and may outlive an attempt.
     slot: Option<Arc<OwnedSemaphorePermit>>,
     began: Mono,
+    /// Where the time of all attempts has gone. What its jobs have spent beyond that, they have spent behind other rounds.
+    waits: Waits,
     /// The nodes that cannot take this attempt's writes.
     avoided: Avoided,
     attempt: Attempt,
@@ -141,6 +143,7 @@ impl Round {
             is_large: false,
             slot: None,
             began,
+            waits: Waits::default(),
             avoided,
             attempt,
         }
@@ -171,6 +174,10 @@ impl Round {
                 large_turn = node.executor.large_rounds.acquire().await.ok();
             }
             self.await_slot().await;
+            if self.placement != Placement::Shard && self.owner.attempt == 0 {
+                self.waits +=
+                    Waits { queue_us: Waits::us(node.env.now().since(self.began)), ..Waits::default() };
+            }
             if node.barrier.is_holding() && self.jobs.iter().any(|job| job.program.writes()) {
                 Box::pin(node.barrier.wait(self.deadline())).await;
             }
@@ -195,13 +202,14 @@ impl Round {
                             continue;
                         }
                     };
+                    let decided = node.env.now();
                     let releases = plan.commit.changes.is_empty();
                     if plan.needs_confirmation && Box::pin(self.confirm(releases)).await.is_err() {
                         self.restart();
                         continue;
                     }
                     match self.propose(&executed, &plan).await {
-                        Decision::Commit => return self.commit(executed, plan).await,
+                        Decision::Commit => return self.commit(executed, plan, decided).await,
                         Decision::Restart => self.restart(),
                         Decision::InDoubt => {
                             node.barrier.note_failover();
@@ -237,9 +245,15 @@ impl Round {
         self.lock(self.declared_keys()).await?;
         self.await_claims().await?;
         self.node.confirm_time(self.deadline()).await;
+        let mut began = self.node.env.now();
+        if !self.attempt.has_waited {
+            self.waits += self.node.disk_and_peers(self.attempt.began, began, false);
+        }
         for executions in 1.. {
             let now_ms = self.now_ms();
             let mut executed = self.execute(now_ms, executions).await?;
+            let ended = self.node.env.now();
+            self.waits += Waits { run_us: Waits::us(ended.since(began)), ..Waits::default() };
             self.split_off_unfinished(&mut executed);
             let used = executed.looked_up.keys().chain(executed.changes.keys());
             let new: BTreeSet<Key> =
@@ -258,7 +272,8 @@ impl Round {
             } else if self.confirm_claims(&executed).await? {
                 return Ok((executed, later_ms));
             }
-            if self.jobs.is_empty() || self.node.env.now() >= self.deadline() {
+            began = self.node.env.now();
+            if self.jobs.is_empty() || began >= self.deadline() {
                 break;
             }
         }
@@ -379,7 +394,7 @@ impl Round {
         });
         claim::forget_requests(&mut jobs);
         let mut round = Round::new(&self.node, jobs, Vec::new(), self.owner.age);
-        (round.placement, round.is_large) = (placement, self.is_large);
+        (round.placement, round.is_large, round.waits) = (placement, self.is_large, self.waits);
         self.node.env.spawn("round", Box::pin(round.run()) as crate::env::Task);
     }
 

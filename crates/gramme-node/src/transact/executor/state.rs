@@ -87,6 +87,7 @@ pub(crate) struct Job {
     pub(crate) program: Program,
     pub(crate) door_copy: DoorCopy,
     pub(crate) first_attempt: FirstAttempt,
+    pub(crate) arrived: Mono,
     pub(crate) deadline: Mono,
     pub(crate) claim: ClaimState,
     /// The popped elements that the door was last asked to guard.

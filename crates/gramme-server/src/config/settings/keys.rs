@@ -4,6 +4,7 @@ use super::{ClientFiles, ClientTls, EngineKind, LogFormat, RedisRole, Settings, 
 use gramme_core::NodeId;
 use gramme_core::limits::{
     AUDIT_MS, HINTS_MB, HINTS_MB_MAX, MEMBER_TEXT_BYTES_MAX, REGION_AUDIT_MS, SCRIPT_MS, SCRUB_MS,
+    SLOW_COMMAND_MS, SLOW_MS_MAX,
 };
 use gramme_node::Timeouts;
 use gramme_text::units::Unit;
@@ -145,10 +146,11 @@ pub const KEYS: &[Key] = &[
         )
     }),
     key("log.level", Kind::Text, |d, v| {
-        super::log_filter::filter(v).map_err(|_| {
-            format!("is {v:?}: use error, warn, info, debug, trace, or a filter such as \"info,gramme_node=debug\"")
-        })?;
+        super::log_filter::check(v)?;
         put_text(&mut d.log_level, v)
+    }),
+    key("log.slow_ms", Kind::Quantity, |d, v| {
+        quantity(&mut d.slow_ms, v, Unit::Milliseconds, 0, SLOW_MS_MAX)
     }),
     key("log.format", Kind::Text, |d, v| {
         one_of(&mut d.log_format, v, &[("text", LogFormat::Text), ("json", LogFormat::Json)])
@@ -202,6 +204,7 @@ pub(super) struct Draft {
     clients_key: Option<PathBuf>,
     client_tls: Option<ClientTls>,
     log_level: Option<String>,
+    slow_ms: Option<u32>,
     log_format: Option<LogFormat>,
     audit_file: Option<PathBuf>,
 }
@@ -252,6 +255,7 @@ impl Draft {
             clients_key: None,
             client_tls: None,
             log_level: None,
+            slow_ms: None,
             log_format: None,
             audit_file: None,
         }
@@ -370,6 +374,7 @@ impl Draft {
             insecure: self.insecure.unwrap_or(false),
             hosts: self.hosts.unwrap_or_default(),
             log_level: self.log_level.unwrap_or_else(|| "info".into()),
+            slow_ms: self.slow_ms.unwrap_or(SLOW_COMMAND_MS as u32),
             log_format: self.log_format.unwrap_or(LogFormat::Text),
             audit_file: self.audit_file,
         })

@@ -17,6 +17,12 @@ pub(crate) fn filter(text: &str) -> Result<Targets, String> {
     Ok(filter)
 }
 
+/// The error follows the name of the setting.
+pub(crate) fn check(text: &str) -> Result<(), String> {
+    let advice = "use error, warn, info, debug, trace, or a filter such as \"info,gramme_node=debug\"";
+    filter(text).map(drop).map_err(|_| format!("is {text:?}: {advice}"))
+}
+
 /// Parses a level, accepting other programs' names for it too.
 fn level(word: &str) -> Result<LevelFilter, String> {
     Ok(match &*word.to_ascii_lowercase() {

@@ -1,5 +1,6 @@
 //! The admin API: cluster, ring, buckets, users, backups and the dashboard.
 
+pub(crate) mod activity;
 pub(crate) mod bootstrap;
 pub(crate) mod buckets;
 pub(crate) mod busy;

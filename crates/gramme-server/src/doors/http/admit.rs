@@ -25,19 +25,45 @@ use std::sync::Arc;
 
 /// Rejects a request that the client is not allowed to make, or that has unknown `Gramme-` headers.
 pub(super) fn admit<B>(service: &Service, request: &axum::http::Request<B>) -> Result<(), Problem> {
+    admit_as(service, request, &mut None)
+}
+
+/// Like [`admit`]. Also says `who` has sent the request, even if it is rejected.
+pub(super) fn admit_as<B>(
+    service: &Service,
+    request: &axum::http::Request<B>,
+    who: &mut Option<Principal>,
+) -> Result<(), Problem> {
     reject_cross_site(request)?;
-    let is_closed = service.cluster.users.anonymous(service.token.as_ref()).is_none();
-    if !is_closed && !is_health_check(request.uri().path()) {
-        hosts::check(service, request.headers())?;
-    }
-    if is_closed && !is_open(request.uri().path()) {
-        match authenticate(service, request.headers()) {
+    *who = service.cluster.users.anonymous(service.token.as_ref());
+    if who.is_some() {
+        if !is_health_check(request.uri().path()) {
+            hosts::check(service, request.headers())?;
+        }
+    } else if !is_open(request.uri().path()) {
+        *who = authenticate(service, request.headers());
+        match who {
             Some(who) if who.is_admin() && who.denied().is_empty() => {}
-            Some(who) => authorize(service, &who, request.method(), request.uri())?,
+            Some(who) => authorize(service, who, request.method(), request.uri())?,
             None => return Err(unauthorized(service, request)),
         }
     }
     input::check_headers(request.headers())
+}
+
+/// Returns the sender of a request that has been admitted.
+pub(super) fn current_user(service: &Service, headers: &HeaderMap) -> Result<Principal, Problem> {
+    let revoked = || Problem::refused(StatusCode::FORBIDDEN, "forbidden", "the token is no longer valid");
+    authenticate(service, headers).ok_or_else(revoked)
+}
+
+/// Rejects a GET whose parameters need a further permission.
+pub(super) fn require(service: &Service, who: &Principal, right: Right, uri: &Uri) -> Result<(), Problem> {
+    if who.may(right) {
+        return Ok(());
+    }
+    service.refusals.log(RefusalReason::Forbidden, who.name(), Caller, format_args!("GET {}", uri.path()));
+    Err(forbidden(who, right, None, Needs::All(right)))
 }
 
 /// CSRF protection: rejects a write that a page from another site triggered. Browsers send forms without a preflight, so otherwise any page
@@ -106,7 +132,7 @@ pub(super) fn authenticate_among(
 }
 
 /// Returns whether a path needs no token. [`routes`] has the same paths; a test compares them.
-fn is_open(path: &str) -> bool {
+pub(super) fn is_open(path: &str) -> bool {
     matches!(path, "/" | "/livez" | "/readyz" | "/ui") || path.starts_with("/ui/")
 }
 
@@ -167,7 +193,7 @@ fn authorize(service: &Service, who: &Principal, method: &Method, uri: &Uri) -> 
 /// Returns the Redis commands whose restrictions also deny a route.
 fn acts_like(route: &Route) -> &'static [Dangerous] {
     match (route.method.as_str(), route.path) {
-        ("PUT", "/v1/buckets/{bucket}") => &[Dangerous::Config],
+        ("PUT", "/v1/buckets/{bucket}" | "/v1/cluster/settings") => &[Dangerous::Config],
         (_, "/v1/buckets/{bucket}/remove") => &[Dangerous::FlushDb, Dangerous::FlushAll, Dangerous::Config],
         (_, "/v1/buckets/{bucket}/remove-hidden") => &[Dangerous::FlushDb, Dangerous::FlushAll],
         ("POST", "/v1/cluster/records") => &[Dangerous::Restore],

@@ -37,6 +37,12 @@ impl Problem {
         }
     }
 
+    /// A change that some nodes have not confirmed. Another node would fare no better, so it is not `retryable`.
+    pub(crate) fn done_in_part(detail: String) -> Problem {
+        let failure = Box::new(Failure::maybe_applied(Reason::Invalid(detail.clone())));
+        Problem { status: StatusCode::SERVICE_UNAVAILABLE, kind: "unavailable", failure, detail }
+    }
+
     /// The path does not exist.
     pub(crate) fn unknown_path() -> Problem {
         Problem::refused(

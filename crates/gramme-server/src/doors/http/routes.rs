@@ -2,8 +2,8 @@
 //! permission before the handler runs.
 
 use super::admin::{
-    bootstrap, buckets, changes, cluster, overview, plan, records, redis, repair, restore, ring, snapshot,
-    transfers, ui, upgrade, users, writes,
+    activity, bootstrap, buckets, changes, cluster, overview, plan, records, redis, repair, restore, ring,
+    snapshot, transfers, ui, upgrade, users, writes,
 };
 use super::data::{elements, feed, fields, kv, list};
 use super::{RouterState, input};
@@ -127,7 +127,13 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::GET, "/v1/cluster/repair", All(Metrics), None, || get(repair::status)),
     row(Method::GET, "/v1/cluster/upgrade", All(Metrics), None, || get(upgrade::get)),
     row(Method::GET, "/v1/cluster/strict", All(Metrics), None, || get(buckets::strict::all)),
+    row(Method::GET, "/v1/cluster/top", All(Metrics), None, || get(activity::top)),
+    row(Method::GET, "/v1/cluster/slow", All(Admin), None, || get(activity::slow)),
+    row(Method::GET, "/v1/cluster/deletes", All(Admin), None, || get(activity::deletes)),
+    row(Method::GET, "/v1/cluster/monitor", All(Admin), Some(Audit::Path), || get(activity::monitor::get)),
+    row(Method::GET, "/v1/cluster/settings", All(Metrics), None, || get(activity::settings)),
 
+    row(Method::PUT, "/v1/cluster/settings", All(Admin), Some(Audit::Body), || put(activity::change_settings)),
     row(Method::POST, "/v1/cluster/staged", All(Admin), Some(Audit::Body), || post(changes::stage)),
     row(Method::DELETE, "/v1/cluster/staged", All(Admin), Some(Audit::Path), || delete(changes::unstage)),
     row(Method::POST, "/v1/cluster/commit", All(Admin), Some(Audit::Body), || post(changes::commit)),

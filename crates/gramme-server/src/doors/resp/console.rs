@@ -9,7 +9,6 @@ use crate::keys::ShardHandle;
 use crate::net::client_state;
 use crate::users::Principal;
 use bytes::{Buf, Bytes, BytesMut};
-use gramme_api::redis::SlowCommand;
 use gramme_node::Delivery;
 use gramme_node::request::Departure;
 use gramme_wire::Outgoing;
@@ -22,7 +21,6 @@ use tokio::task::spawn_local;
 /// Lets the HTTP door reach the Redis door of its shard.
 #[derive(Clone)]
 pub(crate) struct Console {
-    redis: Arc<Shared>,
     /// Each HTTP connection has at most one job, so the connection limit bounds it.
     jobs: mpsc::UnboundedSender<Queued>,
 }
@@ -50,7 +48,7 @@ impl Console {
     /// Must be called on the shard's thread.
     pub(crate) fn start(shard: ShardHandle, redis: Arc<Shared>) -> Console {
         let (jobs, mut waiting) = mpsc::unbounded_channel::<Queued>();
-        let console = Console { redis: redis.clone(), jobs };
+        let console = Console { jobs };
         spawn_local(async move {
             while let Some((job, departure, reply)) = waiting.recv().await {
                 let shard = RespShard { shard: shard.clone().for_connection(), redis: redis.clone() };
@@ -72,10 +70,6 @@ impl Console {
         let (reply, replies) = oneshot::channel();
         self.jobs.send((job, client_state::current().departure.unwrap_or_default(), reply)).ok()?;
         replies.await.ok()
-    }
-
-    pub(crate) fn slowest_commands(&self) -> Vec<SlowCommand> {
-        self.redis.slow.slowest()
     }
 }
 

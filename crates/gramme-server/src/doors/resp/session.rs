@@ -1,5 +1,6 @@
 //! A connection's state, and the connection and server commands. Reply texts follow Redis 7.2.
 
+mod audit;
 pub(super) mod blocked;
 pub(super) mod client;
 pub(super) mod cluster;
@@ -14,9 +15,10 @@ pub(super) mod server;
 pub(super) mod subscribe;
 pub(super) mod tracking;
 
-use super::commands::transaction;
 use super::commands::transaction::{Queue, Watched};
+use super::commands::{frequency, transaction};
 use super::conn::permissions;
+use super::conn::record::Transaction;
 use super::conn::scope::Scope;
 use super::dispatch::command::Command;
 use super::dispatch::handlers::{Handler, ReplyFuture, handler};
@@ -26,7 +28,6 @@ use crate::doors::resp::RespShard;
 use crate::keys::databases;
 use crate::keys::databases::Closed;
 use crate::service::Service;
-use crate::telemetry::audit;
 use crate::users::{DEFAULT, Principal};
 use blocked::Blocked;
 use bytes::Bytes;
@@ -73,6 +74,9 @@ pub(crate) struct Session {
     monitoring: Option<monitor::Monitoring>,
     /// During EXEC, the lines for monitors. WATCH may yet abort their commands.
     deferred_lines: Option<Vec<Arc<str>>>,
+    /// The commands of the EXEC that has just run, until it is recorded.
+    pub(super) executed: Option<Box<Transaction>>,
+    pub(super) request_count: Cell<u64>,
     is_closing: bool,
     /// Whether the client has probably given up on its commands long ago, so that its writes could undo newer ones.
     pub(super) is_abandoned: bool,
@@ -111,6 +115,8 @@ impl Session {
             written: Vec::new(),
             monitoring: None,
             deferred_lines: None,
+            executed: None,
+            request_count: Cell::new(0),
             is_closing: false,
             is_abandoned: false,
         };
@@ -240,6 +246,15 @@ impl Session {
         {
             return Dispatched::Replied(help);
         }
+        if entry.name == "object" && frequency::is_asked(args) {
+            let exists = [Bytes::from("EXISTS"), args[2].clone()];
+            let mut parsed = self.parse_command(shard, table::find(&exists[0]).expect("a command"), &exists);
+            if let Dispatched::Data(command) = &mut parsed {
+                let frequency = command.keys().next().map(|key| shard.redis.hot_keys.frequency(key));
+                command.frequency = frequency;
+            }
+            return parsed;
+        }
         let (entry, args, explain) = if matches!((entry.run, entry.name), (Run::Door, "gramme.explain")) {
             match table_entry(&args[1..]) {
                 Ok(explained) => (explained, &args[1..], true),
@@ -286,39 +301,13 @@ impl Session {
             }
             Some(Handler::Server(run)) => {
                 let reply = run(shard, self.scope, args).await;
-                self.audit(entry, args, &reply);
+                self.audit(shard, entry, args, &reply);
                 reply
             }
             Some(Handler::Gramme(_) | Handler::Publish | Handler::Explain) | None => {
                 Reply::err("syntax error")
             }
         }
-    }
-
-    /// Records a flush or a change of settings in the audit log.
-    fn audit(&self, entry: &Entry, args: &[Bytes], reply: &Reply) {
-        let is_done = *reply == Reply::Ok;
-        let mut action = match entry.name {
-            "flushdb" | "flushall" => entry.name.to_uppercase(),
-            "config" if word(&args[1]) == "set" => "CONFIG SET".to_owned(),
-            _ => return,
-        };
-        // Refused arguments may hold a password, as those of `requirepass` do.
-        for argument in args.iter().skip(2).filter(|_| is_done) {
-            action = format!("{action} {}", String::from_utf8_lossy(argument));
-        }
-        let outcome = match reply {
-            Reply::Ok => "done",
-            Reply::Failed(_) => "failed, perhaps in part",
-            _ => "refused",
-        };
-        self.log_audit(&format!("{action} (database {})", self.scope.database), outcome);
-    }
-
-    /// Records an action of this connection's user in the audit log.
-    pub(super) fn log_audit(&self, action: &str, outcome: &str) {
-        let who = self.who().map_or(DEFAULT, Principal::name);
-        audit::log(who, self.client_entry.client().address, action, outcome);
     }
 
     /// Prepares the selected database's bucket, if SELECT could not. If that fails again, returns the error for a command that needs the

@@ -3,7 +3,6 @@
 pub(crate) mod clients;
 pub(super) mod inbox;
 pub(super) mod remainders;
-pub(crate) mod slow_log;
 pub(crate) mod stats;
 
 use super::session::config::Encodings;
@@ -13,7 +12,6 @@ use crate::service::{Service, readiness};
 use crate::telemetry::redis::Count;
 use crate::telemetry::tally::redis_sum;
 use clients::Clients;
-use slow_log::SlowLog;
 use stats::InfoStats;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -38,7 +36,7 @@ impl Deref for RespShard {
 #[derive(Default)]
 pub(crate) struct Shared {
     pub(super) clients: Clients,
-    pub(super) slow: SlowLog,
+    pub(super) hot_keys: super::commands::frequency::HotKeys,
     pub(super) remainders: remainders::Remainders,
     pub(super) stats: InfoStats,
     /// Locked while SCRIPT LOAD compiles a long script on another thread.

@@ -62,9 +62,9 @@ impl Collector for BucketMetrics {
     }
 }
 
-const LABELS_MAX: usize = 100;
+pub(super) const LABELS_MAX: usize = 100;
 /// No bucket can have this name.
-const OTHERS: &str = "(other)";
+pub(super) const OTHERS: &str = "(other)";
 
 #[cfg(test)]
 mod tests {

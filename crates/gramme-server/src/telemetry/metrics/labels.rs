@@ -22,7 +22,7 @@ impl Op {
 }
 
 impl Door {
-    pub(super) fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         ["http", "resp"][self as usize]
     }
 }

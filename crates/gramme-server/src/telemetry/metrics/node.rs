@@ -2,6 +2,7 @@
 //! misleading.
 
 use crate::config::tls::Validity;
+use crate::net::Door;
 use crate::telemetry::host_report::Disk;
 use crate::telemetry::memory::status_bytes;
 use gramme_api::regions::Region;
@@ -24,6 +25,8 @@ pub(crate) struct Sample {
     /// Whether the node is ready, the number of members, and how many of them it reaches.
     pub(crate) cluster: Option<(bool, usize, usize)>,
     pub(crate) regions: Vec<Region>,
+    /// For each [`Door`], how many connections are open, and how many it has accepted and refused since the start.
+    pub(crate) connections: [[usize; 3]; 2],
 }
 
 /// Exports the latest [`Sample`], and the metrics of the process.
@@ -143,6 +146,17 @@ impl Collector for NodeMetrics {
             "Length of the TLS certificate's validity period.",
             &|term| float(term.lifetime),
         )?;
+        for (position, (name, help, kind)) in CONNECTIONS.into_iter().enumerate() {
+            let mut family = encoder.encode_descriptor(name, help, None, kind)?;
+            for door in [Door::Http, Door::Resp] {
+                let (count, label) =
+                    (sample.connections[door as usize][position] as u64, [("door", door.as_str())]);
+                match kind {
+                    MetricType::Gauge => ConstGauge::new(count).encode(family.encode_family(&label)?)?,
+                    _ => ConstCounter::new(count).encode(family.encode_family(&label)?)?,
+                }
+            }
+        }
         super::regions::encode(&mut encoder, &sample.regions)?;
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         let cpu = cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9;
@@ -155,3 +169,9 @@ impl Collector for NodeMetrics {
         )?)
     }
 }
+
+const CONNECTIONS: [(&str, &str, MetricType); 3] = [
+    ("gramme_open_connections", "Connections of clients.", MetricType::Gauge),
+    ("gramme_accepted_connections", "Connections of clients that were accepted.", MetricType::Counter),
+    ("gramme_refused_connections", "Connections that were refused at the limit.", MetricType::Counter),
+];

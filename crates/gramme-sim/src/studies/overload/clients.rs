@@ -101,8 +101,10 @@ impl Clients {
 
     async fn send(&self, turn: u64, request: Request, timeout_ms: u64) -> Option<Response> {
         let (world, departure) = (self.cluster.world(), Departure::default());
-        let client =
-            ClientState { emptied: None, departure: (!self.hides_departures).then(|| departure.clone()) };
+        let client = ClientState {
+            departure: (!self.hides_departures).then(|| departure.clone()),
+            ..ClientState::default()
+        };
         let call = Call { client, ..Call::new(1000, request) };
         let call = self.cluster.call(turn as usize % world.host_count(), call);
         if let Some(CallResult::Answered(response)) = world.within(timeout_ms, call).await {

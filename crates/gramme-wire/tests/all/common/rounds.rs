@@ -22,8 +22,8 @@ use gramme_core::{
 };
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{
-    Change, Claim, Command, Commit, DoorCopy, End, FirstAttempt, Grant, Granted, Latest, Lock, Ran, Read,
-    Receipt, Recover, Refused, Run, Taken, TakeoverPolicy, Transact, Wanted, Watched,
+    Change, Claim, Command, Commit, Deleted, DoorCopy, End, FirstAttempt, Grant, Granted, Latest, Lock, Ran,
+    Read, Receipt, Recover, Refused, Run, Taken, TakeoverPolicy, Transact, Waits, Wanted, Watched,
 };
 use gramme_wire::{Body, Failure, Message, Op, PeerReply, PeerRequest, Put, Reason};
 use gramme_wire::{Replicated, Topic, Versions};
@@ -123,6 +123,11 @@ fn about_runs() -> Vec<(&'static str, Transact)> {
     let taken = Taken { key: key("a"), kind: Kind::List, elements: vec![("1".into(), "job".into())] };
     let claims =
         vec![Claim { id: 5, ticket: 6, taken: Some(taken) }, Claim { id: 7, ticket: 8, taken: None }];
+    let slow = Ran {
+        waits: Some(Waits { queue_us: 1, lock_us: 300, run_us: 3, disk_us: 4, peer_us: 5 }),
+        deleted: vec![Deleted { key: key("a"), command: "DEL".into() }],
+        ..Ran::new(vec![Reply::Integer(1)], End::Complete)
+    };
     let explained = Ran {
         unconfirmed: Vec::new(),
         steps: vec!["0 ms locked".into()],
@@ -158,6 +163,7 @@ fn about_runs() -> Vec<(&'static str, Transact)> {
         ("ran_paused", ended(vec![Reply::Ok], End::Paused)),
         ("ran_needs_scripts", ended(Vec::new(), End::NeedsScripts)),
         ("ran_needs_query", ended(Vec::new(), End::NeedsQuery(2, "a*".into()))),
+        ("ran_slowly", Transact::Ran { id: 5, ticket: 6, result: Ok(slow) }),
         ("ran_failed", Transact::Ran { id: 5, ticket: 6, result: Err(failure()) }),
     ]
 }

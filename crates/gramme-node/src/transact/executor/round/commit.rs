@@ -3,6 +3,7 @@
 use super::reply::job_result;
 use super::transaction::Path;
 use super::{Attempt, Placement, Round, keys_per_step};
+use crate::env::Mono;
 use crate::transact::executor::coalesce::key_of;
 use crate::transact::executor::committer::{Committer, Receipts, ResultsByKey};
 use crate::transact::executor::queue;
@@ -66,7 +67,9 @@ impl Round {
         Ok(Plan { commit, transaction, needs_confirmation, unsynced_reads, work_ms })
     }
 
-    pub(super) async fn commit(mut self, executed: Executed, plan: Plan) {
+    /// `decided` is when the round had its plan.
+    pub(super) async fn commit(mut self, executed: Executed, plan: Plan, decided: Mono) {
+        let writes = !plan.commit.changes.is_empty();
         // The bulk blocks no shard for long, so it is announced only if doors and locks might not wait for it.
         let bulk_ms =
             Some(bulk_ms(&plan.commit.changes)).filter(|&ms| is_long_work(&self.node, ms)).unwrap_or(0);
@@ -96,6 +99,8 @@ impl Round {
         if let (Ok(receipts), true) = (&mut result, is_shared) {
             receipts.sort_unstable_by(|one, other| one.0.cmp(&other.0));
         }
+        let now = self.node.env.now();
+        self.waits += self.node.disk_and_peers(decided, now, writes);
         let steps = self.jobs.iter().any(|job| job.program.run().explain).then(|| self.steps());
         for (job, ending) in std::mem::take(&mut self.jobs).into_iter().zip(executed.outcomes) {
             let Ending::Finished(finished) = ending else {
@@ -110,6 +115,9 @@ impl Round {
                 job_result(&self.node, &job, finished, own.as_ref().unwrap_or(&result), is_shared);
             if let (Ok(ran), Some(steps), true) = (&mut reply, &steps, job.program.run().explain) {
                 ran.steps.clone_from(steps);
+            }
+            if let Ok(ran) = &mut reply {
+                ran.waits = self.node.waits_to_send(job.arrived, now, self.waits);
             }
             let bytes: usize = reply.iter().flat_map(|ran| &ran.replies).map(Reply::size).sum();
             announce_work(

@@ -37,6 +37,7 @@ pub(super) fn job_result(
     for (position, reply) in ran.replies.iter_mut().enumerate() {
         *reply = Reply::Failed(if writers.contains(&position) { failure.clone() } else { unchanged.clone() });
     }
+    ran.deleted.clear();
     Ok(ran)
 }
 

@@ -203,6 +203,11 @@ fn set(
                 Problem::bad_request(format!("evict is {value}: use \"lru\", \"volatile-lru\" or \"none\""))
             })?;
         }
+        "audit" => {
+            let known = ["none", "deletes"].into_iter().find(|known| value == known);
+            let unknown = || Problem::bad_request(format!("audit is {value}: use \"deletes\" or \"none\""));
+            settings.audits_deletes = known.ok_or_else(unknown)? == "deletes";
+        }
         "ttl" => {
             let ms = quantity(Unit::Seconds, ", or 0 for ever")?.checked_mul(1000);
             settings.ttl_ms =
@@ -290,11 +295,12 @@ fn describe(layout: &Layout, own_region: RegionId, bucket: &str, settings: &Buck
         keys_max: (settings.keys_max > 0).then_some(settings.keys_max),
         shares: (settings.shares != 1).then_some(settings.shares.into()),
         consistency: (settings.consistency == Consistency::Eventual).then(|| "eventual".to_owned()),
+        audit: settings.audits_deletes.then(|| "deletes".to_owned()),
     }
 }
 
 pub(crate) const PREFIX: &str = "/v1/buckets/";
-const OPTIONS: [&str; 16] = [
+const OPTIONS: [&str; 17] = [
     "r",
     "w",
     "mode",
@@ -311,6 +317,7 @@ const OPTIONS: [&str; 16] = [
     "keys_max",
     "shares",
     "consistency",
+    "audit",
 ];
 
 #[cfg(test)]
@@ -340,7 +347,8 @@ mod tests {
             bytes_max: Some(1 << 30),
             keys_max: Some(1000),
             shares: Some(2),
-            consistency: Some("strict".to_owned())
+            consistency: Some("strict".to_owned()),
+            audit: Some("deletes".to_owned()),
         });
         assert!(body.as_object().unwrap().keys().eq(OPTIONS));
         assert!(OPTIONS.iter().all(|option| SETTINGS.contains(option)));
@@ -352,7 +360,7 @@ mod tests {
         let layout = ClusterFile::decode(file).unwrap().layout;
         let region = layout.region_id();
         let valid = [
-            r#"{"r": "one", "w": 2, "mode": "lww", "ttl": 3600, "buffered": true, "evict": "lru", "keys_max": 9, "shares": 2}"#,
+            r#"{"r": "one", "w": 2, "mode": "lww", "ttl": 3600, "buffered": true, "evict": "lru", "keys_max": 9, "shares": 2, "audit": "deletes"}"#,
             r#"{"bucket": "b", "require_context": false, "value_bytes_max": 1024, "siblings_max": 8, "regions": "all", "consistency": "eventual"}"#,
         ];
         let words: [&[u8]; 7] = [b"null", b"\"", b"-1", b"0", b"18446744073709551615", b"1e400", b"\"all\""];

@@ -1,11 +1,12 @@
 //! Lists the large collections that change often, and the hot keys. Keys are user data, so a client sees only those that it may read.
 
-use super::names::key_name;
 use crate::doors::http::admit;
 use crate::service::Service;
+use crate::telemetry::activity::{By, Measure, key_name, merge};
 use axum::http::HeaderMap;
 use gramme_api::traffic::{BusyCollection, HotKey};
 use gramme_core::gossip::user::Right;
+use std::time::Duration;
 
 /// Returns this node's busy collections, filtered by the permissions of the client that sent `headers`.
 pub(crate) async fn collections(service: &Service, headers: &HeaderMap) -> Vec<BusyCollection> {
@@ -23,12 +24,22 @@ pub(crate) async fn collections(service: &Service, headers: &HeaderMap) -> Vec<B
         .collect()
 }
 
-/// Returns the keys for which this node's clients ask most often, filtered likewise.
-pub(crate) fn hot_keys(service: &Service, headers: &HeaderMap) -> Vec<HotKey> {
+/// Returns the keys for which this node's clients have asked most often within `window`, filtered likewise.
+pub(crate) fn hot_keys(service: &Service, headers: &HeaderMap, window: Duration) -> Vec<HotKey> {
     let Some(user) = admit::authenticate(service, headers) else { return Vec::new() };
-    let hottest = service.load.hottest_keys().into_iter();
-    let readable = hottest.filter(|(key, _)| user.may_with(Right::Read, key.bucket(), key.key()));
-    readable.take(HOT_KEYS_MAX).map(|(key, requests)| HotKey { key: key_name(&key), requests }).collect()
+    let own = service.metrics.activity.top(By::Key, Measure::Requests, window.as_millis() as u64);
+    let top = merge(vec![(String::new(), own)], Measure::Requests, |key| {
+        user.may_with(Right::Read, key.bucket(), key.key())
+    });
+    // The rows begin a little before the window.
+    let covered = Duration::from_millis(top.window_ms).min(service.started.elapsed()).max(window);
+    let part = window.div_duration_f64(covered);
+    let hot = top.rows.into_iter().filter(|row| row.figures.requests >= HOT_FROM).take(HOT_KEYS_MAX);
+    hot.filter_map(|row| {
+        Some(HotKey { key: row.key?, requests: (row.figures.requests as f64 * part) as u64 })
+    })
+    .collect()
 }
 
+const HOT_FROM: u64 = 128;
 const HOT_KEYS_MAX: usize = 16;

@@ -1,13 +1,13 @@
 //! Handles requests about this node and its cluster: status, load, the homes of a key, health and metrics.
 
 use super::compact::{self, Form};
-use super::names::key_name;
 use super::{busy, changes, load};
 use crate::doors::http::problem::Problem;
 use crate::doors::http::{admit, failed, input};
 use crate::keys::sizes::{self, Replicas};
 use crate::net::Door;
 use crate::service::{Service, readiness, regions};
+use crate::telemetry::activity::key_name;
 use crate::telemetry::load::imbalance_of;
 use crate::telemetry::metrics::Format;
 use crate::telemetry::recent::Totals;
@@ -309,7 +309,7 @@ pub(crate) async fn load(State(service): State<Arc<Service>>, parts: Parts) -> R
         imbalance: imbalance_of(&layout, &requests),
         partitions: partitions.collect(),
         busy: busy::collections(&service, &parts.headers).await,
-        hot_keys: busy::hot_keys(&service, &parts.headers),
+        hot_keys: busy::hot_keys(&service, &parts.headers, window),
     }))
 }
 

@@ -1,14 +1,11 @@
-//! Names nodes and keys in responses. A node that is about to join, or has left, is in no layout, so its self-reported name is used.
+//! Names nodes in responses. A node that is about to join, or has left, is in no layout, so its self-reported name is used.
 
 use crate::doors::http::failed;
 use crate::doors::http::problem::Problem;
 use crate::service::Service;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use gramme_api::layout::NodeName;
-use gramme_api::ring::KeyName;
+use gramme_core::NodeId;
 use gramme_core::limits::REQUEST_MS;
-use gramme_core::{Key, NodeId};
 use gramme_node::request::{AdminRequest, Response};
 use std::collections::BTreeMap;
 
@@ -60,10 +57,4 @@ impl Names {
     pub(crate) fn http(&self, node: NodeId) -> Option<&str> {
         self.0.get(&node).map(|known| &*known.http).filter(|http| !http.is_empty())
     }
-}
-
-pub(super) fn key_name(key: &Key) -> KeyName {
-    let text = std::str::from_utf8(key.key()).ok().map(str::to_owned);
-    let key_base64 = text.is_none().then(|| STANDARD.encode(key.key()));
-    KeyName { bucket: key.bucket().to_owned(), key: text, key_base64 }
 }

@@ -10,8 +10,8 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Response, StatusCode, header};
-use gramme_api::redis::SlowCommands;
+use axum::http::{HeaderValue, Response, header};
+use gramme_api::redis::{SlowCommand, SlowCommands};
 use gramme_core::limits::DATABASES;
 use gramme_wire::{Failure, Reason};
 use std::sync::Arc;
@@ -26,8 +26,7 @@ pub(crate) async fn run(
     let database =
         input::query(&parts.uri, &["database"])?.pop().map(|(_, number)| database(&number)).transpose()?;
     let (commands, _permit) = input::body_up_to(BODY_BYTES_MAX, &service, &parts.headers, body).await?;
-    let revoked = || Problem::refused(StatusCode::FORBIDDEN, "forbidden", "the token is no longer valid");
-    let who = admit::authenticate(&service, &parts.headers).ok_or_else(revoked)?;
+    let who = admit::current_user(&service, &parts.headers)?;
     let address = caller::address().unwrap_or(service.addresses.http);
     let ran = console.run(Job { who, address, commands, database }).await;
     let ran = ran.ok_or_else(|| Problem::from(Failure::maybe_applied(Reason::Unavailable)))?;
@@ -50,11 +49,21 @@ fn database(number: &[u8]) -> Result<usize, Problem> {
 
 /// `GET /v1/redis/slow`.
 pub(crate) async fn slowest(
-    State(console): State<Console>,
+    State(service): State<Arc<Service>>,
     parts: Parts,
 ) -> Result<Json<SlowCommands>, Problem> {
     input::query(&parts.uri, &[])?;
-    Ok(Json(SlowCommands { commands: console.slowest_commands() }))
+    let mut latest =
+        Vec::from_iter(service.metrics.activity.slow_log().latest.iter().map(|(_, command)| command.clone()));
+    latest.sort_by_key(|command| std::cmp::Reverse(command.took));
+    let commands = latest.iter().take(SLOWEST_MAX).map(|command| SlowCommand {
+        time: gramme_text::time::iso(command.at_ms),
+        took_us: command.took.as_micros() as u64,
+        words: command.words.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect(),
+        client: command.sender.client.clone(),
+    });
+    Ok(Json(SlowCommands { commands: commands.collect() }))
 }
 
+const SLOWEST_MAX: usize = 10;
 const BODY_BYTES_MAX: usize = 64 << 10;

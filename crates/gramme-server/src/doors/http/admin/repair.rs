@@ -1,10 +1,10 @@
 //! Handles `/v1/cluster/repair`: how this node's replicas compare with those of the other homes, and the repairs that an operator can
 //! start. A repair continues in the background, and the status shows its progress.
 
-use super::names::key_name;
 use crate::doors::http::problem::Problem;
 use crate::doors::http::{failed, input};
 use crate::service::Service;
+use crate::telemetry::activity::key_name;
 use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;

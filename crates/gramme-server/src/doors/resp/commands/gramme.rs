@@ -3,7 +3,7 @@
 mod options;
 
 use crate::doors::resp::word;
-use crate::keys::{KeyClient, unless_condition_failed, written_at};
+use crate::keys::{KeyClient, ShardHandle, unless_condition_failed, written_at};
 use crate::service::Service;
 use crate::telemetry::metrics;
 use crate::telemetry::metrics::Op;
@@ -13,6 +13,7 @@ use gramme_core::{Context, Key, RequestId, Sibling, View};
 use gramme_node::request::{Get, Got};
 use gramme_text::time;
 use gramme_wire::resp::Reply;
+use gramme_wire::transact::Deleted;
 use gramme_wire::{Done, Failure, Put};
 use options::{DEL_OPTIONS, GET_OPTIONS, Options, PUT_OPTIONS};
 
@@ -65,6 +66,14 @@ impl Command {
                 }
                 self.write(client, put, context).await
             }
+        }
+    }
+
+    /// Has the audit log name the key, if this reply says that it was deleted.
+    pub(crate) fn note_delete(&self, shard: &ShardHandle, reply: &Reply) {
+        if self.op() == Op::Delete && *reply != Reply::Null && shard.node.audits_deletes(self.key.bucket()) {
+            let deleted = Deleted { key: self.key.clone(), command: "GRAMME.DEL".into() };
+            shard.receipts.borrow_mut().deleted.push((deleted, metrics::RequestResult::Ok));
         }
     }
 

@@ -5,6 +5,7 @@ mod exec;
 mod watched;
 
 use crate::doors::resp::RespShard;
+use crate::doors::resp::conn::record::Transaction;
 use crate::doors::resp::dispatch::handlers::ReplyFuture;
 use crate::doors::resp::dispatch::rounds;
 use crate::doors::resp::session::{Session, help};
@@ -159,7 +160,9 @@ pub(crate) fn exec<'a>(session: &'a mut Session, shard: &'a RespShard, _: &'a [B
         let Some(watched) = watched else { return Reply::NoArray };
         let before = session.scope;
         session.defer_monitor_lines();
-        let result = exec::run(session, shard, queue.commands, watched).await;
+        let result = exec::run(session, shard, &queue.commands, watched).await;
+        session.executed =
+            Some(Box::new(Transaction { database: before.database, commands: queue.commands }));
         session.end_deferred_lines(shard, result != Err(Reply::NoArray));
         if result.is_err() {
             session.scope.restore_options(before);

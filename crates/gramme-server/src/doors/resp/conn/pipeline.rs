@@ -1,15 +1,14 @@
 //! Runs the commands that a client has sent, in batches.
 
-use crate::doors::resp::commands::{script, wait};
+use super::record::{Record, RunningCommand, log_some_deletes};
+use crate::doors::resp::commands::{frequency, script, wait};
 use crate::doors::resp::dispatch::command::Command;
 use crate::doors::resp::dispatch::waiting::Started;
 use crate::doors::resp::dispatch::{rounds, waiting};
 use crate::doors::resp::session::blocked::Awaited;
 use crate::doors::resp::session::{Dispatched, Session};
-use crate::doors::resp::state::slow_log::{RunningCommand, SLOW};
 use crate::doors::resp::{RespShard, table};
-use crate::net::Door;
-use crate::telemetry::metrics::Op;
+use crate::net::client_state;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::join_all;
 use gramme_core::Outcome;
@@ -73,6 +72,9 @@ pub(crate) async fn take_commands(
         if script::is_missing(&shard.service, &args) && session.is_admitted() {
             Box::pin(script::fetch(shard, &args[1..2])).await;
         }
+        if frequency::is_asked(&args) && session.is_admitted() {
+            Box::pin(shard.redis.hot_keys.refresh(&shard.service)).await;
+        }
         let dispatched = match session.open_database(shard, &args).await {
             Some(refusal) => Dispatched::NotRun(refusal),
             None => session.dispatch(shard, &args),
@@ -80,11 +82,17 @@ pub(crate) async fn take_commands(
         match dispatched {
             Dispatched::Data(command) if command.block_timeout().is_some() => {
                 batch.finish(shard, session, out).await;
-                let (op, running) = (command.op(), RunningCommand::new(args.clone(), started));
-                match Box::pin(waiting::start(shard, command, &args, &running)).await {
-                    Started::Served((result, deliveries)) => {
+                match Box::pin(waiting::start(shard, command, &args)).await {
+                    Started::Served(command, (result, deliveries)) => {
                         session.deliveries.extend(deliveries);
-                        write_reply(shard, session, out, op, &running, &result);
+                        write_reply(
+                            shard,
+                            session,
+                            out,
+                            Some(&command),
+                            &RunningCommand::new(args, started),
+                            &result,
+                        );
                     }
                     Started::Blocked(waiting) => {
                         session.block(Awaited::Keys(waiting));
@@ -96,8 +104,11 @@ pub(crate) async fn take_commands(
                 if !batch.accepts(&command) {
                     batch.finish(shard, session, out).await;
                 }
-                let running = match command.for_round().filter(|sent| sent.script.is_none()) {
-                    Some(sent) => RunningCommand::sharing(sent.words.clone(), started),
+                let running = match command
+                    .for_round()
+                    .filter(|sent| sent.script.is_none() && command.frequency.is_none())
+                {
+                    Some(sent) => RunningCommand::new(sent.words.clone(), started),
                     None => RunningCommand::new(args, started),
                 };
                 batch.add(command, running);
@@ -109,7 +120,7 @@ pub(crate) async fn take_commands(
                         shard,
                         session,
                         out,
-                        Op::Other,
+                        None,
                         &RunningCommand::new(args, Instant::now()),
                         &result,
                     ),
@@ -122,15 +133,16 @@ pub(crate) async fn take_commands(
             Dispatched::Session(entry) => {
                 batch.finish(shard, session, out).await;
                 let result = session.execute(shard, entry, &args).await;
-                let running = match entry.may_hold_password() {
+                let mut running = match entry.may_hold_password() {
                     true => RunningCommand::named(&args, started),
                     false => RunningCommand::new(args, started),
                 };
-                write_reply(shard, session, out, Op::Other, &running, &result);
+                running.transaction = session.executed.take();
+                write_reply(shard, session, out, None, &running, &result);
             }
             Dispatched::Replied(result) => {
                 batch.finish(shard, session, out).await;
-                write_reply(shard, session, out, Op::Other, &RunningCommand::named(&args, started), &result);
+                write_reply(shard, session, out, None, &RunningCommand::named(&args, started), &result);
             }
             Dispatched::NotRun(result) => {
                 batch.finish(shard, session, out).await;
@@ -138,7 +150,7 @@ pub(crate) async fn take_commands(
                     shard,
                     session,
                     out,
-                    Op::Other,
+                    None,
                     &RunningCommand::named(&args, started).not_run(),
                     &result,
                 );
@@ -188,8 +200,14 @@ impl Batch {
     /// Runs all commands of the batch, and replies in order.
     async fn finish(&mut self, shard: &RespShard, session: &Session, out: &mut Outgoing) {
         let (reads, before) = (std::mem::take(&mut self.reads), out.remaining());
+        client_state::clear_waits();
         self.run(shard, session, out).await;
+        client_state::clear_waits();
         self.commands.clear();
+        // The replies are not sent before the log has all their deletes.
+        while log_some_deletes(shard, session) {
+            tokio::task::yield_now().await;
+        }
         if let Some(each) = (out.remaining() - before).checked_div(reads) {
             self.reads_max = (UNREAD_PAUSE_BYTES / each.max(1)).clamp(1, BATCH_MAX);
         }
@@ -200,7 +218,7 @@ impl Batch {
             [] => {}
             [(command, running)] => {
                 let result = command.run(shard).await;
-                write_reply(shard, session, out, command.op(), running, &result);
+                write_reply(shard, session, out, Some(command), running, &result);
             }
             all @ [(first, _), ..] if first.for_round().is_some() => {
                 Box::pin(run_in_rounds(shard, session, out, all)).await
@@ -219,7 +237,7 @@ impl Batch {
                 };
                 let results = join_all(all.iter().map(|(command, _)| run(command))).await;
                 for ((command, running), result) in all.iter().zip(results) {
-                    write_reply(shard, session, out, command.op(), running, &result);
+                    write_reply(shard, session, out, Some(command), running, &result);
                 }
             }
         }
@@ -262,7 +280,7 @@ async fn run_in_rounds(
                 shard,
                 session,
                 out,
-                command.op(),
+                Some(command),
                 running,
                 is_too_much.then(too_many_replies).as_ref().unwrap_or(result),
             );
@@ -301,24 +319,21 @@ fn reads_of(command: &Command) -> usize {
 const TAKES: [&str; 11] =
     ["getdel", "getset", "getex", "hgetdel", "hgetex", "lpop", "rpop", "lmpop", "lmove", "rpoplpush", "spop"];
 
-/// Writes a command's reply, and records it in the metrics and the slow log.
+/// Writes a command's reply, and records the command. `command` is `None` unless it is a key command.
 pub(crate) fn write_reply(
     shard: &RespShard,
     session: &Session,
     out: &mut Outgoing,
-    op: Op,
+    command: Option<&Command>,
     running: &RunningCommand,
     result: &Reply,
 ) {
+    let frequency = command.and_then(|command| command.frequency_reply(result));
+    let (result, before) = (frequency.as_ref().unwrap_or(result), out.remaining());
     if session.takes_reply(result) {
         result.write(&mut Replies::new(session.version(), out));
     }
-    let (service, took) = (&shard.service, running.at.elapsed());
-    shard.metrics.request(Door::Resp, op, result.label(), took);
-    shard.metrics.tally.redis.command(running.position, running.has_run.then_some(took), result);
-    if took >= SLOW && running.has_run {
-        shard.redis.slow.note(running, took, service.cluster.time_ms(), session.client_entry.client());
-    }
+    Record { session, command, running }.finish(shard, result, out.remaining() - before);
 }
 
 /// Returns whether a client speaks HTTP. A web page can make a browser send a request to this door, with commands in

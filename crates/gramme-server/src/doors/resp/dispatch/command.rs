@@ -26,6 +26,8 @@ pub(crate) struct Command {
     kind: CommandKind,
     pub(crate) scope: Scope,
     explain: bool,
+    /// Set if this is an EXISTS that stands for OBJECT FREQ.
+    pub(crate) frequency: Option<u8>,
 }
 
 enum CommandKind {
@@ -65,7 +67,7 @@ impl Command {
                 _ => return None,
             },
         };
-        Some(kind.map(|kind| Command { kind, scope, explain: false }))
+        Some(kind.map(|kind| Command { kind, scope, explain: false, frequency: None }))
     }
 
     /// Returns the command in the form that is sent to an executor, if it can share a round with others.
@@ -94,6 +96,23 @@ impl Command {
             CommandKind::Publish(_) => (None, None),
         };
         several.into_iter().flatten().chain(one)
+    }
+
+    pub(crate) fn bucket(&self) -> Option<&str> {
+        match &self.kind {
+            CommandKind::Keys(..) => Some(self.scope.bucket()),
+            CommandKind::Gramme(command) => Some(command.key().bucket()),
+            CommandKind::Publish(_) => None,
+        }
+    }
+
+    /// Returns the reply to OBJECT FREQ, given that of its EXISTS.
+    pub(crate) fn frequency_reply(&self, exists: &Reply) -> Option<Reply> {
+        match (self.frequency?, exists) {
+            (_, Reply::Integer(0)) => Some(Reply::Null),
+            (frequency, Reply::Integer(_)) => Some(Reply::Integer(frequency.into())),
+            _ => None,
+        }
     }
 
     pub(crate) fn writes(&self) -> bool {
@@ -158,7 +177,9 @@ impl Command {
     async fn execute(&self, shard: &RespShard, client: &KeyClient<'_>) -> Reply {
         let done = match &self.kind {
             CommandKind::Keys(command, for_round) => self.run_alone(shard, command, for_round, client).await,
-            CommandKind::Gramme(command) => command.run(client).await,
+            CommandKind::Gramme(command) => {
+                command.run(client).await.inspect(|reply| command.note_delete(shard, reply))
+            }
             CommandKind::Publish(message) => Ok(message.run(shard).await),
         };
         done.unwrap_or_else(failed)

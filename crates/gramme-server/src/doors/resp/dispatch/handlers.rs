@@ -1,7 +1,7 @@
 //! The handlers of the commands that the door runs itself: those with `Run::Door` in the command table.
 
 use crate::doors::resp::commands::{
-    acl, conflicts, flush, gramme, keyspace, publish, scan, script, transaction,
+    acl, conflicts, flush, gramme, keyspace, publish, scan, script, slowlog, transaction,
 };
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::session::{Session as Client, cluster, sentinel, server};
@@ -61,8 +61,8 @@ pub(crate) fn handler(entry: &Entry) -> Option<Handler> {
         "info" => Connection(|session, shard, args| {
             Box::pin(server::info(Some(session), shard, session.scope, args))
         }),
-        "slowlog" => Session(|_, shard, args| shard.redis.slow.slowlog(args)),
-        "latency" => Session(|_, shard, args| shard.redis.slow.latency(args)),
+        "slowlog" => Session(|_, shard, args| slowlog::slowlog(&shard.metrics.activity, args)),
+        "latency" => Session(|_, shard, args| slowlog::latency(&shard.metrics.activity, args)),
         "time" => Session(|_, shard, _| server::time(&shard.service)),
         "sentinel" => Server(|shard, _, args| Box::pin(sentinel::sentinel(shard, args))),
         "cluster" => Server(|shard, scope, args| Box::pin(cluster::cluster(shard, scope, args))),

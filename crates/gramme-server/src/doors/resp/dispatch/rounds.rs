@@ -13,7 +13,7 @@ use gramme_core::limits::{BULK_FROM, REQUEST_MS, SCRIPT_MEMORY_BYTES_MAX};
 use gramme_core::{Key, Outcome};
 use gramme_node::Delivery;
 use gramme_node::request::{Call, Request, Response};
-use gramme_wire::resp::Reply;
+use gramme_wire::resp::{Reply, RequestResult};
 use gramme_wire::transact::{Command, End, Ran, Run, Watched};
 use gramme_wire::{Failure, Reason};
 use std::collections::HashSet;
@@ -121,8 +121,9 @@ async fn submit(shard: &RespShard, run: Run) -> Result<Ran, Box<Failure>> {
 /// For how many commands a client that has taken an element counts as a consumer (`docs/quotas.md#consumers`).
 const COMMANDS_AFTER_TAKE: usize = 16;
 
-/// Records a run's writes for WAIT and for quotas, and waits for the regions that must have them.
+/// Records a run's writes for WAIT, quotas and the audit log, and waits for the regions that must have them.
 async fn confirm(shard: &RespShard, mut ran: Ran) -> Result<Ran, Box<Failure>> {
+    shard.receipts.borrow_mut().deleted.extend(ran.deleted.drain(..).map(|key| (key, RequestResult::Ok)));
     let left = shard.receipts.borrow().after_take.saturating_sub(ran.replies.len());
     shard.receipts.borrow_mut().after_take = if ran.has_taken { COMMANDS_AFTER_TAKE } else { left };
     match ran.is_shared {

@@ -3,7 +3,6 @@
 
 use super::command::Command;
 use crate::doors::resp::conn::scope::Scope;
-use crate::doors::resp::state::slow_log::RunningCommand;
 use crate::doors::resp::{RespShard, table, word};
 use crate::keys::{AwaitedType, QueueEntry};
 use bytes::Bytes;
@@ -12,7 +11,6 @@ use gramme_core::Key;
 use gramme_node::Delivery;
 use gramme_wire::resp::Reply;
 use std::sync::Arc;
-use std::time::Instant;
 
 /// A reply, with the deliveries of the elements that it carries.
 type Served = (Reply, Vec<Delivery>);
@@ -22,7 +20,6 @@ pub(crate) struct Waiting {
     pub(crate) command: Command,
     /// The command's arguments, to recheck its permissions.
     pub(crate) args: Vec<Bytes>,
-    pub(crate) running: RunningCommand,
     /// The deadline, or `None` to wait forever.
     deadline: Option<tokio::time::Instant>,
     awaited: AwaitedType,
@@ -32,17 +29,12 @@ pub(crate) struct Waiting {
 
 /// The result of a blocking command's first attempt.
 pub(crate) enum Started {
-    Served(Served),
+    Served(Box<Command>, Served),
     Blocked(Box<Waiting>),
 }
 
 /// Runs a blocking command for the first time.
-pub(crate) async fn start(
-    shard: &RespShard,
-    command: Command,
-    args: &[Bytes],
-    running: &RunningCommand,
-) -> Started {
+pub(crate) async fn start(shard: &RespShard, command: Command, args: &[Bytes]) -> Started {
     let (awaited, key_count) = match &*word(&args[0]) {
         "xread" => (AwaitedType::Stream, usize::MAX),
         "xreadgroup" => (AwaitedType::Group(group_among(args).cloned().unwrap_or_default()), usize::MAX),
@@ -59,19 +51,19 @@ pub(crate) async fn start(
     let command = match awaited {
         AwaitedType::Stream => match with_last_ids(shard, command.scope, args, &keys).await {
             Ok(command) => command,
-            Err(error) => return Started::Served((error, Vec::new())),
+            Err(error) => return Started::Served(command.into(), (error, Vec::new())),
         },
         _ => command,
     };
     shard.keys.arrivals.yield_to_blocked(&keys, &awaited).await;
     let served = command.run_waiting(shard).await;
     if !is_nothing(&served.0) {
-        return Started::Served(served);
+        return Started::Served(command.into(), served);
     }
     let (queue_entry, _blocked) =
         (shard.keys.arrivals.join(shard, keys, awaited.clone()), shard.redis.blocked.clone());
-    let (args, running) = (args.to_vec(), running.clone());
-    Started::Blocked(Box::new(Waiting { command, args, running, deadline, awaited, queue_entry, _blocked }))
+    let args = args.to_vec();
+    Started::Blocked(Box::new(Waiting { command, args, deadline, awaited, queue_entry, _blocked }))
 }
 
 impl Waiting {
@@ -85,7 +77,6 @@ impl Waiting {
 
     /// Retries the command. Returns `None` if the client must keep waiting.
     pub(crate) async fn retry(&mut self, shard: &RespShard) -> Option<Served> {
-        self.running.at = Instant::now();
         let served = self.queue_entry.attempt(self.attempt(shard)).await;
         let has_timed_out = self.deadline.is_some_and(|deadline| tokio::time::Instant::now() >= deadline);
         // On timeout, Redis replies with a null array regardless of the command.

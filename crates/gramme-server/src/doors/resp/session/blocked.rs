@@ -3,10 +3,10 @@
 use super::Session;
 use crate::doors::resp::commands::wait::AwaitedCopies;
 use crate::doors::resp::conn::pipeline;
+use crate::doors::resp::conn::record::RunningCommand;
 use crate::doors::resp::dispatch::waiting::Waiting;
-use crate::doors::resp::state::slow_log::RunningCommand;
 use crate::doors::resp::{RespShard, word};
-use crate::telemetry::metrics::Op;
+use crate::net::client_state;
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
 use gramme_wire::Outgoing;
@@ -85,6 +85,7 @@ impl Session {
     pub(in crate::doors::resp) async fn try_again(&mut self, shard: &RespShard, out: &mut Outgoing) {
         let Some(Blocked { mut awaited, unblocking }) = self.waiting.take() else { return };
         let (request, started) = (unblocking.request().take(), Instant::now());
+        client_state::clear_waits();
         let reply = match (request, &mut awaited) {
             (Some(Request { with_error, done }), awaited) => {
                 // The other client may have disconnected.
@@ -103,15 +104,13 @@ impl Session {
         match reply {
             Some(reply) => {
                 // Time spent blocked does not count for the slow log.
-                let (op, running) = match awaited {
-                    Awaited::Keys(command) => {
-                        (command.command.op(), RunningCommand::new(command.args, started))
+                let (command, running) = match &awaited {
+                    Awaited::Keys(waiting) => {
+                        (Some(&waiting.command), RunningCommand::new(&waiting.args[..], started))
                     }
-                    Awaited::Copies(_) => {
-                        (Op::Other, RunningCommand::new(vec!["wait".into()], Instant::now()))
-                    }
+                    Awaited::Copies(_) => (None, RunningCommand::new([Bytes::from("wait")], Instant::now())),
                 };
-                pipeline::write_reply(shard, self, out, op, &running, &reply);
+                pipeline::write_reply(shard, self, out, command, &running, &reply);
             }
             None => self.waiting = Some(Blocked { awaited, unblocking }),
         }

@@ -5,13 +5,12 @@ use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::state::stats::InfoStats;
 use crate::doors::resp::{RespShard, word};
 use crate::service::{Service, failure_of, majority, multi_write_failure};
+use crate::telemetry::activity::Change;
 use bytes::Bytes;
 use gramme_commands::glob::Pattern;
 use gramme_commands::numbers::integer;
 use gramme_core::bucket::{BucketSettings, Evict};
-use gramme_core::limits::{
-    DATABASES, PATTERN_BYTES_MAX, REQUEST_MS, SLOW_COMMAND_MS, SLOW_COMMANDS_MAX, VALUE_BYTES_MAX,
-};
+use gramme_core::limits::{DATABASES, PATTERN_BYTES_MAX, REQUEST_MS, SLOW_COMMANDS_MAX, VALUE_BYTES_MAX};
 use gramme_core::notifications::Flags;
 use gramme_node::request::{AdminRequest, Response};
 use gramme_wire::resp::Reply;
@@ -76,7 +75,8 @@ fn parameters(shard: &RespShard, evict: Evict) -> Vec<(&'static str, String)> {
         ("databases", DATABASES.to_string()),
         ("maxmemory", service.memory.limits().limit_bytes.to_string()),
         ("proto-max-bulk-len", VALUE_BYTES_MAX.to_string()),
-        ("slowlog-log-slower-than", (1000 * SLOW_COMMAND_MS).to_string()),
+        (SLOWER_THAN, service.metrics.activity.slow_us().to_string()),
+        ("loglevel", redis_log_level(service.metrics.activity.log_level())),
         ("slowlog-max-len", SLOW_COMMANDS_MAX.to_string()),
     ];
     for ((names, ..), value) in ENCODINGS.iter().zip(&shard.redis.encodings.0) {
@@ -92,6 +92,7 @@ async fn set(shard: &RespShard, scope: Scope, pairs: &[Bytes]) -> Result<Reply, 
         return Err(Reply::err("syntax error"));
     }
     let (mut names, mut encodings, mut flags, mut evict) = (BTreeSet::new(), Vec::new(), None, None);
+    let mut change = Change::default();
     for pair in pairs.as_chunks::<2>().0 {
         let (name, value) = (word(&pair[0]), &pair[1]);
         let refuse = |reason: &dyn Display| failed(&String::from_utf8_lossy(&pair[0]), reason);
@@ -112,6 +113,19 @@ async fn set(shard: &RespShard, scope: Scope, pairs: &[Bytes]) -> Result<Reply, 
                 };
                 evict = Some(known.ok_or_else(unknown)?);
             }
+            (SLOWER_THAN, _) => {
+                change.slow_us =
+                    Some(Values::Between(-1, i64::MAX).parse(value).map_err(|reason| refuse(&reason))?);
+            }
+            ("loglevel", _) => {
+                let known = LOG_LEVELS.into_iter().find(|(name, _)| *name == word(value));
+                let unknown = || {
+                    refuse(
+                        &"argument(s) must be one of the following: debug, verbose, notice, warning, nothing",
+                    )
+                };
+                change.log_level = Some(known.ok_or_else(unknown)?.1.to_owned());
+            }
             ("maxmemory", _) => {
                 return Err(refuse(
                     &"can't set immutable config: set storage.memory_mb and restart the node",
@@ -131,7 +145,12 @@ async fn set(shard: &RespShard, scope: Scope, pairs: &[Bytes]) -> Result<Reply, 
     encodings
         .into_iter()
         .for_each(|(position, value)| shard.redis.encodings.0[position].store(value, Relaxed));
+    service.metrics.activity.change(change);
     Ok(Reply::Ok)
+}
+
+fn redis_log_level(level: String) -> String {
+    LOG_LEVELS.into_iter().find(|(_, ours)| *ours == level).map_or(level, |(name, _)| name.to_owned())
 }
 
 /// Returns the eviction policy of the connection's database.
@@ -199,6 +218,10 @@ impl Values {
     }
 }
 
+/// Redis's log levels, each with its `log.level`.
+const LOG_LEVELS: [(&str, &str); 5] =
+    [("debug", "debug"), ("verbose", "verbose"), ("notice", "info"), ("warning", "warn"), ("nothing", "off")];
+const SLOWER_THAN: &str = "slowlog-log-slower-than";
 const POLICY: &str = "maxmemory-policy";
 const NOTIFICATIONS: &str = "notify-keyspace-events";
 const COUNT: Values = Values::Between(0, i64::MAX);

@@ -122,7 +122,16 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
         ],
     ),
     ("memory", &[("USAGE <key> [SAMPLES <count>]", "Estimates a key's memory usage on one node.")]),
-    ("object", &[("ENCODING <key>", "Returns the encoding that Redis would use for the value of a key.")]),
+    (
+        "object",
+        &[
+            ("ENCODING <key>", "Returns the encoding that Redis would use for the value of a key."),
+            (
+                "FREQ <key>",
+                "Returns a logarithmic count of the key's recent requests, if it is among the hottest.",
+            ),
+        ],
+    ),
     (
         "pubsub",
         &[

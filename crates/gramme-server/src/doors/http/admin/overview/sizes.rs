@@ -6,7 +6,7 @@
 use super::{Form, Overview, fetch};
 use crate::doors::http::admin::cluster;
 use crate::doors::http::problem::Problem;
-use crate::doors::http::{admit, input};
+use crate::doors::http::{admit, failed, input};
 use crate::keys::buckets;
 use crate::keys::sizes::{self, Replicas, SizeSum};
 use crate::service::Service;
@@ -14,11 +14,13 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;
 use futures_util::stream::{self, StreamExt};
-use gramme_api::sizes::{BucketSize, NodeSizes, Sizes};
+use gramme_api::sizes::{BucketKind, BucketSize, NodeSizes, Sizes};
+use gramme_core::bucket::{BucketSettings, Consistency, Evict, Mode};
 use gramme_core::gossip::user::Right;
+use gramme_core::limits::REQUEST_MS;
 use gramme_core::limits::SIZED_BUCKETS_MAX;
 use gramme_core::{Layout, NodeId, PartitionId};
-use gramme_node::request::Health;
+use gramme_node::request::{AdminRequest, Health, Response};
 use gramme_text::figures::grouped;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,6 +42,7 @@ pub(in crate::doors::http) async fn for_cluster(
     };
     sizes.buckets.retain(|size| may_see(&size.bucket));
     sizes.strict.retain(|bucket| may_see(bucket));
+    sizes.kinds.retain(|bucket, _| may_see(bucket));
     Ok(Json(sizes))
 }
 
@@ -99,14 +102,35 @@ async fn gather(service: &Service) -> Result<Sizes, Problem> {
     let sum = sum_once(&layout, down, |home, partitions| ask(service, &layout, home, partitions)).await;
     let strict = layout.strict_buckets().all().iter().map(|bucket| bucket.name.clone()).collect();
     if let Some(reason) = incomplete(&sum, layout.partitions()) {
-        return Ok(Sizes { buckets: Vec::new(), incomplete: Some(reason), strict });
+        return Ok(Sizes { buckets: Vec::new(), incomplete: Some(reason), strict, kinds: BTreeMap::new() });
     }
     let mut buckets = sum.into_buckets();
     let mut empty = buckets::with_settings(service).await?;
     buckets.iter().for_each(|size| _ = empty.remove(&size.bucket));
     buckets.extend(empty.into_iter().map(|bucket| BucketSize { bucket, keys: 0, bytes: 0 }));
     buckets.sort_unstable_by(|one, other| one.bucket.cmp(&other.bucket));
-    Ok(Sizes { buckets, incomplete: None, strict })
+    let settings = match service.call(REQUEST_MS, AdminRequest::Buckets.into()).await {
+        Response::Buckets(all) => BTreeMap::from_iter(all),
+        other => return Err(failed(other)),
+    };
+    let kind = |bucket: &str| {
+        let settings = settings.get(bucket).cloned().unwrap_or_else(|| BucketSettings::default_for(bucket));
+        (bucket.to_owned(), kind_of(&settings, service.is_strict(bucket)))
+    };
+    let kinds = buckets.iter().map(|size| kind(&size.bucket)).collect();
+    Ok(Sizes { buckets, incomplete: None, strict, kinds })
+}
+
+/// The kinds are those of `docs/choosing-a-bucket.md`.
+fn kind_of(settings: &BucketSettings, is_strict: bool) -> BucketKind {
+    let kind = match settings.mode {
+        _ if is_strict => "strict",
+        _ if settings.evict != Evict::None => "cache",
+        Mode::Lww if settings.consistency == Consistency::Eventual => "eventual",
+        mode => mode.as_str(),
+    };
+    let [keys_max, bytes_max] = [settings.keys_max, settings.bytes_max].map(|max| (max > 0).then_some(max));
+    BucketKind { kind: kind.to_owned(), keys_max, bytes_max }
 }
 
 /// Asks for each partition one home after the other, until one has counted it. Skips the `silent` nodes, and any that fail to answer.

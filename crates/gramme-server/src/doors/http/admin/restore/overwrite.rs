@@ -1,12 +1,12 @@
 //! Replaces the values of keys with saved ones, or only finds out what that would do. Both take the same steps up to the write, so that a
 //! preview has the counts of the restore.
 
-use super::super::names::key_name;
 use super::{Row, VisibleRecord, build_put, decoded, peek, request_of, timeout_for};
 use crate::doors::http::data::output::visible_values;
 use crate::doors::http::problem::Problem;
 use crate::keys;
 use crate::service::Service;
+use crate::telemetry::activity::key_name;
 use gramme_api::ring::KeyName;
 use gramme_core::bucket::Level;
 use gramme_core::{Content, Context, RequestId, Sibling};

@@ -1,8 +1,8 @@
 //! Sums up what has happened to the rows of a request.
 
-use super::super::names::key_name;
 use super::{RestoreMode, Written};
 use crate::doors::http::problem::Problem;
+use crate::telemetry::activity::key_name;
 use axum::http::StatusCode;
 use gramme_api::restore::{FailedRow, RestoreReport, SkipReason, SkippedKey};
 use gramme_node::request::RowResult;

@@ -98,7 +98,9 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
             Reply::Unsupported("the user needs permission to read all channels".into())
         }
         ("slowlog", _) if !scope.is_admin => Reply::Unsupported("the user needs the admin permission".into()),
-        ("slowlog", Some(_)) => shard.redis.slow.slowlog(words),
+        ("slowlog", Some(_)) => {
+            crate::doors::resp::commands::slowlog::slowlog(&shard.metrics.activity, words)
+        }
         ("select", _) => open_database(shard, scope).await,
         ("flushall", _) => open_databases(shard).await.unwrap_or_else(Reply::Failed),
         ("keys", Some(_)) => {

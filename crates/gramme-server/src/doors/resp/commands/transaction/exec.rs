@@ -19,14 +19,14 @@ use std::time::Duration;
 pub(super) async fn run(
     session: &mut Session,
     shard: &RespShard,
-    commands: Vec<Vec<Bytes>>,
+    commands: &[Vec<Bytes>],
     watched: Vec<Watched>,
 ) -> Result<Vec<Reply>, Reply> {
     let replied = commands.len() * RESERVED_BYTES;
     let (pending, replies) = (Vec::new(), Vec::with_capacity(commands.len()));
     let mut exec = Exec { session, shard, pending, uses: Uses::default(), replies, replied };
     let mut time_slice = TimeSlice::begin();
-    for args in &commands {
+    for args in commands {
         time_slice.step().await;
         exec.add(args).await?;
     }
