@@ -36,6 +36,7 @@
 #![warn(missing_docs)]
 #![forbid(unsafe_code)]
 
+mod activity;
 mod address;
 mod backup;
 mod buckets;
@@ -66,6 +67,7 @@ mod typed;
 mod users;
 mod value;
 
+pub use activity::Monitor;
 pub use backup::{Back, Follower, Records, RecordsSource, Restoring, RowOrigin};
 pub use builder::Builder;
 pub use client::{Client, Options};

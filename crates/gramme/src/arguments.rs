@@ -6,6 +6,7 @@ pub(crate) mod verbs;
 
 use crate::data::{bucket, del, get, ls, put};
 use crate::node::{config, convert, server};
+use crate::ops::activity::{lists, monitor};
 use crate::ops::{apply, bench, doctor, repair, ring, status, top, transfers, user};
 use crate::{cluster, completions, version};
 use clap::{Parser, Subcommand};
@@ -35,7 +36,7 @@ enum Command {
     Cluster(cluster::Cluster),
     /// Rewrite the store of a stopped node for another engine
     Convert(convert::Convert),
-    /// Check a settings file for mistakes
+    /// Check a settings file for mistakes, or change the logging of running nodes
     Config(config::Config),
     /// Read a key
     Get(get::Get),
@@ -60,8 +61,14 @@ enum Command {
     Restore(tools::Restore),
     /// Show the state of the cluster on one screen
     Status(status::Status),
-    /// Watch the cluster at work: rates, latencies and background work, updated every second
+    /// Watch the cluster at work: rates, latencies and background work, updated every second; or the busiest clients and keys
     Top(top::Top),
+    /// List the slowest requests of all nodes, and where their time went
+    Slow(lists::Slow),
+    /// Follow the requests of all nodes
+    Monitor(monitor::Monitor),
+    /// List who has deleted which keys
+    Audit(lists::Audit),
     /// Find current and imminent problems of a cluster or its machines, and what to do about them
     Doctor(doctor::Doctor),
     /// Show which data nodes receive and hand over during a ring change
@@ -113,6 +120,9 @@ impl Arguments {
             Command::Restore(restore) => restore.run(),
             Command::Status(status) => status.run(),
             Command::Top(top) => top.run(),
+            Command::Slow(slow) => slow.run(),
+            Command::Monitor(monitor) => monitor.run(),
+            Command::Audit(audit) => audit.run(),
             Command::Doctor(doctor) => doctor.run(),
             Command::Transfers(transfers) => transfers.run(),
             Command::Repair(repair) => repair.run(),

@@ -1,5 +1,6 @@
 //! The commands that operators use to monitor and maintain a running cluster.
 
+pub(crate) mod activity;
 pub(crate) mod apply;
 pub(crate) mod bench;
 pub(crate) mod doctor;

@@ -23,7 +23,7 @@ pub(crate) struct Bucket {
 
 #[derive(Subcommand)]
 enum Action {
-    /// List all buckets, with their keys and bytes
+    /// List all buckets, with their keys, bytes, kind and quota
     #[command(
         visible_alias = "list",
         after_help = "Examples:\n  gramme bucket ls                  a table; in a pipe, only the names\n  gramme bucket ls --sizes --json   the exact numbers"
@@ -78,7 +78,7 @@ struct Get {
 struct Set {
     /// The bucket
     bucket: String,
-    /// Settings as NAME=VALUE: r, w, mode, consistency, ttl, buffered, bytes_max, keys_max, shares and others; see docs/http-operators.md
+    /// Settings as NAME=VALUE: r, w, mode, consistency, ttl, buffered, bytes_max, keys_max, shares, audit and others; see docs/http-operators.md
     #[arg(required = true, value_name = "NAME=VALUE")]
     settings: Vec<String>,
     /// Print as JSON
@@ -157,7 +157,7 @@ fn show(settings: &Json, json: bool) -> Result<(), Failure> {
 }
 
 /// Parses `NAME=VALUE` pairs. Values that look like numbers, booleans or `null` get that JSON type; all others become strings.
-fn parse_settings(settings: &[String]) -> Result<Json, Failure> {
+pub(crate) fn parse_settings(settings: &[String]) -> Result<Json, Failure> {
     let mut parsed = Map::new();
     for setting in settings {
         let (name, value) = setting.split_once('=').ok_or_else(|| {

@@ -1,5 +1,6 @@
-//! `gramme config check`: reports all errors in a settings file, without starting a node.
+//! `gramme config`, and its `check`, which reports all errors in a settings file, without starting a node.
 
+use super::live_settings::{Get, Set};
 use clap::{Args, Subcommand};
 use gramme_cli::failure::Failure;
 use gramme_cli::output::{print_json, print_text};
@@ -9,7 +10,9 @@ use serde_json::json;
 use std::path::PathBuf;
 
 #[derive(Args)]
-#[command(after_help = "Example:\n  gramme config check shop/n1/gramme.toml")]
+#[command(
+    after_help = "Examples:\n  gramme config check shop/n1/gramme.toml\n  gramme config set log.level=debug"
+)]
 pub(crate) struct Config {
     #[command(subcommand)]
     action: Action,
@@ -19,6 +22,10 @@ pub(crate) struct Config {
 enum Action {
     /// Check a settings file for errors, without starting a node
     Check(Check),
+    /// Show the log level and the threshold for slow requests of all running nodes
+    Get(Get),
+    /// Change them without a restart
+    Set(Set),
 }
 
 #[derive(Args)]
@@ -39,6 +46,8 @@ impl Config {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self.action {
             Action::Check(check) => check.run(),
+            Action::Get(get) => get.run(),
+            Action::Set(set) => set.run(),
         }
     }
 }

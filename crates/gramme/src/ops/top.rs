@@ -17,6 +17,7 @@ mod screen;
 mod terminal;
 mod view;
 
+use crate::ops::activity::top::Ranking;
 use crate::ops::status::load::Load;
 use clap::Args;
 use gramme_cli::api::parse;
@@ -39,7 +40,7 @@ use view::View;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme top\n  gramme top --every 5\n  gramme top --json --count 2 | tail -1      rates and percentiles of one second\n\nPress q or Ctrl-C to exit. A node that was already silent at the start is marked with >."
+    after_help = "Examples:\n  gramme top\n  gramme top --every 5\n  gramme top --json --count 2 | tail -1      rates and percentiles of one second\n  gramme top --by client\n  gramme top --by key --sort bytes\n\nPress q or Ctrl-C to exit. A node that was already silent at the start is marked with >."
 )]
 pub(crate) struct Top {
     /// Seconds to wait between a response and the next request
@@ -48,6 +49,8 @@ pub(crate) struct Top {
     /// Exit after this many updates; on a terminal the last screen stays visible
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
+    #[command(flatten)]
+    ranking: Ranking,
     /// Print one line of JSON per update, which is the default without a terminal
     #[arg(long)]
     json: bool,
@@ -58,6 +61,9 @@ pub(crate) struct Top {
 impl Top {
     pub(crate) fn run(self) -> Result<(), Failure> {
         self.nodes.clone().with_client(|client| async move {
+            if self.ranking.by.is_some() {
+                return self.ranking.run(&client, self.json).await;
+            }
             // If the first request fails, exit with an error message rather than show an empty screen.
             let first = poll(&client, true).await.map_err(Failure::from)?;
             let mut watch = Watch::begin(self.json)?;
