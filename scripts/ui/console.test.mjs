@@ -1,4 +1,4 @@
-// Types commands into the console, and reads the panels of slow commands, feeds and restore points.
+// Types commands into the console, and reads the panels of slow requests, busy keys, feeds and restore points.
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
@@ -79,7 +79,7 @@ test('replies are those of redis-cli, and can be pasted back', async () => {
   await type(page, 'GET title\n\ninfo server', /^"#title\\r\\nbody"\n# Server\nredis_version/);
 });
 
-test('replies and slow commands are shown as text', async () => {
+test('replies, slow requests and busy keys are shown as text', async () => {
   const { page, troubles } = await openConsole('#data');
   await page.locator('#console-database').fill('2');
   await type(page, `MULTI\nRPUSH jobs '${MARKUP}' "\\xff"\nEXEC`, '1) (integer) 2');
@@ -88,10 +88,15 @@ test('replies and slow commands are shown as text', async () => {
   await page.keyboard.press('ArrowUp');
   assert.equal(await page.locator('#console-input').inputValue(), 'LRANGE jobs 0 -1');
   await type(page, 'EVAL "return string.rep(ARGV[1], 2e6)" 0 x', 'the rest is missing');
-  await type(page, `EVAL "for i = 1, 1e8 do end return 1" 0 '${MARKUP}'`, /integer|error/);
+  gramme(0, 'config', 'set', 'log.slow_ms=0');
+  await type(page, `EVAL "for i = 1, 1e8 do end return 1" 1 '${MARKUP}'`, /integer|error/);
+  gramme(0, 'config', 'set', 'log.slow_ms=100');
   await page.getByRole('link', { name: 'Cluster' }).click();
   await see(page, '#slow td', MARKUP);
-  assert.equal(await page.locator('#slow img, #console img').count(), 0);
+  await page.locator('#top-by').selectOption('key');
+  await page.locator('#top-sort').selectOption('time');
+  await see(page, '#top td', `redis-db-2/${MARKUP}`);
+  assert.equal(await page.locator('#slow img, #top img, #console img').count(), 0);
   assert.deepEqual(troubles, []);
 });
 

@@ -82,6 +82,7 @@ const FILES: &[(&str, &str)] = &[
     ("style.css", include_str!("ui/style.css")),
     ("data.css", include_str!("ui/data.css")),
     ("main.js", include_str!("ui/main.js")),
+    ("activity.js", include_str!("ui/activity.js")),
     ("model.js", include_str!("ui/model.js")),
     ("ring.js", include_str!("ui/ring.js")),
     ("latency.js", include_str!("ui/latency.js")),

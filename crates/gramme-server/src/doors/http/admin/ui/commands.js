@@ -1,13 +1,10 @@
-// The console for Redis commands, and the list of the slowest ones.
+// The console for Redis commands.
 
 import { wantToken } from './login.js';
-import { named, shown, styled } from './plain.js';
+import { shown, styled } from './plain.js';
 import { formatReplies } from './replies.js';
 import * as session from './session.js';
-import * as user from './user.js';
 import { byId, made, write } from './write.js';
-
-/** @typedef {{ time: string, took_us: number, words: string[], client: string }} SlowCommand */
 
 const ENTRIES_MAX = 50;
 const [form, input, database, send, log, hint] =
@@ -18,7 +15,6 @@ const BUCKETS = Array.from({ length: 16 }, (_, number) => (number === 0 ? 'defau
 /** @type {string[]} */
 const history = [];
 let position = 0;
-let slowestShown = '';
 let openBucket = '';
 /** Whether the person has chosen the database. It then no longer follows the open bucket. */
 let isChosen = false;
@@ -94,19 +90,3 @@ input.addEventListener('keydown', (event) => {
     input.value = history[position] ?? '';
   }
 });
-
-/** Only an administrator sees them, since they have keys and values. */
-export async function showSlowest() {
-  /** @type {{ commands: SlowCommand[] }} */
-  const { commands } = user.may('admin') ? await session.ask('v1/redis/slow').catch(() => ({ commands: [] })) : { commands: [] };
-  /** @type {HTMLElement} */ (byId('slow-panel')).hidden = commands.length === 0;
-  if (slowestShown === JSON.stringify(commands)) return;
-  slowestShown = JSON.stringify(commands);
-  byId('slow')?.replaceChildren(...commands.map((command) => {
-    const [took, ended, client] = [styled('td', 'number'), made('td'), made('td')];
-    write(took, `${Math.round(command.took_us / 1000).toLocaleString()} ms`);
-    write(ended, new Date(command.time).toLocaleString([], { hourCycle: 'h23' }));
-    write(client, command.client);
-    return made('tr', took, ended, client, styled('td', 'command', named(command.words.join(' '))));
-  }));
-}

@@ -8,8 +8,8 @@ import * as session from './session.js';
 import * as latency from './latency.js';
 import * as requests from './requests.js';
 import * as ring from './ring.js';
+import { showActivity } from './activity.js';
 import { showChange, showHistory, showPlan } from './changing.js';
-import { showSlowest } from './commands.js';
 import { showNodes } from './nodes.js';
 import { showFigures, showIdentity, showProblems } from './panels.js';
 import { showRegions } from './regions.js';
@@ -64,7 +64,7 @@ async function show() {
   showFeeds(overview);
   showRestorePoint(overview);
   showQuotas(overview);
-  showSlowest();
+  showActivity();
   showFigures(overview);
   showNodes(byId('nodes'), overview);
   showChange(overview);
