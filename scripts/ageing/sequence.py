@@ -44,6 +44,7 @@ STEPS: dict[str, Callable[[Cluster, random.Random], None]] = {
     "apply-file": data_steps.apply_file,
     "verify-replicas": data_steps.verify_replicas,
     "overload": load_steps.overload,
+    "find-culprit": load_steps.find_culprit,
     "back-up": data_steps.back_up,
     "prune": data_steps.prune,
     "restore-needlessly": data_steps.restore_needlessly,
