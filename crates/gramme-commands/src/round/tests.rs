@@ -3,6 +3,9 @@
 mod siblings;
 
 use super::*;
+use crate::new_sibling;
+use gramme_core::Content;
+use gramme_core::collection::EditOp;
 use gramme_core::collection::{Edits, Kind};
 use gramme_core::limits::SHARD_VISITS_MAX;
 use gramme_core::locks::Address;
