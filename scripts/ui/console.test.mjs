@@ -95,8 +95,8 @@ test('replies, slow requests and busy keys are shown as text', async () => {
   await see(page, '#slow td', MARKUP);
   await page.locator('#top-by').selectOption('key');
   await page.locator('#top-sort').selectOption('time');
-  await see(page, '#top td', `redis-db-2/${MARKUP}`);
-  assert.equal(await page.locator('#slow img, #top img, #console img').count(), 0);
+  await see(page, '#top-rows td', `redis-db-2/${MARKUP}`);
+  assert.equal(await page.locator('#slow img, #top-rows img, #console img').count(), 0);
   assert.deepEqual(troubles, []);
 });
 

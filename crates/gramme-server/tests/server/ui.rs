@@ -74,6 +74,15 @@ fn the_page_and_its_files_come_with_a_policy_that_lets_nothing_else_in() {
 }
 
 #[test]
+fn no_two_elements_of_the_page_have_the_same_id() {
+    let page = Cluster::start(&ONE).get(0, "/ui").is(200).text();
+    let mut ids = Vec::from_iter(page.split(" id=\"").skip(1).filter_map(|rest| rest.split('"').next()));
+    ids.sort_unstable();
+    assert!(ids.len() > 50);
+    assert_eq!(ids.windows(2).find(|pair| pair[0] == pair[1]), None);
+}
+
+#[test]
 fn a_node_hands_out_each_client_as_one_file() {
     let cluster = Cluster::start(&ONE);
     for (name, media, text) in [

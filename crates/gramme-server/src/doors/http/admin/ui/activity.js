@@ -19,7 +19,7 @@ const ROWS = 10;
 /** Each answer asks every node. */
 const EVERY_MS = 2000;
 const [by, sort] = /** @type {HTMLSelectElement[]} */ (['top-by', 'top-sort'].map(byId));
-const [topBody, topNote, slowPanel, slowBody] = /** @type {HTMLElement[]} */ (['top', 'top-note', 'slow-panel', 'slow'].map(byId));
+const [topBody, topNote, slowPanel, slowBody] = /** @type {HTMLElement[]} */ (['top-rows', 'top-note', 'slow-panel', 'slow'].map(byId));
 /** @type {Record<string, (figures: Figures) => number>} */
 const MEASURES = {
   requests: (figures) => figures.requests,
