@@ -209,7 +209,7 @@ fn bytes_that_mean_no_setting_are_refused() {
     let valid = w.into_vec();
     // Name (2), stamp (8), author (8), then r, w, mode, ttl, flags.
     for (at, byte, field) in
-        [(18, 0, "r"), (19, 0, "w"), (20, 4, "mode"), (22, 12, "flags"), (1, b'/', "name")]
+        [(18, 0, "r"), (19, 0, "w"), (20, 8, "mode"), (22, 12, "flags"), (1, b'/', "name")]
     {
         let mut bytes = valid.clone();
         bytes[at] = byte;
