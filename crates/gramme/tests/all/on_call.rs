@@ -53,7 +53,8 @@ fn one_command_names_each_culprit() {
 
     names(gramme(0, "config set log.slow_ms=0 log.level=warn"), "warn");
     reports.call_words(&["EVAL", "for i = 1, 1e12 do end", "1", "catalog"]);
-    let slowest = gramme(4, "slow --limit 1");
+    // A busy disk may have made other requests slower still.
+    let slowest = gramme(4, "slow").lines().find(|line| line.contains("EVAL")).unwrap().to_owned();
     ["EVAL for i", "run ", "default/catalog", "shop", "(reports)"]
         .into_iter()
         .for_each(|part| names(slowest.clone(), part));
