@@ -102,6 +102,25 @@ fn nobody_learns_a_key_that_they_may_not_read() {
 }
 
 #[test]
+fn slowlog_shows_the_whole_name_of_a_client_and_never_its_library() {
+    let cluster = Cluster::start(&THREE);
+    let mut redis = Redis::connect(cluster.resp(0));
+    transcript(
+        &mut redis,
+        &[
+            ("CLIENT SETINFO LIB-NAME redis-py", "+OK"),
+            ("CONFIG SET slowlog-log-slower-than 0", "+OK"),
+            ("SET k v", "+OK"),
+        ],
+    );
+    let unnamed = redis.call("SLOWLOG GET 1");
+    assert!(unnamed.contains("127.0.0.1") && !unnamed.contains("redis-py"), "{unnamed}");
+    let name = "n".repeat(200);
+    transcript(&mut redis, &[(&format!("CLIENT SETNAME {name}"), "+OK"), ("SET k v", "+OK")]);
+    assert!(redis.call("SLOWLOG GET 1").contains(&name));
+}
+
+#[test]
 fn a_slow_script_has_run_and_its_victim_has_waited_for_the_lock() {
     let cluster =
         Cluster::start(&ClusterConfig { flags: vec![("server.script_ms", "1000".to_owned())], ..THREE });

@@ -166,7 +166,8 @@ impl Details for Record {
         Sender {
             user: self.who.as_ref().map(Principal::name),
             address: self.connection.address,
-            name: self
+            name: Bytes::new(),
+            library: self
                 .agent
                 .as_ref()
                 .map(|agent| Bytes::copy_from_slice(agent.as_bytes()))

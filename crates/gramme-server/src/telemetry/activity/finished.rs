@@ -72,8 +72,10 @@ pub(crate) struct Sender<'r> {
     /// `None` if the client has not authenticated.
     pub(crate) user: Option<&'r str>,
     pub(crate) address: SocketAddr,
-    /// What the client calls itself.
+    /// From CLIENT SETNAME.
     pub(crate) name: Bytes,
+    /// From CLIENT SETINFO, or the `User-Agent`.
+    pub(crate) library: Bytes,
     /// How many requests its connection has sent before.
     pub(crate) earlier_requests: u64,
 }
@@ -85,11 +87,11 @@ impl Sender<'_> {
 
     pub(super) fn describe(&self, door: Door, has_port: bool) -> gramme_api::activity::Sender {
         let address = gramme_text::canonical_address(self.address);
+        let name = if self.name.is_empty() { &self.library } else { &self.name };
         gramme_api::activity::Sender {
             user: self.user().to_owned(),
             client: if has_port { address.to_string() } else { address.ip().to_string() },
-            client_name: String::from_utf8_lossy(&self.name[..self.name.len().min(NAME_BYTES_MAX)])
-                .into_owned(),
+            client_name: String::from_utf8_lossy(&name[..name.len().min(NAME_BYTES_MAX)]).into_owned(),
             door: door.as_str().to_owned(),
         }
     }

@@ -19,6 +19,8 @@ pub(crate) struct Logged {
     pub(crate) at_ms: u64,
     pub(crate) took: Duration,
     pub(crate) sender: api::Sender,
+    /// The whole of CLIENT SETNAME and nothing else, as SLOWLOG shows it.
+    pub(crate) name: Bytes,
     /// Shortened as in Redis's SLOWLOG.
     pub(crate) words: Vec<Bytes>,
     queued: Vec<Bytes>,
@@ -36,10 +38,12 @@ impl Logged {
     pub(super) fn new(request: &Finished<'_>, matcher: &Matcher, at_ms: u64) -> Logged {
         let Finished { result, received_bytes, sent_bytes, took, details, .. } = *request;
         let (keys, key_count) = details.keys(KEYS_MAX, |bucket, key| matcher.accepts_key(bucket, key));
+        let sender = details.sender();
         Logged {
             at_ms,
             took,
-            sender: details.sender().describe(request.door, true),
+            sender: sender.describe(request.door, true),
+            name: sender.name,
             words: shortened(details.words()),
             queued: shortened(&details.queued()),
             bucket: request.bucket.map(str::to_owned),
@@ -65,6 +69,7 @@ impl Logged {
             at_ms,
             took: Duration::ZERO,
             sender: sender.describe(door, true),
+            name: sender.name.clone(),
             words: vec![command.to_ascii_uppercase().into()],
             queued: Vec::new(),
             bucket: bucket.map(str::to_owned),
@@ -81,7 +86,8 @@ impl Logged {
     pub(super) fn bytes(&self) -> usize {
         let words = self.words.iter().chain(&self.queued).map(|word| word.len() + size_of::<Bytes>());
         let keys = self.keys.iter().map(|key| key.as_bytes().len() + size_of::<Key>());
-        size_of::<Logged>() + 64 + self.sender.client_name.len() + words.chain(keys).sum::<usize>()
+        let names = self.sender.client_name.len() + self.name.len();
+        size_of::<Logged>() + 64 + names + words.chain(keys).sum::<usize>()
     }
 
     /// The node that gathers the answers adds the name of this one.

@@ -39,7 +39,13 @@ impl Get {
 impl Details for Get {
     fn sender(&self) -> Sender<'_> {
         let address = SocketAddr::from(([127, 0, 0, 1], self.1));
-        Sender { user: Some("ada"), address, name: Bytes::new(), earlier_requests: 100 }
+        Sender {
+            user: Some("ada"),
+            address,
+            name: Bytes::new(),
+            library: Bytes::new(),
+            earlier_requests: 100,
+        }
     }
 
     fn visit_keys(&self, visit: &mut dyn FnMut(&str, &[u8])) {

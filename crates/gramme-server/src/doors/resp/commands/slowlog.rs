@@ -36,7 +36,7 @@ fn entry(id: i64, command: &Logged) -> Reply {
         Reply::Integer(command.took.as_micros() as i64),
         Reply::values(command.words.iter().cloned()),
         Reply::Text(command.sender.client.clone()),
-        Reply::Text(command.sender.client_name.clone()),
+        Reply::Value(command.name.clone()),
     ])
 }
 

@@ -18,7 +18,8 @@ impl Session {
         Sender {
             user: self.who().map(Principal::name),
             address: client.address,
-            name: if state.name.is_empty() { &state.library } else { &state.name }.clone(),
+            name: state.name.clone(),
+            library: state.library.clone(),
             earlier_requests: self.request_count.get(),
         }
     }
