@@ -57,7 +57,7 @@ impl Default for Activity {
 
 impl Activity {
     /// Takes note of a request. `weight` says for how many requests it stands, if it belongs to the sample.
-    pub(super) fn note(&self, request: &Finished<'_>, weight: Option<u64>) {
+    pub(crate) fn note(&self, request: &Finished<'_>, weight: Option<u64>) {
         if let Some(weight) = weight {
             let sample = top::Sample::of(request, weight);
             lock(&self.top).add(sample, wall_ms());
@@ -112,4 +112,4 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;

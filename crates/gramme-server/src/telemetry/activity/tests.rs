@@ -11,14 +11,14 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// A GET of a key, from a port.
-pub(in crate::telemetry) struct Get(pub(in crate::telemetry) [Bytes; 2], u16);
+pub(crate) struct Get(pub(crate) [Bytes; 2], u16);
 
 impl Get {
-    pub(in crate::telemetry) fn new(key: impl ToString) -> Get {
+    pub(crate) fn new(key: impl ToString) -> Get {
         Get(["GET".into(), key.to_string().into()], 1)
     }
 
-    pub(in crate::telemetry) fn finished(&self) -> Finished<'_> {
+    pub(crate) fn finished(&self) -> Finished<'_> {
         Finished {
             door: Door::Resp,
             op: Op::Get,

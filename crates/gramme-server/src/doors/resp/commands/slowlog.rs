@@ -1,4 +1,5 @@
-//! SLOWLOG and LATENCY, which show the latest slow commands of this node's clients.
+//! SLOWLOG and LATENCY, which show the latest slow commands of this node's clients. Like TIME, they show cluster time, of which this node's
+//! clock is `clock_ahead_ms` ahead.
 
 use crate::doors::resp::session::{unknown_subcommand, wrong_arity};
 use crate::doors::resp::word;
@@ -9,7 +10,7 @@ use gramme_wire::resp::Reply;
 use std::time::Duration;
 
 /// `SLOWLOG GET [count] | LEN | RESET`.
-pub(crate) fn slowlog(activity: &Activity, args: &[Bytes]) -> Reply {
+pub(crate) fn slowlog(activity: &Activity, clock_ahead_ms: i64, args: &[Bytes]) -> Reply {
     match (&*word(&args[1]), &args[2..]) {
         ("get", [] | [_]) => {
             let count = args.get(2).map_or(Ok(10), |count| integer(count));
@@ -17,7 +18,13 @@ pub(crate) fn slowlog(activity: &Activity, args: &[Bytes]) -> Reply {
                 return Reply::err("count should be greater than or equal to -1");
             };
             let (log, count) = (activity.slow_log(), usize::try_from(count).unwrap_or(usize::MAX));
-            Reply::Array(log.latest.iter().take(count).map(|(id, command)| entry(*id, command)).collect())
+            Reply::Array(
+                log.latest
+                    .iter()
+                    .take(count)
+                    .map(|(id, command)| entry(*id, command, clock_ahead_ms))
+                    .collect(),
+            )
         }
         ("len", []) => Reply::Integer(activity.slow_log().latest.len() as i64),
         ("reset", []) => {
@@ -29,10 +36,10 @@ pub(crate) fn slowlog(activity: &Activity, args: &[Bytes]) -> Reply {
     }
 }
 
-fn entry(id: i64, command: &Logged) -> Reply {
+fn entry(id: i64, command: &Logged, clock_ahead_ms: i64) -> Reply {
     Reply::Array(vec![
         Reply::Integer(id),
-        Reply::Integer((command.at_ms / 1000) as i64),
+        timestamp(command, clock_ahead_ms),
         Reply::Integer(command.took.as_micros() as i64),
         Reply::values(command.words.iter().cloned()),
         Reply::Text(command.sender.client.clone()),
@@ -40,12 +47,16 @@ fn entry(id: i64, command: &Logged) -> Reply {
     ])
 }
 
+fn timestamp(command: &Logged, clock_ahead_ms: i64) -> Reply {
+    Reply::Integer((command.at_ms as i64 - clock_ahead_ms) / 1000)
+}
+
 /// `LATENCY LATEST | HISTORY event | RESET [event...]`. The only event is a slow command.
-pub(crate) fn latency(activity: &Activity, args: &[Bytes]) -> Reply {
+pub(crate) fn latency(activity: &Activity, clock_ahead_ms: i64, args: &[Bytes]) -> Reply {
     let mut log = activity.slow_log();
     let first = log.first_event;
     let known = log.latest.iter().filter(|(id, _)| *id >= first).map(|(_, command)| &**command);
-    let at = |command: &Logged| Reply::Integer((command.at_ms / 1000) as i64);
+    let at = |command: &Logged| timestamp(command, clock_ahead_ms);
     let ms = |took: Duration| Reply::Integer(took.as_millis() as i64);
     match (&*word(&args[1]), &args[2..]) {
         ("latest", []) => match (known.clone().next(), known.map(|command| command.took).max()) {
@@ -73,3 +84,26 @@ pub(crate) fn latency(activity: &Activity, args: &[Bytes]) -> Reply {
 }
 
 const EVENT: &str = "command";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::os::clock::wall_ms;
+    use crate::telemetry::activity::Finished;
+    use crate::telemetry::activity::tests::Get;
+
+    /// Regression test: they showed the node's own clock, which TIME does not.
+    #[test]
+    fn a_node_whose_clock_is_a_day_ahead_shows_cluster_time() {
+        let (activity, get, day_ms) = (Activity::default(), Get::new("k"), 86_400_000);
+        let now = || (wall_ms() as i64 - day_ms) / 1000;
+        let before = now();
+        activity.note(&Finished { took: Duration::from_secs(1), ..get.finished() }, None);
+        let slow = slowlog(&activity, day_ms, &["SLOWLOG".into(), "GET".into()]);
+        for reply in [slow, latency(&activity, day_ms, &["LATENCY".into(), "LATEST".into()])] {
+            let Reply::Array(entries) = &reply else { panic!("{reply:?}") };
+            let [Reply::Array(fields)] = &entries[..] else { panic!("{reply:?}") };
+            assert!(matches!(fields[1], Reply::Integer(at) if (before..=now()).contains(&at)), "{reply:?}");
+        }
+    }
+}
