@@ -131,6 +131,14 @@ impl Entry {
         self.flags.contains(&"write")
     }
 
+    /// Returns whether a key may have no value after the command. One that needs memory can only empty the source of a move, or store an
+    /// empty result. A stream stays when it is empty.
+    pub fn may_delete(&self) -> bool {
+        let only_adds = self.flags.contains(&"denyoom")
+            && matches!(self.keys, KeySpec::At(1, 1, 1) | KeySpec::At(1, -1, 2));
+        self.writes() && !only_adds && self.group != "stream"
+    }
+
     /// Returns whether the command only reads or deletes, so that an invalid key counts as missing and is not an error.
     pub fn reads_or_deletes(&self) -> bool {
         self.flags.contains(&"readonly") || matches!(self.name, "del" | "unlink")
@@ -190,5 +198,20 @@ impl Entry {
             docs.push(pair("differs", self.differs));
         }
         (Reply::Text(self.name.into()), Reply::Map(docs))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression test: only DEL and its like had an audit line when their outcome was unknown.
+    #[test]
+    fn scripts_moves_pops_and_stores_may_delete_a_key() {
+        let may_delete = |name: &&str| find(name.as_bytes()).expect("a command").may_delete();
+        let deleting =
+            ["del", "gramme.del", "evalsha", "rename", "blpop", "lmove", "hdel", "expire", "zinterstore"];
+        assert!(deleting.iter().all(may_delete));
+        assert!(!["get", "eval_ro", "set", "mset", "hset", "rpush", "xack"].iter().any(may_delete));
     }
 }

@@ -10,7 +10,7 @@ use crate::telemetry::metrics::{Op, RequestResult};
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
 use gramme_commands::script;
-use gramme_commands::table::Run;
+use gramme_commands::table::{Entry, Run};
 use gramme_core::Key;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Deleted, Waits};
@@ -89,9 +89,9 @@ impl Record<'_> {
         });
         shard.metrics.tally.redis.command(running.position, running.has_run.then_some(took), reply);
         session.request_count.update(|count| count + 1);
-        // No executor has said what such a command has deleted, so the keys that it names for deleting are logged.
+        // No executor has said what such a command has deleted, so all keys that it names are logged.
         if result == RequestResult::MaybeApplied {
-            self.visit_keys_of(&|name| DELETES.contains(&name), &mut |bucket, key| {
+            self.visit_keys_of(&Entry::may_delete, &mut |bucket, key| {
                 if let (true, Ok(key)) = (shard.node.audits_deletes(bucket), Key::new(bucket, key)) {
                     shard
                         .receipts
@@ -104,11 +104,11 @@ impl Record<'_> {
         log_some_deletes(shard, session);
     }
 
-    /// Visits the keys of the commands whose names `is_wanted` accepts.
-    fn visit_keys_of(&self, is_wanted: &dyn Fn(&str) -> bool, visit: &mut dyn FnMut(&str, &[u8])) {
+    /// Visits the keys of the commands that `is_wanted` accepts.
+    fn visit_keys_of(&self, is_wanted: &dyn Fn(&Entry) -> bool, visit: &mut dyn FnMut(&str, &[u8])) {
         let mut of_args = |database: usize, args: &[Bytes]| {
-            let entry = table::find(&args[0])
-                .filter(|entry| entry.accepts_arity(args.len()) && is_wanted(entry.name));
+            let entry =
+                table::find(&args[0]).filter(|entry| entry.accepts_arity(args.len()) && is_wanted(entry));
             let Some(entry) = entry else { return };
             let declared = if matches!(entry.run, Run::Script) {
                 script::keys_among(args).unwrap_or_default()
@@ -128,8 +128,7 @@ impl Record<'_> {
                 of_args(database, args);
             }
         } else if let Some(command) = self.command {
-            let is_wanted =
-                self.running.position.is_some_and(|position| is_wanted(table::all()[position].name));
+            let is_wanted = self.running.position.is_some_and(|position| is_wanted(table::all()[position]));
             command.keys().filter(|_| is_wanted).for_each(|key| visit(key.bucket(), key.key()));
         } else {
             of_args(self.session.scope.database, &self.running.args);
@@ -178,5 +177,3 @@ pub(super) fn log_some_deletes(shard: &RespShard, session: &Session) -> bool {
 
 /// So many lines block the shard for about a millisecond.
 const DELETES_AT_ONCE: usize = 128;
-/// The commands whose purpose is to delete keys.
-const DELETES: [&str; 5] = ["del", "unlink", "getdel", "delex", "gramme.del"];
