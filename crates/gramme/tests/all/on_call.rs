@@ -1,6 +1,6 @@
 //! The table of docs/operations.md: on five nodes, among ordinary traffic, one command names each culprit.
 
-use crate::local::Local;
+use crate::local::{Local, output_text};
 use std::io::{BufRead, BufReader, Read};
 
 #[test]
@@ -68,5 +68,6 @@ fn one_command_names_each_culprit() {
     assert!(monitor.wait().unwrap().success() && seen.ends_with("DEL key-1-7 key-0-7\n"), "{seen}");
     let deletes = gramme(4, "audit --bucket default --key key-0-7");
     ["DEL", "shop", "(cleaner)", "node-3"].into_iter().for_each(|part| names(deletes.clone(), part));
+    names(output_text(&cluster.run(4, &["audit", "--token", &admin], b"")), "Searched back to 2");
     names(gramme(4, "bucket ls --sizes"), "lww   1,000,000 keys");
 }

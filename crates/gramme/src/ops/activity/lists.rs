@@ -6,7 +6,7 @@ use gramme_api::activity::{FinishedRequest, FinishedRequests, Waits};
 use gramme_cli::api::parse;
 use gramme_cli::failure::Failure;
 use gramme_cli::nodes::Nodes;
-use gramme_cli::output::{lines, lines_hiding, print_json, print_line, print_text, table};
+use gramme_cli::output::{lines, lines_hiding, print_json, print_line, print_text, remark, table};
 use serde_json::Value as Json;
 use std::cmp::Reverse;
 
@@ -51,7 +51,7 @@ impl List {
             .concat()
     }
 
-    /// `none` says that there is nothing since a time.
+    /// `none` says that there is nothing since a time. A list ends with that time too, since a node forgets all when it restarts.
     fn show(
         &self,
         response: &Json,
@@ -63,7 +63,9 @@ impl List {
         match self.json {
             true => print_json(response),
             false if requests.is_empty() => print_text(&none(&since)),
-            false => print_line(&render(&requests)),
+            false => {
+                print_line(&render(&requests)).inspect(|()| remark(&format!("Searched back to {since}.")))
+            }
         }
     }
 }
