@@ -19,8 +19,8 @@ use gramme_cli::failure::Failure;
 use gramme_cli::nodes::{Nodes, runtime};
 use gramme_cli::output::{print_line, print_text, remark};
 use gramme_client::Client;
-use hyper::{Method, StatusCode};
-use kubernetes::Kubernetes;
+use hyper::Method;
+use kubernetes::{Kubernetes, quantity};
 use serde_json::{Map, Value as Json, json};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -148,7 +148,7 @@ impl Controller {
 
     async fn scale(&self, kubernetes: &Kubernetes, pods: u64) -> Result<u64, Failure> {
         let (path, scale) = (self.path(kubernetes) + "/scale", json!({ "spec": { "replicas": pods } }));
-        kubernetes.send(Method::PATCH, &path, &scale, &[]).await?;
+        kubernetes.send(Method::PATCH, &path, &scale).await?;
         self.report(&format!("{} is scaled to {pods}", self.statefulset)).map(|()| pods)
     }
 
@@ -156,9 +156,10 @@ impl Controller {
         let size = json!({ "spec": { "resources": { "requests": { "storage": self.volume_size } } } });
         for pod in self.pods(self.replicas) {
             let path = kubernetes.path("api/v1", &format!("persistentvolumeclaims/data-{pod}"));
-            // The claim has yet to be made or bound, or is larger already.
-            let harmless = [StatusCode::NOT_FOUND, StatusCode::UNPROCESSABLE_ENTITY];
-            kubernetes.send(Method::PATCH, &path, &size, &harmless).await?;
+            if kubernetes.get(&path).await?.is_some_and(|claim| can_grow_to(&claim, &self.volume_size)) {
+                kubernetes.send(Method::PATCH, &path, &size).await?;
+                self.report(&format!("the volume of {pod} grows to {}", self.volume_size))?;
+            }
         }
         Ok(())
     }
@@ -175,7 +176,7 @@ impl Controller {
             )));
         };
         let secret = json!({ "metadata": { "name": name }, "data": self.new_files(domain)? });
-        kubernetes.send(Method::POST, &secrets, &secret, &[]).await?;
+        kubernetes.send(Method::POST, &secrets, &secret).await?;
         self.report(&format!("the Secret {name} is created")).map(|()| secret)
     }
 
@@ -215,6 +216,33 @@ fn ordinal(statefulset: &str, pod: &str) -> Option<u64> {
     pod.strip_prefix(statefulset)?.strip_prefix('-')?.parse::<u16>().ok().map(u64::from)
 }
 
+/// Whether a volume claim is bound, and smaller. Kubernetes refuses to resize any other.
+fn can_grow_to(claim: &Json, size: &str) -> bool {
+    let requested = claim["spec"]["resources"]["requests"]["storage"].as_str().and_then(quantity);
+    let is_large_enough = requested.zip(quantity(size)).is_some_and(|(requested, size)| requested >= size);
+    claim["status"]["phase"] == "Bound" && !is_large_enough
+}
+
 const FOUNDERS: u16 = 3;
 const INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression test: every claim was patched in every pass, so a refusal had to count as harmless, whatever its reason.
+    #[test]
+    fn only_a_bound_claim_that_is_smaller_is_enlarged() {
+        let grows = |phase: &str, from: &str, to: &str| {
+            let spec = json!({ "resources": { "requests": { "storage": from } } });
+            can_grow_to(&json!({ "spec": spec, "status": { "phase": phase } }), to)
+        };
+        assert!(
+            grows("Bound", "20Gi", "30Gi") && grows("Bound", "20G", "20Gi") && grows("Bound", "5e9", "1T")
+        );
+        assert!(!grows("Pending", "20Gi", "30Gi") && !grows("Bound", "1Ti", "30Gi"));
+        // Kubernetes stores a size in its canonical form.
+        assert!(!grows("Bound", "1536Mi", "1.5Gi") && !grows("Bound", "1181116006400m", "1.1Gi"));
+    }
+}

@@ -94,7 +94,7 @@ metadata:
 rules:
   - { apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $nodes }}], verbs: [get] }
   - { apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [{{ $nodes }}], verbs: [patch] }
-  - { apiGroups: [""], resources: [persistentvolumeclaims], resourceNames: {{ toJson $claims }}, verbs: [patch] }
+  - { apiGroups: [""], resources: [persistentvolumeclaims], resourceNames: {{ toJson $claims }}, verbs: [get, patch] }
   - { apiGroups: [""], resources: [secrets], resourceNames: [{{ quote $secret }}], verbs: [get] }
   {{- if not .Values.existingSecret }}
   # Kubernetes cannot limit this to one name.

@@ -42,16 +42,15 @@ impl Kubernetes {
     }
 
     pub(super) async fn get(&self, path: &str) -> Result<Option<Json>, Failure> {
-        self.send(Method::GET, path, &Json::Null, &[StatusCode::NOT_FOUND]).await
+        self.send(Method::GET, path, &Json::Null).await
     }
 
-    /// Returns the response, or `None` if it has one of the `harmless` statuses.
+    /// Returns the response, or `None` if a GET finds nothing.
     pub(super) async fn send(
         &self,
         method: Method,
         path: &str,
         body: &Json,
-        harmless: &[StatusCode],
     ) -> Result<Option<Json>, Failure> {
         let media = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let request = Request::builder()
@@ -68,7 +67,7 @@ impl Kubernetes {
         };
         let cause = match tokio::time::timeout(TIMEOUT, exchange).await {
             Ok(Ok((status, json))) if status.is_success() => return Ok(Some(json)),
-            Ok(Ok((status, _))) if harmless.contains(&status) => return Ok(None),
+            Ok(Ok((StatusCode::NOT_FOUND, _))) if method == Method::GET => return Ok(None),
             Ok(Ok((status, json))) => json["message"].as_str().map_or(status.to_string(), str::to_owned),
             Ok(Err(error)) => {
                 let causes = std::iter::successors(Some(&*error), |&error| error.source());
@@ -78,6 +77,16 @@ impl Kubernetes {
         };
         Err(Failure::failed(format!("Kubernetes has failed {method} {path}: {cause}")))
     }
+}
+
+/// Parses a quantity such as `1.5Gi`, to the nearest whole number.
+pub(super) fn quantity(text: &str) -> Option<u64> {
+    let (number, suffix) = text.split_at(text.trim_end_matches(char::is_alphabetic).len());
+    let power =
+        |suffixes: [&str; 7]| (0..).zip(suffixes).find_map(|(power, one)| (one == suffix).then_some(power));
+    let decimal = power(["m", "", "k", "M", "G", "T", "P"]).map(|power| 1000f64.powi(power - 1));
+    let binary = power(["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"]).map(|power| 1024f64.powi(power));
+    Some((number.parse::<f64>().ok()? * decimal.or(binary)?).round() as u64)
 }
 
 fn account_file(name: &str) -> Result<String, Failure> {
