@@ -12,6 +12,7 @@ mod head;
 mod hosts;
 mod input;
 mod methods;
+mod ndjson;
 mod problem;
 mod record;
 mod routes;

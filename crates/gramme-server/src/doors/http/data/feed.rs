@@ -3,12 +3,12 @@
 mod lines;
 
 use crate::doors::http::problem::Problem;
-use crate::doors::http::{admit, browsers, failed, input};
+use crate::doors::http::{admit, failed, input, ndjson};
 use crate::service::{FEEDS_MAX, Service, readiness};
 use crate::telemetry::feeds::Progress;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use axum::http::{HeaderMap, Response, StatusCode};
 use bytes::Bytes;
 use futures_util::stream::{self, FuturesUnordered, TryStreamExt};
 use gramme_api::feed::{FeedRequest, FeedStart};
@@ -22,7 +22,6 @@ use gramme_node::request::{self, Get, Got};
 use gramme_wire::Reason;
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
@@ -65,12 +64,9 @@ pub(crate) async fn post(
     let body = stream::unfold(received, async |mut received| {
         let mut ready = Vec::new();
         (received.recv_many(&mut ready, CHUNKS_MAX).await > 0)
-            .then(|| (Ok::<_, Infallible>(Bytes::from(ready.concat())), received))
+            .then(|| (Bytes::from(ready.concat()), received))
     });
-    let mut response = Response::new(Body::from_stream(body));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
-    browsers::sandbox(response.headers_mut());
-    Ok(response)
+    Ok(ndjson::response(body))
 }
 
 fn parse(body: &[u8]) -> Result<FeedRequest, Problem> {

@@ -7,13 +7,13 @@ use super::exact::{self, ExactSibling};
 use super::output;
 use crate::doors::http::input::Consistency;
 use crate::doors::http::problem::Problem;
-use crate::doors::http::{browsers, input};
+use crate::doors::http::{input, ndjson};
 use crate::keys::{Listing, written_at};
 use crate::service::Service;
 use axum::body::Body;
 use axum::extract::State;
+use axum::http::Response;
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Response, header};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use gramme_core::bucket::Mode;
@@ -24,7 +24,6 @@ use gramme_node::request::{AdminRequest, Listed, Request, SnapshotCall};
 use gramme_text::time;
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,12 +47,9 @@ pub(crate) async fn list(
             true => tokio::time::timeout(HEARTBEAT, written.recv()).await.unwrap_or(Some("\n".into())),
             false => written.recv().await,
         };
-        Some((Ok::<_, Infallible>(chunk?), written))
+        Some((chunk?, written))
     });
-    let mut response = Response::new(Body::from_stream(body));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
-    browsers::sandbox(response.headers_mut());
-    Ok(response)
+    Ok(ndjson::response(body))
 }
 
 struct ListOptions {

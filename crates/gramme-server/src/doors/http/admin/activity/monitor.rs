@@ -3,20 +3,19 @@
 
 use super::Query;
 use crate::doors::http::problem::Problem;
-use crate::doors::http::{admit, browsers};
+use crate::doors::http::{admit, ndjson};
 use crate::os::random;
 use crate::service::{Service, activity};
 use crate::telemetry::activity::{Filter, Polled, Question, WATCHERS_MAX};
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use axum::http::{HeaderMap, Response, StatusCode};
 use futures_util::future::join_all;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use gramme_api::activity::{FinishedRequest, MonitorLine};
 use gramme_core::NodeId;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -27,7 +26,7 @@ pub(crate) async fn get(
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     let filter = Query::parse(&parts.uri, &["bucket", "key", "user"])?.filter()?;
-    let (chunks, received) = mpsc::channel(CHUNKS_MAX);
+    let (chunks, received) = mpsc::channel::<String>(CHUNKS_MAX);
     let monitor = Monitor { service, id: random::word(), filter, chunks, missing: Mutex::default() };
     // When the response begins, all nodes that answer are collecting.
     let nodes = activity::nodes(&monitor.service);
@@ -37,13 +36,8 @@ pub(crate) async fn get(
         return Err(refusal);
     }
     tokio::spawn(monitor.run(nodes, parts.headers));
-    let body = stream::unfold(received, async |mut received| {
-        Some((Ok::<_, Infallible>(received.recv().await?), received))
-    });
-    let mut response = Response::new(Body::from_stream(body));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
-    browsers::sandbox(response.headers_mut());
-    Ok(response)
+    let body = stream::unfold(received, async |mut received| Some((received.recv().await?.into(), received)));
+    Ok(ndjson::response(body))
 }
 
 struct Monitor {
