@@ -229,6 +229,13 @@ pub(crate) fn output_text(output: &Output) -> String {
     format!("{}, {}", output.status, texts.join("\n"))
 }
 
+/// Returns random text, which does not compress. A debug build is slow to draw each character by itself.
+pub(crate) fn noise(rng: &mut fastrand::Rng, len: usize) -> String {
+    let mut bytes = vec![0; len];
+    rng.fill(&mut bytes);
+    data_encoding::BASE64URL_NOPAD.encode(&bytes)[..len].to_owned()
+}
+
 /// Compiles a shim from `tests/faults`, and returns the path of the library.
 pub(crate) fn shim(dir: &Path, name: &str) -> PathBuf {
     let library = dir.join(format!("{name}.so"));

@@ -3,7 +3,7 @@
 use super::disasters::{back_up, backups, lose_disks, restore, run_all, select, set};
 use super::json;
 use super::points::store_point;
-use crate::local::{Local, output_text};
+use crate::local::{Local, noise, output_text};
 use gramme_testing::until;
 use serde_json::{Value as Json, json};
 use std::path::PathBuf;
@@ -124,7 +124,7 @@ fn a_follower_prunes_without_a_new_backup() {
 fn a_backup_leaves_out_a_node_whose_page_is_damaged() {
     let cluster = Local::start_with_engine(3, "fjall", &[]);
     let (mut redis, mut rng) = (cluster.redis(0), fastrand::Rng::with_seed(1));
-    let values = Vec::from_iter((0..7000).map(|_| String::from_iter((0..1500).map(|_| rng.alphanumeric()))));
+    let values = Vec::from_iter((0..7000).map(|_| noise(&mut rng, 1500)));
     for (batch, values) in values.chunks(50).enumerate() {
         let pairs = values.iter().enumerate().map(|(number, value)| format!(" {batch}:{number} {value}"));
         run_all(&mut redis, &[&format!("MSET{}", String::from_iter(pairs))]);
