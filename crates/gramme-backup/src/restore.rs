@@ -102,7 +102,7 @@ impl Restore {
             (Instant::now(), super::status(client).await?, BackupDir::open(&self.which.dir)?);
         let time = self.at.as_ref().or(self.undo.as_ref().map(|window| &window.from));
         let named = self.which.backup.as_deref().or(time.map(|time| &*time.text));
-        let timeline = timeline_of(&dir, named, |backup| is_own(&status, backup))?;
+        let timeline = timeline_of(&dir, named, &status)?;
         let live = Live::read(client).await;
         let context = Context { client, status, live, dir, timeline, selection, began };
         match &self.undo {

@@ -1,14 +1,16 @@
 //! Opens the state to restore, which is a backup or one of its restore points, and reads its rows.
 
+use super::is_own;
 use crate::BackupSelector;
 use crate::dir::{BackupDir, age};
 use crate::listed::ListedBackup;
-use crate::manifest::{Manifest, Part};
+use crate::manifest::Part;
 use crate::open::{OpenBackup, Unusable};
 use crate::points::Point;
 use crate::points::file::PointRows;
 use crate::read::{PartitionRows, Row};
 use crate::timeline::Timeline;
+use gramme_api::status::Status;
 use gramme_cli::failure::Failure;
 use gramme_cli::output::remark;
 use gramme_core::backup::file_checksum;
@@ -22,12 +24,12 @@ pub(super) struct SavedState {
     points: Vec<Point>,
 }
 
-/// Returns the states of the cluster whose backup is named, or else of the newest backup that `is_own`. It takes another cluster's only if
-/// there is no choice.
+/// Returns the states of the cluster whose backup is named, or else of this one. Without any, it takes those of the linked region that has
+/// the newest backup, and another cluster's only if there is no choice.
 pub(super) fn timeline_of(
     dir: &BackupDir,
     named: Option<&str>,
-    is_own: impl Fn(&Manifest) -> bool,
+    status: &Status,
 ) -> Result<Timeline, Failure> {
     let backups = ListedBackup::all(dir)?;
     let by_name = backups
@@ -45,12 +47,14 @@ pub(super) fn timeline_of(
         named.is_some_and(|named| points.chain([backup.first()]).any(|state| iso(state.time_ms) == named))
     };
     let by_time = || backups.iter().rfind(has_time)?.manifest.as_ref();
-    let chosen = match (by_name.or_else(by_time), all.iter().rfind(|backup| is_own(backup)), all.last()) {
+    let own = all.iter().rfind(|backup| backup.cluster == status.cluster);
+    let own = own.or_else(|| all.iter().rfind(|backup| is_own(status, backup)));
+    let chosen = match (by_name.or_else(by_time), own, all.last()) {
         (Some(named), ..) => Some(named),
         (_, Some(&own), Some(newest)) => {
             if own.name != newest.name {
                 remark(&format!(
-                    "Backup {} is newer, but from another cluster: to restore it, pass --backup.",
+                    "Backup {} is newer, but from another cluster or region: to restore it, pass --backup.",
                     newest.name
                 ));
             }

@@ -151,6 +151,21 @@ fn the_backup_of_a_lost_region_brings_back_what_only_it_had() {
     );
 }
 
+/// Regression test: it took the region that had the newest backup, and so hid this one's states from `--at` too.
+#[test]
+fn a_restore_takes_its_own_regions_backup_although_another_has_a_newer_one() {
+    let (cluster, backups) = (Local::start_regions(1), tempfile::tempdir().unwrap());
+    let (us, eu, backups) = (cluster.port, cluster.port + 10, backups.path().display());
+    for (port, value) in [(us, "saved"), (eu, "mistake")] {
+        assert_eq!(redis(port, &format!("SET k {value}")), "+OK");
+        [us, eu].into_iter().for_each(|port| wait_for(&[value], || redis(port, "GET k")));
+        wait_for(&["1 record"], || run(port, &format!("backup create {backups}")));
+    }
+    let restored = run(us, &format!("restore {backups} --overwrite --yes"));
+    assert!(restored.contains("is newer, but from another cluster or region"), "{restored}");
+    assert_eq!(redis(us, "GET k"), "saved");
+}
+
 #[test]
 fn commands_in_needs_the_mode_too_if_no_client_has_selected_the_database() {
     let cluster = Local::start_regions(1);
