@@ -42,7 +42,16 @@ async fn answer(node: &Transactor, from: Address, mut question: Question) {
             }
             let insist = unless_just_returned(node, partition, from.node, question.insist);
             match resolve_role(node, partition, insist, true, is_fit) {
-                Role::Moved(to) => moved.push((partition, EntryState::Moved(to))),
+                Role::Moved(to) => {
+                    // It may have finished the entry while it was the primary.
+                    let applied = node
+                        .ledgers
+                        .removed
+                        .borrow()
+                        .get((question.stamp, question.owner, partition))
+                        .cloned();
+                    moved.push((partition, applied.map_or(EntryState::Moved(to), EntryState::Applied)))
+                }
                 Role::Primary if node.has_ledger(partition) => ready.push(partition),
                 // It has succeeded itself, and cannot have that confirmed. Its entries in eventual buckets go on all the same.
                 Role::Primary

@@ -17,7 +17,7 @@ use gramme_wire::transact::{
     Applied, Change, EntryState, LedgerMessage, Question, Step, TakeoverPolicy, Transact, Transaction,
 };
 use gramme_wire::{Failure, Reason};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +41,13 @@ pub(in crate::transact) struct Resolver {
     step: Step,
     parts: BTreeMap<PartitionId, Part>,
     avoided: Avoided,
+    inquiry: Option<Inquiry>,
+}
+
+/// A question to all homes. A primary remembers the entries that it has removed, but its successor does not.
+struct Inquiry {
+    unanswered: BTreeSet<(NodeId, PartitionId)>,
+    until: Mono,
 }
 
 /// What is known of one partition's entry.
@@ -87,6 +94,7 @@ impl Resolver {
             step: Step::Vote,
             parts,
             avoided,
+            inquiry: None,
         }
     }
 
@@ -156,7 +164,7 @@ impl Resolver {
                     || !self.unsent.is_empty() && states().any(|state| state == Some(&EntryState::Forgotten));
                 return match is_missing {
                     true => Some(self.abort()),
-                    false if states().all(|state| state.is_some()) => Some(self.forget()),
+                    false if states().all(|state| state.is_some()) => self.inquire().then(|| self.forget()),
                     false => None,
                 };
             }
@@ -164,6 +172,25 @@ impl Resolver {
             self.parts.values_mut().for_each(|part| part.asked_at = None);
         }
         self.parts.values().all(|part| part.is_done(Step::Commit)).then(|| self.forget())
+    }
+
+    /// Asks every home before the outcome counts as unknown. Returns whether all have answered, or have had the time to.
+    fn inquire(&mut self) -> bool {
+        let (node, poll, &Transaction { owner, stamp, .. }) = (&self.node, self.poll, &*self.transaction);
+        let inquiry = self.inquiry.get_or_insert_with(|| {
+            let homes_of =
+                |&partition| node.live().homes(partition).into_iter().map(move |home| (home, partition));
+            let unanswered = BTreeSet::from_iter(
+                self.parts.keys().flat_map(homes_of).filter(|(home, _)| node.reaches(*home)),
+            );
+            for of_home in Vec::from_iter(&unanswered).chunk_by(|one, other| one.0 == other.0) {
+                let (step, insist) = (Step::Vote, TakeoverPolicy::No);
+                let partitions = of_home.iter().map(|(_, partition)| *partition).collect();
+                send_question(node, of_home[0].0, Question { poll, owner, stamp, step, insist, partitions });
+            }
+            Inquiry { unanswered, until: node.env.now() + ASK_AGAIN_AFTER }
+        });
+        inquiry.unanswered.is_empty() || node.env.now() >= inquiry.until
     }
 
     fn abort(&mut self) -> Outcome {
@@ -222,9 +249,12 @@ impl Resolver {
     }
 
     fn note(&mut self, from: NodeId, partition: PartitionId, state: EntryState) {
-        let Some(part) = self.parts.get_mut(&partition).filter(|part| !part.is_done(Step::Commit)) else {
-            return;
+        self.inquiry.iter_mut().for_each(|inquiry| _ = inquiry.unanswered.remove(&(from, partition)));
+        let is_news = |part: &&mut Part| {
+            !part.is_done(Step::Commit)
+                || matches!((&part.state, &state), (Some(EntryState::Forgotten), EntryState::Applied(_)))
         };
+        let Some(part) = self.parts.get_mut(&partition).filter(is_news) else { return };
         let EntryState::Moved(to) = state else { return part.state = Some(state) };
         if from != part.primary {
             return;

@@ -7,8 +7,8 @@ use gramme_wire::PeerReply;
 use gramme_wire::snapshot::{Cluster, SnapshotReply, SnapshotRequest, Step};
 use gramme_wire::transact::{EntryState, Grant, Granted, Ran, Read};
 
-/// Runs a transaction whose primary answers after this long that another node has finished it.
-fn finished_after(harness: &Harness, ms: u64) -> Ran {
+/// Runs a transaction whose primary gives these answers after this long. Then the second home gives `remembered`, if it is asked.
+fn answered(harness: &Harness, ms: u64, answers: &[EntryState], remembered: EntryState) -> Response {
     let (primary, reply) =
         (harness.list[0], harness.request(Request::Run(Box::new(run(&["MSET", "a", "1", "b", "2"])))));
     let lock = |message| if let Transact::Lock(lock) = message { Some(lock) } else { None };
@@ -19,12 +19,39 @@ fn finished_after(harness: &Harness, ms: u64) -> Ran {
     let granted = Granted { number: Some(7), ..granted(harness, lock.owner, keys, &grant) };
     exchange(harness, primary, Transact::Granted(granted));
     harness.pass_ms(ms);
-    for state in [EntryState::Chosen, EntryState::Forgotten] {
-        let states = vec![(PARTITION, state)];
-        tell(harness, primary, LedgerMessage::Answer { poll: lock.owner.round, states });
+    let answer = |from, state| {
+        tell(
+            harness,
+            from,
+            LedgerMessage::Answer { poll: lock.owner.round, states: vec![(PARTITION, state)] },
+        )
+    };
+    let sent = Vec::from_iter(answers.iter().flat_map(|state| answer(primary, state.clone())));
+    if sent.iter().any(|one| one.to == harness.list[1] && is_about_ledgers(one)) {
+        answer(harness.list[1], remembered);
+        harness.pass_ms(250);
     }
-    let Response::Ran(ran) = reply.response() else { panic!("the transaction is committed") };
+    reply.response()
+}
+
+/// Runs a transaction whose primary answers after this long that another node has finished it.
+fn finished_after(harness: &Harness, ms: u64) -> Ran {
+    let answers = [EntryState::Chosen, EntryState::Forgotten];
+    let Response::Ran(ran) = answered(harness, ms, &answers, EntryState::Moved(None)) else {
+        panic!("the transaction is committed")
+    };
     *ran
+}
+
+/// Regression test: the client got `maybe_applied` after a single crash, although the previous primary knew the outcome.
+#[test]
+fn all_homes_are_asked_before_the_outcome_of_a_transaction_counts_as_unknown() {
+    let is_in_doubt = |remembered| {
+        let response = answered(&Harness::at_fallback(), 0, &[EntryState::Forgotten], remembered);
+        format!("{response:?}").contains("MaybeApplied")
+    };
+    assert!(!is_in_doubt(EntryState::Applied(Ok(Vec::new()))));
+    assert!(is_in_doubt(EntryState::Moved(None)));
 }
 
 /// Regression test: its receipts counted no synced copy, so every later WAITAOF of that connection timed out.

@@ -172,6 +172,27 @@ fn a_late_question_does_not_take_a_removed_entry_for_a_missing_one() {
     assert_eq!(answer_in(&play_ledger_from(&successor, sent, latest)), Some(EntryState::Forgotten));
 }
 
+/// Regression test: it only named its successor, which knew nothing of the entry.
+#[test]
+fn a_former_primary_tells_of_an_entry_that_it_has_finished() {
+    let harness = Harness::at_second_home();
+    harness.lose(&harness.list[..1]);
+    harness.pass_ms(300);
+    let applied = answer_in(&apply(&harness));
+    assert!(matches!(applied, Some(EntryState::Applied(Ok(_)))), "{applied:?}");
+    let mut appends = ask(&harness, Step::Forget);
+    harness.pass_ms(50);
+    appends.extend(harness.take_sent());
+    let Some(LedgerMessage::Append { ledgers }) = appends.iter().find_map(about_ledgers) else {
+        panic!("the ledger is sent")
+    };
+    play_ledger(&harness, appends);
+    harness.world.unreachable.borrow_mut().clear();
+    harness.post(Event::PeerUp(harness.list[0]));
+    super::successors::propose_next_term(&harness, ledgers[0].1.term);
+    assert_eq!(answer_in(&ask(&harness, Step::Vote)), applied);
+}
+
 /// Has a write without an entry wait behind one that is applied. Returns the ledgers that would tell the homes of that.
 fn write_after_entry(harness: &Harness) -> Vec<Sent> {
     apply(harness);

@@ -21,11 +21,15 @@ fn accept(harness: &Harness, sent: Vec<Sent>) -> (Term, Vec<Sent>) {
 }
 
 /// The first of the other homes proposes the next term.
-fn yields(harness: &Harness, own: Term) -> bool {
+pub(super) fn propose_next_term(harness: &Harness, own: Term) -> Vec<Sent> {
     let node = *harness.list.iter().find(|&&home| home != own.node).unwrap();
     let terms = vec![(PARTITION, Term { number: own.number + 1, node, ..own })];
     let recover = Recover { terms, lost: Vec::new(), waits_for_lost: false };
-    let sent = exchange(harness, node, Transact::Recover(recover));
+    exchange(harness, node, Transact::Recover(recover))
+}
+
+fn yields(harness: &Harness, own: Term) -> bool {
+    let sent = propose_next_term(harness, own);
     let gives_way = |message| matches!(message, Transact::Wound { .. } | Transact::Recovered { .. });
     find(&sent, |message| gives_way(message).then_some(())).is_some()
 }
