@@ -33,7 +33,7 @@ async fn answer(node: &Transactor, from: Address, mut question: Question) {
     let (asker, until) = ((from, question.poll), node.env.now() + ASK_AGAIN_AFTER);
     let mut unanswered = std::mem::take(&mut question.partitions);
     loop {
-        let (is_fit, mut moved, mut ready) = (node.is_fit(), Vec::new(), Vec::new());
+        let (is_fit, mut answers, mut ready) = (node.is_fit(), Vec::new(), Vec::new());
         unanswered.retain(|&partition| {
             // Even a node that is stopping finishes its entries.
             if node.has_ledger(partition) && node.store.check().is_ok() && !node.store.is_stalled() {
@@ -44,13 +44,9 @@ async fn answer(node: &Transactor, from: Address, mut question: Question) {
             match resolve_role(node, partition, insist, true, is_fit) {
                 Role::Moved(to) => {
                     // It may have finished the entry while it was the primary.
-                    let applied = node
-                        .ledgers
-                        .removed
-                        .borrow()
-                        .get((question.stamp, question.owner, partition))
-                        .cloned();
-                    moved.push((partition, applied.map_or(EntryState::Moved(to), EntryState::Applied)))
+                    let removed = node.ledgers.removed.borrow();
+                    let applied = removed.get((question.stamp, question.owner, partition)).cloned();
+                    answers.push((partition, applied.map_or(EntryState::Moved(to), EntryState::Applied)))
                 }
                 Role::Primary if node.has_ledger(partition) => ready.push(partition),
                 // It has succeeded itself, and cannot have that confirmed. Its entries in eventual buckets go on all the same.
@@ -67,8 +63,8 @@ async fn answer(node: &Transactor, from: Address, mut question: Question) {
             }
             false
         });
-        if !moved.is_empty() {
-            send(node, from, LedgerMessage::Answer { poll: question.poll, states: moved }.into());
+        if !answers.is_empty() {
+            send(node, from, LedgerMessage::Answer { poll: question.poll, states: answers }.into());
         }
         let to_apply =
             ready.iter().copied().filter(|&partition| answer_for(node, partition, &question, asker));
