@@ -30,6 +30,7 @@ mod step;
 
 pub(super) use answer::{is_awaited, owes_answer};
 pub(crate) use home::load_ledgers;
+pub(super) use overdue::resolvable_entries;
 pub(super) use prepare::is_preparing;
 pub(super) use recover::start as recover;
 pub(super) use replicate::send_soon;

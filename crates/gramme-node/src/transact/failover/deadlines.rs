@@ -215,10 +215,15 @@ pub(crate) fn replied(node: &Transactor, peer: NodeId) {
     }
 }
 
-/// Gives the rounds that hold keys here time to commit before this node stops.
+/// Gives the rounds that hold keys here time to commit before this node stops. It also waits for the entries that its ledgers have by
+/// then. A successor may have taken them over, and may need this node for its majority.
 pub(crate) async fn finish_locks(node: &Transactor) {
     let (env, end) = (&node.env, node.env.now() + node.timeouts().request());
     while !(node.locks.leases.borrow().is_empty() && node.locks.holds.is_empty()) && env.now() < end {
+        env.sleep_until(env.now() + TICK).await;
+    }
+    let entries = ledger::resolvable_entries(node);
+    while !entries.is_disjoint(&ledger::resolvable_entries(node)) && env.now() < end {
         env.sleep_until(env.now() + TICK).await;
     }
 }

@@ -9,6 +9,7 @@ use crate::probe::Probe;
 use crate::shard::Layer;
 use crate::transact::{Transactor, is_running};
 use gramme_core::PartitionId;
+use gramme_core::locks::Owner;
 use gramme_wire::transact::{Entry, Transaction};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -43,6 +44,12 @@ pub(super) fn watch(node: &Transactor, partition: PartitionId, before: &[Arc<Ent
             }
         });
     }
+}
+
+/// Returns the entries in this home's ledgers, except in partitions that lack a majority.
+pub(in crate::transact) fn resolvable_entries(node: &Transactor) -> BTreeSet<(Owner, PartitionId)> {
+    let watched = node.ledgers.watched.borrow();
+    watched.keys().copied().filter(|&(_, partition)| node.reaches_majority(partition)).collect()
 }
 
 pub(super) fn tick(node: &Transactor) {

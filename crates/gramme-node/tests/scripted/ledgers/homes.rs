@@ -39,6 +39,24 @@ fn a_home_keeps_its_promise_and_its_entries_over_a_restart() {
     assert_eq!(collect(&harness, term(&harness, 4)).unwrap().ledger.entries, entries);
 }
 
+/// Regression test: a deposed primary stopped while its successor still needed it for a majority, and a script got no reply.
+#[test]
+fn a_home_that_stops_waits_for_its_entries() {
+    let harness = Harness::at_second_home();
+    append(&harness, term(&harness, 1), vec![entry(&harness, Clock::default())]);
+    let (node, running) = (harness.node.clone(), Arc::new(()));
+    let stopping = running.clone();
+    harness.world.spawn_task(async move {
+        node.drain().await;
+        drop(stopping);
+    });
+    harness.pass_ms(40);
+    assert_eq!(Arc::strong_count(&running), 2, "it has stopped too early");
+    append(&harness, term(&harness, 2), Vec::new());
+    harness.pass_ms(40);
+    assert_eq!(Arc::strong_count(&running), 1, "it is still running");
+}
+
 #[test]
 fn a_home_replies_only_after_its_sync() {
     let harness = Harness::at_second_home();
