@@ -108,12 +108,7 @@ impl ClusterState {
 
     /// Returns the cluster time, as Unix time in milliseconds.
     pub(crate) fn time_ms(&self) -> u64 {
-        wall_ms().saturating_add_signed(-self.clock_ahead_ms())
-    }
-
-    /// Returns how far this node's clock is ahead of cluster time.
-    pub(crate) fn clock_ahead_ms(&self) -> i64 {
-        self.clock_ahead_ms.load(Ordering::Relaxed)
+        wall_ms().saturating_add_signed(-self.clock_ahead_ms.load(Ordering::Relaxed))
     }
 
     pub(crate) fn secrets(&self) -> Secrets {

@@ -220,7 +220,10 @@ impl Runtime for TokioEnv {
             Probe::NobodyToRefillFrom => tracing::error!(
                 "this node's store has lost records, and no other node has copies of them: data that only this node stored may be missing, or show an older value. The node keeps serving all other data. Restore a backup without --overwrite, which brings back what is missing, and check the disk"
             ),
-            Probe::Clock(ahead_ms) => self.cluster.clock_ahead_ms.store(ahead_ms, Ordering::Relaxed),
+            Probe::Clock(ahead_ms) => {
+                self.cluster.clock_ahead_ms.store(ahead_ms, Ordering::Relaxed);
+                self.metrics.activity.set_clock_ahead(ahead_ms);
+            }
             Probe::ClockOff(ahead_ms) => tracing::warn!(
                 ahead_ms,
                 "this machine's clock is {} s {} the clocks of most nodes; this node uses their time instead: correct the clock, see `timedatectl`",

@@ -34,10 +34,13 @@ use gramme_core::limits::SLOW_COMMAND_MS;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 pub(crate) struct Activity {
-    /// When this node began to observe its clients, as Unix time in milliseconds.
-    started_ms: u64,
+    /// When this node began to observe its clients.
+    started: Instant,
+    /// How far this machine's clock is ahead of cluster time, in milliseconds.
+    clock_ahead_ms: AtomicI64,
     top: Mutex<top::Windows>,
     slow: Mutex<slow::SlowLog>,
     watchers: watchers::Watchers,
@@ -49,9 +52,9 @@ pub(crate) struct Activity {
 
 impl Default for Activity {
     fn default() -> Activity {
-        let (top, slow, watchers, deletes, log_level) = Default::default();
+        let (clock_ahead_ms, top, slow, watchers, deletes, log_level) = Default::default();
         let slow_us = AtomicI64::new(1000 * SLOW_COMMAND_MS as i64);
-        Activity { started_ms: wall_ms(), top, slow, watchers, deletes, slow_us, log_level }
+        Activity { started: Instant::now(), clock_ahead_ms, top, slow, watchers, deletes, slow_us, log_level }
     }
 }
 
@@ -60,15 +63,28 @@ impl Activity {
     pub(crate) fn note(&self, request: &Finished<'_>, weight: Option<u64>) {
         if let Some(weight) = weight {
             let sample = top::Sample::of(request, weight);
-            lock(&self.top).add(sample, wall_ms());
+            lock(&self.top).add(sample, self.now_ms());
         }
         if !request.is_logged {
             return;
         }
         if u128::try_from(self.slow_us()).is_ok_and(|from| request.took.as_micros() >= from) {
-            lock(&self.slow).add(request, wall_ms());
+            lock(&self.slow).add(request, self.now_ms());
         }
-        self.watchers.show(request);
+        self.watchers.show(request, || self.now_ms());
+    }
+
+    pub(crate) fn set_clock_ahead(&self, ahead_ms: i64) {
+        self.clock_ahead_ms.store(ahead_ms, Relaxed);
+    }
+
+    /// Returns cluster time, so that the records of different nodes can be compared.
+    fn now_ms(&self) -> u64 {
+        wall_ms().saturating_add_signed(-self.clock_ahead_ms.load(Relaxed))
+    }
+
+    fn started_ms(&self) -> u64 {
+        self.now_ms().saturating_sub(self.started.elapsed().as_millis() as u64)
     }
 
     pub(crate) fn slow_log(&self) -> MutexGuard<'_, slow::SlowLog> {
@@ -103,7 +119,7 @@ impl Activity {
 
     /// Frees what nobody will ask for any more. Called once a second.
     pub(crate) fn sweep(&self) {
-        self.watchers.sweep(std::time::Instant::now());
+        self.watchers.sweep(Instant::now());
     }
 }
 

@@ -4,7 +4,6 @@
 use super::logged::Matcher;
 use super::{Activity, Logged, Sender, lock};
 use crate::net::Door;
-use crate::os::clock::wall_ms;
 use crate::telemetry::audit;
 use crate::telemetry::metrics::RequestResult;
 use gramme_core::Key;
@@ -55,7 +54,7 @@ impl Activity {
         key: &Key,
         result: RequestResult,
     ) {
-        let delete = Logged::delete(from, command, (Some(key.bucket()), Some(key)), result, wall_ms());
+        let delete = Logged::delete(from, command, (Some(key.bucket()), Some(key)), result, self.now_ms());
         let outcome = if result == RequestResult::Ok { "done" } else { "failed, perhaps applied" };
         audit::log_delete(&delete.sender, &String::from_utf8_lossy(&delete.words[0]), key, outcome);
         lock(&self.deletes).add(delete);
@@ -69,7 +68,13 @@ impl Activity {
         bucket: Option<&str>,
         result: RequestResult,
     ) {
-        lock(&self.deletes).add(Logged::delete(from, command.as_bytes(), (bucket, None), result, wall_ms()));
+        lock(&self.deletes).add(Logged::delete(
+            from,
+            command.as_bytes(),
+            (bucket, None),
+            result,
+            self.now_ms(),
+        ));
     }
 }
 

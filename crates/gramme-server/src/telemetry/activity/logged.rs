@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 pub(crate) struct Logged {
-    /// When the request ended, as Unix time in milliseconds.
+    /// When the request ended, in cluster time.
     pub(crate) at_ms: u64,
     pub(crate) took: Duration,
     pub(crate) sender: api::Sender,
-    /// The whole of CLIENT SETNAME and nothing else, as SLOWLOG shows it.
+    /// From CLIENT SETNAME and nothing else, as SLOWLOG shows it.
     pub(crate) name: Bytes,
     /// Shortened as in Redis's SLOWLOG.
     pub(crate) words: Vec<Bytes>,
@@ -43,7 +43,7 @@ impl Logged {
             at_ms,
             took,
             sender: sender.describe(request.door, true),
-            name: sender.name,
+            name: Bytes::copy_from_slice(&sender.name[..sender.name.len().min(NAME_BYTES_MAX)]),
             words: shortened(details.words()),
             queued: shortened(&details.queued()),
             bucket: request.bucket.map(str::to_owned),
@@ -69,7 +69,7 @@ impl Logged {
             at_ms,
             took: Duration::ZERO,
             sender: sender.describe(door, true),
-            name: sender.name.clone(),
+            name: Bytes::new(),
             words: vec![command.to_ascii_uppercase().into()],
             queued: Vec::new(),
             bucket: bucket.map(str::to_owned),
@@ -200,6 +200,7 @@ impl Matcher {
 }
 
 const KEYS_MAX: usize = 8;
+const NAME_BYTES_MAX: usize = 4096;
 const WORDS_MAX: usize = 32;
 const WORD_BYTES_MAX: usize = 128;
 

@@ -3,7 +3,6 @@
 
 use super::logged::Matcher;
 use super::{Activity, By, Filter, Logged, Measure, NodeTop, lock, slow};
-use crate::os::clock::wall_ms;
 use bytes::Bytes;
 use gramme_api::activity::{FinishedRequests, NodeSettings};
 use serde::{Deserialize, Serialize};
@@ -53,7 +52,7 @@ pub(crate) struct Change {
 impl Activity {
     /// Returns `None` if the question is not valid.
     pub(crate) fn answer(&self, question: &[u8]) -> Option<Bytes> {
-        let now_ms = wall_ms();
+        let now_ms = self.now_ms();
         let answer = match serde_json::from_slice(question).ok()? {
             Question::Top { by, sort, span_ms } => to_vec(&self.top(by, sort, span_ms)),
             Question::Slow { filter, span_ms, limit } => {
@@ -84,13 +83,13 @@ impl Activity {
     }
 
     pub(crate) fn top(&self, by: By, sort: Measure, span_ms: u64) -> NodeTop {
-        lock(&self.top).top(by, sort, span_ms, self.started_ms, wall_ms())
+        lock(&self.top).top(by, sort, span_ms, self.started_ms(), self.now_ms())
     }
 
     fn list(&self, requests: &[Arc<Logged>], since_ms: u64) -> FinishedRequests {
         FinishedRequests {
             requests: requests.iter().map(|request| request.describe()).collect(),
-            since: gramme_text::time::iso(since_ms.max(self.started_ms)),
+            since: gramme_text::time::iso(since_ms.max(self.started_ms())),
             missing: Vec::new(),
         }
     }

@@ -147,12 +147,12 @@ fn a_watcher_gets_what_matches_until_it_falls_behind() {
     let poll =
         |id| watchers.poll(id, Filter { key: Some(b"a*".to_vec()), ..Filter::default() }, now).unwrap();
     assert!(matches!(poll(0), Polled::Started));
-    ["a1", "b1", "a2"].into_iter().for_each(|key| watchers.show(&Get::new(key).finished()));
+    ["a1", "b1", "a2"].into_iter().for_each(|key| watchers.show(&Get::new(key).finished(), || 0));
     assert!(matches!(poll(0), Polled::Requests { requests, has_more: false } if requests.len() == 2));
     let get = Get::new("a");
-    (0..2000).for_each(|_| watchers.show(&get.finished()));
+    (0..2000).for_each(|_| watchers.show(&get.finished(), || 0));
     assert!(matches!(poll(0), Polled::Requests { has_more: true, .. }));
-    (0..20_000).for_each(|_| watchers.show(&get.finished()));
+    (0..20_000).for_each(|_| watchers.show(&get.finished(), || 0));
     assert!(matches!(poll(0), Polled::FellBehind));
 
     assert!((1..WATCHERS_MAX as u64).all(|id| matches!(poll(id), Polled::Started)));

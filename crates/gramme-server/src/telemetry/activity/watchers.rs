@@ -3,7 +3,6 @@
 
 use super::logged::Matcher;
 use super::{Filter, Finished, Logged, lock};
-use crate::os::clock::wall_ms;
 use gramme_api::activity::FinishedRequest;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -41,13 +40,13 @@ pub(crate) enum Polled {
 }
 
 impl Watchers {
-    pub(super) fn show(&self, request: &Finished<'_>) {
+    pub(super) fn show(&self, request: &Finished<'_>, now_ms: impl Fn() -> u64) {
         if !self.has_any.load(Relaxed) {
             return;
         }
         for Watcher { matcher, waiting, bytes, .. } in lock(&self.by_id).values_mut() {
             let Some(requests) = waiting.as_mut().filter(|_| matcher.accepts(request)) else { continue };
-            let logged = Logged::new(request, matcher, wall_ms());
+            let logged = Logged::new(request, matcher, now_ms());
             *bytes += logged.bytes();
             requests.push_back(logged);
             waiting.take_if(|_| *bytes > WAITING_BYTES_MAX);

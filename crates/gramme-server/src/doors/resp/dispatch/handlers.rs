@@ -61,12 +61,8 @@ pub(crate) fn handler(entry: &Entry) -> Option<Handler> {
         "info" => Connection(|session, shard, args| {
             Box::pin(server::info(Some(session), shard, session.scope, args))
         }),
-        "slowlog" => Session(|_, shard, args| {
-            slowlog::slowlog(&shard.metrics.activity, shard.service.cluster.clock_ahead_ms(), args)
-        }),
-        "latency" => Session(|_, shard, args| {
-            slowlog::latency(&shard.metrics.activity, shard.service.cluster.clock_ahead_ms(), args)
-        }),
+        "slowlog" => Session(|_, shard, args| slowlog::slowlog(&shard.metrics.activity, args)),
+        "latency" => Session(|_, shard, args| slowlog::latency(&shard.metrics.activity, args)),
         "time" => Session(|_, shard, _| server::time(&shard.service)),
         "sentinel" => Server(|shard, _, args| Box::pin(sentinel::sentinel(shard, args))),
         "cluster" => Server(|shard, scope, args| Box::pin(cluster::cluster(shard, scope, args))),

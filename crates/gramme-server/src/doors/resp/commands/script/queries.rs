@@ -99,8 +99,7 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
         }
         ("slowlog", _) if !scope.is_admin => Reply::Unsupported("the user needs the admin permission".into()),
         ("slowlog", Some(_)) => {
-            let clock_ahead_ms = shard.service.cluster.clock_ahead_ms();
-            crate::doors::resp::commands::slowlog::slowlog(&shard.metrics.activity, clock_ahead_ms, words)
+            crate::doors::resp::commands::slowlog::slowlog(&shard.metrics.activity, words)
         }
         ("select", _) => open_database(shard, scope).await,
         ("flushall", _) => open_databases(shard).await.unwrap_or_else(Reply::Failed),
