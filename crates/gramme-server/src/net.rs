@@ -10,6 +10,7 @@ pub(crate) mod throttling;
 
 pub(crate) use connection_limit::{ConnectionLimit, ConnectionPermit};
 use std::net::SocketAddr;
+use tokio::sync::watch;
 
 /// The protocols that clients speak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -33,6 +34,25 @@ pub(crate) enum Phase {
 impl Phase {
     pub(crate) fn is_stopping(self) -> bool {
         matches!(self, Phase::Draining | Phase::Stopped)
+    }
+}
+
+/// Follows the phase, and hands out only copies of it. A borrow that is held across an await would block the next change, and with it
+/// every thread that reads the phase.
+#[derive(Clone)]
+pub(crate) struct WatchedPhase(watch::Receiver<Phase>);
+
+impl WatchedPhase {
+    pub(crate) fn new(sender: &watch::Sender<Phase>) -> WatchedPhase {
+        WatchedPhase(sender.subscribe())
+    }
+
+    pub(crate) fn get(&self) -> Phase {
+        *self.0.borrow()
+    }
+
+    pub(crate) async fn wait_for(&mut self, is_reached: fn(Phase) -> bool) {
+        _ = self.0.wait_for(|phase| is_reached(*phase)).await;
     }
 }
 

@@ -37,7 +37,7 @@ use crate::config::strict_file::StrictFile;
 use crate::config::tls::Tls;
 use crate::doors::Doors;
 use crate::doors::http::Startup;
-use crate::net::{ConnectionLimit, Door, Phase};
+use crate::net::{ConnectionLimit, Door, Phase, WatchedPhase};
 use crate::os::files;
 use crate::peers::{ClusterState, Presence};
 use crate::runtime::mailbox::{Envelope, Shards};
@@ -228,7 +228,8 @@ impl Server {
         cluster.regions.configure(settings.region_proxy.clone(), settings.region_compress);
         let metrics = Metrics::new(store.name());
         metrics.activity.configure(&settings.log_level, settings.slow_ms);
-        let (phase, watched) = watch::channel(Phase::Serving);
+        let phase = watch::Sender::new(Phase::Serving);
+        let watched = WatchedPhase::new(&phase);
         let service = Service::new(
             Arc::new(cluster),
             shards.clone(),
@@ -326,7 +327,10 @@ impl Server {
         self.phase.send_replace(Phase::Draining);
         // Let the clients finish first: requests that the doors have already read must reach the shards before the shards start to refuse
         // calls.
-        let gone = async { tokio::time::timeout(timeout.min(CLIENT_DRAIN_TIME), self.no_clients()).await };
+        let gone = async {
+            tokio::time::timeout(timeout.min(CLIENT_DRAIN_TIME), self.no_clients(&[Door::Http, Door::Resp]))
+                .await
+        };
         // Clients that are still connected after the timeout have their calls refused.
         let _ = runtime().map(|runtime| runtime.block_on(gone));
         let drained: Vec<oneshot::Receiver<()>> = (0..self.shards.count())
@@ -336,13 +340,18 @@ impl Server {
                 drained
             })
             .collect();
-        let all = async { tokio::time::timeout(timeout, futures_util::future::join_all(drained)).await };
+        let all = async {
+            futures_util::future::join_all(drained).await;
+            // An HTTP client stays only for the rest of a response.
+            self.no_clients(&[Door::Http]).await;
+        };
+        let all = async { tokio::time::timeout(timeout, all).await };
         runtime().is_ok_and(|runtime| runtime.block_on(all).is_ok())
     }
 
-    /// Waits until all clients have disconnected.
-    async fn no_clients(&self) {
-        while self.connection_limit.clients(Door::Http) + self.connection_limit.clients(Door::Resp) > 0 {
+    /// Waits until all clients of these doors have disconnected.
+    async fn no_clients(&self, doors: &[Door]) {
+        while doors.iter().any(|&door| self.connection_limit.clients(door) > 0) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }

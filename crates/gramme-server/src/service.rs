@@ -11,7 +11,7 @@ pub(crate) mod user_changes;
 use crate::config::settings::{RedisRole, Settings, Token};
 use crate::config::store::Store;
 use crate::net::memory_limit::MemoryLimit;
-use crate::net::{Addresses, ConnectionLimit, Door, Phase};
+use crate::net::{Addresses, ConnectionLimit, Door, Phase, WatchedPhase};
 use crate::peers::ClusterState;
 use crate::runtime::mailbox::Shards;
 use crate::telemetry::audit::Backups;
@@ -28,7 +28,6 @@ use gramme_node::request::{AdminRequest, Call, Request, Response, Status};
 use gramme_wire::{Failure, Reason};
 use std::sync::Arc;
 use std::time::Instant;
-use tokio::sync::watch;
 
 /// Extracts the failure from a response that is not the expected success. A response of the wrong kind does not show whether the shard
 /// carried out the request, so the outcome is then unknown.
@@ -76,7 +75,7 @@ pub(crate) struct Service {
     pub(crate) hosts: Vec<String>,
     pub(crate) store: Store,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) phase: watch::Receiver<Phase>,
+    pub(crate) phase: WatchedPhase,
     pub(crate) addresses: Addresses,
     pub(crate) name: String,
     pub(crate) location: Location,
@@ -105,7 +104,7 @@ impl Service {
         settings: &Settings,
         store: Store,
         metrics: Arc<Metrics>,
-        phase: watch::Receiver<Phase>,
+        phase: WatchedPhase,
         addresses: Addresses,
         name: String,
         location: Location,
@@ -211,11 +210,11 @@ impl Service {
 
     /// Returns whether this node is shutting down.
     pub(crate) fn is_draining(&self) -> bool {
-        self.phase.borrow().is_stopping() || self.cluster.presence.is_leaving()
+        self.phase.get().is_stopping() || self.cluster.presence.is_leaving()
     }
 
     pub(crate) fn is_member(&self) -> bool {
-        *self.phase.borrow() != Phase::NoMember
+        self.phase.get() != Phase::NoMember
     }
 
     /// Returns each shard's status, including its view of the peers. Omits shards that do not respond.

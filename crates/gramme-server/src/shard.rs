@@ -178,7 +178,7 @@ async fn run(index: usize, config: ShardConfig, opened: Opened) {
     tokio::select! {
         () = receiver.run_loop() => {}
         () = receiver.newcomers.run_loop(&receiver.shard.node, |permit, socket| receiver.accept_client(permit, socket)) => {}
-        _ = phase.wait_for(|phase| *phase == Phase::Stopped) => {}
+        () = phase.wait_for(|phase| phase == Phase::Stopped) => {}
     }
 }
 

@@ -22,7 +22,7 @@ use crate::doors::resp::console::Console;
 use crate::keys::{ShardHandle, lookalikes};
 use crate::net::memory_limit::STALL_TIMEOUT;
 use crate::net::throttling::is_retransmission;
-use crate::net::{ConnectionPermit, client_state, connection_limit};
+use crate::net::{ConnectionPermit, Phase, client_state, connection_limit};
 use crate::service::{Service, failure_of};
 pub(crate) use admin::overview::Overview;
 use admit::{admit, admit_as};
@@ -122,7 +122,7 @@ pub(crate) async fn serve(
             is_stale = Box::pin(begins_with_retransmitted_write(&socket, &service)) => if is_stale {
                 client_state::note_departure();
             },
-            _ = phase.wait_for(|phase| phase.is_stopping()) => return,
+            () = phase.wait_for(Phase::is_stopping) => return,
             () = permit.evicted() => return,
         }
     }
@@ -173,7 +173,7 @@ pub(crate) async fn serve(
         let mut connection = std::pin::pin!(connection);
         tokio::select! {
             ended = connection.as_mut() => ended,
-            _ = phase.wait_for(|phase| phase.is_stopping()) => {
+            () = phase.wait_for(Phase::is_stopping) => {
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }

@@ -48,7 +48,7 @@ pub(crate) async fn serve(
     if !shard.service.is_member() {
         return Box::pin(permit.dismiss(socket, NO_MEMBER)).await;
     }
-    let mut draining = std::pin::pin!(phase.wait_for(|phase| *phase != Phase::Serving));
+    let mut draining = std::pin::pin!(phase.wait_for(|phase| phase != Phase::Serving));
     let mut evicted = std::pin::pin!(permit.evicted());
     let (Ok(address), Ok(door)) = (socket.peer_addr(), socket.local_addr()) else { return };
     let mut session = Session::new(&shard, address, door);
@@ -131,7 +131,7 @@ pub(crate) async fn serve(
             tokio::select! {
                 () = memory.grow(needed) => {}
                 sent = connection.exchange(&mut buf, 0) => if sent.is_err() { break } else { continue },
-                _ = &mut draining => break,
+                () = &mut draining => break,
                 () = &mut killed => return connection.end().await,
             }
         }
@@ -144,7 +144,7 @@ pub(crate) async fn serve(
         let moved = connection.exchange(&mut buf, if may_read { READ_BYTES.max(missing) } else { 0 });
         let moved = tokio::select! {
             moved = await_io(&memory, may_be_silent, moved) => moved,
-            _ = &mut draining => break,
+            () = &mut draining => break,
             () = subscriber.notified(), if session.has_subscriptions() => continue,
             () = client.inbox.notified(), if session.takes_pushes() => continue,
             () = session.is_due(), if waits => {

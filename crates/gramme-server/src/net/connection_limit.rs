@@ -3,7 +3,7 @@
 
 use crate::config::tls::{ClientStream, Negotiated, Tls};
 use crate::net::throttling::Throttling;
-use crate::net::{Door, Phase};
+use crate::net::{Door, Phase, WatchedPhase};
 use crate::os::files;
 use gramme_core::limits::{CLIENTS_MAX, REFUSED_MAX};
 use std::sync::atomic::AtomicUsize;
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::OwnedSemaphorePermit;
 
 /// The connection limits and counts of this process.
 #[derive(Debug)]
@@ -249,16 +249,12 @@ impl ConnectionPermit {
 
     /// Starts serving the connection, with a TLS handshake if the client wants one. Returns `None` if the connection has closed, or must be
     /// closed.
-    pub(crate) async fn negotiate(
-        &self,
-        socket: TcpStream,
-        phase: &watch::Receiver<Phase>,
-    ) -> Option<Negotiated> {
+    pub(crate) async fn negotiate(&self, socket: TcpStream, phase: &WatchedPhase) -> Option<Negotiated> {
         let Some(tls) = &self.tls else { return Some(Negotiated::Stream(socket.into())) };
         let mut phase = phase.clone();
         let negotiated = tokio::select! {
             negotiated = tls.negotiate(socket) => negotiated,
-            _ = phase.wait_for(|phase| phase.is_stopping()) => return None,
+            () = phase.wait_for(Phase::is_stopping) => return None,
             () = self.evicted() => return None,
         };
         negotiated.inspect_err(|e| tracing::debug!("the TLS handshake with a client failed: {e}")).ok()

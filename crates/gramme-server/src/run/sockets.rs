@@ -4,7 +4,7 @@ use super::RunError;
 use crate::config::settings::{ClientTls, Settings};
 use crate::config::tls::Tls;
 use crate::doors::{self, Doors};
-use crate::net::{Addresses, Door};
+use crate::net::{Addresses, Door, Phase};
 use crate::runtime::mailbox::Envelope;
 use crate::service::Service;
 use gramme_core::limits::{CLIENT_KEEPALIVE_S, CLIENTS_MAX};
@@ -107,7 +107,7 @@ pub(super) async fn accept_loop(
     };
     tokio::select! {
         _ = serving => {}
-        _ = phase.wait_for(|phase| phase.is_stopping()) => {}
+        () = phase.wait_for(Phase::is_stopping) => {}
     }
 }
 

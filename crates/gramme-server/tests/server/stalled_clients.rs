@@ -47,6 +47,20 @@ fn uploads_that_stop_hold_up_no_write_and_are_answered() {
     cluster.get(0, "/v1/kv/b/half").is(404);
 }
 
+/// Regression test: the node waited for such a client without a limit. If the ring changed meanwhile, it never stopped.
+#[test]
+fn an_upload_that_stops_does_not_keep_a_node_from_stopping() {
+    let mut cluster = Cluster::start(&ONE);
+    let mut socket = TcpStream::connect(cluster.http(0)).unwrap();
+    let head =
+        "PUT /v1/kv/b/k HTTP/1.1\r\nhost: localhost\r\nexpect: 100-continue\r\ncontent-length: 9\r\n\r\n";
+    socket.write_all(head.as_bytes()).unwrap();
+    let mut lines = BufReader::new(socket).lines().map_while(Result::ok).filter(|line| !line.is_empty());
+    assert_eq!(lines.next().unwrap(), "HTTP/1.1 100 Continue");
+    cluster.stop(0);
+    assert_eq!(lines.next(), None, "it has waited until the upload timed out");
+}
+
 #[test]
 fn half_commands_hold_up_no_other_and_are_answered() {
     let cluster = Cluster::start(&ONE);

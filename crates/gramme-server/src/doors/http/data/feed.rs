@@ -4,6 +4,7 @@ mod lines;
 
 use crate::doors::http::problem::Problem;
 use crate::doors::http::{admit, failed, input, ndjson};
+use crate::net::Phase;
 use crate::service::{FEEDS_MAX, Service, readiness};
 use crate::telemetry::feeds::Progress;
 use axum::body::Body;
@@ -132,7 +133,7 @@ impl Feed {
         let result = tokio::select! {
             result = partitions.try_collect::<()>() => result,
             problem = self.report_status(headers) => Err(problem),
-            _ = async { phase.wait_for(|phase| phase.is_stopping()).await.map(drop) } => {
+            () = phase.wait_for(Phase::is_stopping) => {
                 Err(Problem::refused(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "this node is stopping: continue at another"))
             }
             () = self.chunks.closed() => return,

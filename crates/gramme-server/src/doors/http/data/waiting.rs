@@ -5,7 +5,7 @@
 
 use super::conditions::{Conditions, KeyState};
 use super::output;
-use crate::net::client_state;
+use crate::net::{Phase, client_state};
 use crate::service::Service;
 use axum::http::HeaderMap;
 use gramme_core::Key;
@@ -57,7 +57,7 @@ impl Wait {
             0 => self.conditions.is_empty(),
             _ => self.conditions.matches(state) && !self.conditions.none_matches(state),
         };
-        let is_serving = !service.phase.borrow().is_stopping();
+        let is_serving = !service.phase.get().is_stopping();
         is_known && Instant::now() < self.deadline() && is_serving && !client_state::has_left()
     }
 
@@ -78,7 +78,7 @@ impl Wait {
         tokio::select! {
             () = self.watch(service, key, tag, until) => {}
             () = client_state::departure() => {}
-            _ = phase.wait_for(|phase| phase.is_stopping()) => {}
+            () = phase.wait_for(Phase::is_stopping) => {}
         }
         self.waited = self.started.elapsed();
     }

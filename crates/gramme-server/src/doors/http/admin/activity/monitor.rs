@@ -4,6 +4,7 @@
 use super::Query;
 use crate::doors::http::problem::Problem;
 use crate::doors::http::{admit, ndjson};
+use crate::net::Phase;
 use crate::os::random;
 use crate::service::{Service, activity};
 use crate::telemetry::activity::{Filter, Polled, Question, WATCHERS_MAX};
@@ -54,7 +55,7 @@ impl Monitor {
         let mut phase = self.service.phase.clone();
         let problem = tokio::select! {
             problem = self.follow_all(nodes, &headers) => Some(problem),
-            _ = async { phase.wait_for(|phase| phase.is_stopping()).await.map(drop) } => {
+            () = phase.wait_for(Phase::is_stopping) => {
                 Some(Problem::refused(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "this node is stopping: continue at another"))
             }
             () = self.chunks.closed() => None,
