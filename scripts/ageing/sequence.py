@@ -2,6 +2,7 @@
 
 import http.client
 import random
+import subprocess
 import sys
 import time
 from collections.abc import Callable
@@ -107,7 +108,7 @@ def run_sequence(program: str, directory: Path, seed: int, steps: list[Step]) ->
         doing = "the end"
         for export in cluster.exports:
             export.verify()
-    except (Finding, Refused, OSError, http.client.HTTPException) as error:
+    except (Finding, Refused, OSError, http.client.HTTPException, subprocess.TimeoutExpired) as error:
         return Outcome(passed, f"in {doing}: {error}" if isinstance(error, Finding) else f"in {doing}, a request has failed: {error!r}")
     return Outcome(passed)
 
