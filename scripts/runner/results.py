@@ -56,7 +56,7 @@ class Result:
         elif exit_code:
             self.verdict, self.reason = Verdict.FAILED, f"exit code {exit_code}: {command}"
             said = [line for line in lines if line and " excused: " not in line]
-            failures = [line for line in said[:-TAIL_LINES] if re.search(r"\b(FAILED|NOT FOUND)\b", line)]
+            failures = [line for line in said[:-TAIL_LINES] if re.search(r"\b(FAILED|NOT FOUND)\b|, order \d+: ", line)]
             self.tail = failures[:TAIL_LINES] + said[-TAIL_LINES:]
         elif set(test_counts) == {"0"}:
             self.verdict, self.reason = Verdict.FAILED, f"no test matches: {command}"

@@ -119,8 +119,8 @@ class Results(WithDirectory):
 
     def test_a_long_output_does_not_hide_what_has_failed(self) -> None:
         result = Result(Verdict.PASSED, "abc")
-        result.add("a", 1, "MendedAlone NOT FOUND\n" + "Other found\n" * 20)
-        self.assertEqual(result.tail[:2], ["MendedAlone NOT FOUND", "Other found"])
+        result.add("a", 1, "MendedAlone NOT FOUND\na.json, order 3: no loss\n" + "Other found\n" * 20)
+        self.assertEqual(result.tail[:3], ["MendedAlone NOT FOUND", "a.json, order 3: no loss", "Other found"])
 
     def test_later_commands_do_not_hide_a_failure(self) -> None:
         _, record = self.play([Part("a", Lane.COMPUTE, ["a 1 2", "a 1", "a 9999"])])
