@@ -47,7 +47,7 @@ fn uploads_that_stop_hold_up_no_write_and_are_answered() {
     cluster.get(0, "/v1/kv/b/half").is(404);
 }
 
-/// Regression test: the node waited for such a client without a limit. If the ring changed meanwhile, it never stopped.
+/// Regression test: its connection held a lock on the server's phase, and the node never stopped.
 #[test]
 fn an_upload_that_stops_does_not_keep_a_node_from_stopping() {
     let mut cluster = Cluster::start(&ONE);
