@@ -77,10 +77,22 @@ pub(crate) fn handle_deposed(node: &Transactor, from: Address, mut terms: Terms)
     for (shard, terms) in split_by_shard(node, &mut terms, |(partition, _)| *partition) {
         send_local(node, shard, from, Transact::Deposed { terms }, node.env.now());
     }
+    terms.iter().for_each(|&(partition, term)| pass_on(node, from.node, partition, term));
     if terms.iter().filter(|(partition, term)| node.locks.depose(*partition, *term)).count() > 0 {
         node.env.probe(Probe::Deposed);
     }
     send(node, from, Transact::Resigned { terms });
+}
+
+/// The primary whose term this node accepted last may have been cut off with it, and must not count on this node's copies either.
+fn pass_on(node: &Transactor, sender: NodeId, partition: PartitionId, term: Term) {
+    let state = node.locks.primary_state(partition);
+    let is_other = |primary: &NodeId| ![node.id(), sender, term.node].contains(primary);
+    if let Some(primary) = state.last_accepted.filter(is_other)
+        && term >= state.primacy.term()
+    {
+        node.failover.deposed.borrow_mut().entry(primary).or_default().unconfirmed.insert(partition, term);
+    }
 }
 
 pub(in crate::transact) fn handle_resigned(node: &Transactor, from: NodeId, terms: Terms) {

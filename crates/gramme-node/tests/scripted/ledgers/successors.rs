@@ -87,6 +87,22 @@ fn a_primary_that_recovers_its_ledger_yields_at_once_to_a_home_that_has_just_ret
     assert!(collects.iter().any(is_about_ledgers) && yields(&harness, own));
 }
 
+/// Regression test: two nodes were cut off together. One learned of the successor, and still gave the other the quorum for a stale read.
+#[test]
+fn a_home_that_learns_of_a_missed_term_passes_it_on_to_the_old_primary() {
+    let harness = Harness::at_second_home();
+    let (old, successor) = (harness.list[0], harness.list[2]);
+    let terms = |number, node| vec![(PARTITION, Term { number, node, layout: 0 })];
+    let notice_after = |number| {
+        let recover = Recover { terms: terms(number, old), lost: Vec::new(), waits_for_lost: false };
+        let notice = |message| if let Transact::Deposed { terms } = message { Some(terms) } else { None };
+        find(&exchange(&harness, old, Transact::Recover(recover)), notice).map(|(_, terms)| terms)
+    };
+    assert_eq!(notice_after(1), None);
+    exchange(&harness, successor, Transact::Deposed { terms: terms(2, successor) });
+    assert_eq!(notice_after(3), Some(terms(2, successor)));
+}
+
 /// Regression test: one old term made a primary start all its terms again.
 #[test]
 fn a_returned_door_ends_only_the_terms_that_began_before_its_return() {
